@@ -18,7 +18,7 @@ use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
 use kontiki_netproxy::{
-    command,
+    nftables::Netlink,
     observed::Observed,
     plan::{self, LocalNode},
     ruleset::{Networks, Table},
@@ -79,6 +79,7 @@ fn report(text: &str) {
 struct Proxy {
     observed: Observed,
     table: Table,
+    netlink: Netlink,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -87,8 +88,12 @@ impl Proxy {
     fn new(services: usize) -> Proxy {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let table = Table::new(Networks { pods: vec!["10.42.0.0/16".parse().expect("constant")] });
-        let mut proxy =
-            Proxy { observed: Observed::new(NODE), table, runtime: runtime.expect("a runtime") };
+        let mut proxy = Proxy {
+            observed: Observed::new(NODE),
+            table,
+            netlink: Netlink::default(),
+            runtime: runtime.expect("a runtime"),
+        };
         for number in 0..services {
             proxy.observed.set_service(&key(number), Some(&Arc::new(service(number))));
             let slice = Arc::new(slice(number, ENDPOINTS));
@@ -113,7 +118,7 @@ impl Proxy {
             let local: Vec<IpAddr> = state.local_endpoints().collect();
             self.table.change(services.collect::<Vec<_>>(), &local, &[], &[])
         };
-        let written = self.runtime.block_on(command::run("nft", &["-f", "-"], &changes.text));
+        let written = self.runtime.block_on(changes.transaction.commit(&mut self.netlink));
         written.unwrap_or_else(|error| panic!("{error}"));
     }
 }

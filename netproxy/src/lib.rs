@@ -8,7 +8,7 @@
 //! the control plane.
 //!
 //! ```text
-//! informers ─> observed ─┬─> plan ─> ruleset ─> nft          (conntrack for removed UDP endpoints)
+//! informers ─> observed ─┬─> plan ─> ruleset ─> nftables     (conntrack for removed UDP endpoints)
 //!                        ├─> pod_network ────> ip, nft     (routes and tunnels to other nodes)
 //!                        ├─> announce         (addresses of load balancers by ARP and NDP)
 //!                        └─> dns (reads the state for each query)
@@ -27,6 +27,7 @@ mod forwarding;
 pub mod health;
 pub mod listeners;
 mod metrics;
+pub mod nftables;
 pub mod observed;
 pub mod plan;
 pub mod pod_network;

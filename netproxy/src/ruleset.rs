@@ -19,10 +19,12 @@ mod affinity;
 mod names;
 mod structure;
 mod table;
+mod transaction;
 
 pub use self::{
     affinity::Affinities,
     names::{Chain, Group, Key, Map, Value},
     structure::{MASQUERADE_BIT, Networks, TABLE},
     table::{Changes, Flow, Table},
+    transaction::{Error, Transaction},
 };

@@ -28,7 +28,7 @@ use tokio::{
 
 use crate::{
     announce::{heartbeats::Servers, offers::Offers},
-    command, connection_limit, conntrack,
+    connection_limit, conntrack,
     dns::{
         fallback::{self, Fallback},
         server::Server,
@@ -41,10 +41,11 @@ use crate::{
     health::{Health, services::ServiceHealth},
     listeners::Listeners,
     metrics::METRICS,
+    nftables::{Netlink, TableCheck},
     observed::{Observed, PendingChanges, zone_of},
     plan::{self, LocalNode, Route},
     pod_network, policy, routes,
-    ruleset::{Affinities, Flow, Networks, Table},
+    ruleset::{self, Affinities, Flow, Networks, Table},
 };
 
 /// How often settings are checked that other programs may change. It is kube-proxy's sync period.
@@ -296,10 +297,16 @@ impl Service {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut table = TableCheck::new(ruleset::TABLE);
         self.observed.mark_all_changed();
         loop {
             tokio::select! { biased;
                 () = self.observed.changed() => {}
+                () = table.removed() => {
+                    kernel.reset();
+                    self.observed.mark_all_changed();
+                    continue;
+                }
                 _ = checks.tick() => {
                     kernel.resync(&self.observed).await;
                     service_health.sync().await;
@@ -320,6 +327,7 @@ impl Service {
             match kernel.sync(&self.observed, &pending).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
+                    table.written();
                     backoff.reset();
                     if kernel.listeners.matter() {
                         let node = &self.options.node_name;
@@ -352,6 +360,7 @@ struct KernelState<'a> {
     /// Flows that could not be deleted yet.
     stale_flows: BTreeSet<Flow>,
     table: Table,
+    netlink: Netlink,
     needs_full_sync: bool,
     nodes: Vec<IpAddr>,
     hairpins: Vec<IpAddr>,
@@ -375,6 +384,7 @@ impl KernelState<'_> {
             own: options.node_ips.clone(),
             stale_flows: BTreeSet::new(),
             table,
+            netlink: Netlink::default(),
             needs_full_sync: true,
             nodes: Vec::new(),
             hairpins: Vec::new(),
@@ -387,13 +397,14 @@ impl KernelState<'_> {
 
     fn reset(&mut self) {
         self.needs_full_sync = true;
+        self.fallback = fallback::Rules::default();
     }
 
     async fn sync(
         &mut self,
         observed: &Observed,
         pending: &PendingChanges,
-    ) -> Result<(), command::Error> {
+    ) -> Result<(), ruleset::Error> {
         let started = std::time::Instant::now();
         METRICS.service_changes.inc_by(pending.service_changes);
         METRICS.endpoint_changes.inc_by(pending.endpoint_changes);
@@ -436,9 +447,7 @@ impl KernelState<'_> {
             let balancers = self.offers.addresses();
             self.table.change(services, &self.hairpins, &self.nodes, &balancers)
         };
-        if !changes.text.is_empty() {
-            command::run("nft", &["-f", "-"], &changes.text).await?;
-        }
+        changes.transaction.commit(&mut self.netlink).await?;
         let node = observed.read().node(&self.options.node_name).cloned();
         self.offers.publish(node.as_deref());
         self.stale_flows.extend(changes.stale_flows);

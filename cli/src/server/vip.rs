@@ -8,9 +8,12 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
-use kontiki_netproxy::{announce::announcer::Announcer, command};
+use kontiki_netproxy::{announce::announcer::Announcer, command, nftables::TableCheck};
 use kontiki_raft::{Leadership, MemberId, Store};
 use tokio::time::{MissedTickBehavior, interval, timeout};
+
+/// The nftables table, with its family.
+const TABLE: &str = "inet kontiki-vip";
 
 const VIP: TaskKind = TaskKind::logged("address of the API");
 
@@ -48,7 +51,10 @@ async fn follow(
     addresses: &BTreeSet<IpAddr>,
     rules: &[String; 2],
 ) {
-    let mut has_address = false;
+    // Which of the rules the kernel has.
+    let mut written = Some(false);
+    let mut table = TableCheck::new(TABLE);
+    table.written();
     let mut leadership = store.leadership();
     let mut ticks = interval(CONFIRM_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -60,17 +66,19 @@ async fn follow(
             Decision::Keep => {}
         }
         let has = !announcer.addresses().is_empty();
-        if std::mem::replace(&mut has_address, has) != has {
+        if written.replace(has) != Some(has) {
             let applied = command::run("nft", &["-f", "-"], &rules[usize::from(has)]).await;
-            if let Err(error) = applied {
-                tracing::warn!(
+            match applied {
+                Ok(_) => table.written(),
+                Err(error) => tracing::warn!(
                     "this host cannot use the address of --vip: {}",
                     error_chain(&error)
-                );
+                ),
             }
         }
         tokio::select! { biased;
             changed = leadership.changed() => if changed.is_err() { return },
+            () = table.removed() => written = None,
             _ = ticks.tick(), if now.fence.is_some() => {}
         }
     }
@@ -107,7 +115,7 @@ fn rules(vip: IpAddr, port: u16, has_address: bool) -> String {
     };
     let local = if has_address { chain("output", "-101") } else { String::new() };
     format!(
-        "add table inet kontiki-vip\ndelete table inet kontiki-vip\ntable inet kontiki-vip {{\n{}{local}}}\n",
+        "add table {TABLE}\ndelete table {TABLE}\ntable {TABLE} {{\n{}{local}}}\n",
         chain("prerouting", "-101")
     )
 }

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The name of the table, with its family. Nothing else writes to it.
-const TABLE: &str = "inet kontiki-pod-network";
+pub(super) const TABLE: &str = "inet kontiki-pod-network";
 
 /// What the rules are about.
 pub(super) struct Rules<'a> {

@@ -16,13 +16,14 @@ use super::{
     link_changes::LinkChanges,
     peer::{KEY_ANNOTATION, NETWORKS_ANNOTATION, NO_NETWORKS, Peer, address},
     plan::{self, Local, Plan},
-    rules::Rules,
+    rules::{self, Rules},
     uplink::{self, Uplink},
     vxlan, wireguard,
 };
 use crate::{
     annotation::Annotation,
     command,
+    nftables::TableCheck,
     plan::Family,
     routes::{self, Device, Table},
 };
@@ -121,13 +122,18 @@ impl Service {
         if let Err(error) = &links {
             tracing::warn!("changes of interfaces are noticed late: {error}");
         }
+        let mut table = TableCheck::new(rules::TABLE);
         loop {
             self.sync(annotations).await;
+            if !self.written.rules.is_empty() {
+                table.written();
+            }
             let check_at = Instant::now() + CHECK_INTERVAL;
             loop {
                 tokio::select! { biased;
                     () = changed.notified() => break,
                     () = sleep_until(check_at) => break,
+                    () = table.removed() => break self.written.rules.clear(),
                     () = next(links.as_ref().ok()) => if self.has_new_uplink().await { break },
                 }
             }

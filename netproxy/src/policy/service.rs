@@ -14,6 +14,7 @@ use super::{Observed, PodInfo, TABLE, Table, observed::Written};
 use crate::{
     command::{self, Error as CommandError},
     metrics::METRICS,
+    nftables::TableCheck,
 };
 
 /// How often access is asked for that this node does not have: the cluster's first server of this
@@ -118,6 +119,7 @@ impl Service {
         self.watch(&watches).await;
         let mut table = Table::new();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+        let mut check = TableCheck::new(TABLE);
         let mut clean_at = None;
         while self.has_policies() {
             let started = std::time::Instant::now();
@@ -133,6 +135,7 @@ impl Service {
                 }
                 METRICS.policy_sync_duration.observe(started.elapsed().as_secs_f64());
                 METRICS.restricted_pods.set(i64::try_from(table.restricted_pods()).unwrap_or(0));
+                check.written();
                 backoff.reset();
             }
             self.observed.set_written(Written::Rules(version));
@@ -148,6 +151,7 @@ impl Service {
                     }
                 }
                 () = self.observed.changed() => {}
+                () = check.removed() => table = Table::new(),
             }
         }
         watches.stop().await;

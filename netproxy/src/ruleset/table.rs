@@ -12,6 +12,7 @@ use super::{
     affinity::Affinities,
     names::{Chain, Group, Key, Map, Value},
     structure::{DefinedObjects, Networks, TABLE, frame},
+    transaction::{Difference, Transaction},
 };
 use crate::plan::{Backend, Endpoint, Family, Frontend, Protocol, Route, Slots, SlotsPolicy};
 
@@ -34,8 +35,8 @@ pub struct Flow {
 /// A transaction and its consequences.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// For `nft -f -`; empty if there is nothing to do.
-    pub text: String,
+    /// What the kernel has to do.
+    pub transaction: Transaction,
     /// Flows to delete after the transaction.
     pub stale_flows: BTreeSet<Flow>,
 }
@@ -59,13 +60,6 @@ pub struct Table {
 struct Element {
     owner: ObjectKey,
     value: Value,
-}
-
-/// Removed and added elements. A changed element is both.
-#[derive(Debug, Default)]
-struct Difference {
-    removed: BTreeMap<Map, Vec<Key>>,
-    added: BTreeMap<Map, Vec<(Key, Value)>>,
 }
 
 /// A route with the slots of its endpoints.
@@ -112,7 +106,7 @@ impl Table {
             changes.stale_flows.clear();
         }
         self.change_addresses([hairpins, nodes, balancers], &mut difference);
-        changes.text = self.text(&difference);
+        changes.transaction = self.transaction(&difference);
         changes
     }
 
@@ -211,7 +205,7 @@ impl Table {
     }
 
     /// The commands for a difference, after the definitions of missing chains and maps.
-    fn text(&mut self, difference: &Difference) -> String {
+    fn transaction(&mut self, difference: &Difference) -> Transaction {
         let mut text = String::new();
         let affinities = std::mem::take(&mut self.affinities);
         if std::mem::take(&mut self.is_fresh) {
@@ -225,6 +219,7 @@ impl Table {
                 }
             }
         }
+        let batch = text.is_empty().then(|| difference.batch()).flatten();
         for (map, keys) in &difference.removed {
             commands(&mut text, "delete", *map, keys.iter().map(Key::to_string));
         }
@@ -241,7 +236,7 @@ impl Table {
                 _ => None,
             }
         });
-        text
+        Transaction { text, batch }
     }
 }
 

@@ -5,6 +5,7 @@
 mod announce;
 mod cases;
 mod dns_fallback;
+mod netlink;
 mod node;
 mod pod_network;
 mod policies;

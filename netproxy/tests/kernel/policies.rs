@@ -3,7 +3,6 @@
 use std::{
     io::{BufRead, BufReader, Write},
     net::{SocketAddr, TcpStream, UdpSocket},
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -17,7 +16,7 @@ use crate::{
     cases::{self, Check, Step},
     node,
     policy_world::{PODS, PolicyWorld, address, connect, place, reaches, run},
-    world::{World, inside, tell, within},
+    world::{World, inside, nft, tell, within},
 };
 
 /// The flows that are not as expected.
@@ -248,10 +247,7 @@ fn proxy_watches_pods_only_while_there_are_policies() {
             let watches = api.watches.lock().expect("no panics");
             watches.get(kind).is_some_and(|watch| !watch.is_closed())
         };
-        let has_table = || {
-            let output = Command::new("nft").args(["list", "tables"]).output().expect("nft starts");
-            String::from_utf8_lossy(&output.stdout).contains("kontiki-policies")
-        };
+        let has_table = || nft("list tables").contains("kontiki-policies");
         let asks = |from: &str| reaches(from, "10.42.0.3:8080".parse().unwrap(), false, false);
         node::until("policies are watched", || is_watched("networkpolicies"));
         assert!(asks("pod1") && !is_watched("pods") && !has_table());
@@ -282,6 +278,16 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         node::until("nothing is left", || !has_table() && !is_watched("pods"));
         api.push("networkpolicies", "ADDED", &policy);
         node::until("it applies again", || !asks("pod1"));
+
+        let tables = || {
+            let mut tables: Vec<_> = nft("list tables").lines().map(str::to_owned).collect();
+            tables.sort();
+            tables
+        };
+        let before = tables();
+        nft("flush ruleset");
+        node::until("flushed tables are back", || tables() == before);
+        assert!(!asks("pod1") && world.ask("node", "10.43.0.7:80").is_ok());
         runtime.block_on(tasks.stop());
         assert!(!asks("pod1"), "rules live on");
     });

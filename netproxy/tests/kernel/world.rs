@@ -13,8 +13,9 @@ use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use kontiki_api::typed::Object;
 use kontiki_client::ObjectKey;
 use kontiki_netproxy::{
-    command, conntrack,
+    conntrack,
     firewall::Firewall,
+    nftables::Netlink,
     plan,
     ruleset::{Affinities, Changes, Networks, Table},
 };
@@ -67,6 +68,8 @@ pub(crate) struct World {
     table: Table,
     objects: Vec<(String, String, Vec<String>)>,
     runtime: tokio::runtime::Runtime,
+    /// How many transactions were sent over netlink; `None` leaves all to `nft`.
+    pub(crate) batches: Option<usize>,
 }
 
 /// The node is in the namespace of this process. Pods and the outside have named namespaces below a
@@ -109,7 +112,8 @@ impl World {
             serve(place, PORT);
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        World { table: new_table(), objects: Vec::new(), runtime: runtime.expect("a runtime") }
+        let runtime = runtime.expect("a runtime");
+        World { table: new_table(), objects: Vec::new(), runtime, batches: Some(0) }
     }
 
     /// Puts a service with these endpoints (`address` or `address@node`) into the kernel.
@@ -180,12 +184,15 @@ impl World {
         object.expect("it was applied").2 = endpoints;
     }
 
-    fn commit(&self, changes: Changes) {
+    fn commit(&mut self, mut changes: Changes) {
+        match &mut self.batches {
+            Some(count) => *count += usize::from(changes.transaction.batch.is_some()),
+            None => changes.transaction.batch = None,
+        }
         self.runtime.block_on(async {
-            if !changes.text.is_empty() {
-                let applied = command::run("nft", &["-f", "-"], &changes.text).await;
-                applied.unwrap_or_else(|error| panic!("{error}\n{}", changes.text));
-            }
+            let text = changes.transaction.text.clone();
+            let committed = changes.transaction.commit(&mut Netlink::default()).await;
+            committed.unwrap_or_else(|error| panic!("{error:?}\n{text}"));
             conntrack::delete(changes.stale_flows).await.expect("conntrack is installed");
         });
     }
@@ -347,4 +354,11 @@ pub(crate) fn serve(place: &str, port: u16) {
             let _ = socket.send_to(format!("{name} {}\n", source(peer)).as_bytes(), peer);
         }
     });
+}
+
+/// Runs `nft`, and returns what it prints.
+pub(crate) fn nft(command: &str) -> String {
+    let output = Command::new("nft").arg(command).output().expect("nft starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }

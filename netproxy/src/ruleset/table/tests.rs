@@ -44,7 +44,7 @@ fn table() -> Table {
 }
 
 fn check(table: &mut Table, services: Vec<(ObjectKey, Vec<Route>)>, expected: &Expect) {
-    expected.assert_eq(&table.change(services, &[], &[], &[]).text);
+    expected.assert_eq(&table.change(services, &[], &[], &[]).transaction.text);
 }
 
 #[test]
@@ -186,13 +186,13 @@ fn hairpin_and_node_sets_are_updated() {
         add element inet kontiki hairpin4 { 10.42.1.2 . 10.42.1.2 }
         add element inet kontiki nodes4 { 10.99.0.11 }
     "#]]
-    .assert_eq(&changes.text);
+    .assert_eq(&changes.transaction.text);
     let changes = table.change([], &[two], &[[10, 99, 0, 11].into()], &[]);
     expect![[r#"
         delete element inet kontiki hairpin4 { 10.42.1.2 . 10.42.1.2 }
         add element inet kontiki hairpin4 { 10.42.1.3 . 10.42.1.3 }
     "#]]
-    .assert_eq(&changes.text);
+    .assert_eq(&changes.transaction.text);
 }
 
 #[test]
