@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use http::Request;
 use hyper::{
     body::Incoming,
@@ -155,9 +156,11 @@ async fn serve_until<C: Future>(
     closing: impl Future,
     close: impl FnOnce(Pin<&mut C>),
 ) {
+    // It is polled only when it was woken, and not twice for each request: that takes shared locks.
+    let mut closing = FuturesUnordered::from_iter([closing]);
     tokio::select! { biased;
         _ = served.as_mut() => return,
-        _ = closing => close(served.as_mut()),
+        _ = closing.next() => close(served.as_mut()),
     }
     let _ = timeout(DRAIN_MAX, served).await;
 }
