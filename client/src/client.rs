@@ -24,7 +24,7 @@ pub use self::{
     options::{DeleteOptions, ListOptions, Patch, Propagation},
     paths::{collection, escape, path, segment},
 };
-use crate::{Body, Error, ObjectKey, Unreadable};
+use crate::{Body, Error, ObjectKey, Unreadable, metrics};
 
 /// The header of a response to a write that carries the store's revision.
 pub const REVISION_HEADER: &str = "kontiki-revision";
@@ -128,7 +128,12 @@ impl Client {
         B::Error: Into<BoxError>,
     {
         let bookmarks = Some(PromptBookmarks { every: BOOKMARK_INTERVAL });
-        Client { bookmarks, ..Client::new(service) }
+        let service = Client::new(service).service;
+        let counted = tower::service_fn(move |request: Request<Body>| {
+            let method = request.method().clone();
+            metrics::counted(metrics::IN_PROCESS, method, service.clone().oneshot(request))
+        });
+        Client { service: BoxCloneSyncService::new(counted), fence: None, bookmarks }
     }
 
     /// Sends a request as it is, for what the other methods do not cover.

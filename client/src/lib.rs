@@ -12,6 +12,7 @@ pub mod error;
 pub mod events;
 pub mod informer;
 pub mod leadership;
+mod metrics;
 mod object_key;
 pub mod store;
 pub mod transport;
