@@ -22,6 +22,9 @@ use crate::{
     resources::{reserved::Reserved, swap::SwapBehavior},
 };
 
+/// The file in the data directory that holds space for the case of a full disk.
+pub const RESERVED_SPACE_FILE: &str = "reserved-space";
+
 /// Options of the kubelet. [`Options::new`] fills in the defaults of Kubernetes.
 #[derive(Clone, Debug)]
 pub struct Options {

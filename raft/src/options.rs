@@ -45,6 +45,9 @@ pub struct Tuning {
     /// Bytes that are kept free on the disk of the data folder by refusing puts; `None` is a
     /// twentieth of the disk, at most one GiB.
     pub disk_reserve: Option<u64>,
+    /// A file on that disk which its owner removes when space is short. Its size counts as free, and
+    /// the store removes it if the owner does not.
+    pub spare_file: Option<PathBuf>,
     /// The interval of checks that all members hold the same state.
     pub compare_every: Duration,
     /// Approximate size limit of the log: half of it may have to be replayed by a restart, the
@@ -75,6 +78,7 @@ impl Default for Tuning {
             version: crate::identity::PROTOCOL_VERSION,
             level: crate::identity::DATA_LEVEL,
             disk_reserve: None,
+            spare_file: None,
             compare_every: Duration::from_secs(300),
             log_bytes: 512 << 20,
             retention: Retention::default(),

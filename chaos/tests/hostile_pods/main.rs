@@ -21,13 +21,14 @@ use tokio::time::sleep;
 use stage::{SERVER, Stage, WORKER, number, poll};
 
 /// Node, pod, what it does, the resource for which it is evicted, the taint.
-const EVICTED: [[&str; 5]; 6] = [
+const EVICTED: [[&str; 5]; 7] = [
     [WORKER, "memory", "allocate", "memory", "memory-pressure"],
     [WORKER, "processes", "fork", "pids", "pid-pressure"],
     [WORKER, "layer", "write /file", "ephemeral-storage", "disk-pressure"],
     [SERVER, "store-volume", "write /data/file", "ephemeral-storage", "disk-pressure"],
     [WORKER, "inodes", "create /data", "inodes", "disk-pressure"],
     [SERVER, "store-layer", "fallocate /file", "ephemeral-storage", "disk-pressure"],
+    [SERVER, "store-again", "fallocate /data/file", "ephemeral-storage", "disk-pressure"],
 ];
 
 #[test]
@@ -57,7 +58,13 @@ async fn run(cluster: &Cluster) -> Result<()> {
     stage.delete(&pod).await?;
     for [node, name, arguments, resource, taint] in EVICTED {
         let pod = stage.prepare(node, name, arguments).await?;
-        stage.measure(node, name, is_evicted(&stage, &pod, node, resource, taint)).await?;
+        let evicted = is_evicted(&stage, &pod, node, resource, taint);
+        stage.measure(node, name, evicted).await?;
+        let log = fs::read_to_string(cluster.lab().host(SERVER)?.disk().join("kontiki.log"))?;
+        ensure!(
+            !log.contains("the disk of the data folder is full"),
+            "{name}: the store has no space"
+        );
     }
     for name in ["ports", "connections"] {
         let pod = stage

@@ -56,9 +56,12 @@ fn write(mut file: File) {
     }
 }
 
-/// Takes all free space at once.
+/// Takes all free space at once, and what becomes free.
 fn preallocate(file: &File) {
-    fallocate(file.as_raw_fd(), 0, 0, 2 << 30);
+    for _ in 0..1000 {
+        fallocate(file.as_raw_fd(), 0, 0, 2 << 30);
+        sleep(Duration::from_millis(10));
+    }
 }
 
 /// With UDP, which takes entries fastest: from all ports to some ports of an address.

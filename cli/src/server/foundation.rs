@@ -13,6 +13,7 @@ use kontiki_base::{
     tasks::{Tasks, error_chain},
     tls::{Credentials, Roots},
 };
+use kontiki_kubelet::options::RESERVED_SPACE_FILE;
 use kontiki_netproxy::plan::Family;
 use kontiki_raft::{PeerTls, Start, Store, Timing, Tuning};
 use tokio::{net::TcpListener, time::timeout};
@@ -242,6 +243,7 @@ fn store_options(
             snapshot_rate: config.snapshot_rate,
             cluster_version_max: config.cluster_version,
             retention: config.retention,
+            spare_file: Some(config.common.data_dir.join("kubelet").join(RESERVED_SPACE_FILE)),
             ..Tuning::default()
         },
     }

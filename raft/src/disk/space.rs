@@ -9,7 +9,13 @@
 //! The reserve is for deletions, compactions and flushes: without free space RocksDB could not
 //! merge tables, and so not free any.
 
-use std::{io, path::Path, time::Duration};
+use std::{
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +28,8 @@ const START_BYTES_MIN: u64 = 4 << 20;
 const START_PAUSE: Duration = Duration::from_secs(1);
 /// Checks between two log lines about it: one line a minute.
 const START_CHECKS_PER_LOG: u32 = 60;
+/// Checks in a row that find space short before the spare file is removed.
+const SPARE_CHECKS_MAX: u32 = 3;
 
 /// The level of free space on a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -55,6 +63,39 @@ impl DiskSpace {
     /// The reserve of this disk, unless another one is configured.
     pub(crate) fn reserve(self, asked: Option<u64>) -> u64 {
         asked.unwrap_or_else(|| RESERVE_BYTES_MAX.min(self.capacity / RESERVE_SHARE))
+    }
+}
+
+/// See [`Tuning::spare_file`](crate::Tuning::spare_file).
+#[derive(Debug)]
+pub(crate) struct SpareFile {
+    path: PathBuf,
+    short_checks: AtomicU32,
+}
+
+impl SpareFile {
+    pub(crate) fn new(path: PathBuf) -> SpareFile {
+        SpareFile { path, short_checks: AtomicU32::new(0) }
+    }
+
+    /// The space of the disk that holds `folder`, with that of the file. Its owner gets some time to stop
+    /// whatever fills the disk, which would take the file's space as well.
+    pub(crate) fn space_with_it(
+        &self,
+        folder: &Path,
+        reserve: Option<u64>,
+    ) -> io::Result<DiskSpace> {
+        let device = folder.metadata()?.dev();
+        let file = self.path.metadata().ok().filter(|file| file.dev() == device);
+        let space = DiskSpace::of(folder)?;
+        let Some(file) = file.filter(|_| space.available < space.reserve(reserve)) else {
+            self.short_checks.store(0, Relaxed);
+            return Ok(space);
+        };
+        if self.short_checks.fetch_add(1, Relaxed) + 1 >= SPARE_CHECKS_MAX {
+            let _ = fs::remove_file(&self.path);
+        }
+        Ok(DiskSpace { available: space.available + file.blocks() * 512, ..space })
     }
 }
 
@@ -119,6 +160,19 @@ mod tests {
                 Critical, Enough
             ]
         );
+    }
+
+    #[test]
+    fn spare_file_is_removed_only_when_space_stays_short() {
+        let folder = tempfile::tempdir().unwrap();
+        let spare = SpareFile::new(folder.path().join("spare"));
+        fs::write(&spare.path, "x").unwrap();
+        let (short, enough) = (u64::MAX, 0);
+        let stays = [short, short, enough, short, short, short].map(|reserve| {
+            spare.space_with_it(folder.path(), Some(reserve)).unwrap();
+            spare.path.exists()
+        });
+        assert_eq!(stays, [true, true, true, true, true, false]);
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod voters;
 
 use std::{
     collections::BTreeMap,
-    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +23,8 @@ use kontiki_base::CancellationToken;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use self::{decisions::VoterHealth, own_disk::SpaceProbe};
+use self::decisions::VoterHealth;
+pub(super) use self::own_disk::SpaceProbe;
 use super::Inner;
 use crate::{
     disk::SpaceLevel,
@@ -88,20 +88,18 @@ impl Health {
 /// Checks the members' health until shutdown.
 pub(super) async fn run(
     inner: Arc<Inner>,
-    folder: PathBuf,
-    reserve: Option<u64>,
+    mut probe: SpaceProbe,
     lease: Duration,
     shutdown: CancellationToken,
 ) {
     let mut voters: BTreeMap<MemberId, VoterHealth> = BTreeMap::new();
     let mut last_handover: Option<Instant> = None;
-    let mut probe = SpaceProbe::new(folder);
     loop {
         tokio::select! { biased;
             () = shutdown.cancelled() => return,
             () = sleep(CHECK_EVERY) => {}
         }
-        inner.check_own_disk(probe.read().await, reserve, lease);
+        inner.check_own_disk(probe.read().await, probe.reserve, lease);
         if inner.leadership.borrow().fence.is_none() {
             voters.clear();
             inner.health.refuses_puts.store(false, Ordering::Relaxed);

@@ -264,7 +264,7 @@ fn start_maintenance(inner: &Arc<Inner>, options: &Options, tasks: &Tasks) {
         .spawn(TaskKind::vital("compactor"), compactor::run(inner.state.clone(), tasks.shutdown()));
     let alarm = inner.state.db().alarm();
     tasks.spawn(TaskKind::vital("state's disk"), stop_on_corruption(alarm, tasks.shutdown()));
-    let (folder, reserve) = (options.data_dir.clone(), options.tuning.disk_reserve);
+    let probe = health::SpaceProbe::new(options.data_dir.clone(), &options.tuning);
     let lease = options.timing.election_max;
     let (isolation, shutdown) = (super::isolation::run(inner.clone(), lease), tasks.shutdown());
     tasks.spawn_infallible(TaskKind::vital("isolation"), async move {
@@ -272,7 +272,7 @@ fn start_maintenance(inner: &Arc<Inner>, options: &Options, tasks: &Tasks) {
     });
     tasks.spawn_infallible(
         TaskKind::vital("health"),
-        health::run(inner.clone(), folder, reserve, lease, tasks.shutdown()),
+        health::run(inner.clone(), probe, lease, tasks.shutdown()),
     );
     tasks.spawn_infallible(
         TaskKind::vital("log's bound"),

@@ -1,6 +1,7 @@
 //! Keeps pods from taking the last free space of the disk. An ordinary eviction takes seconds, in
 //! which a pod can write gigabytes, and containerd needs space to carry it out. So below a minimum
-//! the kubelet kills pods itself, and then gives up a file that reserves some space.
+//! the kubelet kills pods itself, and then gives up a file that reserves some space. A store
+//! counts that file as free, so it goes on accepting writes meanwhile.
 
 use std::{
     fs::File,
@@ -12,7 +13,7 @@ use std::{
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, FsWord, fallocate};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
@@ -27,7 +28,7 @@ use crate::{
         cgroups, disk_usage,
         pressure::{Availability, Signal, Threshold, ThresholdValue},
     },
-    options::Options,
+    options::{Options, RESERVED_SPACE_FILE},
     pod::{spec::PodExt, worker_state::Eviction},
     resources::cgroup::pod_cgroup,
 };
@@ -36,6 +37,8 @@ const SIGNAL: Signal = Signal::NodeFsAvailable;
 /// Shortest and longest time between two checks. With `fallocate` a pod takes any amount at once.
 const CHECK_MIN: Duration = Duration::from_millis(20);
 const CHECK_MAX: Duration = Duration::from_secs(1);
+/// The longest time on the disk of a store, which cannot write new files until the next check.
+const CHECK_MAX_WITH_STORE: Duration = Duration::from_millis(200);
 /// How long the space of killed pods may take to be free.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for containerd to remove containers.
@@ -53,7 +56,10 @@ pub(super) async fn guard(evictions: &Evictions) {
     if !has_store && hard.is_none() {
         return;
     }
-    let (file, mut is_reserved) = (data_dir.join("reserved-space"), false);
+    let (file, mut reserved) = (data_dir.join(RESERVED_SPACE_FILE), 0);
+    let pause_max = if has_store { CHECK_MAX_WITH_STORE } else { CHECK_MAX };
+    // A large file would take memory there.
+    let holds_store_space = has_store && !is_in_memory(data_dir);
     // The space that killed pods still have, and when it should be free.
     let (mut expected, mut expected_until) = (0, Instant::now());
     loop {
@@ -62,19 +68,23 @@ pub(super) async fn guard(evictions: &Evictions) {
         if disk.available >= least || expected_until < Instant::now() {
             expected = 0;
         }
-        let mut pause = time_to_use(SIGNAL, disk.available.saturating_sub(least));
+        let pause = time_to_use(SIGNAL, disk.available.saturating_sub(least));
         if disk.available + expected < least {
             let freed = kill_pods(evictions, disk, least, expected).await;
             (expected, expected_until) =
                 (expected + freed.unwrap_or(0), Instant::now() + RECLAIM_TIMEOUT);
             let _ = tokio::fs::remove_file(&file).await;
-            is_reserved = false;
-            pause = if freed.is_some() { pause } else { CHECK_MAX };
-        } else if !is_reserved && disk.available > least + 4 * RESERVED_BYTES {
-            reserve(file.clone()).await;
-            is_reserved = true;
+            reserved = 0;
+            if freed.is_none() {
+                sleep(CHECK_MAX).await;
+            }
+        } else if let Some(bytes) = reservation(disk.available, least, holds_store_space)
+            && bytes > reserved
+        {
+            reserve(file.clone(), bytes).await;
+            reserved = bytes;
         }
-        sleep(pause.clamp(CHECK_MIN, CHECK_MAX)).await;
+        sleep(pause.clamp(CHECK_MIN, pause_max)).await;
     }
 }
 
@@ -88,9 +98,22 @@ fn minimum(capacity: u64, has_store: bool, hard: Option<&Threshold>) -> u64 {
     }
 }
 
-async fn reserve(path: PathBuf) {
+/// How large the file can be without bringing the disk near a threshold. For a store it is one and a half
+/// times its reserve.
+fn reservation(available: u64, least: u64, for_store: bool) -> Option<u64> {
+    let large = (least / 4 * 3).max(RESERVED_BYTES);
+    let sizes = [Some(large).filter(|_| for_store), Some(RESERVED_BYTES)];
+    sizes.into_iter().flatten().find(|bytes| available > least + 4 * bytes)
+}
+
+fn is_in_memory(path: &Path) -> bool {
+    const TMPFS_MAGIC: FsWord = 0x0102_1994;
+    rustix::fs::statfs(path).is_ok_and(|facts| facts.f_type == TMPFS_MAGIC)
+}
+
+async fn reserve(path: PathBuf, bytes: u64) {
     let allocate = move || -> std::io::Result<()> {
-        Ok(fallocate(File::create(path)?, FallocateFlags::empty(), 0, RESERVED_BYTES)?)
+        Ok(fallocate(File::create(path)?, FallocateFlags::empty(), 0, bytes)?)
     };
     if let Ok(Err(error)) = spawn_blocking(allocate).await {
         tracing::info!("cannot reserve space for the case of a full disk: {error}");
@@ -174,6 +197,19 @@ mod tests {
             (1 << 40, false, Some(&hard), 512 << 20),
         ] {
             assert_eq!(minimum(capacity, has_store, hard), expected);
+        }
+    }
+
+    #[test]
+    fn space_is_reserved_only_while_there_is_enough() {
+        for (available, for_store, expected) in [
+            (9000, true, Some(1536)),
+            (9000, false, Some(16)),
+            (8000, true, Some(16)),
+            (2100, true, None),
+        ] {
+            let bytes = reservation(available << 20, 2 << 30, for_store);
+            assert_eq!(bytes.map(|bytes| bytes >> 20), expected, "{available}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! Checking this member's own disk.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use tokio::{
@@ -10,8 +10,9 @@ use tokio::{
 
 use super::Inner;
 use crate::{
-    disk::space::{self, DiskSpace},
+    disk::space::{self, DiskSpace, SpareFile},
     metrics,
+    options::Tuning,
     peer::MemberHealth,
     runtime::blocking,
 };
@@ -20,23 +21,28 @@ use crate::{
 const PROBE_MAX: Duration = Duration::from_millis(200);
 
 /// Reads the free space of a disk that may hang.
-pub(super) struct SpaceProbe {
+pub(in crate::store) struct SpaceProbe {
     folder: PathBuf,
+    pub(super) reserve: Option<u64>,
+    spare: Option<Arc<SpareFile>>,
     /// A reading that has not returned: no other one is started.
     pending: Option<BoxFuture<'static, Result<Option<DiskSpace>, JoinError>>>,
 }
 
 impl SpaceProbe {
-    pub(super) fn new(folder: PathBuf) -> SpaceProbe {
-        SpaceProbe { folder, pending: None }
+    pub(in crate::store) fn new(folder: PathBuf, tuning: &Tuning) -> SpaceProbe {
+        let spare = tuning.spare_file.clone().map(|path| Arc::new(SpareFile::new(path)));
+        SpaceProbe { folder, reserve: tuning.disk_reserve, spare, pending: None }
     }
 
     /// The space now; `None` if it cannot be read in time.
     pub(super) async fn read(&mut self) -> Option<DiskSpace> {
-        let folder = self.folder.clone();
-        let reading = self
-            .pending
-            .get_or_insert_with(|| Box::pin(blocking(move || DiskSpace::of(&folder).ok())));
+        let (folder, reserve, spare) = (self.folder.clone(), self.reserve, self.spare.clone());
+        let read = move || match spare {
+            Some(spare) => spare.space_with_it(&folder, reserve).ok(),
+            None => DiskSpace::of(&folder).ok(),
+        };
+        let reading = self.pending.get_or_insert_with(|| Box::pin(blocking(read)));
         let read = timeout(PROBE_MAX, reading).await.ok()?;
         self.pending = None;
         read.ok().flatten()
