@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
-use kontiki_api::Object;
+use kontiki_api::{Object, quota::is_extended_resource};
+use kontiki_client::ObjectKey;
 use parking_lot::Mutex;
 
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
         spec::{PodExt, is_terminal},
         worker_state::Eviction,
     },
-    resources::{Amounts, fit, huge_pages, resizable},
+    resources::{Amounts, fit, huge_pages, quantity, resizable},
 };
 
 /// The pods whose admission or resize waits for resources, by uid.
@@ -74,7 +75,22 @@ fn allocatable(context: &Context) -> Amounts {
     ];
     let mut all = huge_pages::amounts(huge_pages::of_this_machine());
     all.extend(plain.map(|(name, amount)| (name.to_owned(), amount)));
+    all.extend(advertised(context));
     all
+}
+
+/// The extended resources that an administrator has put into the node's status. Those of device plugins
+/// are checked when their devices are chosen.
+fn advertised(context: &Context) -> Amounts {
+    let node = context.nodes.get(&ObjectKey::new("", &context.options.node_name));
+    let capacity = node.iter().filter_map(|node| node.status.as_ref()?.capacity.as_ref()).flatten();
+    let devices = context.devices.amounts();
+    capacity
+        .filter(|(name, _)| is_extended_resource(name) && !devices.contains_key(*name))
+        .filter_map(|(name, amount)| Some((name.clone(), quantity::value(&amount.0)?)))
+        // That is what remains of a resource that was withdrawn, which a DRA driver may have now.
+        .filter(|(_, amount)| *amount > 0)
+        .collect()
 }
 
 /// Decides about a pod that is new to this kubelet. One that `has_run` under an earlier kubelet

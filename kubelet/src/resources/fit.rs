@@ -1,11 +1,12 @@
 //! Whether a pod fits on a node next to other pods, and which of them a critical pod preempts. Pure.
 
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::quota::is_extended_resource;
 
 use super::{Amounts, amount, demand, huge_pages, qos_class};
 use crate::{node::pressure::is_critical, pod::spec::PodExt};
 
-/// The resources besides huge pages that are checked, in this order.
+/// The resources besides huge pages and extended ones that are checked, in this order.
 const CHECKED: [&str; 4] = ["pods", "cpu", "memory", "ephemeral-storage"];
 
 /// A resource of which a node has too little for a pod.
@@ -53,8 +54,16 @@ pub fn shortages(pod: &Pod, others: &[&Pod], allocatable: &Amounts) -> Vec<Short
         let shortage = Shortage { resource: name.to_owned(), requested, used, capacity };
         (requested > 0 && requested > capacity - used).then_some(shortage)
     };
-    let pages = own.keys().map(String::as_str).filter(|name| name.starts_with(huge_pages::PREFIX));
-    CHECKED.into_iter().chain(pages).filter_map(shortage).collect()
+    // An extended resource that the node does not know may be one of the cluster.
+    let is_checked = |name: &&str| {
+        name.starts_with(huge_pages::PREFIX)
+            || (is_extended_resource(name) && allocatable.contains_key(*name))
+    };
+    CHECKED
+        .into_iter()
+        .chain(own.keys().map(String::as_str).filter(is_checked))
+        .filter_map(shortage)
+        .collect()
 }
 
 /// The pods that a critical pod preempts: as few Guaranteed pods as possible, then as few Burstable
@@ -121,7 +130,8 @@ mod tests {
 
     fn node(pods: i64) -> Amounts {
         let all = [("pods", pods), ("cpu", 10_000), ("memory", 100), ("ephemeral-storage", 100)];
-        all.map(|(name, amount)| (name.to_owned(), amount)).into()
+        let all = all.into_iter().chain([("a.b/dongle", 1)]);
+        all.map(|(name, amount)| (name.to_owned(), amount)).collect()
     }
 
     #[test]
@@ -133,6 +143,8 @@ mod tests {
             (2, json!({ "cpu": "4001m", "memory": "1" }), "OutOfcpu OutOfmemory"),
             (2, json!({ "ephemeral-storage": "101" }), "OutOfephemeral-storage"),
             (2, json!({ "hugepages-2Mi": "2Mi" }), "OutOfhugepages-2Mi"),
+            (2, json!({ "a.b/dongle": "1" }), ""),
+            (2, json!({ "a.b/dongle": "2" }), "OutOfa.b/dongle"),
         ] {
             let lacking = shortages(&pod("new", "Burstable", &requests), &[&other], &node(pods));
             let reasons: Vec<String> = lacking.iter().map(Shortage::reason).collect();

@@ -23,6 +23,15 @@ pub fn of_this_machine() -> &'static Pools {
     &POOLS
 }
 
+/// Whether this machine has huge pages, and the cgroup controller that limits them.
+pub fn can_be_limited() -> bool {
+    let has_controller = match std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers") {
+        Ok(controllers) => controllers.split_whitespace().any(|name| name == "hugetlb"),
+        Err(_) => Path::new("/sys/fs/cgroup/hugetlb").exists(),
+    };
+    has_controller && of_this_machine().values().any(|pool| *pool > 0)
+}
+
 /// Reads the kernel's directory, which has one `hugepages-2048kB` per size.
 pub fn read(directory: &Path) -> Pools {
     let Ok(entries) = std::fs::read_dir(directory) else { return Pools::new() };

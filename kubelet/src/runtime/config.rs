@@ -31,6 +31,8 @@ pub struct ContainerdConfig<'a> {
     pub apparmor: bool,
     /// Whether containers get an SELinux label.
     pub selinux: bool,
+    /// Whether the huge page limits of containers are applied.
+    pub huge_pages: bool,
     /// Runtime handlers other than runc.
     pub handlers: &'a Handlers,
     /// Has the credentials of registries.
@@ -50,6 +52,8 @@ impl ContainerdConfig<'_> {
         let (dir, state) = (self.dir.display(), self.state.display());
         let oom_score = if self.lowers_oom_scores { OWN_OOM_SCORE } else { 0 };
         let restrict = !self.lowers_oom_scores;
+        let huge_pages =
+            if self.huge_pages { "  disable_hugetlb_controller = false\n" } else { "" };
         let handler = |(name, program): (&String, &std::path::PathBuf)| {
             handlers::render(name, program, self.state)
         };
@@ -65,7 +69,7 @@ oom_score = {oom_score}
   restrict_oom_score_adj = {restrict}
   netns_mounts_under_state_dir = true
   disable_apparmor = {disable_apparmor}
-{selinux}  enable_cdi = true
+{selinux}{huge_pages}  enable_cdi = true
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
   [plugins."io.containerd.grpc.v1.cri".cni]
@@ -148,6 +152,7 @@ mod tests {
                 cni_conf_dir,
                 apparmor: false,
                 selinux: true,
+                huge_pages: true,
                 handlers: &Handlers::new(),
                 registries: &Registries::default(),
             };
@@ -155,6 +160,7 @@ mod tests {
             let lines: Vec<&str> = text.lines().map(str::trim).collect();
             for line in expected.into_iter().chain([
                 "enable_selinux = true",
+                "disable_hugetlb_controller = false",
                 "state = \"/run/data\"",
                 "root = \"/data/root\"",
             ]) {

@@ -31,6 +31,7 @@ use tokio::{
 use crate::{
     async_fd,
     options::Options,
+    resources::huge_pages,
     runtime::{
         Runtime, cni_plugins,
         config::ContainerdConfig,
@@ -220,6 +221,7 @@ impl Containerd {
             cni_conf_dir: &self.cni_conf_dir,
             apparmor: apparmor_is_enabled(),
             selinux: self.options.selinux,
+            huge_pages: huge_pages::can_be_limited(),
             handlers: &self.handlers(),
             registries: &self.options.registries,
         }
