@@ -3,6 +3,9 @@
 //! Requests go to one server over one HTTP/2 connection until it fails, and then to the next. The
 //! connection is probed, because a server that lost power closes nothing: a dead connection is
 //! detected within [`PROBE_INTERVAL`] plus [`PROBE_TIMEOUT`], even if it only has idle watches.
+//!
+//! A server has also failed if it answers 503, or 401: with a wrong clock it takes valid credentials
+//! for expired ones.
 
 mod route;
 
@@ -168,12 +171,16 @@ impl FailOver {
         body: Bytes,
     ) -> Result<Response<Incoming>, BoxError> {
         let repeatable = matches!(parts.method, Method::GET | Method::HEAD);
-        let mut failures = Vec::new();
+        let (mut failures, mut unauthorized) = (Vec::new(), None);
         let servers = self.servers.in_order();
         let last = servers.len().saturating_sub(1);
         for (attempt, (index, server)) in servers.into_iter().enumerate() {
             let request = addressed(&parts, &server, &self.route, body.clone())?;
             match self.http.request(request).await {
+                Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
+                    failures.push(format!("{server}: unauthorized"));
+                    unauthorized = Some(response);
+                }
                 Ok(response) => {
                     if response.status() == StatusCode::SERVICE_UNAVAILABLE && attempt < last {
                         failures.push(format!("{server}: not ready"));
@@ -190,12 +197,12 @@ impl FailOver {
                         // It may have been executed, so the caller decides. Later requests use the
                         // next server.
                         self.servers.prefer(index + 1);
-                        break;
+                        return Err(failures.join("; ").into());
                     }
                 }
             }
         }
-        Err(failures.join("; ").into())
+        unauthorized.ok_or_else(|| failures.join("; ").into())
     }
 }
 

@@ -5,7 +5,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use http_body_util::Full;
-use hyper::{Request, Response, body::Incoming, service::service_fn};
+use hyper::{Request, Response, StatusCode, body::Incoming, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kontiki_api::k8s_openapi::api::core::v1::ConfigMap;
 use kontiki_base::{
@@ -14,8 +14,11 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Roots},
 };
-use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_client::{Client, ConnectOptions, Error, ServerList};
 use tokio::net::TcpListener;
+
+/// The name of a server that answers 401.
+const UNAUTHORIZED: &str = "unauthorized";
 
 struct Cluster {
     authority: Authority,
@@ -85,7 +88,11 @@ async fn respond(
     _: Request<Incoming>,
 ) -> Result<Response<Full<bytes::Bytes>>, std::convert::Infallible> {
     let body = format!(r#"{{"metadata":{{"name":"{name}","resourceVersion":"7"}}}}"#);
-    Ok(Response::new(Full::from(body)))
+    let mut response = Response::new(Full::from(body));
+    if name == UNAUTHORIZED {
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+    }
+    Ok(response)
 }
 
 #[tokio::test]
@@ -120,6 +127,26 @@ async fn unsent_write_fails_over() {
     let written = client.create(&object).await.unwrap();
     assert_eq!(written.object.metadata.name.as_deref(), Some("second"));
     assert_eq!(written.revision, 7);
+    cluster.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn credentials_are_refused_only_if_no_server_accepts_them() {
+    let cluster = Cluster::new();
+    let (refusing, _refusing_power) = cluster.server(UNAUTHORIZED).await;
+    let (accepting, power) = cluster.server("accepting").await;
+    let mut object = ConfigMap::default();
+    object.metadata.namespace = Some("a".to_owned());
+    // Each client begins with a random server.
+    for _ in 0..20 {
+        let written = cluster.client(&[refusing, accepting]).create(&object).await.unwrap();
+        assert_eq!(written.object.metadata.name.as_deref(), Some("accepting"));
+    }
+    power.cancel();
+    for servers in [[refusing, accepting], [refusing, refusing]] {
+        let error = cluster.client(&servers).get::<ConfigMap>("a", "x").await.unwrap_err();
+        assert!(matches!(error, Error::Api { code: 401, .. }), "{error}");
+    }
     cluster.tasks.stop().await;
 }
 
