@@ -5,7 +5,7 @@ use std::{
     convert::Infallible,
     future::Future,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
 
@@ -244,39 +244,45 @@ struct Port {
 }
 
 /// A client's connection.
-#[derive(Clone)]
 struct Connection {
-    peer: Arc<Peer>,
-    /// The user of its certificate, and its validity.
-    certificate: Option<(Arc<UserInfo>, Validity)>,
+    peer: Peer,
+    /// The user of its certificate, and its validity, once it has been verified.
+    verified: OnceLock<(Arc<UserInfo>, Validity)>,
 }
 
-impl Port {
-    fn user_of(&self, peer: &Peer) -> Option<(Arc<UserInfo>, Validity)> {
-        let chain = &peer.certificates.as_ref()?.0;
-        let validity = verify_client(chain, &self.client_roots, UnixTime::now()).ok()?;
-        Some((Arc::new(certificate::user_of(chain.first()?)?), validity))
+impl Connection {
+    /// The user of its certificate, if that is valid now. A failed verification is repeated: this
+    /// server's clock may have been wrong.
+    fn user(&self, roots: &RootCertStore, now: UnixTime) -> Option<Arc<UserInfo>> {
+        let (user, validity) = match self.verified.get() {
+            Some(verified) => verified,
+            None => {
+                let chain = &self.peer.certificates.as_ref()?.0;
+                let validity = verify_client(chain, roots, now).ok()?;
+                let user = Arc::new(certificate::user_of(chain.first()?)?);
+                self.verified.get_or_init(|| (user, validity))
+            }
+        };
+        validity.contains(now).then(|| user.clone())
     }
 }
 
 impl https::Serve for Port {
-    type Connection = Connection;
+    type Connection = Arc<Connection>;
     type Body = Body;
 
-    fn connected(&self, peer: Peer) -> Connection {
-        Connection { certificate: self.user_of(&peer), peer: Arc::new(peer) }
+    fn connected(&self, peer: Peer) -> Arc<Connection> {
+        Arc::new(Connection { peer, verified: OnceLock::new() })
     }
 
     async fn handle(
         self: Arc<Self>,
-        connection: Connection,
+        connection: Arc<Connection>,
         mut request: Request<RequestBody>,
     ) -> Response<Body> {
         connection.peer.introduce(request.extensions_mut());
-        let certificate = connection.certificate;
-        let certificate = certificate.filter(|(_, validity)| validity.contains(UnixTime::now()));
-        let source = Source::Network { certificate: certificate.map(|(user, _)| user) };
-        handle(self.state.clone(), source, request).await
+        let certificate = connection.user(&self.client_roots, UnixTime::now());
+        handle(self.state.clone(), Source::Network { certificate }, request).await
     }
 }
 
@@ -329,5 +335,37 @@ fn authentication(options: &Options) -> authn::Settings<'_> {
         anonymous: options.anonymous_auth
             && !options.authorization_modes.contains(&Mode::AlwaysAllow),
         client_roots: options.cluster_roots.store().ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use kontiki_base::{
+        pki::{Authority, CertificateRequest, LEAF_LIFETIME},
+        tls::peer::{PeerAddress, PeerCertificates},
+    };
+
+    use super::*;
+
+    #[test]
+    fn connection_opened_with_a_wrong_clock_works_once_it_is_corrected() {
+        let authority = Authority::generate("test").unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(tls::certificates(&authority.certificate_pem).unwrap());
+        let identity = authority.issue(&CertificateRequest::client("ann", None)).unwrap();
+        let chain = tls::certificates(&identity.chain_pem).unwrap();
+        let peer = Peer {
+            address: PeerAddress(([127, 0, 0, 1], 1).into()),
+            certificates: Some(PeerCertificates(chain.into())),
+        };
+        let connection = Connection { peer, verified: OnceLock::new() };
+        let now = Duration::from_secs(UnixTime::now().as_secs());
+        let later = now + 2 * LEAF_LIFETIME;
+        for (time, expected) in [(later, None), (now, Some("ann")), (later, None)] {
+            let user = connection.user(&roots, UnixTime::since_unix_epoch(time));
+            assert_eq!(user.as_ref().map(|user| user.name.as_str()), expected);
+        }
     }
 }

@@ -8,8 +8,9 @@ use kontiki_base::{backoff::Backoff, pki::LEAF_LIFETIME};
 
 use crate::pki;
 
-/// The longest sleep between checks of the time: clocks are adjusted, and machines are suspended.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+/// The longest sleep between checks of the time. A server that started with its clock far behind has
+/// expired certificates from the moment the clock is corrected.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Shortest and longest time between failed attempts. A third of the lifetime is left for them.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
@@ -97,6 +98,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn certificates_are_renewed_after_two_thirds_of_their_lifetime() {
         assert_eq!(renewals(30 * HOUR, 90 * HOUR, &[]).await, [20, 40, 60, 80]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn certificates_are_renewed_soon_after_the_clock_is_set_forward() {
+        let began = Instant::now();
+        let clock = || if began.elapsed().is_zero() { start() } else { start() + 100 * HOUR };
+        let mut attempts = 0;
+        let renew = || {
+            attempts += 1;
+            std::future::ready(Ok(Timestamp::MAX))
+        };
+        timeout(HOUR / 60, keep(clock, start() + 20 * HOUR, renew)).await.unwrap_err();
+        assert_eq!(attempts, 1);
     }
 
     #[tokio::test(start_paused = true)]

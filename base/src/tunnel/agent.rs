@@ -91,12 +91,11 @@ impl Error {
     /// The delay before the next attempt.
     fn delay(&self, backoff: &mut Backoff) -> Duration {
         match self {
-            // Servers that are starting answer 503, full ones 429.
-            Error::Refused(status)
-                if status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS =>
-            {
-                RETRY_UNSUPPORTED
+            // Servers that are starting answer 503, full ones 429, those with a wrong clock 401.
+            Error::Refused(StatusCode::TOO_MANY_REQUESTS | StatusCode::UNAUTHORIZED) => {
+                backoff.next_delay()
             }
+            Error::Refused(status) if status.is_client_error() => RETRY_UNSUPPORTED,
             _ => backoff.next_delay(),
         }
     }
@@ -307,4 +306,19 @@ async fn open_destination(
         })
         .map_err(|error| Refusal::of_error(&error))?;
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_servers_without_tunnels_are_left_alone_for_long() {
+        for (code, is_long) in [(401, false), (403, true), (404, true), (429, false), (503, false)]
+        {
+            let error = Error::Refused(StatusCode::from_u16(code).unwrap());
+            let delay = error.delay(&mut Backoff::new(RETRY_FIRST, RETRY_MAX));
+            assert_eq!(delay > RETRY_MAX, is_long, "{code}");
+        }
+    }
 }
