@@ -23,6 +23,9 @@ const TOKEN_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
 /// How long to wait after a failed renewal.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
+/// The difference of clocks that API servers tolerate in tokens.
+const CLOCK_LEEWAY: SignedDuration = SignedDuration::from_mins(1);
+
 /// Why a token is not available.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -165,7 +168,7 @@ impl Tokens {
                 account: wanted.key.account.clone(),
                 source,
             })?;
-        let token = read(&answer.body, now)?;
+        let token = read(&answer.body, SignedDuration::from_secs(wanted.key.seconds), now)?;
         self.cached.lock().insert(wanted.key(), token.clone());
         Ok(token)
     }
@@ -176,7 +179,7 @@ impl Tokens {
     }
 }
 
-fn read(answer: &[u8], now: Timestamp) -> Result<Token, Error> {
+fn read(answer: &[u8], requested: SignedDuration, now: Timestamp) -> Result<Token, Error> {
     let answer: Value =
         serde_json::from_slice(answer).map_err(|_| Error::InvalidResponse("JSON object"))?;
     let status = &answer["status"];
@@ -186,7 +189,28 @@ fn read(answer: &[u8], now: Timestamp) -> Result<Token, Error> {
         .and_then(|text| text.parse().ok())
         .ok_or(Error::InvalidResponse("expirationTimestamp"))?;
     let lifetime = expires_at.duration_since(now);
-    let renew_after = SignedDuration::from_secs(lifetime.as_secs() * 4 / 5).min(TOKEN_AGE_MAX);
+    let renew_after = if lifetime > requested.saturating_add(CLOCK_LEEWAY) {
+        // The clock of that server is ahead, so the others take the token for not yet valid.
+        RETRY_DELAY
+    } else {
+        SignedDuration::from_secs(lifetime.as_secs() * 4 / 5).clamp(RETRY_DELAY, TOKEN_AGE_MAX)
+    };
     let refresh_at = now.checked_add(renew_after).unwrap_or(expires_at);
     Ok(Token { token, refresh_at, expires_at })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_of_a_server_with_a_wrong_clock_are_renewed_soon() {
+        let (now, hour) = (Timestamp::UNIX_EPOCH, SignedDuration::from_hours(1));
+        for (offset, expected) in [(0, 2880), (10, 2888), (120, 30), (86_400, 30), (-86_400, 30)] {
+            let expires = (now + hour + SignedDuration::from_secs(offset)).to_string();
+            let answer = json!({ "status": { "token": "t", "expirationTimestamp": expires } });
+            let token = read(answer.to_string().as_bytes(), hour, now).unwrap();
+            assert_eq!(token.refresh_at.as_second(), expected, "a clock {offset} s ahead");
+        }
+    }
 }
