@@ -36,7 +36,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 pub use route::{Proxy, Route};
 
-use crate::{Body, Client};
+use crate::{Body, Client, metrics::counted};
 
 /// Time limit of the TCP and TLS handshakes, after which the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -176,7 +176,7 @@ impl FailOver {
         let last = servers.len().saturating_sub(1);
         for (attempt, (index, server)) in servers.into_iter().enumerate() {
             let request = addressed(&parts, &server, &self.route, body.clone())?;
-            match self.http.request(request).await {
+            match counted(&server, parts.method.clone(), self.http.request(request)).await {
                 Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
                     failures.push(format!("{server}: unauthorized"));
                     unauthorized = Some(response);
