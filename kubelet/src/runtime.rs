@@ -15,6 +15,7 @@ pub mod leases;
 pub mod programs;
 pub mod protect;
 pub mod registries;
+pub mod reservations;
 pub mod snapshots;
 pub mod startup;
 pub mod state;

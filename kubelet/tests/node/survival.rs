@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{TestNode, phase, pod, ready, restarts};
+use crate::harness::{TestNode, phase, pod, pod_ip, ready, restarts};
 
 fn web(more: &[(&str, Value)]) -> Value {
     let mut spec = json!({
@@ -205,6 +205,21 @@ async fn pod_is_evicted_when_volume_exceeds_limit() {
     );
     node.eventually("the volume to go", async || !volume.exists()).await;
     remove(&node, &path).await;
+    node.assert_nothing_left().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn addresses_of_running_pods_are_not_reused_after_cni_data_is_lost() {
+    let Some(node) = TestNode::start("cni-data").await else { return };
+    let first = pod(&node, "default", "first", web(&[]));
+    let running = node.api.wait("the first pod", |api| ready(api, &first)).await;
+    fs::remove_dir_all(node.dir().join("cni/data")).unwrap();
+    let second = pod(&node, "default", "second", web(&[]));
+    let new = node.api.wait("the second pod", |api| ready(api, &second)).await;
+    assert_ne!(pod_ip(&new), pod_ip(&running));
+    remove(&node, &first).await;
+    remove(&node, &second).await;
     node.assert_nothing_left().await;
     node.stop().await;
 }

@@ -18,7 +18,7 @@ use crate::{
         spec::PodExt,
     },
     resources::cgroup,
-    runtime::Error,
+    runtime::{Error, reservations},
     volumes,
 };
 
@@ -66,6 +66,12 @@ async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<Stri
     for sandbox in &old {
         // Releases the address and the network namespace of a broken sandbox.
         runtime.stop_pod_sandbox(&sandbox.id).await.map_err(message)?;
+    }
+    if context.options.containerd_endpoint.is_none() {
+        let folder = context.options.paths().cni_data();
+        let restored = reservations::restore_if_lost(runtime, &folder).await;
+        restored
+            .map_err(|e| format!("cannot restore the addresses in {}: {e}", folder.display()))?;
     }
     metrics::pods::observe_cgroup("create", cgroups::prepare(context, pod)).await;
     let logs = create::log_directory(&context.options, pod);
