@@ -2,8 +2,9 @@
 
 use std::{
     fs,
-    io::{Write, stdout},
+    io::{ErrorKind, Write, stdout},
     path::{Path, PathBuf},
+    thread,
     time::Duration,
 };
 
@@ -11,11 +12,12 @@ use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args, Parser};
 use kontiki_base::CancellationToken;
 use kontiki_chaos::{cluster, progress::Progress};
+use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     faults, invariants,
-    report::{self, Report, Verdict},
+    report::{self, Report, Summary, Verdict},
     requirements,
     run::{self, Plan},
     scenario::{BUILT_IN, Scenario},
@@ -107,6 +109,9 @@ pub(crate) struct Settings {
     /// Time after a fault within which everything has to work again
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     recovery_limit: Duration,
+    /// Number of runs at the same time, each with a cluster of its own
+    #[arg(long, value_name = "N", default_value = "1")]
+    jobs: std::num::NonZeroU8,
 }
 
 impl Command {
@@ -160,47 +165,76 @@ impl Settings {
             binary: self.binary.as_ref().map_or_else(cluster::product, find)?,
             upgrade_from: self.upgrade_from.as_ref().map(find).transpose()?,
             recovery_limit: self.recovery_limit,
+            label: None,
             interrupted: cancelled_by_signals()?,
         };
-        let mut verdicts = Vec::new();
-        for plan in plans {
-            let Plan { name, seed, mutation, scenario } = plan;
-            let first_binary = options.upgrade_from.as_ref().unwrap_or(&options.binary);
-            if (mutation.is_some() || scenario.needs_failpoints())
-                && !requirements::has_failpoints(first_binary)?
-            {
-                let reason = "needs a binary with failpoints; use `cargo xtask chaos --debug`";
-                ensure!(may_skip && mutation.is_none(), "this run of {name} {reason}");
-                writeln!(stdout(), "skipped: {name} {reason}")?;
-                continue;
+        let plans = runnable(plans, &options, may_skip)?;
+        let (queue, summary) = (Mutex::new(plans.as_slice()), Mutex::new(Summary::default()));
+        let next = || queue.lock().split_off_first();
+        let work = || {
+            while let Some(plan) = next() {
+                ensure!(!options.interrupted.is_cancelled(), "interrupted");
+                // Without a report the machine is at fault, and further runs would fail too.
+                self.run_one(plan, &options, &summary).inspect_err(|_| *queue.lock() = &[])?;
             }
-            Progress::default().heading(&format!("{name}, seed {seed}: {}", scenario.description));
-            let folder = self.new_folder(plan)?;
-            let (history, outcome) = run::run(plan, &options, &folder)?;
-            let report =
-                Report::new(plan, &history, outcome.err(), replay_command(&folder, &options));
-            report.save(&history, &folder)?;
-            writeln!(stdout(), "{report}  {}", folder.join("report.html").display())?;
-            verdicts.push(report.verdict);
-            ensure!(!options.interrupted.is_cancelled(), "interrupted");
+            Ok(())
+        };
+        let outcome = thread::scope(|scope| {
+            let jobs: Vec<_> = (0..self.jobs.get()).map(|_| scope.spawn(work)).collect();
+            jobs.into_iter().try_for_each(|job| job.join().expect("runs do not panic"))
+        });
+        let summary = summary.into_inner();
+        if summary.runs() > 1 {
+            write!(stdout(), "\n{summary}")?;
+            summary.save(&self.report)?;
         }
-        let passed = verdicts.iter().filter(|verdict| **verdict == Verdict::Passed).count();
-        if verdicts.len() > 1 {
-            writeln!(stdout(), "{passed} of {} runs passed", verdicts.len())?;
-        }
-        let worst =
-            [Verdict::Failed, Verdict::Incomplete].into_iter().find(|v| verdicts.contains(v));
-        Ok(worst.unwrap_or(Verdict::Passed))
+        ensure!(!options.interrupted.is_cancelled(), "interrupted");
+        outcome.map(|()| summary.verdict())
+    }
+
+    fn run_one(&self, plan: &Plan, options: &Options, summary: &Mutex<Summary>) -> Result<()> {
+        let Plan { name, seed, scenario, .. } = plan;
+        Progress::default().heading(&format!("{name}, seed {seed}: {}", scenario.description));
+        let folder = self.new_folder(plan)?;
+        let label = (self.jobs.get() > 1).then(|| format!("{name}-{seed}"));
+        let (history, outcome) = run::run(plan, &Options { label, ..options.clone() }, &folder)?;
+        let report = Report::new(plan, &history, outcome.err(), replay_command(&folder, options));
+        report.save(&history, &folder)?;
+        summary.lock().add(&report, &folder);
+        Ok(writeln!(stdout(), "{report}  {}", folder.join("report.html").display())?)
     }
 
     /// Never that of an earlier run: a violation may not happen again.
     fn new_folder(&self, Plan { name, seed, .. }: &Plan) -> Result<PathBuf> {
         let suffixes = [String::new()].into_iter().chain((2..).map(|n| format!(".{n}")));
         let mut folders = suffixes.map(|suffix| self.report.join(format!("{name}-{seed}{suffix}")));
-        let folder = folders.find(|folder| !folder.exists()).expect("numbers do not end");
-        fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
-        Ok(folder)
+        let context = || format!("make a folder in {}", self.report.display());
+        fs::create_dir_all(&self.report).with_context(context)?;
+        loop {
+            let folder = folders.next().expect("numbers do not end");
+            match fs::create_dir(&folder) {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                made => return made.map(|()| folder).with_context(context),
+            }
+        }
     }
+}
+
+/// The plans that the binary has the features for.
+fn runnable<'a>(plans: &'a [Plan], options: &Options, may_skip: bool) -> Result<Vec<&'a Plan>> {
+    let first_binary = options.upgrade_from.as_ref().unwrap_or(&options.binary);
+    let needs_failpoints =
+        |plan: &Plan| plan.mutation.is_some() || plan.scenario.needs_failpoints();
+    if !plans.iter().any(needs_failpoints) || requirements::has_failpoints(first_binary)? {
+        return Ok(plans.iter().collect());
+    }
+    let (skipped, rest): (Vec<_>, _) = plans.iter().partition(|plan| needs_failpoints(plan));
+    for Plan { name, mutation, .. } in skipped {
+        let reason = "needs a binary with failpoints; use `cargo xtask chaos --debug`";
+        ensure!(may_skip && mutation.is_none(), "this run of {name} {reason}");
+        writeln!(stdout(), "skipped: {name} {reason}")?;
+    }
+    Ok(rest)
 }
 
 fn replay_command(folder: &Path, options: &Options) -> String {
@@ -239,7 +273,7 @@ fn cancelled_by_signals() -> Result<CancellationToken> {
         (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let token = CancellationToken::new();
     let cancelled = token.clone();
-    std::thread::spawn(move || {
+    thread::spawn(move || {
         runtime.block_on(futures::future::select(
             Box::pin(interrupt.recv()),
             Box::pin(terminate.recv()),

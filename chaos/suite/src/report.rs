@@ -1,6 +1,7 @@
 //! The result of a run, as text, JSON and HTML.
 
 mod html;
+mod summary;
 mod timeline;
 
 use std::{collections::BTreeMap, fmt, fs, path::Path};
@@ -8,6 +9,7 @@ use std::{collections::BTreeMap, fmt, fs, path::Path};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::summary::Summary;
 use crate::{
     history::{History, Injected, Seconds},
     invariants::{self, Invariant, Violation},

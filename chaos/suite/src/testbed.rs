@@ -7,6 +7,7 @@ mod boot;
 mod clients;
 pub(crate) mod disk;
 pub(crate) mod preload;
+mod progress;
 mod supervisor;
 
 use std::{
@@ -17,10 +18,11 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::CancellationToken;
-use kontiki_chaos::{lab::Lab, progress::Progress};
+use kontiki_chaos::lab::Lab;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
+use self::progress::Progress;
 pub(crate) use self::{boot::NODE_PORTS, clients::bounded};
 use crate::history::{History, RESTORE_INCREMENT, Seconds};
 
@@ -37,6 +39,8 @@ pub(crate) struct Options {
     /// The one that the cluster has until its first rolling restart.
     pub(crate) upgrade_from: Option<PathBuf>,
     pub(crate) recovery_limit: Duration,
+    /// Tells the lines of this run from those of others.
+    pub(crate) label: Option<String>,
     pub(crate) interrupted: CancellationToken,
 }
 
@@ -62,10 +66,10 @@ impl Testbed {
         let history =
             History { servers: servers.clone(), workers: workers.clone(), ..History::default() };
         Testbed {
+            progress: Progress::new(options.label.as_deref()),
             options,
             servers,
             workers,
-            progress: Progress::default(),
             runtime,
             services: names.into_iter().map(|name| (name, Mutex::default())).collect(),
             clients: clients::Clients::default(),
