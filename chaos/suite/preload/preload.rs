@@ -28,7 +28,7 @@ const RTLD_NEXT: isize = -1;
 
 #[repr(C)]
 struct Settings {
-    clock_offset_seconds: AtomicI64,
+    clock_offset_milliseconds: AtomicI64,
     fsync_delay_milliseconds: AtomicI64,
     fsync_fails: AtomicI64,
 }
@@ -70,7 +70,11 @@ unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut [i64; 2]) -> c_int {
         unsafe { transmute(original(c"clock_gettime", &CACHE)) };
     let result = read(clock, time);
     if let (0, CLOCK_REALTIME, Some(settings)) = (result, clock, settings()) {
-        unsafe { (*time)[0] += settings.clock_offset_seconds.load(Relaxed) };
+        let ([seconds, nanoseconds], offset) =
+            (unsafe { *time }, settings.clock_offset_milliseconds.load(Relaxed));
+        let nanoseconds = nanoseconds + offset.rem_euclid(1000) * 1_000_000;
+        let seconds = seconds + offset.div_euclid(1000) + nanoseconds / 1_000_000_000;
+        unsafe { *time = [seconds, nanoseconds % 1_000_000_000] };
     }
     result
 }

@@ -6,3 +6,5 @@ steps:
   - [{fault: fsync-error, target: servers, seconds: 3}]
   - [{fault: disk-failure, target: leader, seconds: 4}]
   - [{fault: disk-failure, target: servers, seconds: 2}]
+  - [{fault: read-only-disk, target: leader, seconds: 6}]
+  - [{fault: read-only-disk, target: servers, seconds: 3}]

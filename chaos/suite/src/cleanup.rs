@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use etcd_client::GetOptions;
 use http::Method;
+use kontiki_api::k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
 use crate::{
@@ -27,7 +28,10 @@ pub(crate) fn run(testbed: &Testbed) -> Result<()> {
         ensure!(left.is_empty(), "{} is left: {}", left[0]["metadata"]["name"], left[0]["status"]);
         Ok(())
     };
-    testbed.until("Jobs to finish", || is_empty("/apis/batch/v1/jobs"))?;
+    testbed.until("Jobs to finish", || {
+        runtime.block_on(delete_jobs_of_the_future(testbed, server))?;
+        is_empty("/apis/batch/v1/jobs")
+    })?;
     testbed.until("garbage collection", || is_empty("/api/v1/pods?labelSelector=app%3Djob"))?;
     testbed.until("the namespace to be deleted", || {
         // Fails once it is gone.
@@ -44,6 +48,21 @@ pub(crate) fn run(testbed: &Testbed) -> Result<()> {
     testbed.until("all node ports to be free", || {
         runtime.block_on(testbed.apply(server, path, &service)).map(drop)
     })
+}
+
+/// A Job that a leader with a wrong clock has completed is kept until that time, as in Kubernetes.
+async fn delete_jobs_of_the_future(testbed: &Testbed, server: &str) -> Result<()> {
+    for job in testbed.list(server, "/apis/batch/v1/jobs").await? {
+        let completed = job["status"]["completionTime"].as_str().map(str::parse::<Timestamp>);
+        if completed.transpose()?.is_some_and(|time| time > Timestamp::now()) {
+            let field = |name: &str| job["metadata"][name].as_str().unwrap_or_default();
+            let path =
+                format!("/apis/batch/v1/namespaces/{}/jobs/{}", field("namespace"), field("name"));
+            let options = json!({ "propagationPolicy": "Background" });
+            testbed.send(server, Method::DELETE, &path, &options).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn no_leases(testbed: &Testbed, server: &str) -> Result<()> {

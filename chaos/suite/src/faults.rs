@@ -4,37 +4,49 @@ mod injection;
 mod processes;
 mod target;
 
+mod add_member;
 mod bandwidth;
 mod bit_rot;
 mod bridge_partition;
+mod certificate_rotation;
 mod client_partition;
+mod clock_drift;
 mod clock_jump;
 mod clock_skew;
+mod cni_data_loss;
 mod compaction;
+mod conntrack_full;
 mod container_kill;
 mod containerd_kill;
 mod containerd_pause;
+mod containerd_slow;
 mod delay;
 mod disk_failure;
 mod disk_full;
 mod failpoint;
 mod fsync_error;
+mod half_open;
 mod kill;
 mod link_flap;
 mod move_leader;
 mod new_addresses;
 mod nftables_flush;
 mod one_way_partition;
+mod out_of_memory;
+mod packet_duplication;
 mod packet_loss;
 mod partition;
 mod pause;
 mod power_off;
+mod read_only_disk;
 mod recover;
 mod replace_member;
 mod restart_loop;
 mod restore;
+mod rollback;
 mod rolling_restart;
 mod slow_disk;
+mod stream_starvation;
 mod terminate;
 mod truncated_log;
 
@@ -44,37 +56,49 @@ pub(crate) use self::{injection::Injection, target::Target};
 use crate::history::{Effect, Injected};
 
 pub(crate) const ALL: &[Fault] = &[
+    add_member::FAULT,
     bandwidth::FAULT,
     bit_rot::FAULT,
     bridge_partition::FAULT,
+    certificate_rotation::FAULT,
     client_partition::FAULT,
+    clock_drift::FAULT,
     clock_jump::FAULT,
     clock_skew::FAULT,
+    cni_data_loss::FAULT,
     compaction::FAULT,
+    conntrack_full::FAULT,
     container_kill::FAULT,
     containerd_kill::FAULT,
     containerd_pause::FAULT,
+    containerd_slow::FAULT,
     delay::FAULT,
     disk_failure::FAULT,
     disk_full::FAULT,
     failpoint::FAULT,
     fsync_error::FAULT,
+    half_open::FAULT,
     kill::FAULT,
     link_flap::FAULT,
     move_leader::FAULT,
     new_addresses::FAULT,
     nftables_flush::FAULT,
     one_way_partition::FAULT,
+    out_of_memory::FAULT,
+    packet_duplication::FAULT,
     packet_loss::FAULT,
     partition::FAULT,
     pause::FAULT,
     power_off::FAULT,
+    read_only_disk::FAULT,
     recover::FAULT,
     replace_member::FAULT,
     restart_loop::FAULT,
     restore::FAULT,
+    rollback::FAULT,
     rolling_restart::FAULT,
     slow_disk::FAULT,
+    stream_starvation::FAULT,
     terminate::FAULT,
     truncated_log::FAULT,
 ];

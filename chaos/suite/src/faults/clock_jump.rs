@@ -16,5 +16,5 @@ pub(super) const FAULT: Fault = Fault {
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let days = fault.choose(&[-366, 366, 366], "days");
-    fault.hold_setting(Setting::ClockOffsetSeconds, days * 86_400)
+    fault.hold_setting(Setting::ClockOffsetMilliseconds, days * 86_400_000)
 }

@@ -16,5 +16,5 @@ pub(super) const FAULT: Fault = Fault {
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let offset = fault.choose(&[-120, -30, 30, 120], "s");
-    fault.hold_setting(Setting::ClockOffsetSeconds, offset)
+    fault.hold_setting(Setting::ClockOffsetMilliseconds, offset * 1000)
 }

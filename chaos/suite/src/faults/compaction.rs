@@ -29,7 +29,7 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
     })
 }
 
-async fn compact(testbed: &Testbed, server: &str) -> Result<()> {
+pub(super) async fn compact(testbed: &Testbed, server: &str) -> Result<()> {
     let mut client = testbed.etcd(server, 0).await?;
     let revision = client.get("/", None).await?.header().context("no header")?.revision();
     client.compact(revision, None).await?;

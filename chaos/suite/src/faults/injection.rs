@@ -71,6 +71,25 @@ impl<'a> Injection<'a> {
         self.each(|testbed, host| preload::set(testbed, host, setting, 0))
     }
 
+    /// Holds nftables rules on each host, between connection tracking and NAT. The packets that
+    /// their counters have seen are reported.
+    pub(super) fn hold_host_rules(&mut self, hooks: &[&str], rules: &str) -> Result<()> {
+        let chain =
+            |hook| format!("chain {hook} {{ type filter hook {hook} priority -150; {rules}; }}\n");
+        let table = format!("table ip chaos {{ {} }}", hooks.iter().map(chain).collect::<String>());
+        self.each(|testbed, host| testbed.run(host, &["nft", &table]))?;
+        self.hold()?;
+        let mut packets = 0;
+        for host in self.hosts {
+            let listed = self.testbed.run(host, &["nft", "list table ip chaos"])?;
+            let counts = listed.split("counter packets ").skip(1);
+            packets +=
+                counts.filter_map(|rest| rest.split(' ').next()?.parse::<u64>().ok()).sum::<u64>();
+        }
+        self.details.push(format!("{packets} packets"));
+        self.run("nft delete table ip chaos")
+    }
+
     /// Holds nftables rules on the lab's bridge, whose ports are named as their hosts. `$targets`
     /// are the fault's hosts, `$servers` the other servers.
     pub(super) fn hold_rules(&self, rules: &str) -> Result<()> {

@@ -23,12 +23,17 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
 /// Removes the member of an erased server, and lets the server join.
 pub(super) fn rejoin(fault: &mut Injection<'_>) -> Result<()> {
     let (testbed, host, other) = (fault.testbed, &fault.hosts[0], fault.other_server()?);
+    remove(testbed, host, &other)?;
+    testbed.join(host, &other)
+}
+
+/// Removes a member by asking another server.
+pub(super) fn remove(testbed: &Testbed, member: &str, server: &str) -> Result<()> {
     testbed.until("the removal of the member", || {
-        let members = testbed.kontiki(&other, &["member", "list"])?;
-        if members.split_whitespace().any(|word| word == host) {
-            testbed.kontiki(&other, &["member", "remove", host])?;
+        let members = testbed.kontiki(server, &["member", "list"])?;
+        if members.split_whitespace().any(|word| word == member) {
+            testbed.kontiki(server, &["member", "remove", member])?;
         }
         Ok(())
-    })?;
-    testbed.join(host, &other)
+    })
 }

@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use kontiki_chaos::lab::Signal;
 
 use super::{Fault, Injection, Scope, Target};
+use crate::testbed::Testbed;
 
 pub(super) const FAULT: Fault = Fault {
     name: "rolling-restart",
@@ -18,20 +19,23 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let testbed = fault.testbed;
     let pause = fault.duration / u32::try_from(testbed.hosts().count())?;
     for host in fault.hosts.iter().chain(&testbed.workers) {
-        testbed.stop(host, Signal::Terminate);
         testbed.service(host).binary.clone_from(&testbed.options.binary);
-        let syncs = || testbed.log(host).matches("proxy caches have synced").count();
-        let before = syncs();
-        testbed.start(host)?;
-        if testbed.is_server(host) {
-            testbed.until_ready(host)?;
-        } else {
-            // It has to answer DNS queries for the next agent. Its Node stays ready throughout.
-            testbed.until("the agent", || {
-                (syncs() > before).then_some(()).context("its proxy has not synced")
-            })?;
-        }
+        restart(testbed, host)?;
         testbed.sleep(pause)?;
     }
     Ok(())
+}
+
+/// Restarts a server or an agent, and waits until the next may be restarted.
+pub(super) fn restart(testbed: &Testbed, host: &str) -> Result<()> {
+    testbed.stop(host, Signal::Terminate);
+    let syncs = || testbed.log(host).matches("proxy caches have synced").count();
+    let before = syncs();
+    testbed.start(host)?;
+    if testbed.is_server(host) {
+        return testbed.until_ready(host);
+    }
+    // It has to answer DNS queries for the next agent. Its Node stays ready throughout.
+    testbed
+        .until("the agent", || (syncs() > before).then_some(()).context("its proxy has not synced"))
 }

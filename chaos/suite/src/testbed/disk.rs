@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io,
     os::fd::AsRawFd,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, ensure};
@@ -34,21 +35,38 @@ pub(super) fn mount(testbed: &Testbed, server: &str) -> Result<()> {
         ensure!(devices.is_empty(), "{devices}");
         Ok(())
     })?;
-    testbed.run(server, &["mount", "-o", "loop,noinit_itable", &image, MOUNT_POINT]).map(drop)
+    testbed
+        .run(server, &["mount", "-o", "loop,noinit_itable,errors=remount-ro", &image, MOUNT_POINT])
+        .map(drop)
 }
 
 /// Opens the root of the disk. Fails for any other file system, such as the machine's own.
 pub(crate) fn open(testbed: &Testbed, server: &str) -> Result<File> {
     let root = File::open(testbed.path(server, MOUNT_POINT)?)?;
-    let device = rustix::fs::fstat(&root)?.st_dev;
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let backing = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file"));
+    let backing = fs::read_to_string(device(&root)?.join("loop/backing_file"));
     let own = format!("{}/{server}/disk.img", testbed.lab.name());
     ensure!(
         backing.is_ok_and(|file| file.trim_end().ends_with(&own)),
         "the disk of {server} is not mounted"
     );
     Ok(root)
+}
+
+/// The folder in sysfs of the block device that has a file.
+fn device(file: &File) -> Result<PathBuf> {
+    let device = rustix::fs::fstat(file)?.st_dev;
+    Ok(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device)).into())
+}
+
+/// Reports an error to ext4, which refuses writes from then on until the disk is mounted again.
+pub(crate) fn make_read_only(testbed: &Testbed, server: &str) -> Result<()> {
+    // While it is open, no other disk can get its device.
+    let root = open(testbed, server)?;
+    let device = device(&root)?.canonicalize()?;
+    let name = device.file_name().context("a device without a name")?;
+    let trigger = Path::new("/sys/fs/ext4").join(name).join("trigger_fs_error");
+    fs::write(&trigger, "injected by kontiki-chaos")
+        .with_context(|| format!("write {}; /sys has to be writable", trigger.display()))
 }
 
 /// Discards what was not synced. All further access fails until the disk is mounted again.

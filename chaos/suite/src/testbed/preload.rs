@@ -16,7 +16,7 @@ const SETTINGS_FILE: &str = "preload.settings";
 /// The fields of the library's `Settings`, in their order. 0 has no effect.
 #[derive(Clone, Copy)]
 pub(crate) enum Setting {
-    ClockOffsetSeconds,
+    ClockOffsetMilliseconds,
     FsyncDelayMilliseconds,
     FsyncFails,
 }

@@ -31,6 +31,18 @@ pub(crate) struct Service {
     state: State,
 }
 
+impl Service {
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(&self.binary);
+        // The machine's own configuration is not for the lab.
+        command.args(&self.arguments).arg("--config=/dev/null").env_clear();
+        command
+            .envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "KONTIKI_LOG"));
+        command.env("HOME", "/run").envs(&self.environment);
+        command
+    }
+}
+
 #[derive(Default)]
 enum State {
     #[default]
@@ -49,12 +61,7 @@ impl Testbed {
     }
 
     fn spawn(&self, host: &str, service: &mut Service) -> Result<()> {
-        let mut command = Command::new(&service.binary);
-        // The machine's own configuration is not for the lab.
-        command.args(&service.arguments).arg("--config=/dev/null").env_clear();
-        command
-            .envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "KONTIKI_LOG"));
-        command.env("HOME", "/run").envs(&service.environment);
+        let mut command = service.command();
         service.state = State::Running(self.lab.host(host)?.spawn("kontiki", &mut command)?);
         Ok(())
     }
