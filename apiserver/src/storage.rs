@@ -17,9 +17,12 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use kontiki_api::Status;
 use kontiki_base::Fence;
-use kontiki_raft::types::{
-    Compare, Consistency, Delete, KeyRange, KeyValue, LeaseId, Op, OpResult, Put, Range,
-    RangeReply, RangeRequest, Revision, Txn,
+use kontiki_raft::{
+    mutations::Mutation,
+    types::{
+        Compare, Consistency, Delete, KeyRange, KeyValue, LeaseId, Op, OpResult, Put, Range,
+        RangeReply, RangeRequest, Revision, Txn,
+    },
 };
 use kontiki_resources::strategy::Reservation;
 
@@ -189,7 +192,9 @@ impl Storage {
         let mut failure = vec![read(write.key.clone())];
         for claim in write.reserve {
             let key = claim_key(&claim.key);
-            compares.push(Compare::absent(key.clone()));
+            if !(Mutation::DoubleAllocatePort.is_on() && claim.key.starts_with("nodeports/")) {
+                compares.push(Compare::absent(key.clone()));
+            }
             failure.push(read(key.clone()));
             success.push(Op::Put(Put::new(key, write.key.clone())));
         }

@@ -21,6 +21,8 @@ pub mod backup;
 pub mod etcd;
 #[doc(hidden)]
 pub mod failpoints;
+#[doc(hidden)]
+pub mod mutations;
 mod reply;
 pub mod types;
 
@@ -33,7 +35,6 @@ mod identity;
 mod lessor;
 mod log;
 mod metrics;
-mod mutations;
 mod mvcc;
 mod options;
 mod peer;

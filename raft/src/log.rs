@@ -53,6 +53,7 @@ use crate::{
     disk::FsyncLatencies,
     failpoints::{Step, pass},
     metrics,
+    mutations::Mutation,
     raft_types::{Entry, LogId, TypeConfig, Vote},
 };
 
@@ -94,6 +95,13 @@ impl LogStore {
         let volume = Mutex::default();
         let shared = Shared { disk, tail, log_size: volume, durable, flusher, latencies };
         let log = LogStore { shared: Arc::new(shared) };
+        if Mutation::LoseLogTail.is_on()
+            && let Some(first_lost) =
+                log.state()?.last_log_id.and_then(|id| id.index.checked_sub(20))
+        {
+            log.write_meta(COMMITTED, &None)?;
+            log.shared.disk.write(vec![LogWrite::Remove(first_lost..u64::MAX)])?;
+        }
         let state = log.state()?;
         log.shared.durable.start_at(state.last_log_id.map(|id| id.index));
         Ok(log)

@@ -5,17 +5,31 @@
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mutation {
+pub enum Mutation {
     /// A retried proposal is applied again.
     ApplyTwice,
+    /// A write of a Service takes its node ports without checking that they are still free.
+    DoubleAllocatePort,
+    /// An eviction is granted without being recorded in its budget.
+    IgnoreBudget,
     /// Every compare with an existing key outside of `/registry/` holds.
     IgnoreCompare,
+    /// An object is removed although it has finalizers.
+    IgnoreFinalizers,
     /// The renewal of a lease is acknowledged and has no effect.
     IgnoreRenewal,
+    /// A member drops the last entries of its log when it starts.
+    LoseLogTail,
+    /// The last two events in a response of the etcd API change places.
+    ReorderEvents,
     /// A watch of the etcd API resumes ten revisions early.
     RepeatEvent,
+    /// A lock is granted without waiting for its holder.
+    ShareLock,
     /// A watch of the etcd API resumes ten revisions late.
     SkipEvent,
+    /// Scheduler and controllers of a former leader go on, and the store accepts their writes.
+    SkipFence,
     /// Writes are acknowledged without an fsync of the log.
     SkipFsync,
     /// A leader serves reads without confirming its leadership.
@@ -23,23 +37,32 @@ pub(crate) enum Mutation {
 }
 
 impl Mutation {
+    /// Never, in this build.
     #[cfg(not(feature = "failpoints"))]
     #[inline(always)]
-    pub(crate) fn is_on(self) -> bool {
+    pub fn is_on(self) -> bool {
         false
     }
 
+    /// Whether the environment of the process names this one.
     #[cfg(feature = "failpoints")]
-    pub(crate) fn is_on(self) -> bool {
+    pub fn is_on(self) -> bool {
         use std::sync::LazyLock;
         static CHOSEN: LazyLock<Option<String>> =
             LazyLock::new(|| std::env::var("KONTIKI_MUTATION").ok());
         let name = match self {
             Mutation::ApplyTwice => "apply-twice",
+            Mutation::DoubleAllocatePort => "double-allocate-port",
+            Mutation::IgnoreBudget => "ignore-budget",
             Mutation::IgnoreCompare => "ignore-compare",
+            Mutation::IgnoreFinalizers => "ignore-finalizers",
             Mutation::IgnoreRenewal => "ignore-renewal",
+            Mutation::LoseLogTail => "lose-log-tail",
+            Mutation::ReorderEvents => "reorder-events",
             Mutation::RepeatEvent => "repeat-event",
+            Mutation::ShareLock => "share-lock",
             Mutation::SkipEvent => "skip-event",
+            Mutation::SkipFence => "skip-fence",
             Mutation::SkipFsync => "skip-fsync",
             Mutation::StaleRead => "stale-read",
         };

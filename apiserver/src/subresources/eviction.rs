@@ -12,6 +12,7 @@ use kontiki_api::{
     status::{Cause, Details},
     typed,
 };
+use kontiki_raft::mutations::Mutation;
 use kontiki_resources::schema::GroupVersionKind;
 use serde_json::{Value, json};
 
@@ -156,6 +157,10 @@ not support.",
     }
     let target = ObjectRef { resource: budgets, namespace, name: &name };
     let now = meta::time(writer.now);
+    if Mutation::IgnoreBudget.is_on() {
+        decrement(&budget, meta::name(pod), &now)?;
+        return Ok(Some(AllowedDisruption { name, pin: false }));
+    }
     stored::guaranteed_update(state, writer, target, |current| match current {
         Some(budget) => decrement(budget, meta::name(pod), &now).map(Change::Put),
         None => Err(Status::not_found(POLICY, BUDGETS, &name)),

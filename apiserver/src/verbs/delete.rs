@@ -11,6 +11,7 @@ use std::{sync::Arc, time::Duration};
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_api::{Status, meta, status::ConflictReason};
+use kontiki_raft::mutations::Mutation;
 use kontiki_resources::strategy::{Context, GracefulDeletion};
 use serde_json::Value;
 
@@ -162,7 +163,9 @@ fn decide(
         GracefulDeletion::Immediate => 0,
         GracefulDeletion::Period(seconds) => seconds.max(0),
     };
-    let held = !meta::finalizers(&object).is_empty() || strategy.has_spec_finalizers(&object);
+    let has_finalizers =
+        !meta::finalizers(&object).is_empty() && !Mutation::IgnoreFinalizers.is_on();
+    let held = has_finalizers || strategy.has_spec_finalizers(&object);
     if meta::is_deleting(current) {
         let running = current["metadata"]["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
         if grace >= running && running > 0 {

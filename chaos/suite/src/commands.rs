@@ -22,13 +22,20 @@ use crate::{
     testbed::Options,
 };
 
-/// The store's deliberate bugs.
-const MUTATIONS: [&str; 7] = [
+/// The deliberate bugs of a binary with failpoints.
+const MUTATIONS: [&str; 14] = [
     "apply-twice",
+    "double-allocate-port",
+    "ignore-budget",
     "ignore-compare",
+    "ignore-finalizers",
     "ignore-renewal",
+    "lose-log-tail",
+    "reorder-events",
     "repeat-event",
+    "share-lock",
     "skip-event",
+    "skip-fence",
     "skip-fsync",
     "stale-read",
 ];

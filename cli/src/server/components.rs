@@ -8,7 +8,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use kontiki_client::Client;
-use kontiki_raft::Store;
+use kontiki_raft::{Store, mutations::Mutation};
 use tokio::sync::watch;
 
 use super::{
@@ -81,6 +81,9 @@ fn fence(store: &Store, tasks: &Tasks) -> watch::Receiver<Option<Fence>> {
                 changed = leadership.changed() => if changed.is_err() { return },
             }
             let fence = leadership.borrow_and_update().fence;
+            if fence.is_none() && Mutation::SkipFence.is_on() {
+                continue;
+            }
             sender.send_if_modified(|current| std::mem::replace(current, fence) != fence);
         }
     });

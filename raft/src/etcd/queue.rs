@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     error::{Error, Refusal},
+    mutations::Mutation,
     types::{
         Compare, Delete, KeyRange, KeyValue, LeaseGrant, LeaseId, Op, OpResult, Put, Range,
         RangeReply, RangeRequest, Revision, Sort, SortOrder, SortTarget, Target, Txn, TxnReply,
@@ -145,6 +146,9 @@ impl Queues {
 
     /// Waits until no earlier entry exists.
     async fn wait_first(&self, name: &[u8], turn: Revision) -> Result<(), Status> {
+        if Mutation::ShareLock.is_on() {
+            return Ok(());
+        }
         let mut before = RangeRequest::new(entries(name));
         before.query.create_revisions.max = Some(Revision(turn.0 - 1));
         before.query.sort =

@@ -191,7 +191,7 @@ impl Applier {
 
 fn check_fence(expected: Option<Fence>, position: LogPosition) -> Result<(), Refusal> {
     match expected {
-        Some(expected) if expected != position.fence => {
+        Some(expected) if expected != position.fence && !Mutation::SkipFence.is_on() => {
             Err(Refusal::Fenced { expected, actual: position.fence })
         }
         _ => Ok(()),

@@ -12,7 +12,7 @@ use prost::{
     },
 };
 
-use crate::etcd::proto::etcdserverpb::ResponseHeader;
+use crate::{etcd::proto::etcdserverpb::ResponseHeader, mutations::Mutation};
 
 const HEADER: u32 = 1;
 const WATCH_ID: u32 = 2;
@@ -51,6 +51,11 @@ impl Extend<Bytes> for Events {
         for event in events {
             self.length += event_len(&event);
             self.encoded.push(event);
+        }
+        if Mutation::ReorderEvents.is_on()
+            && let [.., before, last] = &mut self.encoded[..]
+        {
+            std::mem::swap(before, last);
         }
     }
 }
