@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{
     testbed::{NODE_PORTS, Testbed, bounded},
-    workloads::{NAMESPACE, leases, services},
+    workloads::{NAMESPACE, apps, leases, operator, services},
 };
 
 /// Commands on a worker, and what they print only for pods and their Services.
@@ -29,7 +29,13 @@ pub(crate) fn run(testbed: &Testbed) -> Result<()> {
     };
     testbed.until("Jobs to finish", || is_empty("/apis/batch/v1/jobs"))?;
     testbed.until("garbage collection", || is_empty("/api/v1/pods?labelSelector=app%3Djob"))?;
+    testbed.until("pods to run", || runtime.block_on(apps::converged(testbed, server)))?;
+    // Before the namespace is deleted, which would remove orphans too.
+    let finalize = || runtime.block_on(operator::delete_all(testbed, server));
+    testbed.until("custom resources and their dependents to be deleted", finalize)?;
     testbed.until("the namespace to be deleted", || {
+        // A request without a response may have created one since.
+        let _ = finalize();
         // Fails once it is gone.
         let _ = runtime.block_on(testbed.send(server, Method::DELETE, NAMESPACE, &json!({})));
         is_empty("/api/v1/namespaces?fieldSelector=metadata.name%3Dchaos")

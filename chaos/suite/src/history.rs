@@ -1,5 +1,6 @@
 //! Everything that was observed in a run. Invariants and the report are pure functions of it.
 
+mod control_plane;
 mod keys;
 mod objects;
 #[cfg(test)]
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
+    control_plane::{Budget, LeaderLeases, Owners},
     keys::{Api, Delivery, Item, Items, Operation, Outcome, Request, Revision, Watch},
     objects::{Node, Objects, Pod, Service},
 };
@@ -19,6 +21,14 @@ pub(crate) type Seconds = f64;
 
 /// By how much a restore or a recovery raises the revision.
 pub(crate) const RESTORE_INCREMENT: Revision = 1_000_000_000;
+
+/// The number of restores and recoveries so far. Each may undo what was seen before it.
+pub(crate) type Generation = u64;
+
+/// The generation in which a revision was written.
+pub(crate) fn generation(revision: Revision) -> Generation {
+    revision / RESTORE_INCREMENT
+}
 
 /// The observations of a run. Each list is in the order in which they were complete.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -34,10 +44,20 @@ pub(crate) struct History {
     /// Revisions that the cluster was set back to. Writes after them are lost on purpose.
     pub(crate) restores: Vec<Revision>,
     pub(crate) leases: Vec<Lease>,
+    pub(crate) locks: Vec<Lock>,
     pub(crate) members: Vec<Member>,
     /// Hashes of the state, by revision and server.
     pub(crate) hashes: BTreeMap<Revision, BTreeMap<String, u32>>,
     pub(crate) objects: Vec<Objects>,
+    pub(crate) leader_leases: Vec<LeaderLeases>,
+    pub(crate) budgets: Vec<Budget>,
+    pub(crate) owners: Vec<Owners>,
+    /// When the operator first asked to remove its finalizer, by UID.
+    pub(crate) finalized: BTreeMap<String, Seconds>,
+    /// The containers that ran on all workers.
+    pub(crate) containers: Vec<(Seconds, Vec<Container>)>,
+    /// The largest size of each server's data folder in megabytes, and when it had it.
+    pub(crate) disks: BTreeMap<String, (Seconds, u64)>,
     /// Requests to the Service, by the path that they took.
     pub(crate) probes: BTreeMap<String, Vec<Probe>>,
     /// How many records the StatefulSet had on its volume.
@@ -109,6 +129,25 @@ pub(crate) struct Lease {
     pub(crate) renewed: Seconds,
     /// When its key was first found missing.
     pub(crate) gone: Seconds,
+}
+
+/// A period in which a client could rely on having the lock.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Lock {
+    pub(crate) server: String,
+    pub(crate) generation: Generation,
+    /// When the response came.
+    pub(crate) acquired: Seconds,
+    /// When it asked to unlock, or its lease may have expired.
+    pub(crate) released: Seconds,
+}
+
+/// The first process of a container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Container {
+    pub(crate) pod: String,
+    pub(crate) worker: String,
+    pub(crate) pid: u32,
 }
 
 /// What a member said about itself.

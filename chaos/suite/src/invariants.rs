@@ -2,14 +2,21 @@
 
 mod allocations;
 mod availability;
+mod budgets;
 mod capacity;
 mod changes;
+mod disks;
+mod fencing;
+mod finalizers;
+mod identities;
 mod isolation;
 mod jobs;
 mod leases;
 mod linearizability;
 mod liveness;
+mod locks;
 mod members;
+mod owners;
 mod pods;
 mod processes;
 mod requests;
@@ -27,16 +34,23 @@ pub(crate) const ALL: &[Invariant] = &[
     watches::INVARIANT,
     isolation::INVARIANT,
     leases::INVARIANT,
+    locks::INVARIANT,
     members::INVARIANT,
     availability::INVARIANT,
+    fencing::INVARIANT,
+    finalizers::INVARIANT,
+    owners::INVARIANT,
+    budgets::INVARIANT,
     allocations::INVARIANT,
     capacity::INVARIANT,
     pods::INVARIANT,
+    identities::INVARIANT,
     jobs::INVARIANT,
     volumes::INVARIANT,
     requests::INVARIANT,
     liveness::INVARIANT,
     processes::INVARIANT,
+    disks::INVARIANT,
 ];
 
 /// A property of histories.

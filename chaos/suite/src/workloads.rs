@@ -1,10 +1,14 @@
 //! Clients that use the cluster at a limited rate while faults run, and record what they observe.
 
-mod apps;
+pub(crate) mod apps;
+mod budgets;
 mod etcd;
+mod hosts;
 mod kubernetes;
 pub(crate) mod leases;
+mod locks;
 mod observers;
+pub(crate) mod operator;
 mod probes;
 mod registers;
 pub(crate) mod services;
@@ -16,8 +20,13 @@ use anyhow::Result;
 use futures::{FutureExt, future::BoxFuture};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use serde_json::Value;
 
-use crate::{history::Api, scenario::Scenario, testbed::Testbed};
+use crate::{
+    history::{Api, Generation, generation},
+    scenario::Scenario,
+    testbed::Testbed,
+};
 
 /// The path of the namespace that has all objects.
 pub(crate) const NAMESPACE: &str = "/api/v1/namespaces/chaos";
@@ -40,6 +49,12 @@ impl Workload {
         self.pause(milliseconds * 100 / u64::from(self.load)).await;
     }
 
+    /// Waits until the next multiple of that time at the usual load, as other tasks do.
+    async fn tick(&self, milliseconds: u32) {
+        let period = f64::from(milliseconds) / 10.0 / f64::from(self.load);
+        tokio::time::sleep(Duration::from_secs_f64(period - self.testbed.now() % period)).await;
+    }
+
     /// Waits so long on average.
     async fn pause(&mut self, milliseconds: u64) {
         let time = self.random.random_range(milliseconds / 2..=milliseconds * 3 / 2);
@@ -55,17 +70,26 @@ pub(crate) fn start(
     tasks: &Tasks,
 ) -> Result<()> {
     define_registers(testbed)?;
+    apply(testbed, include_str!("workloads/operator.yaml"))?;
+    apply(testbed, &budgets::budget().to_string())?;
     let mut seeds = StdRng::seed_from_u64(seed);
     let mut workload = || Workload {
         testbed: testbed.clone(),
         random: StdRng::from_rng(&mut seeds),
         load: scenario.load,
     };
-    let mut all: Vec<BoxFuture<'static, ()>> =
-        vec![observers::objects(workload()).boxed(), leases::run(workload()).boxed()];
+    let mut all: Vec<BoxFuture<'static, ()>> = vec![
+        observers::objects(workload()).boxed(),
+        observers::leader_leases(workload()).boxed(),
+        hosts::disks(workload()).boxed(),
+        leases::run(workload()).boxed(),
+        locks::run(workload()).boxed(),
+        locks::run(workload()).boxed(),
+        operator::run(workload()).boxed(),
+        budgets::run(workload()).boxed(),
+    ];
     for server in &testbed.servers {
         all.push(observers::member(workload(), server.clone()).boxed());
-
         all.push(services::run(workload(), server.clone()).boxed());
         for api in Api::ALL {
             all.push(registers::run(workload(), api, server.clone()).boxed());
@@ -88,6 +112,8 @@ pub(crate) fn start(
         all.extend([
             apps::rollouts(workload()).boxed(),
             apps::jobs(workload()).boxed(),
+            apps::singleton(workload()).boxed(),
+            hosts::containers(workload()).boxed(),
             probes::journal(workload()).boxed(),
         ]);
     }
@@ -100,6 +126,17 @@ pub(crate) fn start(
         tasks.spawn_infallible(TaskKind::vital("workload"), task);
     }
     Ok(())
+}
+
+/// The items of a list, and the generation of the cluster that had them.
+async fn list(testbed: &Testbed, server: &str, path: &str) -> Result<(Generation, Vec<Value>)> {
+    let mut list = testbed.get_json(server, path).await?;
+    let revision = text(&list["metadata"]["resourceVersion"]).parse()?;
+    Ok((generation(revision), serde_json::from_value(list["items"].take())?))
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
 }
 
 fn apply(testbed: &Testbed, manifest: &str) -> Result<()> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Violation};
-use crate::history::{History, Member, RESTORE_INCREMENT};
+use crate::history::{History, Member, generation};
 
 pub(crate) const INVARIANT: Invariant = Invariant {
     name: "members",
@@ -25,7 +25,7 @@ fn check(history: &History) -> Vec<Violation> {
             report(format!("the revision of {} went back", member.server), before);
         }
         // Terms begin again after a restore.
-        let term = (member.revision / RESTORE_INCREMENT, member.term);
+        let term = (generation(member.revision), member.term);
         if member.is_leader
             && let Some(other) = leaders.insert(term, member)
             && other.id != member.id
@@ -45,7 +45,7 @@ fn check(history: &History) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::assert_finds;
+    use crate::{history::RESTORE_INCREMENT, invariants::assert_finds};
 
     #[test]
     fn disagreements_are_found() {

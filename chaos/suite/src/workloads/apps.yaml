@@ -57,3 +57,21 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 32Mi}}
+---
+# May run on any node, and is evicted as soon as its node seems lost.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: singleton, namespace: chaos}
+spec:
+  selector: {matchLabels: {app: singleton}}
+  template:
+    metadata: {labels: {app: singleton}}
+    spec:
+      tolerations:
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 0}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 0}
+      containers:
+        - name: singleton
+          image: kontiki.dev/demo-web:v1
+          # Outlives SIGTERM, so that a successor which starts too early is seen.
+          env: [{name: DRAIN_SECONDS, value: "3"}]

@@ -5,7 +5,7 @@ use etcd_client::PutOptions;
 
 use super::{Workload, etcd::revision};
 use crate::{
-    history::{Lease, RESTORE_INCREMENT},
+    history::{Lease, generation},
     testbed::bounded,
 };
 
@@ -31,7 +31,7 @@ async fn hold(workload: &mut Workload) -> Result<Option<Lease>> {
     let id = bounded(client.lease_grant(TTL_SECONDS.into(), None)).await?.id();
     let key = format!("{PREFIX}{id}");
     let put = bounded(client.put(&*key, "", Some(PutOptions::new().with_lease(id)))).await?;
-    let generation = revision(put.header())? / RESTORE_INCREMENT;
+    let granted = generation(revision(put.header())?);
     let mut renewals = 0..RENEWALS;
     loop {
         workload.pause(400).await;
@@ -44,9 +44,7 @@ async fn hold(workload: &mut Workload) -> Result<Option<Lease>> {
             && response.kvs().is_empty()
         {
             let lease = Lease { ttl: TTL_SECONDS.into(), renewed, gone: testbed.now() };
-            return Ok(
-                (revision(response.header())? / RESTORE_INCREMENT == generation).then_some(lease)
-            );
+            return Ok((generation(revision(response.header())?) == granted).then_some(lease));
         }
     }
 }

@@ -7,9 +7,9 @@ use kontiki_api::quantity::Quantity;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::{NAMESPACE, Workload};
+use super::{NAMESPACE, Workload, text};
 use crate::{
-    history::{Member, Node, Objects, Pod, Service},
+    history::{LeaderLeases, Member, Node, Objects, Pod, Service},
     testbed::Testbed,
 };
 
@@ -39,6 +39,28 @@ async fn status(testbed: &Testbed, server: &str) -> Result<Member> {
     })
 }
 
+pub(super) async fn leader_leases(mut workload: Workload) {
+    let testbed = workload.testbed.clone();
+    let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+    loop {
+        workload.pause(1500).await;
+        let (server, began) = (workload.any_server(), testbed.now());
+        if let Ok(Ok((generation, leases))) =
+            timeout(SAMPLE_TIMEOUT, super::list(&testbed, &server, path)).await
+        {
+            let (ended, renewals) = (testbed.now(), leases.iter().filter_map(renewal).collect());
+            let leases = LeaderLeases { server, began, ended, generation, renewals };
+            testbed.history().leader_leases.push(leases);
+        }
+    }
+}
+
+fn renewal(lease: &Value) -> Option<(String, (u64, u64))> {
+    let holder = lease["spec"]["holderIdentity"].as_str()?.strip_prefix("kontiki-")?;
+    let revision = text(&lease["metadata"]["resourceVersion"]).parse().ok()?;
+    Some((text(&lease["metadata"]["name"]), (revision, u64::from_str_radix(holder, 16).ok()?)))
+}
+
 pub(super) async fn objects(mut workload: Workload) {
     let mut server = workload.any_server();
     loop {
@@ -51,7 +73,7 @@ pub(super) async fn objects(mut workload: Workload) {
 }
 
 async fn list(testbed: &Testbed, server: &str) -> Result<Objects> {
-    let (at, pods) = (testbed.now(), format!("{NAMESPACE}/pods"));
+    let (at, pods) = (testbed.now(), format!("{NAMESPACE}/pods?labelSelector=app"));
     let list = |path| testbed.list(server, path);
     let (nodes, pods, services) =
         tokio::try_join!(list("/api/v1/nodes"), list(&pods), list("/api/v1/services"))?;
@@ -96,15 +118,11 @@ fn service(service: &Value) -> Service {
     }
 }
 
-fn is_ready(status: &Value) -> bool {
+pub(super) fn is_ready(status: &Value) -> bool {
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
 fn millicores(resources: &Value) -> i64 {
     Quantity::parse(&text(&resources["cpu"])).map_or(0, |cpu| cpu.millis())
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
 }

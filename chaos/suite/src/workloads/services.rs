@@ -1,4 +1,6 @@
 //! Creates and deletes more Services than there are node ports, through one server.
+//!
+//! The clients of all servers send at the same moments, so that they ask for the same free ports.
 
 use http::Method;
 use rand::Rng;
@@ -10,7 +12,7 @@ use crate::testbed::NODE_PORTS;
 pub(super) async fn run(mut workload: Workload, server: String) {
     let all = format!("{NAMESPACE}/services");
     loop {
-        workload.throttle(1500).await;
+        workload.tick(1500).await;
         let name = format!("service-{}", workload.random.random_range(0..NODE_PORTS.len() + 2));
         let (method, path, body) = if workload.random.random_bool(0.65) {
             (Method::POST, all.clone(), service(&name, 1))
