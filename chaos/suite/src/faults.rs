@@ -21,6 +21,7 @@ mod failpoint;
 mod fsync_error;
 mod kill;
 mod link_flap;
+mod lost_responses;
 mod move_leader;
 mod new_addresses;
 mod nftables_flush;
@@ -61,6 +62,7 @@ pub(crate) const ALL: &[Fault] = &[
     fsync_error::FAULT,
     kill::FAULT,
     link_flap::FAULT,
+    lost_responses::FAULT,
     move_leader::FAULT,
     new_addresses::FAULT,
     nftables_flush::FAULT,

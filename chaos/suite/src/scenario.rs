@@ -26,6 +26,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "failpoints",
     "leader-killed",
     "leader-slow-disk",
+    "lost-responses",
     "member-replaced",
     "node-faults",
     "power-loss",
