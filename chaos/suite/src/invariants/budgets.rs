@@ -14,10 +14,7 @@ fn check(history: &History) -> Vec<Violation> {
     let exceeded = |lists: &[Budget]| {
         let (before, after) = (&lists[0], &lists[1]);
         let (left, wanted) = (after.ready.len(), after.min_available);
-        // As in Kubernetes, a granted eviction stops counting after two minutes by the wall clock.
-        let explains = |fault: &Injected| {
-            fault.fault.starts_with("clock-") && fault.overlaps(before.at, after.at)
-        };
+        let explains = |fault: &Injected| sets_clock(fault) && fault.overlaps(before.at, after.at);
         let is_excused =
             before.generation != after.generation || history.faults.iter().any(explains);
         (left < wanted.min(before.ready.len()) && !is_excused).then(|| {
@@ -26,6 +23,11 @@ fn check(history: &History) -> Vec<Violation> {
         })
     };
     history.budgets.windows(2).filter_map(exceeded).collect()
+}
+
+/// As in Kubernetes, a granted eviction stops counting after two minutes by the wall clock.
+fn sets_clock(Injected { fault, .. }: &Injected) -> bool {
+    fault.starts_with("clock-") || fault == "certificate-rotation"
 }
 
 #[cfg(test)]

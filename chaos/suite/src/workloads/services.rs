@@ -7,20 +7,21 @@ use rand::Rng;
 use serde_json::{Value, json};
 
 use super::{NAMESPACE, Workload};
-use crate::testbed::NODE_PORTS;
+
+/// Services of each client.
+const NAMES: usize = 3;
+const PERIOD_MILLISECONDS: u32 = 3000;
 
 pub(super) async fn run(mut workload: Workload, server: String) {
     let all = format!("{NAMESPACE}/services");
     loop {
-        workload.tick(1500).await;
-        let name = format!("service-{}", workload.random.random_range(0..NODE_PORTS.len() + 2));
-        let (method, path, body) = if workload.random.random_bool(0.65) {
-            (Method::POST, all.clone(), service(&name, 1))
-        } else {
-            (Method::DELETE, format!("{all}/{name}"), json!({}))
-        };
+        let name = format!("{server}-{}", workload.random.random_range(0..NAMES));
+        let (testbed, one) = (&workload.testbed, format!("{all}/{name}"));
         // Lists show what came of it.
-        let _ = workload.testbed.send(&server, method, &path, &body).await;
+        workload.tick(PERIOD_MILLISECONDS).await;
+        let _ = testbed.send(&server, Method::DELETE, &one, &json!({})).await;
+        workload.tick(PERIOD_MILLISECONDS / 4).await;
+        let _ = testbed.send(&server, Method::POST, &all, &service(&name, 1)).await;
     }
 }
 
