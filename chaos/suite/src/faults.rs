@@ -28,6 +28,7 @@ mod fsync_error;
 mod half_open;
 mod kill;
 mod link_flap;
+mod lost_responses;
 mod move_leader;
 mod new_addresses;
 mod nftables_flush;
@@ -80,6 +81,7 @@ pub(crate) const ALL: &[Fault] = &[
     half_open::FAULT,
     kill::FAULT,
     link_flap::FAULT,
+    lost_responses::FAULT,
     move_leader::FAULT,
     new_addresses::FAULT,
     nftables_flush::FAULT,

@@ -29,6 +29,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "leader-killed",
     "leader-slow-disk",
     "member-added",
+    "lost-responses",
     "member-replaced",
     "node-faults",
     "node-resources",
