@@ -22,7 +22,7 @@ use crate::{
 /// What to measure.
 #[derive(Clone, Debug, clap::Args)]
 pub struct IngressArgs {
-    /// The example `serve` of the crate kontiki-ingress
+    /// The program kontiki-ingress-serve
     #[arg(long)]
     pub proxy: PathBuf,
     /// How often each case is measured

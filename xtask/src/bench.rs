@@ -75,9 +75,7 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
 
 /// Measures the Ingress without a cluster around it.
 fn ingress(environment: &Environment, arguments: &[String]) -> Result<()> {
-    let build = ["build", "--workspace", "--locked", "--release", "--example", "serve"];
-    run_command(&mut environment.cargo(build))?;
-    let proxy = Profile::Release.binary(environment, "examples/serve");
+    let proxy = Profile::Release.binary(environment, "kontiki-ingress-serve");
     run_command(generator(environment).args(arguments).arg("--proxy").arg(proxy))
 }
 

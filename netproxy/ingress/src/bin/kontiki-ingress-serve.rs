@@ -1,5 +1,5 @@
 //! Serves one Ingress without a cluster, to measure the proxy alone:
-//! `serve HTTP-PORT HTTPS-PORT POD-ADDRESS...` sends all requests to these pods.
+//! `kontiki-ingress-serve HTTP-PORT HTTPS-PORT POD-ADDRESS...` sends all requests to these pods.
 
 use std::{convert::Infallible, error::Error, net::SocketAddr};
 
