@@ -4,6 +4,7 @@ mod enroll;
 pub(crate) mod node;
 pub(crate) mod preflight;
 mod renew;
+mod startup_pages;
 pub(crate) mod tunnels;
 
 use std::time::Duration;
@@ -62,6 +63,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     };
     node::start(&config, &parts, &client, beats, &tasks);
     tunnels::start(&parts, node.client, followed, &tasks)?;
+    startup_pages::unmap_later(&tasks);
     let outcome = signals.stopped(&tasks).await;
     if tokio::time::timeout(DRAIN_MAX, tasks.stop()).await.is_err() {
         let tasks = tasks.running().join(", ");
