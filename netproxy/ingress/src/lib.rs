@@ -38,6 +38,7 @@ pub mod service;
 mod threads;
 mod upgrade;
 mod upstream;
+mod when_woken;
 
 pub use observed::Objects;
 pub use service::{Destination, Options, Service};

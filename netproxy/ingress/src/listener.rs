@@ -4,6 +4,7 @@
 //! long a client may take to read.
 
 use std::{
+    cell::RefCell,
     future::Future,
     io::{self, IoSlice},
     net::{Ipv6Addr, SocketAddr},
@@ -13,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
 use http::Request;
 use hyper::{
     body::Incoming,
@@ -27,7 +27,7 @@ use kontiki_base::{
     listen, open_files,
     tasks::{TaskKind, Tasks},
 };
-use socket2::SockRef;
+use socket2::{SockRef, Socket};
 use tokio::{
     io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::{TcpListener, TcpStream},
@@ -36,7 +36,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{forwarded::Connection, metrics::OpenConnection, proxy::Proxy};
+use crate::{forwarded::Connection, metrics::OpenConnection, proxy::Proxy, when_woken::when_woken};
 
 /// Idle time of a connection, and the longest time for the headers of a request.
 const IDLE_MAX: Duration = Duration::from_secs(75);
@@ -48,6 +48,8 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 const STREAMS_MAX: u32 = 250;
 /// How long requests may go on once the port is closed: less than the process waits when it stops.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
+/// Copying so much into one buffer costs less than the kernel takes for a list of buffers.
+const JOINED_BYTES_MAX: usize = 4 << 10;
 /// Pause after a failed accept: the process may have too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -156,11 +158,9 @@ async fn serve_until<C: Future>(
     closing: impl Future,
     close: impl FnOnce(Pin<&mut C>),
 ) {
-    // It is polled only when it was woken, and not twice for each request: that takes shared locks.
-    let mut closing = FuturesUnordered::from_iter([closing]);
     tokio::select! { biased;
         _ = served.as_mut() => return,
-        _ = closing.next() => close(served.as_mut()),
+        _ = when_woken(closing) => close(served.as_mut()),
     }
     let _ = timeout(DRAIN_MAX, served).await;
 }
@@ -214,8 +214,8 @@ impl AsyncWrite for Plain {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // `sendmsg`; tokio's `writev` takes the longer way through the kernel's code for files.
-        let send = || SockRef::from(&self.stream).send_vectored(parts);
+        let socket = SockRef::from(&self.stream);
+        let send = || send_parts(&socket, parts);
         loop {
             ready!(self.stream.poll_write_ready(cx))?;
             match self.stream.try_io(Interest::WRITABLE, send) {
@@ -236,6 +236,19 @@ impl AsyncWrite for Plain {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
+}
+
+/// tokio's `writev` takes the longer way through the kernel's code for files.
+fn send_parts(socket: &Socket, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    thread_local!(static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
+    if parts.iter().map(|part| part.len()).sum::<usize>() > JOINED_BYTES_MAX {
+        return socket.send_vectored(parts);
+    }
+    JOINED.with_borrow_mut(|joined| {
+        joined.clear();
+        parts.iter().for_each(|part| joined.extend_from_slice(part));
+        socket.send(joined)
+    })
 }
 
 #[cfg(test)]
