@@ -69,9 +69,7 @@ pub(crate) fn start(
     scenario: &Scenario,
     tasks: &Tasks,
 ) -> Result<()> {
-    define_registers(testbed)?;
-    apply(testbed, include_str!("workloads/operator.yaml"))?;
-    apply(testbed, &budgets::budget().to_string())?;
+    create_objects(testbed)?;
     let mut seeds = StdRng::seed_from_u64(seed);
     let mut workload = || Workload {
         testbed: testbed.clone(),
@@ -147,9 +145,14 @@ fn apply(testbed: &Testbed, manifest: &str) -> Result<()> {
     })
 }
 
-/// Waits until every server serves the custom resource: its absence would look like a missing key.
-fn define_registers(testbed: &Testbed) -> Result<()> {
-    apply(testbed, include_str!("workloads/registers.yaml"))?;
+/// Waits until every server serves the registers: their absence would look like a missing key.
+fn create_objects(testbed: &Testbed) -> Result<()> {
+    let manifests = [
+        include_str!("workloads/registers.yaml"),
+        include_str!("workloads/operator.yaml"),
+        &budgets::budget().to_string(),
+    ];
+    apply(testbed, &manifests.join("\n---\n"))?;
     let path = kubernetes::collection(Api::CustomResources);
     testbed.servers.iter().try_for_each(|server| {
         testbed.until("the custom resource", || {
