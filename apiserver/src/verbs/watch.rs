@@ -304,6 +304,8 @@ impl Watcher {
                 lines.push(bookmark);
             }
             if !lines.is_empty() {
+                // After the deadline a bookmark is always due, so the watch would never wait again.
+                self.done = Instant::now() >= self.deadline;
                 return Some(join(lines));
             }
             if drained && !self.wait().await {

@@ -103,6 +103,19 @@ async fn watch_sends_bookmark_before_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_that_is_read_after_its_timeout_ends() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let uri = "/api/v1/pods?watch=true&timeoutSeconds=1";
+    let mut late = admin.watch(&format!("{uri}&allowWatchBookmarks=true")).await;
+    // A watch that began later has ended, so the time of the first one is up.
+    assert_eq!(admin.watch(uri).await.event().await, "end");
+    assert!(late.event().await.starts_with("BOOKMARK"));
+    assert_eq!(late.event().await, "end");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_resumes_on_another_server() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();
