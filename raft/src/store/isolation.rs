@@ -1,7 +1,8 @@
-//! Notices that this member no longer gets the cluster's writes, so that its clients can move.
+//! Notices that this member can no longer serve reads and writes, so that its clients can move.
 //!
 //! Raft's state does not show it: with pre-votes, a member that is cut off keeps its term and its
-//! leader. So a member that has applied nothing for a while tries a linearizable read.
+//! leader. So a member that has applied nothing for a while tries a linearizable read. One that
+//! applies entries checks that the leader also answers it: connections may work in one direction only.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,6 +17,8 @@ use crate::metrics;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long nothing is applied before a read is tried, and the least time that the read is given.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Checks that must find new entries while a call is unanswered: more than after an election.
+const CHECKS_WITH_ENTRIES: u32 = 3;
 
 impl Store {
     /// Whether this member has been without a quorum for much longer than an election takes.
@@ -31,8 +34,23 @@ impl Store {
 
 /// Runs until it is dropped.
 pub(super) async fn run(inner: Arc<Inner>, election_max: Duration) {
-    let store = Store(inner.clone());
-    let applied = || inner.state.applied().next_index;
+    let (store, limit) = (Store(inner.clone()), SILENCE_MAX.max(election_max * 10));
+    loop {
+        tokio::select! { biased;
+            () = until_silent(&store, limit) => {}
+            () = until_unanswered(&store, limit) => {}
+        }
+        tracing::warn!("this member reaches no quorum: its clients are sent to other servers");
+        inner.set_isolated(true);
+        until_readable(&store).await;
+        inner.set_isolated(false);
+        tracing::info!("this member reaches a quorum again");
+    }
+}
+
+/// Returns when nothing is applied and no read succeeds.
+async fn until_silent(store: &Store, limit: Duration) {
+    let applied = || store.0.state.applied().next_index;
     let (mut index, mut since) = (applied(), Instant::now());
     loop {
         sleep(CHECK_EVERY).await;
@@ -40,18 +58,41 @@ pub(super) async fn run(inner: Arc<Inner>, election_max: Duration) {
             if since.elapsed() < SILENCE_MAX {
                 continue;
             }
-            let read = timeout(SILENCE_MAX.max(election_max * 10), until_readable(&store)).await;
-            if read.is_err() && applied() == index {
-                tracing::warn!(
-                    "this member reaches no quorum: its clients are sent to other servers"
-                );
-                inner.set_isolated(true);
-                until_readable(&store).await;
-                inner.set_isolated(false);
-                tracing::info!("this member reaches a quorum again");
+            if timeout(limit, until_readable(store)).await.is_err() && applied() == index {
+                return;
             }
         }
         (index, since) = (applied(), Instant::now());
+    }
+}
+
+/// Returns when entries keep coming from a leader that this member cannot call. It asks only for a
+/// read index, which does not depend on how far behind it is.
+async fn until_unanswered(store: &Store, limit: Duration) {
+    let Store(inner) = store;
+    let applied = || inner.state.applied().next_index;
+    loop {
+        let before = applied();
+        sleep(CHECK_EVERY).await;
+        if applied() == before || !store.is_ready() || inner.leadership.borrow().fence.is_some() {
+            continue;
+        }
+        let answered = async {
+            while inner.read_indexes.next().await.is_err() {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        let entries_came = async {
+            let (since, mut index, mut checks) = (Instant::now(), applied(), 0);
+            while checks < CHECKS_WITH_ENTRIES || since.elapsed() < limit {
+                sleep(CHECK_EVERY).await;
+                checks += u32::from(std::mem::replace(&mut index, applied()) != index);
+            }
+        };
+        tokio::select! { biased;
+            () = answered => {}
+            () = entries_came => return,
+        }
     }
 }
 

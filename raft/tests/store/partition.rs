@@ -135,3 +135,20 @@ async fn member_without_a_link_to_the_leader_is_relayed() {
     assert_eq!(cut.must("get c").await, "last 21");
     assert_eq!(leader.must("term").await, term);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_that_gets_entries_but_cannot_call_is_isolated() {
+    let lab = Lab::new();
+    let mut members = three(&lab).await;
+    leader_first(&mut members).await;
+    let (leader, mute, other) = (&members[0], &members[1], &members[2]);
+    mute.must("trap peer.call=fail").await;
+    eventually("it notices", async || {
+        leader.must("put a x").await;
+        mute.must("isolated").await == "true"
+    })
+    .await;
+    assert_eq!(other.must("isolated").await, "false");
+    mute.must(HEALED).await;
+    eventually("it is back", async || mute.must("isolated").await == "false").await;
+}
