@@ -3,5 +3,5 @@ description: A node runs out of memory and of tracked connections, and forgets i
 workers: 2
 steps:
   - [{fault: out-of-memory, target: worker, seconds: 3}]
-  - [{fault: cni-data-loss, target: workers, seconds: 1}]
+  - [{fault: cni-data-loss, target: workers, seconds: 20}]
   - [{fault: conntrack-full, target: worker, seconds: 8}]

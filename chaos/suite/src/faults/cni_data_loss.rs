@@ -3,21 +3,25 @@
 use anyhow::Result;
 use kontiki_chaos::lab::Signal;
 
-use super::{Fault, Injection, Scope, WORKERS};
-use crate::{history::Effect, testbed::Testbed};
+use super::{Fault, Injection, Scope, WORKERS, rolling_restart};
 
 pub(super) const FAULT: Fault = Fault {
     name: "cni-data-loss",
     description: "the records of pod addresses are deleted while the agent is stopped",
-    scope: Scope::Host,
+    scope: Scope::Cluster,
     targets: WORKERS,
-    effects: &[Effect::PodsReplaced, Effect::RequestsFail],
+    effects: &[],
     inject,
 };
 
+const FOLDERS: [&str; 2] = ["/var/lib/cni", "/var/lib/kontiki/kubelet/cni/data"];
+
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
-    fault.hosts.iter().for_each(|host| fault.testbed.stop(host, Signal::Terminate));
-    fault.hold()?;
-    fault.run("find /var/lib/kontiki/kubelet/cni/data /var/lib/cni -type f -delete")?;
-    fault.each(Testbed::start)
+    fault.each(|testbed, worker| {
+        testbed.stop(worker, Signal::Terminate);
+        testbed.run(worker, &["find", FOLDERS[0], FOLDERS[1], "-type", "f", "-delete"])?;
+        rolling_restart::start(testbed, worker)
+    })?;
+    // The workloads create pods meanwhile.
+    fault.hold()
 }

@@ -29,6 +29,11 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
 /// Restarts a server or an agent, and waits until the next may be restarted.
 pub(super) fn restart(testbed: &Testbed, host: &str) -> Result<()> {
     testbed.stop(host, Signal::Terminate);
+    start(testbed, host)
+}
+
+/// The second half of a restart.
+pub(super) fn start(testbed: &Testbed, host: &str) -> Result<()> {
     let syncs = || testbed.log(host).matches("proxy caches have synced").count();
     let before = syncs();
     testbed.start(host)?;
