@@ -11,6 +11,7 @@ use kontiki_base::{
     pki::{Authority, CertificateRequest},
     tls::{self, peer::Validity},
 };
+use kontiki_chaos::lab::Signal;
 
 use super::{Fault, Injection, Scope, Target, rolling_restart};
 use crate::testbed::{
@@ -48,9 +49,10 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
         until_renewed()?;
         preload::set(testbed, host, Setting::ClockOffsetMilliseconds, 0)
     } else {
+        testbed.stop(host, Signal::Terminate);
         let expires = testbed.now() + AGENT_REMAINDER.as_secs_f64();
         replace_certificate(testbed, host)?;
-        rolling_restart::restart(testbed, host)?;
+        rolling_restart::start(testbed, host)?;
         until_renewed()?;
         // Connections with the old certificate have to be replaced until then.
         testbed.sleep(Duration::from_secs_f64((expires - testbed.now()).max(0.0)))
