@@ -49,7 +49,9 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
 ];
 
 /// What a random step takes in addition to its faults, roughly.
-const RECOVERY_SECONDS: u32 = 3;
+const RECOVERY_SECONDS: u32 = 5;
+/// The same for a procedure on the whole cluster, which restarts processes one after the other.
+const PROCEDURE_SECONDS: u32 = 12;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -119,7 +121,10 @@ impl Scenario {
                 }
             }
             if let Some(longest) = step.iter().map(|planned| planned.seconds).max() {
-                total += u64::from(longest + RECOVERY_SECONDS);
+                let is_procedure =
+                    faults::find(&step[0].fault).is_ok_and(|fault| fault.scope == Scope::Cluster);
+                let more = if is_procedure { PROCEDURE_SECONDS } else { RECOVERY_SECONDS };
+                total += u64::from(longest + more);
                 self.steps.push(step);
             }
         }
