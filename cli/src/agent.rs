@@ -1,5 +1,6 @@
 //! `kontiki agent`: the kubelet and the service proxy with the certificates of their node.
 
+pub(crate) mod allocator;
 mod enroll;
 pub(crate) mod node;
 pub(crate) mod preflight;

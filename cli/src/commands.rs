@@ -122,8 +122,9 @@ fn block_on<T>(verb: impl Future<Output = Result<T>>) -> Result<T> {
 }
 
 /// Servers and agents use all cores.
-fn daemon(process: impl Future<Output = Result<()>>) -> Result<()> {
+fn daemon(process: impl Future<Output = Result<()>>, on_thread_start: fn()) -> Result<()> {
     tokio::runtime::Builder::new_multi_thread()
+        .on_thread_start(on_thread_start)
         .enable_all()
         .build()
         .context("cannot start the runtime")?

@@ -23,5 +23,5 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let settings = config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
     super::start_logging(&settings.common)?;
     let config = config::agent(settings)?;
-    super::daemon(agent::run(config))
+    super::daemon(agent::run(config), agent::allocator::share_arena)
 }
