@@ -1,7 +1,11 @@
 //! Headers between client and pod: what belongs to one connection is removed, and pods learn the
 //! client's address from headers that clients cannot set.
 
-use std::{borrow::Cow, net::IpAddr, sync::atomic::AtomicU64};
+use std::{
+    borrow::Cow,
+    net::IpAddr,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use http::{HeaderMap, HeaderName, header};
 use ipnet::IpNet;
@@ -37,6 +41,11 @@ impl Connection {
             begun: AtomicU64::new(0),
             ended: AtomicU64::new(0),
         }
+    }
+
+    /// Whether a request has begun and not ended.
+    pub(crate) fn has_request(&self) -> bool {
+        self.begun.load(Relaxed) != self.ended.load(Relaxed)
     }
 }
 

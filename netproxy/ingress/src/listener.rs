@@ -4,13 +4,11 @@
 //! long a client may take to read.
 
 use std::{
-    cell::RefCell,
     future::Future,
-    io::{self, IoSlice},
+    io,
     net::{Ipv6Addr, SocketAddr},
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
-    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -27,16 +25,19 @@ use kontiki_base::{
     listen, open_files,
     tasks::{TaskKind, Tasks},
 };
-use socket2::{SockRef, Socket};
+use socket2::SockRef;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
-    net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+    sync::Semaphore,
     task::coop::unconstrained,
     time::{sleep, timeout},
 };
 
-use crate::{forwarded::Connection, metrics::OpenConnection, proxy::Proxy, when_woken::when_woken};
+use crate::{
+    forwarded::Connection, metrics::OpenConnection, plain::Plain, proxy::Proxy,
+    when_woken::when_woken,
+};
 
 /// Idle time of a connection, and the longest time for the headers of a request.
 const IDLE_MAX: Duration = Duration::from_secs(75);
@@ -48,8 +49,6 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 const STREAMS_MAX: u32 = 250;
 /// How long requests may go on once the port is closed: less than the process waits when it stops.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
-/// Copying so much into one buffer costs less than the kernel takes for a list of buffers.
-const JOINED_BYTES_MAX: usize = 4 << 10;
 /// Pause after a failed accept: the process may have too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -107,8 +106,9 @@ impl Port {
                 let mut start = [0; 4];
                 let peeked = timeout(IDLE_MAX, stream.peek(&mut start));
                 if let Some(Ok(Ok(1..))) = closing.run_until_cancelled(peeked).await {
-                    let stream = Plain { stream, _permit: permit };
-                    port.serve(stream, &start == b"PRI ", peer, closing).await;
+                    let connection = port.connection(peer);
+                    let stream = Plain::new(stream, connection.clone(), permit);
+                    port.serve(stream, &start == b"PRI ", connection, closing).await;
                 }
             });
         }
@@ -116,16 +116,18 @@ impl Port {
         connections.stop().await;
     }
 
+    fn connection(&self, peer: SocketAddr) -> Arc<Connection> {
+        Arc::new(Connection::new(peer.ip(), self.number, self.tls.is_some(), &self.proxy.trusted))
+    }
+
     async fn serve(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         speaks_http2: bool,
-        peer: SocketAddr,
+        connection: Arc<Connection>,
         shutdown: CancellationToken,
     ) {
         let _open = OpenConnection::new();
-        let (tls, trusted) = (self.tls.is_some(), &self.proxy.trusted);
-        let connection = Arc::new(Connection::new(peer.ip(), self.number, tls, trusted));
         let service = service_fn(|request: Request<Incoming>| {
             self.proxy.clone().handle(request, connection.clone())
         });
@@ -145,6 +147,8 @@ impl Port {
                 .max_buf_size(HEADER_BYTES_MAX as usize)
                 // `idle` does that without a timer for each request.
                 .header_read_timeout(None)
+                // `Plain` notices by itself that a client has left.
+                .half_close(self.tls.is_none())
                 .serve_connection(TokioIo::new(stream), service)
                 .with_upgrades();
             serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
@@ -179,76 +183,8 @@ async fn idle(connection: &Connection) {
 impl https::Handler for Port {
     async fn serve(&self, stream: https::Stream, peer: SocketAddr, shutdown: CancellationToken) {
         let speaks_http2 = stream.speaks_http2();
-        Port::serve(self, stream, speaks_http2, peer, shutdown).await;
+        Port::serve(self, stream, speaks_http2, self.connection(peer), shutdown).await;
     }
-}
-
-/// A connection without TLS. It counts towards the limit until it is dropped, also after a change of
-/// its protocol.
-struct Plain {
-    stream: TcpStream,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsyncRead for Plain {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for Plain {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let socket = SockRef::from(&self.stream);
-        let send = || send_parts(&socket, parts);
-        loop {
-            ready!(self.stream.poll_write_ready(cx))?;
-            match self.stream.try_io(Interest::WRITABLE, send) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                sent => return Poll::Ready(sent),
-            }
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
-/// tokio's `writev` takes the longer way through the kernel's code for files.
-fn send_parts(socket: &Socket, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-    thread_local!(static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
-    if parts.iter().map(|part| part.len()).sum::<usize>() > JOINED_BYTES_MAX {
-        return socket.send_vectored(parts);
-    }
-    JOINED.with_borrow_mut(|joined| {
-        joined.clear();
-        parts.iter().for_each(|part| joined.extend_from_slice(part));
-        socket.send(joined)
-    })
 }
 
 #[cfg(test)]

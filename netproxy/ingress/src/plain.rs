@@ -1,0 +1,107 @@
+//! Connections of clients without TLS.
+
+use std::{
+    cell::RefCell,
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use socket2::{SockRef, Socket};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
+    net::TcpStream,
+    sync::OwnedSemaphorePermit,
+};
+
+use crate::forwarded::Connection;
+
+/// Copying so much into one buffer costs less than the kernel takes for a list of buffers.
+const JOINED_BYTES_MAX: usize = 4 << 10;
+
+/// A connection without TLS. It counts towards the limit until it is dropped, also after a change of
+/// its protocol.
+pub(crate) struct Plain {
+    stream: TcpStream,
+    connection: Arc<Connection>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Plain {
+    pub(crate) fn new(
+        stream: TcpStream,
+        connection: Arc<Connection>,
+        permit: OwnedSemaphorePermit,
+    ) -> Plain {
+        Plain { stream, connection, _permit: permit }
+    }
+}
+
+impl AsyncRead for Plain {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Plain {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let socket = SockRef::from(&self.stream);
+        let send = || send_parts(&socket, parts);
+        loop {
+            ready!(self.stream.poll_write_ready(cx))?;
+            match self.stream.try_io(Interest::WRITABLE, send) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                sent => return Poll::Ready(sent),
+            }
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    /// There is nothing to flush, but hyper calls it whenever it is woken: it fails if the client has left
+    /// before its response. hyper would notice that by a read, for which it allocates 8 KiB per request.
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.connection.has_request()
+            && self.stream.poll_peek(cx, &mut ReadBuf::new(&mut [0]))? == Poll::Ready(0)
+        {
+            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// tokio's `writev` takes the longer way through the kernel's code for files.
+fn send_parts(socket: &Socket, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    thread_local!(static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
+    if parts.iter().map(|part| part.len()).sum::<usize>() > JOINED_BYTES_MAX {
+        return socket.send_vectored(parts);
+    }
+    JOINED.with_borrow_mut(|joined| {
+        joined.clear();
+        parts.iter().for_each(|part| joined.extend_from_slice(part));
+        socket.send(joined)
+    })
+}
