@@ -6,6 +6,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use tokio::{
@@ -74,6 +75,27 @@ async fn early_response_arrives_and_ends_the_connection_to_the_pod() {
     assert_eq!(read_until(&mut client, "\r\n").await.unwrap(), "HTTP/1.1 401 Who\r\n");
     assert_eq!(world.get("/").await.0, 401);
     assert_eq!(accepted.load(Relaxed), 2, "the next request is not the rest of the body");
+}
+
+#[tokio::test]
+async fn client_that_leaves_ends_the_connection_to_the_pod() {
+    for response in ["", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf"] {
+        let (accepted, mut streams) = tokio::sync::mpsc::channel(1);
+        let pod = connections(move |stream| {
+            let accepted = accepted.clone();
+            async move { accepted.send(stream).await.unwrap() }
+        });
+        let world = World::start(&[pod.await], Setup::default()).await;
+        let mut client = begin(&world, "GET", "\r\n").await;
+        let mut pod = streams.recv().await.unwrap();
+        read_until(&mut pod, "\r\n\r\n").await.unwrap();
+        pod.write_all(response.as_bytes()).await.unwrap();
+        read_until(&mut client, &response[response.len().saturating_sub(4)..]).await.unwrap();
+        drop(client);
+        // Far less than the timeout for the response.
+        let closed = tokio::time::timeout(Duration::from_secs(20), pod.read_u8()).await;
+        assert!(closed.unwrap().is_err(), "{response:?}");
+    }
 }
 
 #[tokio::test]
