@@ -19,7 +19,7 @@ use tokio::{
 
 pub use self::message::{Batch, Data};
 
-/// The kernel has events for that, but while anybody listens it makes one for every changed element.
+/// The kernel has events for that, but while a process listens it makes one for every changed element.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A socket that is opened when it is first needed, and then stays open.
