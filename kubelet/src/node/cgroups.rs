@@ -76,7 +76,12 @@ async fn update(context: &Context, weighted: Vec<Arc<Pod>>) {
             if let Err(error) = create(version, Path::new(ROOT), &cgroup) {
                 tracing::debug!("cannot make cgroup {cgroup}: {error}");
             }
-            write_settings(version, &cgroup, &given, Limits::Exact);
+            let idle = cgroup_settings::idle_file(version, &cgroup);
+            if class == "besteffort" && Path::new(ROOT).join(&idle.0).exists() {
+                write_files(vec![idle], Limits::Exact);
+            } else {
+                write_settings(version, &cgroup, &given, Limits::Exact);
+            }
         }
         for pod in &weighted {
             // A missing cgroup is created together with the pod's sandbox. Limits change only in

@@ -91,6 +91,13 @@ pub fn of_classes<'a>(pods: impl Iterator<Item = &'a Pod>) -> [(&'static str, Cg
     ]
 }
 
+/// The file that makes a cgroup yield the CPU to its siblings as soon as they wake. With only a low
+/// weight it would use up its time slice first. Linux has it since 5.15, and then takes no weight.
+pub fn idle_file(version: Version, cgroup: &str) -> (PathBuf, String) {
+    let hierarchy = if version == Version::V1 { "cpu" } else { "" };
+    (PathBuf::from(hierarchy).join(cgroup.trim_start_matches('/')).join("cpu.idle"), "1".to_owned())
+}
+
 /// The files to write for a cgroup, in this order, below `/sys/fs/cgroup`.
 pub fn files(version: Version, cgroup: &str, settings: &CgroupSettings) -> Vec<(PathBuf, String)> {
     let below = cgroup.trim_start_matches('/');

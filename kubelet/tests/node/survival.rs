@@ -45,7 +45,10 @@ async fn changed_static_pod_waits_for_old_one_to_terminate() {
     fs::write(&file, manifest("v1")).unwrap();
     node.eventually("the static pod", async || node.running("db").await == 1).await;
     let before = node.sandbox_ids().await;
-    assert_eq!(cgroup_file(&node, "besteffort/cpu.shares"), "2");
+    match cgroup_file(&node, "besteffort/cpu.idle").as_str() {
+        "" => assert_eq!(cgroup_file(&node, "besteffort/cpu.shares"), "2"),
+        idle => assert_eq!(idle, "1"),
+    }
     assert_eq!(cgroup_file(&node, "burstable/cpu.shares"), "102");
     let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", node.containerd_pid().await));
     assert!(cgroup.unwrap().contains("/kontiki-runtime\n"), "containerd is in a cgroup of its own");
