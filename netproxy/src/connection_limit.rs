@@ -88,21 +88,18 @@ async fn apply(limits: &BTreeSet<Limit>, throttled: &[IpNet]) {
 }
 
 /// Reads the table line by line: as text it has tens of megabytes.
+///
+/// Both families at once. To list one that has few entries, the kernel walks the whole table without a
+/// pause, and the CPU handles no packets meanwhile.
 fn count(pods: &[IpNet]) -> io::Result<Counts> {
+    let mut command = Command::new("conntrack");
+    let mut child = command.arg("-L").stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let lines = BufReader::new(child.stdout.take().expect("stdout was piped")).lines();
     let mut counts = Counts::default();
-    for family in ["ipv4", "ipv6"] {
-        let mut command = Command::new("conntrack");
-        let mut child = command
-            .args(["-L", "-f", family])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()?;
-        let lines = BufReader::new(child.stdout.take().expect("stdout was piped")).lines();
-        lines.map_while(Result::ok).for_each(|line| counts.add(&line, pods));
-        let status = child.wait()?;
-        if !status.success() {
-            return Err(io::Error::other(status.to_string()));
-        }
+    lines.map_while(Result::ok).for_each(|line| counts.add(&line, pods));
+    let status = child.wait()?;
+    if !status.success() {
+        return Err(io::Error::other(status.to_string()));
     }
     Ok(counts)
 }
