@@ -43,6 +43,26 @@ pub(crate) fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }
 
+/// Makes a folder with all its contents durable, if it exists. Files that were just copied by hand
+/// would be empty after a power loss.
+pub(crate) fn sync_folder(path: &Path) -> Result<()> {
+    fn sync(folder: &Path) -> std::io::Result<()> {
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                sync(&entry.path())?;
+            } else if entry.path().is_file() {
+                fs::File::open(entry.path())?.sync_all()?;
+            }
+        }
+        fs::File::open(folder)?.sync_all()
+    }
+    match sync(path).and_then(|()| fs::File::open(path.join(".."))?.sync_all()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        outcome => outcome.with_context(|| format!("cannot sync {}", path.display())),
+    }
+}
+
 /// A file's text, or `None` if there is no such file.
 pub(crate) fn read_if_exists(path: &Path) -> Result<Option<String>> {
     match fs::File::open(path) {
