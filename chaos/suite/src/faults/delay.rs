@@ -1,6 +1,9 @@
 //! Packets wait in a netfilter queue, because not every kernel has netem.
 
-use std::{time::Duration, time::Instant};
+use std::{
+    sync::atomic::{AtomicU16, Ordering},
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
 use rand::Rng;
@@ -17,12 +20,16 @@ pub(super) const FAULT: Fault = Fault {
     inject,
 };
 
+/// A queue's number is not used again: processes that start during the fault inherit its socket.
+static NEXT_QUEUE: AtomicU16 = AtomicU16::new(0);
+
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let longest = fault.choose(&[20, 100, 400], "ms").unsigned_abs();
     let mut queue = fault.testbed.lab.host(&fault.hosts[0])?.network()?.run(nfq::Queue::open)?;
-    queue.bind(0).context("the kernel needs the module nfnetlink_queue")?;
+    let number = NEXT_QUEUE.fetch_add(1, Ordering::Relaxed);
+    queue.bind(number).context("the kernel needs the module nfnetlink_queue")?;
     queue.set_nonblocking(true);
-    let rule = "INPUT -i eth0 -j NFQUEUE --queue-num 0 --queue-bypass";
+    let rule = format!("INPUT -i eth0 -j NFQUEUE --queue-num {number} --queue-bypass");
     fault.run(&format!("iptables -A {rule}"))?;
     // The kernel limits the queue to 1,024 packets.
     let mut waiting = Vec::new();
