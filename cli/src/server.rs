@@ -61,6 +61,7 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     let tasks = Tasks::new();
     let mut signals = Signals::listen()?;
     let folder = DataFolder::open(&config.common.data_dir)?;
+    crate::files::sync_folder(&folder.path.join("pki"))?;
     let Some(prepared) =
         signals.unless_stopped(&tasks, bootstrap::prepare(&config, &folder)).await?
     else {
