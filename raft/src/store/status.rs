@@ -45,13 +45,14 @@ impl Store {
 impl Inner {
     fn status(&self) -> Status {
         let applied = self.state.applied();
-        let (raft_index, raft_term, learner) = {
+        // Term and leader are of the same moment.
+        let (raft_index, raft_term, leader, learner) = {
             let raft = self.raft.metrics();
             let raft = raft.borrow_watched();
             let voter = raft.membership_config.voter_ids().any(|id| id == raft.id);
-            (raft.last_log_index.unwrap_or(0), raft.current_term, !voter)
+            let leader = raft.current_leader.map(MemberId);
+            (raft.last_log_index.unwrap_or(0), raft.current_term, leader, !voter)
         };
-        let leader: Option<MemberId> = self.leadership.borrow().leader;
         let mut errors = Vec::new();
         if leader.is_none() {
             errors.push("no leader is known".to_owned());
