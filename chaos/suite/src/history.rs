@@ -157,9 +157,18 @@ pub(crate) struct Member {
     pub(crate) server: String,
     pub(crate) id: u64,
     pub(crate) is_leader: bool,
+    /// The id of the leader, or 0 if the member knows none.
+    pub(crate) leader: u64,
     pub(crate) is_learner: bool,
     pub(crate) term: u64,
     pub(crate) revision: Revision,
+}
+
+impl Member {
+    /// Orders leaders. Terms begin again after a restore.
+    pub(crate) fn leadership(&self) -> (Generation, u64, u64) {
+        (generation(self.revision), self.term, self.leader)
+    }
 }
 
 /// A request to the Service.

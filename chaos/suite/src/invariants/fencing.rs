@@ -16,9 +16,8 @@ pub(crate) const INVARIANT: Invariant = Invariant {
 /// A status that is recorded so long after a list was also requested after it.
 const STATUS_DELAY_MAX: Seconds = 3.5;
 
-/// Consecutive lists within one term, with the leader of that term.
+/// Consecutive lists under one leader, with that leader.
 fn periods(history: &History) -> impl Iterator<Item = (&[LeaderLeases], &Member)> {
-    let term = |member: &Member| (generation(member.revision), member.term);
     history.leader_leases.windows(2).filter_map(move |lists| {
         let (first, second) = (&lists[0], &lists[1]);
         let (before, since) =
@@ -28,7 +27,8 @@ fn periods(history: &History) -> impl Iterator<Item = (&[LeaderLeases], &Member)
             member.server == second.server && member.at > second.ended + STATUS_DELAY_MAX
         })?;
         let is_current = |list: &LeaderLeases| list.generation == generation(leader.revision);
-        (term(later) == term(leader) && lists.iter().all(is_current)).then_some((lists, leader))
+        (later.leadership() == leader.leadership() && lists.iter().all(is_current))
+            .then_some((lists, leader))
     })
 }
 
@@ -56,8 +56,14 @@ mod tests {
 
     #[test]
     fn only_the_leader_of_a_term_writes_in_it() {
-        let status =
-            |at, term, is_leader| Member { at, id: 2, term, is_leader, ..Member::default() };
+        let status = |at, term, is_leader| Member {
+            at,
+            id: 2,
+            leader: 2,
+            term,
+            is_leader,
+            ..Member::default()
+        };
         let list = |at, generation, renewal| LeaderLeases {
             began: at,
             ended: at,
@@ -72,6 +78,7 @@ mod tests {
             // Member 1 may have led before, or again.
             (2.5, list(3.0, 0, (11, 1)), status(9.0, 5, false), ""),
             (1.0, list(3.0, 0, (11, 1)), status(9.0, 6, false), ""),
+            (1.0, list(3.0, 0, (11, 3)), Member { leader: 3, ..status(9.0, 5, false) }, ""),
             (1.0, list(3.0, 0, (11, 1)), status(4.0, 5, false), ""),
             (1.0, list(3.0, 1, (9, 1)), status(9.0, 5, false), ""),
         ] {

@@ -1,19 +1,23 @@
 //! The members of the store agree with each other and with their own past.
+//!
+//! Openraft orders leaders by term and then by id: a leader can be followed by one with a higher id
+//! in the same term.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Violation};
-use crate::history::{History, Member, generation};
+use crate::history::{History, Member};
 
 pub(crate) const INVARIANT: Invariant = Invariant {
     name: "members",
-    description: "one leader per term, revisions never go back, equal hashes at equal revisions",
+    description: "leaders and revisions never go back, equal hashes at equal revisions",
     observations: |history| history.members.len() + history.hashes.len(),
     check,
 };
 
 fn check(history: &History) -> Vec<Violation> {
-    let (mut latest, mut leaders, mut violations) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let (mut latest, mut with_leader, mut violations) =
+        (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for member in &history.members {
         let mut report = |message, other: &Member| {
             let evidence = [other, member].map(|member| format!("{member:.3?}"));
@@ -24,13 +28,11 @@ fn check(history: &History) -> Vec<Violation> {
         {
             report(format!("the revision of {} went back", member.server), before);
         }
-        // Terms begin again after a restore.
-        let term = (generation(member.revision), member.term);
-        if member.is_leader
-            && let Some(other) = leaders.insert(term, member)
-            && other.id != member.id
+        if member.leader != 0
+            && let Some(before) = with_leader.insert(member.id, member)
+            && before.leadership() > member.leadership()
         {
-            report(format!("term {} has two leaders", member.term), other);
+            report(format!("{} went back to an earlier leader", member.server), before);
         }
     }
     for (revision, hashes) in &history.hashes {
@@ -49,22 +51,21 @@ mod tests {
 
     #[test]
     fn disagreements_are_found() {
-        let leader = |id, term, revision| Member {
-            id,
-            term,
-            revision,
-            is_leader: true,
-            ..Member::default()
-        };
+        let status =
+            |id, term, leader, revision| Member { id, term, leader, revision, ..Member::default() };
         for (second, hash, expected) in [
-            (leader(2, 4, 9), 7, ""),
-            (leader(2, 3, RESTORE_INCREMENT + 9), 7, ""),
-            (leader(2, 3, 10), 7, "two leaders"),
-            (leader(1, 4, 9), 7, "went back"),
-            (leader(1, 3, 10), 8, "hashes differ"),
+            (status(2, 2, 1, 9), 7, ""),
+            (status(1, 4, 1, 10), 7, ""),
+            (status(1, 3, 3, 10), 7, ""),
+            (status(1, 3, 0, 10), 7, ""),
+            (status(1, 1, 1, RESTORE_INCREMENT + 9), 7, ""),
+            (status(1, 3, 1, 10), 7, "an earlier leader"),
+            (status(1, 2, 3, 10), 7, "an earlier leader"),
+            (status(1, 4, 2, 9), 7, "the revision of"),
+            (status(1, 3, 2, 10), 8, "hashes differ"),
         ] {
             let hashes = [(10, [("s1".into(), 7), ("s2".into(), hash)].into())].into();
-            let members = vec![leader(1, 3, 10), second];
+            let members = vec![status(1, 3, 2, 10), second];
             assert_finds(&INVARIANT, &History { members, hashes, ..History::default() }, expected);
         }
     }

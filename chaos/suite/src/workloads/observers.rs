@@ -33,6 +33,7 @@ async fn status(testbed: &Testbed, server: &str) -> Result<Member> {
         server: server.to_owned(),
         id: header.member_id(),
         is_leader: status.leader() == header.member_id(),
+        leader: status.leader(),
         is_learner: status.is_learner(),
         term: status.raft_term(),
         revision: header.revision().cast_unsigned(),
