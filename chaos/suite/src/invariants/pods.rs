@@ -1,7 +1,7 @@
 //! Faults of the control plane leave running pods alone.
 
 use super::{Invariant, Violation};
-use crate::history::{Effect, History, Objects};
+use crate::history::{Effect, History, Objects, Seconds};
 
 pub(crate) const INVARIANT: Invariant = Invariant {
     name: "pods",
@@ -13,13 +13,20 @@ pub(crate) const INVARIANT: Invariant = Invariant {
 /// Apps that no workload changes.
 const STEADY: [&str; 3] = ["client", "journal", "web"];
 
+/// The longest back-off of a kubelet that cannot write a pod's status.
+const STATUS_RETRY_MAX: Seconds = 10.0;
+
 /// Consecutive lists without a fault of a worker between them.
 fn periods(history: &History) -> impl Iterator<Item = &[Objects]> {
     // A list may be answered long after it was requested, but before the next is requested.
-    history
-        .objects
-        .windows(3)
-        .filter(|lists| !history.allows(Effect::PodsReplaced, lists[0].at, lists[2].at))
+    history.objects.windows(3).filter(|lists| !may_show_fault(history, lists[0].at, lists[2].at))
+}
+
+/// What happened to pods while the API was down is reported some time later.
+fn may_show_fault(history: &History, from: Seconds, to: Seconds) -> bool {
+    let earlier = from - STATUS_RETRY_MAX;
+    let from = if history.allows(Effect::NoQuorum, earlier, from) { earlier } else { from };
+    history.allows(Effect::PodsReplaced, from, to)
 }
 
 fn check(history: &History) -> Vec<Violation> {
@@ -77,6 +84,17 @@ mod tests {
             let objects = vec![objects(true, "a", 0, true), after.clone(), after];
             let faults = vec![fault(0.0, 1.0, &[effect])];
             assert_finds(&INVARIANT, &History { objects, faults, ..History::default() }, expected);
+        }
+    }
+
+    #[test]
+    fn a_restart_during_an_outage_may_be_reported_late() {
+        let outage = [Effect::PodsReplaced, Effect::NoQuorum];
+        for (effects, at, expected) in
+            [(&outage[..], 6.0, true), (&outage[..], 12.0, false), (&outage[..1], 6.0, false)]
+        {
+            let history = History { faults: vec![fault(0.0, 1.0, effects)], ..History::default() };
+            assert_eq!(may_show_fault(&history, at, at + 1.0), expected, "{effects:?} at {at}");
         }
     }
 }
