@@ -86,7 +86,10 @@ fn route(state: &ServerState, context: &mut RequestContext) -> Result<Flow, Stat
     if nameless || renamed {
         return Err(verbs::method_not_allowed());
     }
-    if !row.namespaced() && !info.namespace.is_empty() && row.resource != "namespaces" {
+    // A Namespace counts as its own namespace. In any other, a Role would grant access to it.
+    let is_own =
+        info.group.is_empty() && row.resource == "namespaces" && info.namespace == info.name;
+    if !row.namespaced() && !info.namespace.is_empty() && !is_own {
         return Err(Status::no_such_resource());
     }
     // Proxies forward OPTIONS, which is no Kubernetes verb.
