@@ -5,17 +5,24 @@ mod apply;
 mod completions;
 mod delete;
 mod describe;
+mod doctor;
 mod get;
 mod logs;
 mod man_pages;
 mod member;
+mod plan;
 mod recover;
+mod reset;
 mod rollout;
+mod rotate;
 mod scale;
 mod server;
 mod snapshot;
+mod support;
 mod token;
+mod upgrade;
 mod version;
+mod why;
 
 use std::{future::Future, process::ExitCode};
 
@@ -54,6 +61,20 @@ enum Verb {
     Snapshot(snapshot::Verb),
     /// Recover a cluster from one server after the others are lost
     Recover(recover::Arguments),
+    /// Restart servers and agents with their new binary, one after the other
+    Upgrade(upgrade::Arguments),
+    /// Replace certificates, tokens and keys
+    Rotate(rotate::Arguments),
+    /// Remove this host's pods, network rules and data
+    Reset(reset::Arguments),
+    /// Check this host and the cluster, and say what to do
+    Doctor(doctor::Arguments),
+    /// Pack logs, metrics and settings, without secrets
+    Support(support::Arguments),
+    /// Explain why an object is as it is
+    Why(why::Arguments),
+    /// Show what an apply would change, and where its pods would run
+    Plan(plan::Arguments),
     /// Create objects from files, or update them
     Apply(apply::Arguments),
     /// Delete objects
@@ -99,6 +120,13 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Member(verb) => done(block_on(member::run(verb))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
+        Verb::Upgrade(arguments) => upgrade::run(arguments),
+        Verb::Rotate(arguments) => rotate::run(arguments),
+        Verb::Reset(arguments) => reset::run(arguments),
+        Verb::Doctor(arguments) => doctor::run(arguments),
+        Verb::Support(arguments) => support::run(arguments),
+        Verb::Why(arguments) => why::run(arguments),
+        Verb::Plan(arguments) => plan::run(arguments),
         Verb::Apply(arguments) => block_on(apply::run(arguments)),
         Verb::Delete(arguments) => block_on(delete::run(arguments)),
         Verb::Describe(arguments) => done(block_on(describe::run(arguments))),

@@ -6,6 +6,7 @@
 
 mod access;
 mod autoscaler;
+pub(crate) mod backups;
 mod cluster;
 mod duration;
 mod eviction;
@@ -38,6 +39,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use access::{Access, AccessSettings};
 use autoscaler::AutoscalerSettings;
+use backups::{BackupSettings, Backups};
 pub(crate) use duration::parse as parse_duration;
 use eviction::{Eviction, EvictionSettings};
 use ingress::{Ingress, IngressSettings};
@@ -86,6 +88,9 @@ pub(crate) struct ServerSettings {
     #[command(flatten)]
     #[serde(flatten)]
     load_balancer: LoadBalancerSettings,
+    #[command(flatten)]
+    #[serde(flatten)]
+    backups: BackupSettings,
     /// Address to listen on [default: all of the host's]
     #[arg(long, env = "KONTIKI_BIND_ADDRESS", value_name = "IP")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -372,6 +377,7 @@ pub(crate) struct Server {
     pub(crate) autoscaler: AutoscalerOptions,
     pub(crate) load_balancer_pool: Vec<AddressRange>,
     pub(crate) vip: Option<IpAddr>,
+    pub(crate) backups: Backups,
 }
 
 /// Components that can be disabled.
@@ -492,6 +498,7 @@ impl Server {
             retention,
             watch_progress_notify_interval,
             vip: settings.load_balancer.vip(&cluster)?,
+            backups: Backups::from_settings(&settings.backups)?,
             load_balancer_pool: settings.load_balancer.pool(&cluster)?,
             with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only,
             cluster,

@@ -22,6 +22,7 @@ mod controller_history;
 mod foundation;
 mod membership;
 mod operations;
+mod services;
 mod store_only;
 mod tokens;
 mod vip;
@@ -118,8 +119,10 @@ impl Running {
             ClientCertificates::Requested,
             &[b"h2", b"http/1.1"],
         )?;
-        api.serve(listener, tls, &base.api_tasks);
         let component_tasks = tasks.child();
+        let tasks = &component_tasks;
+        services::start(&services::Parts { config, prepared, base: &base, api: &api, tasks })?;
+        api.serve(listener, tls, &base.api_tasks);
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;
         }

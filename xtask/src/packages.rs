@@ -9,7 +9,8 @@ use crate::environment::{capture, run, say};
 /// Packages for building and testing, with their use.
 const PACKAGES: &[(&str, &str)] = &[
     ("busybox-static", "test images"),
-    ("chromium", "the test of the chaos suite's report"),
+    ("chromium", "the tests of the web UI and of the chaos suite's report"),
+    ("chromium-driver", "the tests of the web UI"),
     ("clang", "RocksDB's bindings"),
     ("conntrack", "connections of removed endpoints"),
     ("containerd", "the workers' runtime"),
@@ -25,6 +26,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iptables", "CNI's portmap, delays in the lab"),
     ("libclang-dev", "RocksDB's bindings"),
     ("nftables", "the service proxy"),
+    ("prometheus", "the tests of scrapes and alerts"),
     ("protobuf-compiler", "containerd's and CRI's definitions"),
     ("runc", "the workers' runtime"),
     ("util-linux", "nsenter and unshare for the lab's hosts"),
