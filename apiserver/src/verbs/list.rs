@@ -263,7 +263,8 @@ async fn from_store(
     revision: Revision,
 ) -> Result<Page, Status> {
     let selection = &request.selection;
-    let mut range = KeyRange::prefix(format!("{}{}", resource.prefix, selection.prefix));
+    let mut range =
+        KeyRange::prefix(format!("{}{}", resource.prefix, selection.narrowest_prefix()));
     let start = Bytes::from(format!("{}{}", resource.prefix, request.start));
     if start > range.start {
         range.start = start;
