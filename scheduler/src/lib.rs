@@ -29,6 +29,7 @@ pub mod queue;
 pub mod resources;
 pub mod selector;
 pub mod service;
+pub mod simulation;
 pub mod snapshot;
 pub mod volumes;
 
