@@ -1,9 +1,10 @@
 //! The server's resources with their short names, from API discovery.
 
 use anyhow::{Context, Result, bail};
-use futures::future::try_join_all;
+use futures::future::join_all;
 use kontiki_api::catalogue::GroupResource;
 use kontiki_client::{
+    Error,
     client::segment,
     discovery::{self, GroupList, ResourceList},
 };
@@ -89,7 +90,8 @@ pub(crate) struct Catalogue {
 }
 
 impl Catalogue {
-    /// Fetches the groups, then the resources of all groups concurrently.
+    /// Fetches the groups, then the resources of all groups concurrently. The group of an aggregated
+    /// API server that is not available is left out with a warning.
     pub(super) async fn discover(session: &Session) -> Result<Catalogue> {
         let groups: GroupList =
             serde_json::from_value(session.get("/apis", Accept::Json).await?).context("/apis")?;
@@ -97,7 +99,14 @@ impl Catalogue {
         let paths: Vec<String> = versions.iter().map(|version| discovery::path(version)).collect();
         let lists = paths.iter().map(|path| session.get(path, Accept::Json));
         let mut resources = Vec::new();
-        for (version, list) in versions.iter().zip(try_join_all(lists).await?) {
+        for (version, list) in versions.iter().zip(join_all(lists).await) {
+            let list = match list {
+                Err(error @ Error::Api { code: 503, .. }) if version.contains('.') => {
+                    session.output.note(&format!("warning: cannot list {version}: {error}"));
+                    continue;
+                }
+                other => other?,
+            };
             let list: ResourceList = serde_json::from_value(list).context("a resource list")?;
             resources.extend(of_list(version, list));
         }
