@@ -96,14 +96,40 @@ async fn apply(
     ensure!(!manifest.name().is_empty(), "{}: metadata.name: Required value", manifest.source);
     let source = manifest.source.clone();
     let modified = annotated(session, &resource, manifest)?;
-    let (object, change) = write(session, arguments, &resource, &modified)
-        .await
-        .map_err(|error| with_source(error, &source))?;
-    report(session, arguments, &object, change)
+    let written = write(session, arguments.validate, arguments.dry_run, &resource, &modified);
+    let written = written.await.map_err(|error| with_source(error, &source))?;
+    report(session, arguments, &written.object, written.change())
+}
+
+/// An object before and after it was applied.
+pub(super) struct Written {
+    /// `None` if it did not exist.
+    pub(super) live: Option<Value>,
+    pub(super) object: Value,
+}
+
+impl Written {
+    /// A dry run does not change the resourceVersion, so the whole objects are compared.
+    fn change(&self) -> Change {
+        match &self.live {
+            None => Change::Created,
+            Some(live) if *live == self.object => Change::Unchanged,
+            Some(_) => Change::Configured,
+        }
+    }
+}
+
+/// Applies the result of [`annotated`] without storing anything.
+pub(super) async fn dry_run(
+    session: &Session,
+    resource: &Resource,
+    modified: &Value,
+) -> Result<Written, kontiki_client::Error> {
+    write(session, Validate::Strict, DryRun::Server, resource, modified).await
 }
 
 /// Adds the file to an error of the server, in kubectl's form.
-fn with_source(error: kontiki_client::Error, source: &str) -> anyhow::Error {
+pub(super) fn with_source(error: kontiki_client::Error, source: &str) -> anyhow::Error {
     match error {
         kontiki_client::Error::Api { code, reason, message, details } => {
             let message = format!("error when applying {source:?}: {message}");
@@ -114,7 +140,11 @@ fn with_source(error: kontiki_client::Error, source: &str) -> anyhow::Error {
 }
 
 /// The manifest with its namespace and the annotation.
-fn annotated(session: &Session, resource: &Resource, manifest: Manifest) -> Result<Value> {
+pub(super) fn annotated(
+    session: &Session,
+    resource: &Resource,
+    manifest: Manifest,
+) -> Result<Value> {
     if let (true, true, Some(own)) =
         (resource.namespaced, session.namespace_given, manifest.namespace())
     {
@@ -157,22 +187,22 @@ fn set_last_applied(object: &mut Value) -> Result<()> {
 
 async fn write(
     session: &Session,
-    arguments: &Arguments,
+    validate: Validate,
+    dry_run: DryRun,
     resource: &Resource,
     modified: &Value,
-) -> Result<(Value, Change), kontiki_client::Error> {
+) -> Result<Written, kontiki_client::Error> {
     let metadata = &modified["metadata"];
     let namespace = metadata["namespace"].as_str().unwrap_or_default();
     let uri = resource.object(namespace, metadata["name"].as_str().unwrap_or_default());
-    let mut query =
-        format!("fieldManager=kontiki-client-side-apply&fieldValidation={:?}", arguments.validate);
-    if arguments.dry_run == DryRun::Server {
+    let mut query = format!("fieldManager=kontiki-client-side-apply&fieldValidation={validate:?}");
+    if dry_run == DryRun::Server {
         query.push_str("&dryRun=All");
     }
     let Some(live) = session.find(&uri).await? else {
         let uri = format!("{}?{query}", resource.collection(Some(namespace)));
         let created = session.send(Method::POST, &uri, "application/json", modified).await?;
-        return Ok((created, Change::Created));
+        return Ok(Written { live: None, object: created });
     };
     let original = live["metadata"]["annotations"][LAST_APPLIED]
         .as_str()
@@ -182,7 +212,7 @@ async fn write(
     let kind = schema.kind(&resource.group, &resource.version, &resource.kind);
     let patch = patch::three_way(schema, kind, &original, modified, &live);
     if patch.as_object().is_none_or(serde_json::Map::is_empty) {
-        return Ok((live, Change::Unchanged));
+        return Ok(Written { object: live.clone(), live: Some(live) });
     }
     let content_type = match kind {
         Some(_) => "application/strategic-merge-patch+json",
@@ -190,8 +220,7 @@ async fn write(
     };
     let patched =
         session.send(Method::PATCH, &format!("{uri}?{query}"), content_type, &patch).await?;
-    let same = patched["metadata"]["resourceVersion"] == live["metadata"]["resourceVersion"];
-    Ok((patched, if same { Change::Unchanged } else { Change::Configured }))
+    Ok(Written { live: Some(live), object: patched })
 }
 
 fn report(session: &Session, arguments: &Arguments, object: &Value, change: Change) -> Result<()> {
