@@ -82,6 +82,21 @@ impl ConnectionArguments {
         &self.data_dir
     }
 
+    /// The same flags with another folder.
+    pub(crate) fn with_data_dir(&self, data_dir: &Path) -> ConnectionArguments {
+        ConnectionArguments { data_dir: data_dir.to_owned(), ..self.clone() }
+    }
+
+    /// The same flags for requests that only one server is to answer.
+    pub(crate) fn with_server(&self, address: &str) -> ConnectionArguments {
+        ConnectionArguments { servers: vec![address.to_owned()], ..self.clone() }
+    }
+
+    /// Whether a kubeconfig was named or is at one of the usual places.
+    pub(crate) fn has_kubeconfig(&self) -> bool {
+        self.paths().is_ok()
+    }
+
     /// The kubeconfig, or all of them that `$KUBECONFIG` names.
     fn paths(&self) -> Result<Vec<PathBuf>> {
         if let Some(path) = &self.kubeconfig {
