@@ -1,0 +1,7 @@
+//! The commands that explain a cluster, against real servers: `why`, `plan`, `doctor` and `support`.
+
+mod doctor;
+mod fixture;
+mod plan;
+mod support;
+mod why;
