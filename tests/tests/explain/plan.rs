@@ -76,6 +76,8 @@ async fn plan_shows_changes_and_nodes_and_stores_nothing() -> Result<()> {
         &plan(&fixture, &workload("Deployment", "web", "1", "replica: 1", ""), 2)?,
         &["unknown field \"spec.replica\""],
     )?;
+    let undecodable = plan(&fixture, &secret("second, port: 5432"), 2)?;
+    has(&undecodable, &["cannot unmarshal number", "!second"])?;
     new_dependencies_count(&fixture)?;
     placement_needs_the_permission_to_write(&fixture).await?;
 
