@@ -7,6 +7,7 @@ mod agent;
 mod commands;
 mod config;
 mod encrypted_keys;
+mod explanation;
 mod files;
 mod join;
 mod kubeconfig;
