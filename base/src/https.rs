@@ -30,7 +30,10 @@ pub use self::{
 };
 use crate::{
     tasks::Tasks,
-    tls::peer::{PeerAddress, PeerCertificates, Validity},
+    tls::{
+        Trust,
+        peer::{PeerAddress, PeerCertificates, Validity},
+    },
 };
 
 /// Settings of a server. [`Options::new`] has defaults.
@@ -132,18 +135,25 @@ pub trait Serve: Send + Sync + 'static {
 pub struct Service<S> {
     options: Options,
     serve: Arc<S>,
+    trust: Option<Trust>,
 }
 
 impl<S: Serve> Service<S> {
     /// A server whose requests `serve` handles.
     pub fn new(options: Options, serve: Arc<S>) -> Service<S> {
-        Service { options, serve }
+        Service { options, serve, trust: None }
+    }
+
+    /// The same server, which closes connections when the root of their client certificate is retired.
+    pub fn closing_untrusted(self, trust: Trust) -> Service<S> {
+        Service { trust: Some(trust), ..self }
     }
 
     /// Serves a port until the tasks are stopped; returns once its connections have ended.
     pub async fn run(self, listener: TcpListener, tls: rustls::ServerConfig, tasks: Tasks) {
         let limits = self.options.limits.clone();
-        let connections = connection::Connections { options: self.options, serve: self.serve };
+        let Service { options, serve, trust } = self;
+        let connections = connection::Connections { options, serve, trust };
         Listener::new(listener, tls, limits).run(connections, &tasks).await;
     }
 }

@@ -131,7 +131,7 @@ impl CertificateRequest {
 /// A certificate authority: its certificate and key, PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Authority {
-    /// The authority's own certificate.
+    /// The authority's own certificate; after it, any that belong in the chains that it issues.
     pub certificate_pem: String,
     /// Its private key.
     pub key_pem: String,
@@ -147,20 +147,20 @@ impl Authority {
     /// A new self-signed root.
     pub fn generate(common_name: &str) -> Result<Authority, Error> {
         let key = KeyPair::generate().map_err(failed("generate a key"))?;
-        let now = time::OffsetDateTime::now_utc();
-        let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, common_name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![
-            KeyUsagePurpose::KeyCertSign,
-            KeyUsagePurpose::CrlSign,
-            KeyUsagePurpose::DigitalSignature,
-        ];
-        params.not_before = now - CLOCK_TOLERANCE;
-        params.not_after = now + AUTHORITY_LIFETIME;
-        let certificate = params.self_signed(&key).map_err(failed("sign an authority"))?;
+        let certificate =
+            authority_params(common_name).self_signed(&key).map_err(failed("sign an authority"))?;
         Ok(Authority { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+    }
+
+    /// A new self-signed root, and a second certificate of it that this authority has signed. With
+    /// that one in a chain, the new root's certificates are accepted where only this one is trusted.
+    pub fn successor(&self, common_name: &str) -> Result<(Authority, String), Error> {
+        let next = Authority::generate(common_name)?;
+        let key = KeyPair::from_pem(&next.key_pem).map_err(failed("read the authority's key"))?;
+        let mut params = authority_params(common_name);
+        params.use_authority_key_identifier_extension = true;
+        let cross = params.signed_by(&key, &self.issuer()?).map_err(failed("sign an authority"))?;
+        Ok((next, cross.pem()))
     }
 
     /// A new key with a certificate for it. The chain holds the root too, so that a joiner can
@@ -208,6 +208,22 @@ impl Authority {
         Issuer::from_ca_cert_pem(&self.certificate_pem, key)
             .map_err(failed("read the authority's certificate"))
     }
+}
+
+fn authority_params(common_name: &str) -> CertificateParams {
+    let now = time::OffsetDateTime::now_utc();
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![
+        KeyUsagePurpose::KeyCertSign,
+        KeyUsagePurpose::CrlSign,
+        KeyUsagePurpose::DigitalSignature,
+    ];
+    params.not_before = now - CLOCK_TOLERANCE;
+    params.not_after = now + AUTHORITY_LIFETIME;
+    params
 }
 
 /// SHA-256 of a certificate's DER in lower-case hex.

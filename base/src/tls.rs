@@ -19,9 +19,11 @@ use rustls::{
 mod credentials;
 mod requested;
 mod system;
+mod trust;
 
 pub use credentials::Credentials;
 pub use system::system_roots;
+pub use trust::Trust;
 
 /// Why an identity or a configuration could not be made.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +125,8 @@ pub enum ClientCertificates {
 }
 
 /// The configuration of a server. Sessions are not resumed: a resumed session has the old client
-/// certificate, which may have expired or been renewed since.
+/// certificate, which may have expired or been renewed since. [`Credentials::replace_roots`] replaces
+/// `client_roots`.
 pub fn server_config(
     identity: impl Into<Credentials>,
     client_roots: &Roots,
@@ -131,8 +134,8 @@ pub fn server_config(
     alpn: &[&[u8]],
 ) -> Result<ServerConfig, Error> {
     install_provider();
-    let verifier = client_verifier(client_roots.store()?, clients)?;
-    let credentials = identity.into();
+    let credentials: Credentials = identity.into();
+    let verifier = Arc::new(trust::OfClients::new(credentials.trust(client_roots)?, clients)?);
     credentials.key()?;
     let mut config = ServerConfig::builder()
         .with_client_cert_verifier(verifier)
@@ -174,6 +177,7 @@ pub fn client_config(
 }
 
 /// The configuration of a client whose certificate is renewed while it runs.
+/// [`Credentials::replace_roots`] replaces `roots`.
 pub fn renewable_client_config(
     roots: &Roots,
     credentials: &Credentials,
@@ -181,7 +185,8 @@ pub fn renewable_client_config(
 ) -> Result<ClientConfig, Error> {
     install_provider();
     credentials.key()?;
-    let builder = ClientConfig::builder().with_root_certificates(roots.store()?);
+    let verifier = Arc::new(trust::OfServers::new(credentials.trust(roots)?)?);
+    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_client_cert_resolver(Arc::new(credentials.clone()));
     config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();
     Ok(config)

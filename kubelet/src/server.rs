@@ -28,11 +28,11 @@ use kontiki_base::{
     listen,
     tasks::{TaskKind, Tasks},
     tls::{
-        self, ClientCertificates,
+        self, ClientCertificates, Trust,
         peer::{PeerCertificates, verify_client},
     },
 };
-use rustls::{RootCertStore, pki_types::UnixTime};
+use rustls::pki_types::UnixTime;
 use serde_json::json;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -76,7 +76,7 @@ struct ServerState {
     usages: Usages,
     disks: DiskUsages,
     /// The CAs of client certificates.
-    client_roots: Arc<RootCertStore>,
+    client_roots: Trust,
 }
 
 /// Listens and serves until the tasks are stopped.
@@ -90,6 +90,7 @@ pub async fn start(context: &Arc<Context>, tasks: &Tasks) -> Result<(), Error> {
     )?;
     let address = options.listen;
     let listener = listen::bind(address).map_err(|source| Error::Listen { address, source })?;
+    let trust = options.serving.trust(&options.client_roots)?;
     let shared = ServerState {
         context: context.clone(),
         tasks: tasks.child(),
@@ -97,11 +98,11 @@ pub async fn start(context: &Arc<Context>, tasks: &Tasks) -> Result<(), Error> {
         token_reviews: Arc::default(),
         usages: Usages::default(),
         disks: DiskUsages::default(),
-        client_roots: options.client_roots.store()?,
+        client_roots: trust.clone(),
     };
     let limits = Limits::new(TaskKind::logged("kubelet connection"), CONNECTIONS_MAX);
     let serving = https::Options { drain_max: DRAIN_MAX, ..https::Options::new(limits) };
-    let server = https::Service::new(serving, Arc::new(shared));
+    let server = https::Service::new(serving, Arc::new(shared)).closing_untrusted(trust);
     let kind = TaskKind::logged("kubelet server");
     tasks.spawn_infallible(kind, server.run(listener, config, tasks.clone()));
     Ok(())
@@ -132,7 +133,7 @@ impl https::Serve for ServerState {
 impl ServerState {
     /// The caller of a client certificate, if the certificate is valid now.
     fn caller(&self, chain: &PeerCertificates, now: UnixTime) -> Option<authorization::Caller> {
-        verify_client(&chain.0, &self.client_roots, now).ok()?;
+        verify_client(&chain.0, &self.client_roots.store(), now).ok()?;
         authorization::Caller::from_certificate(chain.0.first()?)
     }
 }

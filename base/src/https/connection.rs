@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Handler, Options, Peer, RequestBody, Serve, Stream};
+use crate::tls::{Trust, peer::PeerCertificates};
 
 /// Size of a request's headers, as in Kubernetes: impersonation sends one header for each group.
 const HEADER_BYTES_MAX: u32 = 1 << 20;
@@ -30,11 +31,14 @@ const HEADERS_MAX: usize = 1_200;
 const IDLE_MAX: Duration = Duration::from_secs(90);
 /// How long before its certificate expires a client is asked to reconnect.
 const RECONNECT_BEFORE: Duration = Duration::from_secs(60);
+/// How long requests under way may take once their certificate is not trusted any more.
+const UNTRUSTED_MAX: Duration = Duration::from_secs(60);
 
 /// Connections whose requests go to one server.
 pub(super) struct Connections<S> {
     pub(super) options: Options,
     pub(super) serve: Arc<S>,
+    pub(super) trust: Option<Trust>,
 }
 
 impl<S: Serve> Handler for Connections<S> {
@@ -44,6 +48,7 @@ impl<S: Serve> Handler for Connections<S> {
         let closing = Closing {
             shutdown,
             reconnect_after: remaining.map(reconnect_after),
+            client: self.trust.clone().zip(peer.certificates.clone()),
             drain_max: self.options.drain_max,
         };
         let (serve, connection) = (self.serve.clone(), self.serve.connected(peer));
@@ -121,6 +126,7 @@ fn reconnect_after(remaining: Duration) -> Duration {
 struct Closing {
     shutdown: CancellationToken,
     reconnect_after: Option<Duration>,
+    client: Option<(Trust, PeerCertificates)>,
     drain_max: Duration,
 }
 
@@ -136,17 +142,30 @@ impl Closing {
                 None => pending().await,
             }
         };
-        tokio::select! { biased;
-        outcome = connection.as_mut() => return log_error(outcome),
-        () = self.shutdown.cancelled() => shut_down(connection.as_mut()),
-        () = certificate_expires => {
+        let mut untrusted = pin!(async {
+            match &self.client {
+                Some((trust, chain)) => trust.withdrawn_from(&chain.0).await,
+                None => pending().await,
+            }
+        });
+        let is_trusted = tokio::select! { biased;
+            outcome = connection.as_mut() => return log_error(outcome),
+            () = self.shutdown.cancelled() => true,
+            () = certificate_expires => true,
+            () = untrusted.as_mut() => false,
+        };
         // Requests under way go on, watches included.
         shut_down(connection.as_mut());
+        let overdue = async {
+            if is_trusted {
+                untrusted.await;
+            }
+            sleep(UNTRUSTED_MAX).await;
+        };
         tokio::select! { biased;
-        outcome = connection.as_mut() => return log_error(outcome),
-        () = self.shutdown.cancelled() => {}
-        }
-        }
+            outcome = connection.as_mut() => return log_error(outcome),
+            () = self.shutdown.cancelled() => {}
+            () = overdue => return,
         }
         let _ = timeout(self.drain_max, connection).await;
     }

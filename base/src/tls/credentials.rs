@@ -10,14 +10,19 @@ use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
+use tokio::sync::watch;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::{Error, Identity};
+use super::{Error, Identity, Roots, Trust, trust::Parsed};
 
 /// The current identity of a server or client. Each handshake uses the latest one; open connections
 /// keep theirs. Cheap to clone.
 #[derive(Clone)]
-pub struct Credentials(Arc<ArcSwap<Current>>);
+pub struct Credentials {
+    current: Arc<ArcSwap<Current>>,
+    /// The roots of the other side, once they have been replaced.
+    roots: watch::Sender<Option<Parsed>>,
+}
 
 struct Current {
     identity: Identity,
@@ -29,17 +34,34 @@ impl Credentials {
     /// Uses another identity from now on, if it is valid.
     pub fn replace(&self, identity: Identity) -> Result<(), Error> {
         let key = OnceLock::from(Arc::new(parse(&identity)?));
-        self.0.store(Arc::new(Current { identity, key }));
+        self.current.store(Arc::new(Current { identity, key }));
         Ok(())
     }
 
     /// The current identity.
     pub fn identity(&self) -> Identity {
-        self.0.load().identity.clone()
+        self.current.load().identity.clone()
+    }
+
+    /// From now on, everything that shows these credentials verifies the other side with `roots`,
+    /// instead of those it was set up with.
+    pub fn replace_roots(&self, roots: &Roots) -> Result<(), Error> {
+        self.roots.send_replace(Some(Parsed::new(roots)?));
+        Ok(())
+    }
+
+    /// The roots of [`Credentials::replace_roots`], or else `initial`.
+    pub fn roots_or(&self, initial: &Roots) -> Roots {
+        self.roots.borrow().as_ref().map_or(initial, |parsed| &parsed.roots).clone()
+    }
+
+    /// The same, parsed and always current.
+    pub fn trust(&self, initial: &Roots) -> Result<Trust, Error> {
+        Ok(Trust { initial: initial.store()?, replaced: self.roots.subscribe() })
     }
 
     pub(super) fn key(&self) -> Result<Arc<CertifiedKey>, Error> {
-        let current = self.0.load();
+        let current = self.current.load();
         if let Some(key) = current.key.get() {
             return Ok(key.clone());
         }
@@ -51,7 +73,8 @@ impl Credentials {
 impl From<Identity> for Credentials {
     fn from(identity: Identity) -> Credentials {
         let current = Current { identity, key: OnceLock::new() };
-        Credentials(Arc::new(ArcSwap::from_pointee(current)))
+        let current = Arc::new(ArcSwap::from_pointee(current));
+        Credentials { current, roots: watch::Sender::new(None) }
     }
 }
 

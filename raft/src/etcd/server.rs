@@ -90,13 +90,15 @@ pub fn serve(
         &[b"h2", b"http/1.1"],
     )
     .map_err(|error| refused(error.to_string()))?;
+    let trust =
+        options.identity.trust(&options.roots).map_err(|error| refused(error.to_string()))?;
     let api = Api::new(store.clone(), options.read_only, tasks.shutdown());
     let progress_every = options.progress_notify_interval;
     let reporter = HealthReporter::new();
     let services = Services::new(api.clone(), progress_every, reporter.clone(), tasks)
         .map_err(|error| refused(format!("the API's descriptors: {error}")))?;
     tasks.spawn_infallible(HEALTH, report(api, reporter));
-    let server = https::Service::new(serving(), Arc::new(services));
+    let server = https::Service::new(serving(), Arc::new(services)).closing_untrusted(trust);
     tasks.spawn_infallible(LISTENER, server.run(listener, config, tasks.clone()));
     Ok(())
 }

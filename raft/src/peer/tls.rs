@@ -2,9 +2,9 @@
 //! in certificates are not verified: the handshake identifies the member, and its address may
 //! change at any time.
 
-use kontiki_base::tls::{self, ChainVerifier, ClientCertificates};
+use kontiki_base::tls::{self, ChainVerifier, ClientCertificates, Trust};
 use rustls::{
-    ClientConfig, Error, RootCertStore, ServerConfig,
+    ClientConfig, Error, ServerConfig,
     client::verify_server_cert_signed_by_trust_anchor,
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, UnixTime},
@@ -22,10 +22,7 @@ pub(super) fn server(peer: &PeerTls) -> Result<ServerConfig, tls::Error> {
 
 /// The configuration for calling peers.
 pub(super) fn client(peer: &PeerTls) -> Result<ClientConfig, tls::Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in tls::certificates(&peer.roots.pem)? {
-        roots.add(certificate).map_err(|error| tls::Error::Config(error.to_string()))?;
-    }
+    let roots = peer.identity.trust(&peer.roots)?;
     let mut config = tls::renewable_client_config(&peer.roots, &peer.identity, ALPN)?;
     let verifier = ByAuthority { roots, provider: ring::default_provider() };
     config.dangerous().set_certificate_verifier(tls::verifier(verifier));
@@ -35,7 +32,7 @@ pub(super) fn client(peer: &PeerTls) -> Result<ClientConfig, tls::Error> {
 /// Verifies the chain, not the name.
 #[derive(Debug)]
 struct ByAuthority {
-    roots: RootCertStore,
+    roots: Trust,
     provider: CryptoProvider,
 }
 
@@ -49,7 +46,7 @@ impl ChainVerifier for ByAuthority {
     ) -> Result<(), Error> {
         verify_server_cert_signed_by_trust_anchor(
             &ParsedCertificate::try_from(end_entity)?,
-            &self.roots,
+            &self.roots.store(),
             intermediates,
             now,
             self.provider.signature_verification_algorithms.all,
