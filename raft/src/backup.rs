@@ -34,7 +34,9 @@ pub(crate) use save::save;
 
 use crate::{
     error::Corrupt,
-    types::{Member, MemberId, Revision},
+    mvcc,
+    state::StateDb,
+    types::{KeyRange, Member, MemberId, RangeRequest, Revision},
 };
 
 /// The metadata of a backup.
@@ -174,6 +176,17 @@ impl BackupError {
 /// Reads a backup and verifies all of it.
 pub fn inspect(backup: &Path) -> Result<Inspection, BackupError> {
     archive::read(backup, &mut |_, _| Ok(Box::new(io::sink())))
+}
+
+/// The value of a key in the state of a stopped store, such as one that was just restored.
+pub fn value_in(store: &Path, key: &str) -> Result<Option<Bytes>, BackupError> {
+    let read = || -> io::Result<Option<Bytes>> {
+        let db = StateDb::open_read_only(&folder::current_state(store)?)?;
+        let request = RangeRequest::new(KeyRange::key(key.to_owned()));
+        let reply = mvcc::range::range(&db.read(), &request).map_err(io::Error::other)?;
+        Ok(reply.kvs.into_iter().next().map(|kv| kv.value))
+    };
+    read().map_err(BackupError::store(store))
 }
 
 /// Restores a backup into the empty or missing folder `store`, as a cluster whose only member is

@@ -259,6 +259,14 @@ impl Store {
         reached.map(drop).map_err(|_| Error::ShutDown)
     }
 
+    /// Waits for the same, and then rewrites the files of this member's state, so that they and the
+    /// backups made from them no longer hold the deleted values.
+    pub async fn erase_history(&self, revision: Revision) -> Result<(), Error> {
+        self.wait_reclaimed(revision).await?;
+        let state = self.0.state.clone();
+        Ok(blocking(move || state.db().rewrite()).await.map_err(|_| Error::ShutDown)??)
+    }
+
     /// The hash of this member's state at a revision (the latest if `None`): equal on all members
     /// that have applied it and have the same compact revision.
     pub async fn hash(&self, at: Option<Revision>) -> Result<(Revision, u64), Error> {

@@ -17,8 +17,9 @@ use std::{
 
 use bytes::Bytes;
 use rocksdb::{
-    BoundColumnFamily, ColumnFamilyDescriptor, DB, DBRawIterator, FlushOptions, Options,
-    ReadOptions, WriteBatch, WriteOptions, checkpoint::Checkpoint,
+    BottommostLevelCompaction, BoundColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
+    DBRawIterator, FlushOptions, Options, ReadOptions, WriteBatch, WriteOptions,
+    checkpoint::Checkpoint,
 };
 
 use super::{
@@ -146,6 +147,18 @@ impl StateDisk for RocksState {
         pass(Step::StateFlush)?;
         self.db().flush_cfs_opt(&columns, &options).map_err(|error| self.alarm.report(error))?;
         pass(Step::StateFlushed)
+    }
+
+    fn rewrite(&self) -> io::Result<()> {
+        self.flush()?;
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        for space in Space::ALL {
+            let all = None::<&[u8]>;
+            self.db().compact_range_cf_opt(&self.column(space), all, all, &options);
+        }
+        Ok(())
     }
 
     fn bytes(&self) -> u64 {

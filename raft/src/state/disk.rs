@@ -48,6 +48,11 @@ pub(crate) trait StateDisk: Send + Sync {
     /// Makes everything written so far durable.
     fn flush(&self) -> io::Result<()>;
 
+    /// Flushes, and rewrites the files without the values that were deleted or replaced.
+    fn rewrite(&self) -> io::Result<()> {
+        self.flush()
+    }
+
     /// Bytes of the tables and memtables.
     fn bytes(&self) -> u64;
 
@@ -125,6 +130,11 @@ impl StateDb {
     /// Makes everything written so far durable.
     pub(crate) fn flush(&self) -> io::Result<()> {
         self.0.flush()
+    }
+
+    /// Flushes, and rewrites the files without the values that were deleted or replaced.
+    pub(crate) fn rewrite(&self) -> io::Result<()> {
+        self.0.rewrite()
     }
 
     /// The signal for corrupt data.
