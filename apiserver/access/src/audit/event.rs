@@ -46,7 +46,7 @@ pub(super) fn build(
         event["requestObject"] = redacted(object, record);
     }
     if let Some(response) = response {
-        add_response(&mut event, record, response);
+        add_response(&mut event, record, response, info.is_resource);
     }
     if stage != Stage::RequestReceived {
         // Patches of webhooks show parts of the object.
@@ -61,7 +61,8 @@ pub(super) fn build(
     event
 }
 
-fn add_response(event: &mut Value, record: &Record, response: &ResponseInfo) {
+/// Only bodies of resources are logged, as upstream: other paths answer with private keys.
+fn add_response(event: &mut Value, record: &Record, response: &ResponseInfo, is_resource: bool) {
     let mut status = json!({"metadata": {}, "code": response.code});
     let body = response.body.as_ref().and_then(parsed);
     if let Some(body) = body.as_ref().filter(|body| body["kind"] == "Status") {
@@ -72,7 +73,7 @@ fn add_response(event: &mut Value, record: &Record, response: &ResponseInfo) {
         }
     }
     event["responseStatus"] = status;
-    if let Some(body) = body.filter(|_| record.logs_response_body()) {
+    if let Some(body) = body.filter(|_| is_resource && record.logs_response_body()) {
         event["responseObject"] = redacted(body, record);
     }
 }
