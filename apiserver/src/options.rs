@@ -88,7 +88,7 @@ impl Options {
     pub fn new(name: &str, advertise_address: IpAddr, secrets: Secrets) -> Options {
         Options {
             name: name.to_owned(),
-            prefix: "/registry".to_owned(),
+            prefix: crate::storage::DEFAULT_PREFIX.to_owned(),
             service_cidrs: vec!["10.43.0.0/16".parse().expect("a range")],
             node_ports: 30000..=32767,
             advertise_address,

@@ -6,6 +6,8 @@
 
 pub mod backend;
 pub mod compressed;
+pub mod encrypting;
+pub mod encryption;
 pub mod envelope;
 mod keys;
 mod leases;
@@ -27,6 +29,7 @@ use kontiki_raft::{
 use kontiki_resources::strategy::Reservation;
 
 use backend::{Backend, BackendError};
+pub(crate) use keys::DEFAULT_PREFIX;
 pub use keys::{Keys, object_key};
 use leases::SharedLeases;
 

@@ -23,8 +23,7 @@ use kontiki_api::{
     Status,
     user::{AUTHENTICATED, UserInfo},
 };
-use kontiki_base::tls::peer::PeerCertificates;
-use rustls::RootCertStore;
+use kontiki_base::tls::{Trust, peer::PeerCertificates};
 
 use crate::ObjectReader;
 use oidc::Oidc;
@@ -49,7 +48,7 @@ pub struct Settings<'a> {
     /// Whether a request without credentials is served as `system:anonymous`.
     pub anonymous: bool,
     /// The certificate authorities of client certificates; without them, none is accepted.
-    pub client_roots: Option<Arc<RootCertStore>>,
+    pub client_roots: Option<Trust>,
 }
 
 /// The credentials of a request.
@@ -73,7 +72,7 @@ pub struct Authenticator {
     pub oidc: Option<Oidc>,
     anonymous: bool,
     /// The certificate authorities of client certificates; without them, none is accepted.
-    client_roots: Option<Arc<RootCertStore>>,
+    client_roots: Option<Trust>,
 }
 
 impl Authenticator {
@@ -117,8 +116,8 @@ impl Authenticator {
     /// The user of the connection's client certificate.
     fn certificate_user(&self, credentials: &Credentials<'_>) -> Result<Option<UserInfo>, Status> {
         let Some(peer_certificates) = credentials.peer_certificates else { return Ok(None) };
-        let roots = self.client_roots.as_ref().ok_or_else(Status::unauthorized)?;
-        certificate::verify(peer_certificates, roots, credentials.now).map_err(|error| {
+        let roots = self.client_roots.as_ref().ok_or_else(Status::unauthorized)?.store();
+        certificate::verify(peer_certificates, &roots, credentials.now).map_err(|error| {
             tracing::debug!("{error}");
             Status::unauthorized()
         })

@@ -29,10 +29,10 @@ const LISTS: [(&str, &str); 5] = [
 /// The ConfigMap's data with everything that this server needs, at this time in seconds.
 pub(crate) fn data(current: &Value, options: &Options, now: i64) -> Value {
     let text = |key: &str| current[key].as_str().unwrap_or_default();
-    let mut data = Map::new();
+    let (mut data, front_proxy) = (Map::new(), &options.front_proxy);
     for (key, own) in [
-        ("client-ca-file", &options.cluster_roots),
-        ("requestheader-client-ca-file", &options.front_proxy.roots),
+        ("client-ca-file", options.kubelet_client.roots_or(&options.cluster_roots)),
+        ("requestheader-client-ca-file", front_proxy.client.roots_or(&front_proxy.roots)),
     ] {
         data.insert(key.to_owned(), combine(text(key), &own.pem, now).into());
     }

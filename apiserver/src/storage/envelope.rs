@@ -5,7 +5,8 @@
 //! ```
 //!
 //! The form is the group and version of a built-in kind. For a custom resource it is the
-//! fingerprint of the schema that the object fits. In format 2, the JSON is [`Compressed`].
+//! fingerprint of the schema that the object fits. In format 2, the JSON is [`Compressed`]. With a
+//! key id other than 0 it is [encrypted](super::encryption).
 //!
 //! The revision of a write is known only when it is applied. So the JSON is stored without
 //! resourceVersion, together with the offset right after `"metadata":{` where it belongs.
@@ -21,6 +22,8 @@ const MAGIC: &[u8; 3] = b"ktk";
 const PLAIN: u8 = 1;
 const COMPRESSED: u8 = 2;
 const HEADER_BYTES: usize = 15;
+/// Where the key id is.
+pub(super) const KEY_ID: std::ops::Range<usize> = 6..10;
 
 /// Version of the defaults and conversions of stored objects. Raise it when stored objects have to
 /// be upgraded on reading.
@@ -35,8 +38,8 @@ pub enum Error {
     /// Written by a later release.
     #[error("stored in format {0}, this server reads up to {COMPRESSED}")]
     Format(u8),
-    /// Encrypted with a key this server does not have.
-    #[error("encrypted with key {0}, which this server does not have")]
+    /// It could not be decrypted.
+    #[error("encrypted with key {0}: this server does not have that key, or the value is corrupt")]
     Key(u32),
     /// The header contradicts the length.
     #[error("truncated or corrupt value")]
@@ -113,6 +116,12 @@ pub fn compress(sealed: &[u8]) -> Vec<u8> {
     out[3] = COMPRESSED;
     out.extend_from_slice(Compressed::new(&sealed[start..]).bytes());
     out
+}
+
+/// The header of an envelope with its form, and the rest.
+pub(super) fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    let form = value.get(HEADER_BYTES - 1).filter(|_| value.starts_with(MAGIC))?;
+    value.split_at_checked(HEADER_BYTES + usize::from(*form))
 }
 
 fn write_member(out: &mut Vec<u8>, field: &str, value: &Value) {

@@ -8,6 +8,15 @@ pub struct Keys {
     prefix: String,
 }
 
+/// The prefix of all keys, unless another is configured.
+pub(crate) const DEFAULT_PREFIX: &str = "/registry";
+
+impl Default for Keys {
+    fn default() -> Keys {
+        Keys::new(DEFAULT_PREFIX)
+    }
+}
+
 impl Keys {
     /// A layout below `prefix`, such as `/registry`.
     pub fn new(prefix: &str) -> Keys {
@@ -56,6 +65,16 @@ impl Keys {
         format!("{}/kontiki/claims/", self.prefix)
     }
 
+    /// Prefix of the keys of Secrets.
+    pub fn secrets(&self) -> String {
+        format!("{}/secrets/", self.prefix)
+    }
+
+    /// The key of the cluster's encrypted keyring.
+    pub fn keyring(&self) -> String {
+        format!("{}/kontiki/keyring", self.prefix)
+    }
+
     /// Prefix of the keys with which API servers announce themselves.
     pub fn servers(&self) -> String {
         format!("{}/masterleases/", self.prefix)
@@ -86,6 +105,7 @@ mod tests {
         ] {
             assert_eq!(keys.resource(catalogue.find(word).unwrap()), expected);
         }
+        assert_eq!(keys.resource(catalogue.find("secrets").unwrap()), keys.secrets());
         assert_eq!(keys.custom("example.com", "pods"), "/registry/example.com/pods/");
         let split = |key| keys.split_custom(key);
         assert_eq!(split("/registry/example.com/pods/a/b"), Some(("example.com", "pods")));

@@ -19,6 +19,7 @@ const POINT_BYTES: usize = 1 + 2 * COORDINATE_BYTES;
 const COORDINATE_BYTES: usize = 32;
 
 /// The public key of service account tokens.
+#[derive(Clone)]
 pub struct PublicKey {
     /// The key ID in tokens: the hash of its DER encoding, as in kube-apiserver.
     pub id: String,
@@ -69,7 +70,8 @@ pub fn document(
             Some(("application/json", configuration(tokens.issuer(), &keys)))
         }
         ["openid", "v1", "jwks"] => {
-            Some(("application/jwk-set+json", json!({"keys": [tokens.published().to_value()]})))
+            let keys: Vec<Value> = tokens.published().iter().map(PublicKey::to_value).collect();
+            Some(("application/jwk-set+json", json!({"keys": keys})))
         }
         _ => None,
     }

@@ -5,6 +5,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 
+use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use kontiki_api::{
@@ -71,30 +72,65 @@ pub struct Reference {
     pub uid: String,
 }
 
-/// The key pair that signs and verifies service account tokens.
+/// The keys that sign and verify service account tokens. Clones share them.
+#[derive(Clone)]
 pub struct TokenKeys {
-    signing: EncodingKey,
-    verifying: DecodingKey,
-    published: PublicKey,
+    keys: Arc<ArcSwap<KeySet>>,
     issuer: String,
+}
+
+/// The keys between two rotations, and the tokens that they have verified.
+struct KeySet {
+    signing: EncodingKey,
+    /// That of the signing key first.
+    public: Vec<(PublicKey, DecodingKey)>,
     verified: TokenCache<Claims>,
     legacy: TokenCache<account_token::Claims>,
+}
+
+impl KeySet {
+    fn new(signing_pem: &str, other_pems: &[&str]) -> Result<KeySet, KeyError> {
+        let failed = |error: &dyn std::fmt::Display| KeyError(error.to_string());
+        let mut public = Vec::new();
+        for pem in [signing_pem].iter().chain(other_pems) {
+            let pair = rcgen::KeyPair::from_pem(pem).map_err(|e| failed(&e))?;
+            let verifying = DecodingKey::from_ec_pem(pair.public_key_pem().as_bytes());
+            public.push((PublicKey::of(&pair)?, verifying.map_err(|e| failed(&e))?));
+        }
+        Ok(KeySet {
+            signing: EncodingKey::from_ec_pem(signing_pem.as_bytes()).map_err(|e| failed(&e))?,
+            public,
+            verified: TokenCache::default(),
+            legacy: TokenCache::default(),
+        })
+    }
+
+    /// The claims of a token with a valid signature and this issuer.
+    fn verify_signature<T: DeserializeOwned>(&self, token: &str, issuer: &str) -> Option<T> {
+        let mut validation = Validation::new(Algorithm::ES256);
+        validation.set_issuer(&[issuer]);
+        // Audience and expiry are checked for every request; legacy tokens have none.
+        validation.set_required_spec_claims(&["iss"]);
+        validation.validate_aud = false;
+        validation.validate_exp = false;
+        let mut keys = self.public.iter();
+        let data =
+            keys.find_map(|(_, key)| jsonwebtoken::decode::<T>(token, key, &validation).ok());
+        Some(data?.claims)
+    }
 }
 
 impl TokenKeys {
     /// Reads the private key.
     pub fn new(private_pem: &str, issuer: &str) -> Result<TokenKeys, KeyError> {
-        let failed = |error: &dyn std::fmt::Display| KeyError(error.to_string());
-        let pair = rcgen::KeyPair::from_pem(private_pem).map_err(|e| failed(&e))?;
-        let public_pem = pair.public_key_pem();
-        Ok(TokenKeys {
-            published: PublicKey::of(&pair)?,
-            signing: EncodingKey::from_ec_pem(private_pem.as_bytes()).map_err(|e| failed(&e))?,
-            verifying: DecodingKey::from_ec_pem(public_pem.as_bytes()).map_err(|e| failed(&e))?,
-            issuer: issuer.to_owned(),
-            verified: TokenCache::default(),
-            legacy: TokenCache::default(),
-        })
+        let keys = Arc::new(ArcSwap::from_pointee(KeySet::new(private_pem, &[])?));
+        Ok(TokenKeys { keys, issuer: issuer.to_owned() })
+    }
+
+    /// Signs with another private key from now on. Tokens of the `other_pems` are accepted too.
+    pub fn replace(&self, signing_pem: &str, other_pems: &[&str]) -> Result<(), KeyError> {
+        self.keys.store(Arc::new(KeySet::new(signing_pem, other_pems)?));
+        Ok(())
     }
 
     /// The issuer of the tokens, and their default audience.
@@ -102,16 +138,17 @@ impl TokenKeys {
         &self.issuer
     }
 
-    /// The public key as a JSON Web Key.
-    pub fn published(&self) -> &PublicKey {
-        &self.published
+    /// The public keys as JSON Web Keys, that of the signing key first.
+    pub fn published(&self) -> Vec<PublicKey> {
+        self.keys.load().public.iter().map(|(key, _)| key.clone()).collect()
     }
 
     /// Signs a token.
     pub fn sign(&self, claims: &Claims) -> Result<String, KeyError> {
-        let kid = Some(self.published.id.clone());
+        let keys = self.keys.load();
+        let kid = Some(keys.public[0].0.id.clone());
         let header = Header { kid, ..Header::new(Algorithm::ES256) };
-        jsonwebtoken::encode(&header, claims, &self.signing)
+        jsonwebtoken::encode(&header, claims, &keys.signing)
             .map_err(|error| KeyError(error.to_string()))
     }
 
@@ -133,24 +170,14 @@ impl TokenKeys {
     /// The claims of a token that is issued by this cluster, without a check of expiry and
     /// audience.
     pub fn read(&self, token: &str) -> Option<Arc<Claims>> {
-        self.verified.get(0, token, || self.verify_signature(token, &self.issuer))
+        let keys = self.keys.load();
+        keys.verified.get(0, token, || keys.verify_signature(token, &self.issuer))
     }
 
     /// The claims of a token from a Secret, if it is issued by this cluster.
     pub fn verify_legacy(&self, token: &str) -> Option<Arc<account_token::Claims>> {
-        self.legacy.get(0, token, || self.verify_signature(token, account_token::ISSUER))
-    }
-
-    /// The claims of a token with a valid signature and this issuer.
-    fn verify_signature<T: DeserializeOwned>(&self, token: &str, issuer: &str) -> Option<T> {
-        let mut validation = Validation::new(Algorithm::ES256);
-        validation.set_issuer(&[issuer]);
-        // Audience and expiry are checked for every request; legacy tokens have none.
-        validation.set_required_spec_claims(&["iss"]);
-        validation.validate_aud = false;
-        validation.validate_exp = false;
-        let data = jsonwebtoken::decode::<T>(token, &self.verifying, &validation).ok()?;
-        Some(data.claims)
+        let keys = self.keys.load();
+        keys.legacy.get(0, token, || keys.verify_signature(token, account_token::ISSUER))
     }
 }
 
@@ -272,7 +299,7 @@ mod tests {
         let token = keys.sign(&claims(now.as_second())).unwrap();
         assert!(token.starts_with("ey"));
         let header = jsonwebtoken::decode_header(&token).unwrap();
-        assert_eq!(header.kid, Some(keys.published().id.clone()));
+        assert_eq!(header.kid, Some(keys.published()[0].id.clone()));
         let seen = keys.verify(&token, None, now).unwrap();
         assert_eq!(seen.bound.pod.as_ref().unwrap().name, "web");
         assert!(keys.verify(&token, None, later).is_none());
