@@ -69,6 +69,11 @@ pub trait Controller: Send + Sync + 'static {
     /// Adds all keys, after a change of the leader.
     fn all(&self, cache: &ClusterCache, keys: &mut Keys);
 
+    /// Whether all its keys are planned again when the cluster's CA bundle changes.
+    fn publishes_ca(&self) -> bool {
+        false
+    }
+
     /// What has to be queried before this key can be planned.
     fn query(&self, _cache: &ClusterCache, _key: &Key) -> Option<Query> {
         None

@@ -2,13 +2,15 @@
 
 mod address_range;
 mod autoscaler;
+mod keys;
 
 use std::time::Duration;
 
 use ipnet::IpNet;
-use kontiki_base::pki::{Authority, LEAF_LIFETIME};
+use kontiki_base::pki::LEAF_LIFETIME;
+use tokio::sync::watch;
 
-pub use self::{address_range::AddressRange, autoscaler::AutoscalerOptions};
+pub use self::{address_range::AddressRange, autoscaler::AutoscalerOptions, keys::ClusterKeys};
 
 /// Options of all controllers.
 #[derive(Clone, Debug)]
@@ -43,14 +45,10 @@ pub struct Options {
     pub service_cluster_ip_ranges: Vec<IpNet>,
     /// Addresses for Services of type LoadBalancer; without any, they have those of the nodes.
     pub load_balancer_pool: Vec<AddressRange>,
-    /// The CA that signs CertificateSigningRequests; without it none are signed.
-    pub signer: Option<Authority>,
+    /// The cluster's current keys and certificates.
+    pub keys: watch::Receiver<ClusterKeys>,
     /// `--cluster-signing-duration`: how long signed certificates are valid at most.
     pub signing_duration: Duration,
-    /// The key that signs tokens in Secrets, as PEM; without it there are none.
-    pub service_account_key: String,
-    /// The CA bundle of the API server as PEM, for pods.
-    pub root_ca: String,
     /// `--terminated-pod-gc-threshold`: ended pods kept.
     pub terminated_pod_gc_threshold: usize,
     /// How long pods are kept after their Node was deleted.
@@ -75,10 +73,8 @@ impl Default for Options {
             node_cidr_mask_size_ipv6: 64,
             service_cluster_ip_ranges: vec!["10.43.0.0/16".parse().expect("a valid range")],
             load_balancer_pool: Vec::new(),
-            signer: None,
+            keys: watch::channel(ClusterKeys::default()).1,
             signing_duration: LEAF_LIFETIME,
-            service_account_key: String::new(),
-            root_ca: String::new(),
             terminated_pod_gc_threshold: 12_500,
             orphaned_pod_quarantine: Duration::from_secs(40),
         }

@@ -8,8 +8,9 @@ use parking_lot::RwLock;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    Options, builtin,
+    ClusterKeys, Options, builtin,
     cluster_cache::ClusterCache,
+    controller::Keys,
     runtime::{
         custom_informers::UsedDefinitions,
         history::History,
@@ -72,6 +73,11 @@ impl Service {
         informers.start(self.used_definitions);
         let (stores, history) = (informers.stores, self.history);
         let shared = Arc::new(Shared { cache, stores, history });
+        let rotations = follow_keys(self.options.keys.clone(), loops.clone(), shared.clone());
+        let shutdown = tasks.shutdown();
+        tasks.spawn_infallible(TaskKind::logged("keys of controllers"), async move {
+            shutdown.run_until_cancelled(rotations).await;
+        });
         metrics::set_leading(false);
         let mut leadership = Leadership::new(self.client, self.leadership, LEASE, &tasks);
         loop {
@@ -82,6 +88,21 @@ impl Service {
             lead(&term, &loops, &shared, &tasks).await;
             volume_counts::count(None);
             metrics::set_leading(false);
+        }
+    }
+}
+
+/// Plans the objects that hold the CA bundle again whenever the cluster's keys are rotated.
+async fn follow_keys(
+    mut keys: watch::Receiver<ClusterKeys>,
+    loops: Arc<Vec<Arc<ControllerLoop>>>,
+    shared: Arc<Shared>,
+) {
+    while keys.changed().await.is_ok() {
+        for one in loops.iter().filter(|one| one.controller.publishes_ca()) {
+            let mut all = Keys::new();
+            one.controller.all(&shared.cache.read(), &mut all);
+            one.queue.add(all);
         }
     }
 }

@@ -10,9 +10,10 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kontiki_api::Object;
+use tokio::sync::watch;
 
 use crate::{
-    Options,
+    ClusterKeys, Options,
     action::{Action, Context, Plan},
     cluster_cache::{Change, ClusterCache, Key, Kind, ROOT_CA},
     controller::{Controller, Keys},
@@ -54,12 +55,12 @@ impl Controller for ServiceAccountController {
 
 /// Publishes the CA bundle.
 pub(crate) struct RootCaPublisher {
-    root_ca: String,
+    keys: watch::Receiver<ClusterKeys>,
 }
 
 impl RootCaPublisher {
     pub(crate) fn new(options: &Options) -> RootCaPublisher {
-        RootCaPublisher { root_ca: options.root_ca.clone() }
+        RootCaPublisher { keys: options.keys.clone() }
     }
 }
 
@@ -72,6 +73,10 @@ impl Controller for RootCaPublisher {
         "root_ca_cert_publisher"
     }
 
+    fn publishes_ca(&self) -> bool {
+        true
+    }
+
     fn wake(&self, _cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         wake(change, Kind::ConfigMap, ROOT_CA, keys);
     }
@@ -81,7 +86,7 @@ impl Controller for RootCaPublisher {
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _context: Context<'_>) -> Plan {
-        plan_root_ca(&self.root_ca, cache, key)
+        plan_root_ca(&self.keys.borrow().root_ca, cache, key)
     }
 }
 

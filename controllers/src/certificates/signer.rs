@@ -9,12 +9,13 @@ use kontiki_base::pki::{
     requested::{self, Requested, Validity},
 };
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use super::{
     CLIENT, KUBELET_CLIENT, KUBELET_SERVING, LEGACY, has, is_issued, kubelet, pem, usages,
 };
 use crate::{
-    Options,
+    ClusterKeys, Options,
     action::{Action, Context, Plan},
     cluster_cache::{CertificateSigningRequest, Change, ClusterCache, Key},
     controller::{Controller, Keys},
@@ -28,13 +29,13 @@ const SHORT: Duration = Duration::from_secs(8 * 3600);
 
 /// The signing controller.
 pub(crate) struct SigningController {
-    authority: Option<Authority>,
+    keys: watch::Receiver<ClusterKeys>,
     duration: Duration,
 }
 
 impl SigningController {
     pub(crate) fn new(options: &Options) -> SigningController {
-        SigningController { authority: options.signer.clone(), duration: options.signing_duration }
+        SigningController { keys: options.keys.clone(), duration: options.signing_duration }
     }
 }
 
@@ -59,7 +60,7 @@ impl Controller for SigningController {
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
-        match &self.authority {
+        match &self.keys.borrow().signer {
             Some(authority) => plan(authority, self.duration, cache, key, context.now),
             None => Plan::nothing("there is no signing key"),
         }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::Service;
 use crate::{
-    AttemptReport, AutoscalerOptions, History, HistoryFilter, Options, Outcome,
+    AttemptReport, AutoscalerOptions, ClusterKeys, History, HistoryFilter, Options, Outcome,
     cluster_cache::{Key, Kind},
     testing::{
         api::FakeApi,
@@ -112,10 +112,15 @@ fn set_image(api: &FakeApi, image: &str) {
     });
 }
 
+fn with_root_ca() -> Options {
+    let keys = ClusterKeys { root_ca: "PEM".to_owned(), ..ClusterKeys::default() };
+    Options { keys: watch::channel(keys).1, ..Options::default() }
+}
+
 #[tokio::test]
 async fn deployment_runs_rolls_out_and_is_deleted_with_its_dependents() {
     let cluster = Cluster::new();
-    let member = cluster.member(Options { root_ca: "PEM".to_owned(), ..Options::default() });
+    let member = cluster.member(with_root_ca());
     cluster.lead(&member, 1);
     cluster.api.apply("service web selector=app:web ports=http:80:8080");
     cluster.api.apply("deployment web replicas=3 surge=1 unavailable=0");
@@ -323,7 +328,7 @@ async fn history_shows_why_a_deployment_does_not_progress() {
 #[tokio::test]
 async fn namespace_is_deleted_with_its_content() {
     let cluster = Cluster::new();
-    let member = cluster.member(Options { root_ca: "PEM".to_owned(), ..Options::default() });
+    let member = cluster.member(with_root_ca());
     cluster.lead(&member, 1);
     cluster.api.apply("deployment web replicas=2");
     cluster.api.apply("secret s");

@@ -7,9 +7,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use kontiki_api::{Object, account_token};
 use serde_json::Value;
+use tokio::sync::watch;
 
 use crate::{
-    Options,
+    ClusterKeys, Options,
     action::{Action, Context, Plan, Target},
     cluster_cache::{Change, ClusterCache, Key, Kind, Secret, is_account_token},
     controller::{Controller, Keys},
@@ -21,14 +22,12 @@ const CERTIFICATES: &str = "ca.crt";
 
 /// The controller of token Secrets.
 pub(crate) struct TokensController {
-    key: Option<EncodingKey>,
-    root_ca: String,
+    keys: watch::Receiver<ClusterKeys>,
 }
 
 impl TokensController {
     pub(crate) fn new(options: &Options) -> TokensController {
-        let key = EncodingKey::from_ec_pem(options.service_account_key.as_bytes()).ok();
-        TokensController { key, root_ca: options.root_ca.clone() }
+        TokensController { keys: options.keys.clone() }
     }
 }
 
@@ -39,6 +38,10 @@ impl Controller for TokensController {
 
     fn queue_name(&self) -> &'static str {
         "serviceaccount_tokens_secret"
+    }
+
+    fn publishes_ca(&self) -> bool {
+        true
     }
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
@@ -66,11 +69,12 @@ impl Controller for TokensController {
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {
+        let keys = self.keys.borrow();
         let sign = |claims: &account_token::Claims| {
-            let header = Header::new(Algorithm::ES256);
-            jsonwebtoken::encode(&header, claims, self.key.as_ref()?).ok()
+            let key = EncodingKey::from_ec_pem(keys.service_account_key.as_bytes()).ok()?;
+            jsonwebtoken::encode(&Header::new(Algorithm::ES256), claims, &key).ok()
         };
-        plan(cache, key, &self.root_ca, &sign)
+        plan(cache, key, &keys.root_ca, &sign)
     }
 }
 
