@@ -5,6 +5,7 @@ mod enroll;
 pub(crate) mod node;
 pub(crate) mod preflight;
 mod renew;
+mod rotation;
 mod startup_pages;
 pub(crate) mod tunnels;
 
@@ -40,15 +41,15 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         node.addresses(&config).await
     };
     let Some(addresses) = signals.unless_stopped(&tasks, locating).await? else { return Ok(()) };
-    Renewal::new(&node, &addresses, &client)?.keep(&tasks)?;
     let (known, followed) = watch::channel(node.state.servers.clone());
     let mut state = node.state.clone();
-    servers::follow(client.clone(), &tasks, move |found| {
+    let announced = servers::follow(client.clone(), &tasks, move |found| {
         servers.update(servers::with_join(&found, join.as_deref()));
         known.send_replace(found.clone());
         state.servers = found;
         folder.save_state(&state)
     });
+    Renewal::new(&node, &addresses, &client).keep(announced, &tasks)?;
     let parts = node::Parts {
         name: node.name,
         addresses,

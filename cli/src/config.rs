@@ -19,6 +19,7 @@ mod own_address;
 #[cfg(test)]
 mod reference;
 mod resources;
+mod words;
 mod worker;
 
 use std::{
@@ -128,6 +129,10 @@ pub(crate) struct ServerSettings {
     #[arg(long, env = "KONTIKI_CLUSTER_VERSION", value_name = "NUMBER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_version: Option<u32>,
+    /// After a restore without the cluster's keys: delete the Secrets that cannot be decrypted
+    #[arg(long, env = "KONTIKI_DISCARD_ENCRYPTED_SECRETS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    discard_encrypted_secrets: Option<bool>,
     /// Run the control plane without a worker
     #[arg(long, env = "KONTIKI_NO_AGENT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -226,9 +231,9 @@ pub(crate) struct CommonSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) join: Option<String>,
     /// Token for joining the cluster
-    #[arg(long, env = "KONTIKI_TOKEN", value_name = "TOKEN", hide_env_values = true)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) token: Option<String>,
+    #[arg(long, env = "KONTIKI_TOKEN", value_name = "TOKEN", hide_env_values = true, num_args = 1..)]
+    #[serde(skip_serializing_if = "Option::is_none", with = "words")]
+    pub(crate) token: Option<Vec<String>>,
     /// Name of this host in the cluster [default: the hostname]
     #[arg(long, env = "KONTIKI_NODE_NAME", value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -360,6 +365,7 @@ pub(crate) struct Server {
     /// Bytes per second.
     pub(crate) snapshot_rate: u64,
     pub(crate) cluster_version: Option<u32>,
+    pub(crate) discard_encrypted_secrets: bool,
     pub(crate) retention: Retention,
     pub(crate) watch_progress_notify_interval: Duration,
     pub(crate) with_agent: bool,
@@ -418,7 +424,7 @@ impl Common {
             worker: Worker::from_settings(worker, settings.container_runtime_endpoint.as_deref())?,
             data_dir: settings.data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR)),
             join: settings.join,
-            token: settings.token,
+            token: settings.token.map(|words| words.concat()),
             node_name,
             node_ip: settings.node_ip,
             kubelet_port: settings.kubelet_port.unwrap_or(10250),
@@ -447,6 +453,18 @@ fn retention(settings: &ServerSettings) -> Result<Retention> {
     Ok(Retention { revisions, period })
 }
 
+/// The ports of the API, the store and the peers.
+fn ports(settings: &ServerSettings) -> Result<[u16; 3]> {
+    let api_port = settings.api_port.unwrap_or(API_PORT);
+    let store_port = settings.store_port.unwrap_or(2379);
+    let peer_port = settings.peer_port.unwrap_or(2380);
+    ensure!(
+        api_port != peer_port && api_port != store_port && store_port != peer_port,
+        "--api-port {api_port}, --store-port {store_port} and --peer-port {peer_port} must differ"
+    );
+    Ok([api_port, store_port, peer_port])
+}
+
 impl Server {
     /// Fills in defaults and validates the settings.
     pub(crate) fn from_settings(settings: ServerSettings) -> Result<Server> {
@@ -461,14 +479,7 @@ impl Server {
             "--election-timeout {election_timeout:?} must be at least twice --heartbeat-interval \
              {heartbeat_interval:?}, or a healthy leader is voted out"
         );
-        let ports = [settings.api_port, settings.store_port, settings.peer_port];
-        let [api_port, store_port, peer_port] =
-            [ports[0].unwrap_or(API_PORT), ports[1].unwrap_or(2379), ports[2].unwrap_or(2380)];
-        ensure!(
-            api_port != peer_port && api_port != store_port && store_port != peer_port,
-            "--api-port {api_port}, --store-port {store_port} and --peer-port {peer_port} must \
-             differ"
-        );
+        let [api_port, store_port, peer_port] = ports(&settings)?;
         ensure!(
             settings.snapshot_rate != Some(0),
             "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
@@ -495,6 +506,7 @@ impl Server {
             peers: settings.peers.unwrap_or_default(),
             snapshot_rate: u64::from(settings.snapshot_rate.unwrap_or(100)) * 1_000_000,
             cluster_version: settings.cluster_version,
+            discard_encrypted_secrets: settings.discard_encrypted_secrets.unwrap_or(false),
             retention,
             watch_progress_notify_interval,
             vip: settings.load_balancer.vip(&cluster)?,

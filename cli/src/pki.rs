@@ -3,7 +3,11 @@
 //! A cluster has separate authorities, so that a leaked key affects one of them only: `cluster` (API
 //! servers, clients, kubelets), `store` (members and the store's port) and `front-proxy` (aggregated
 //! APIs), and a key for service account tokens. Every server has all of them. A server's own
-//! certificates are issued at each start and renewed while it runs.
+//! certificates are issued at each start and renewed while it runs. Rotated keys reach the servers
+//! through the [`keyring`].
+
+pub(crate) mod keyring;
+mod secrets;
 
 use std::{
     net::IpAddr,
@@ -13,67 +17,19 @@ use std::{
 use anyhow::{Context, Result, bail};
 use kontiki_apiserver::FrontProxy;
 use kontiki_base::{
-    pki::{self, Authority, CertificateRequest, Usage},
+    pki::{self, CertificateRequest, Usage},
     tls::{self, Credentials, Identity, Roots},
 };
-use serde::{Deserialize, Serialize};
 use x509_parser::extensions::GeneralName;
 
+pub(crate) use self::secrets::{Root, SecondKey, Secrets};
 use crate::files;
 
 /// A DNS name that all certificates of API servers have, and no others.
 pub(crate) const API_SERVER_NAME: &str = "kubernetes.default.svc";
 
-/// A certificate authority with its key.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Root {
-    certificate: String,
-    key: String,
-}
-
-impl Root {
-    fn generate(name: &str) -> Result<Root> {
-        let authority = Authority::generate(name)?;
-        Ok(Root { certificate: authority.certificate_pem, key: authority.key_pem })
-    }
-
-    pub(crate) fn authority(&self) -> Authority {
-        Authority { certificate_pem: self.certificate.clone(), key_pem: self.key.clone() }
-    }
-
-    /// Its certificate, for verification.
-    pub(crate) fn roots(&self) -> Roots {
-        Roots { pem: self.certificate.clone() }
-    }
-}
-
-/// The private keys that all servers of a cluster share.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Secrets {
-    pub(crate) cluster: Root,
-    pub(crate) store: Root,
-    pub(crate) front_proxy: Root,
-    /// PKCS#8 PEM of the key that signs service account tokens.
-    pub(crate) service_account_key: String,
-}
-
-impl Secrets {
-    /// The secrets of a new cluster.
-    pub(crate) fn generate() -> Result<Secrets> {
-        let (_request, service_account_key) = pki::signing_request()?;
-        Ok(Secrets {
-            cluster: Root::generate("kontiki-cluster")?,
-            store: Root::generate("kontiki-store")?,
-            front_proxy: Root::generate("kontiki-front-proxy")?,
-            service_account_key,
-        })
-    }
-
-    /// The hash in join tokens.
-    pub(crate) fn fingerprint(&self) -> Result<String> {
-        Ok(self.cluster.authority().fingerprint()?)
-    }
-}
+/// The end of each certificate in a bundle.
+pub(crate) const PEM_END: &str = "-----END CERTIFICATE-----\n";
 
 /// The `pki` folder of a data folder.
 #[derive(Clone, Debug)]
@@ -86,6 +42,8 @@ const CLUSTER: (&str, &str) = ("ca.crt", "ca.key");
 const STORE: (&str, &str) = ("store/ca.crt", "store/ca.key");
 const FRONT_PROXY: (&str, &str) = ("front-proxy/ca.crt", "front-proxy/ca.key");
 const SERVICE_ACCOUNT: &str = "service-account.key";
+/// All shared secrets once they have been rotated. The other files are copies then.
+const ROTATED: &str = "rotated.json";
 const NODE_CLIENT: &str = "kubelet-client";
 const NODE_SERVING: &str = "kubelet";
 /// Extension of a key that is being replaced.
@@ -103,6 +61,13 @@ impl Folder {
         if files::read_if_exists(&self.path.join(CLUSTER.0))?.is_none() {
             return Ok(None);
         }
+        let rotated = self.path.join(ROTATED);
+        if let Some(text) = files::read_if_exists(&rotated)? {
+            // The parser's error could quote a key.
+            return serde_json::from_str(&text).ok().map(Some).with_context(|| {
+                format!("{} is damaged; restore it from another server", rotated.display())
+            });
+        }
         let files = [CLUSTER.0, CLUSTER.1, STORE.0, STORE.1, FRONT_PROXY.0, FRONT_PROXY.1];
         let mut texts = Vec::new();
         for name in files.into_iter().chain([SERVICE_ACCOUNT]) {
@@ -114,9 +79,9 @@ impl Folder {
         }
         let mut texts = texts.into_iter();
         let mut next = || texts.next().expect("one text per file");
-        let mut root = || Root { certificate: next(), key: next() };
-        let (cluster, store, front_proxy) = (root(), root(), root());
-        Ok(Some(Secrets { cluster, store, front_proxy, service_account_key: next() }))
+        let mut root = || Root::new(next(), next());
+        let roots = [root(), root(), root()];
+        Ok(Some(Secrets::new(roots, next())))
     }
 
     /// Writes the shared secrets, the cluster's CA last: it marks the set as complete.
@@ -125,6 +90,10 @@ impl Folder {
             files::create_private_folder(&self.path.join(folder))?;
         }
         let write = |name: &str, text: &str| files::write_private(&self.path.join(name), text);
+        match secrets.serial {
+            0 => files::remove_if_exists(&self.path.join(ROTATED))?,
+            _ => write(ROTATED, &serde_json::to_string_pretty(secrets)?)?,
+        }
         write(SERVICE_ACCOUNT, &secrets.service_account_key)?;
         for (names, root) in [
             (FRONT_PROXY, &secrets.front_proxy),
@@ -132,7 +101,7 @@ impl Folder {
             (CLUSTER, &secrets.cluster),
         ] {
             write(names.1, &root.key)?;
-            write(names.0, &root.certificate)?;
+            write(names.0, &root.roots().pem)?;
         }
         Ok(())
     }
@@ -222,8 +191,8 @@ pub(crate) struct ServerNames {
 impl ServerIdentities {
     /// Issues the certificates of a server.
     pub(crate) fn issue(secrets: &Secrets, server: &ServerNames) -> Result<ServerIdentities> {
-        let (cluster, store) = (secrets.cluster.authority(), secrets.store.authority());
-        let front_proxy = secrets.front_proxy.authority();
+        let (cluster, store) = (secrets.cluster.signer(), secrets.store.signer());
+        let front_proxy = secrets.front_proxy.signer();
         let own = ["localhost", "kubernetes", "kubernetes.default", API_SERVER_NAME];
         let mut names = server.names.clone();
         names.push(server.node.clone());
@@ -252,6 +221,23 @@ impl ServerIdentities {
             admin: cluster.issue(&client("admin", masters))?.into(),
             store_client: store.issue(&client("root", None))?.into(),
         })
+    }
+
+    /// Trusts the roots of these secrets wherever the certificates are in use.
+    pub(crate) fn replace_roots(&self, secrets: &Secrets) -> Result<()> {
+        for (own, root) in [
+            (&self.api, &secrets.cluster),
+            (&self.peer, &secrets.store),
+            (&self.kubelet_client, &secrets.cluster),
+            (&self.front_proxy_client, &secrets.front_proxy),
+            (&self.kubelet, &secrets.cluster),
+            (&self.node, &secrets.cluster),
+            (&self.admin, &secrets.cluster),
+            (&self.store_client, &secrets.store),
+        ] {
+            own.replace_roots(&root.roots())?;
+        }
+        Ok(())
     }
 
     /// Replaces the certificates wherever they are in use.
@@ -305,6 +291,11 @@ pub(crate) fn check_validity(what: &str, chain_pem: &str) -> Result<()> {
     Ok(())
 }
 
+/// The hashes of some roots, as join tokens have them.
+pub(crate) fn fingerprints(roots: &Roots) -> Result<Vec<String>> {
+    Ok(tls::certificates(&roots.pem)?.iter().map(|der| pki::fingerprint(der)).collect())
+}
+
 /// When the first certificate of a chain expires.
 pub(crate) fn expiry(chain_pem: &str) -> Result<jiff::Timestamp> {
     let certificates = tls::certificates(chain_pem)?;
@@ -330,6 +321,8 @@ pub(crate) fn names_all(chain_pem: &str, addresses: &[IpAddr]) -> Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_base::pki::Authority;
+
     use super::*;
 
     #[test]
@@ -342,6 +335,11 @@ mod tests {
         let loaded = folder.load().unwrap().unwrap();
         assert_eq!(loaded.fingerprint().unwrap(), secrets.fingerprint().unwrap());
         assert_eq!(loaded.service_account_key, secrets.service_account_key);
+        let mut rotated = secrets;
+        rotated.rotate_authorities(jiff::Timestamp::now()).unwrap();
+        folder.save(&rotated).unwrap();
+        assert!(folder.load().unwrap().unwrap() == rotated);
+        assert_eq!(Roots::load(&folder.file("ca.crt")).unwrap(), rotated.cluster.roots());
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod controller_history;
 mod foundation;
 mod membership;
 mod operations;
+mod rotation;
 mod services;
 mod store_only;
 mod tokens;
@@ -108,10 +109,11 @@ impl Running {
         }
         let options = api_options(config, prepared, &base.identities, base.api_address)?;
         base.clients.protect(&options.prefix);
-        let api = ApiServer::new(options, base.store.clone(), &base.api_tasks)
+        let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
         // The first one with a matching prefix is used.
         api.extend(announce::PATH, Arc::new(Announcements::new(&base.store)));
+        rotation::attach(&base.keys, &api, own_client(&api))?;
         api.extend(wire::PREFIX, Arc::new(base.operations(prepared)));
         let tls = tls::server_config(
             &base.identities.api,
@@ -137,11 +139,14 @@ impl Running {
         prepared: &Prepared,
     ) -> Result<()> {
         self.base.go_live(config, prepared).await?;
+        let (keys, discard) = (&self.base.keys, config.discard_encrypted_secrets);
+        rotation::start(keys, own_client(&self.api), discard, &self.component_tasks).await?;
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
-        components::start(config, prepared, &self.api, &self.base.store, &self.component_tasks);
+        let (store, tasks) = (&self.base.store, &self.component_tasks);
+        components::start(config, prepared, &self.api, store, keys.of_controllers(), tasks);
         if prepared.state.origin == Origin::Founder {
-            let client = self.client("system:apiserver", &["system:masters"]);
-            tokens::ensure(&client, folder, &prepared.secrets.fingerprint()?).await?;
+            let fingerprint = keys.secrets().await.fingerprint()?;
+            tokens::ensure(&own_client(&self.api), folder, &fingerprint).await?;
         }
         let others = self.follow_servers(folder, prepared);
         if config.with_agent {
@@ -157,7 +162,7 @@ impl Running {
         folder: &DataFolder,
         prepared: &Prepared,
     ) -> watch::Receiver<Vec<String>> {
-        let client = self.client("system:apiserver", &["system:masters"]);
+        let client = own_client(&self.api);
         let mut server_list = self.base.server_list(folder, prepared);
         let own = self.base.api_address.to_string();
         let (others, followed) = watch::channel(Vec::new());
@@ -207,6 +212,11 @@ impl Running {
         foundation::drain(&self.component_tasks).await;
         self.base.stop().await;
     }
+}
+
+/// The server itself as a client.
+fn own_client(api: &ApiServer) -> Client {
+    Client::in_process(api.in_process(UserInfo::new("system:apiserver", &["system:masters"])))
 }
 
 fn api_options(

@@ -10,11 +10,11 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, Informer, ListOptions};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::{
     config::{API_PORT, ClusterSettings, with_port},
-    join::wire::{SERVERS_PATH, ServerListReply},
+    join::wire::{SERVERS_PATH, ServerListReply, rotation::Announcement},
 };
 
 /// Servers are endpoints of this Service: a change of it triggers a refresh.
@@ -24,12 +24,13 @@ const SELECTOR: &str = "kubernetes.io/service-name=kubernetes";
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Calls `changed` with `host:port` of all servers, now and after every change, until the tasks are
-/// stopped.
+/// stopped. Returns what the same answers say of rotations.
 pub(crate) fn follow(
     client: Client,
     tasks: &Tasks,
     mut changed: impl FnMut(Vec<String>) -> Result<()> + Send + 'static,
-) {
+) -> watch::Receiver<Option<Announcement>> {
+    let (announce, announced) = watch::channel(None);
     let options = ListOptions::namespace("default").labels(SELECTOR);
     let slices = Informer::start::<EndpointSlice>(client.clone(), options, tasks);
     let refresh = Arc::new(Notify::new());
@@ -42,7 +43,10 @@ pub(crate) fn follow(
         let follow = async {
             loop {
                 refresh.notified().await;
-                let servers = fetch(&client).await.servers;
+                let ServerListReply { servers, rotation, .. } = fetch(&client).await;
+                if rotation.is_some() && *announce.borrow() != rotation {
+                    announce.send_replace(rotation);
+                }
                 if servers.is_empty() || servers == known {
                     continue;
                 }
@@ -59,6 +63,7 @@ pub(crate) fn follow(
         }
         drop(slices);
     });
+    announced
 }
 
 /// The servers, and last the one of `--join`: it is the only one left if all have new addresses.

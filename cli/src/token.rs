@@ -4,6 +4,8 @@
 //! cluster before it sends the second part, which is a Kubernetes bootstrap token: its Secret
 //! `bootstrap-token-<id>` in `kube-system` has the role of the machine.
 
+pub(crate) mod stored;
+
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use jiff::Timestamp;
@@ -94,6 +96,11 @@ impl Token {
         }
     }
 
+    /// The token with this `ID.SECRET`.
+    pub(crate) fn with_bearer(ca_fingerprint: &str, bearer: &str) -> Result<Token, ParseError> {
+        format!("{PREFIX}{ca_fingerprint}::{bearer}").parse()
+    }
+
     /// The token derived from a seed, which is a hash in lower-case hexadecimal.
     pub(crate) fn derived(ca_fingerprint: &str, seed: &str) -> Token {
         let (id, rest) = seed.split_at(ID_LENGTH);
@@ -137,7 +144,8 @@ impl FromStr for Token {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Token, ParseError> {
-        let text = text.trim().strip_prefix(PREFIX).ok_or(ParseError::Form)?;
+        let text = cleaned(text);
+        let text = text.strip_prefix(PREFIX).ok_or(ParseError::Form)?;
         let (fingerprint, credential) = text.split_once("::").ok_or(ParseError::Form)?;
         let (id, secret) = credential.split_once('.').ok_or(ParseError::Form)?;
         if fingerprint.len() != FINGERPRINT_LENGTH {
@@ -153,6 +161,24 @@ impl FromStr for Token {
             secret: secret.to_owned(),
         })
     }
+}
+
+/// The id of a token that is given whole, or by its id.
+pub(crate) fn id_of(text: &str) -> Result<String, ParseError> {
+    match cleaned(text) {
+        id if is_word(&id, ID_LENGTH) => Ok(id),
+        whole => Ok(whole.parse::<Token>()?.id),
+    }
+}
+
+/// A pasted token without what terminals, mail and chat add: spaces and line breaks anywhere,
+/// invisible characters, and quotes around it.
+fn cleaned(text: &str) -> String {
+    let is_invisible =
+        |c| matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    let visible: String =
+        text.chars().filter(|c| !c.is_whitespace() && !is_invisible(*c)).collect();
+    visible.trim_matches(['"', '\'', '`', '“', '”', '‘', '’']).to_owned()
 }
 
 fn is_word(text: &str, length: usize) -> bool {
@@ -177,7 +203,24 @@ mod tests {
     fn token_is_parsed_from_its_text() {
         let token = Token::generate(&fingerprint());
         assert_eq!(token.to_string().parse(), Ok(token.clone()));
-        assert_eq!(format!(" {token}\n").parse(), Ok(token));
+    }
+
+    #[test]
+    fn pasted_token_is_the_same_token() {
+        let token = Token::generate(&fingerprint());
+        let whole = token.to_string();
+        let (start, end) = whole.split_at(40);
+        for pasted in [
+            format!(" {whole}\n"),
+            format!("{start}\r\n    {end}"),
+            format!("\u{feff}{start}\u{200b}\u{a0}{end}"),
+            format!(" “{whole}” "),
+            whole.replace("::", " :: "),
+        ] {
+            assert_eq!(pasted.parse(), Ok(token.clone()), "{pasted:?}");
+            assert_eq!(id_of(&pasted), Ok(token.id.clone()));
+        }
+        assert_eq!(id_of(" abc123\n").as_deref(), Ok("abc123"));
     }
 
     #[test]

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use anyhow::{Context, Result, anyhow, bail};
 use jiff::Timestamp;
 use kontiki_base::{
-    pki::{fingerprint, signing_request},
-    tls::{Credentials, Identity, Roots, certificates},
+    pki::signing_request,
+    tls::{Credentials, Identity, Roots},
 };
 
+use super::rotation::{CA, Followed};
 use crate::{
     config::{ClusterSettings, Common, own_addresses, present_addresses},
     files,
@@ -19,8 +20,6 @@ use crate::{
     },
     pki::{self, Folder},
 };
-
-const CA: &str = "ca.crt";
 
 const NEEDS_CLUSTER: &str = "an agent needs a cluster: give --join HOST --token TOKEN, with the \
                              token from `agent-token` in a server's data folder";
@@ -110,9 +109,12 @@ pub(crate) async fn enroll(config: &Common, folder: &DataFolder) -> Result<Node>
 
 /// Checks that the flags match the data folder.
 fn check(config: &Common, folder: &DataFolder, pki: &Folder, state: &State) -> Result<()> {
-    let roots = Roots::load(&pki.file(CA))?;
-    let ca = certificates(&roots.pem)?;
-    folder.check_cluster(&fingerprint(&ca[0]), config.token.as_deref())?;
+    // Without its `pki` folder the node joins again, which it has to if it missed a rotation of the CA.
+    if pki.file(CA).exists() {
+        let mut hashes = pki::fingerprints(&Roots::load(&pki.file(CA))?)?;
+        hashes.extend(Followed::load(pki)?.former_hashes);
+        folder.check_cluster(&hashes, config.token.as_deref())?;
+    }
     if config.node_name != state.node_name {
         bail!(
             "the data folder {} is that of node {}, not of {}; choose another --data-dir or \
@@ -179,15 +181,17 @@ async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) ->
         serving_request,
     };
     let reply: AgentReply = call::post(host, &token, JOIN_AGENT_PATH, &request).await?;
-    let ca = certificates(&reply.ca).context("the cluster's CA")?;
-    if fingerprint(&ca[0]) != token.ca_fingerprint {
+    let roots = Roots { pem: reply.ca };
+    if !pki::fingerprints(&roots).context("the cluster's CA")?.contains(&token.ca_fingerprint) {
         bail!("{host} has sent a CA certificate that does not match the token's hash");
     }
     files::create_private_folder(&pki.file(""))?;
+    files::write_private(&pki.file(CA), &roots.pem)?;
     let pair = |chain_pem, key_pem| Identity { chain_pem, key_pem };
     let client = pair(reply.client_chain, client_key);
     pki.save_node(&client, &pair(reply.serving_chain, serving_key))?;
-    files::write_private(&pki.file(CA), &reply.ca)?;
+    let (ca_serial, certificates_serial) = (reply.serial, reply.serial);
+    Followed { ca_serial, certificates_serial, ..Followed::load(pki)? }.save(pki)?;
     let state = State {
         origin: Origin::Agent,
         node_name: config.node_name.clone(),

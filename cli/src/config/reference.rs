@@ -16,7 +16,7 @@ fn table(command: &Command) -> String {
     arguments.sort_by_key(|argument| argument.get_long());
     for argument in arguments {
         let Some(name) = argument.get_long() else { continue };
-        let value = argument.get_value_names().filter(|_| argument.get_num_args().is_none());
+        let value = argument.get_value_names().filter(|_| !argument.is_require_equals_set());
         let value = value.map(|names| format!(" {}", names[0])).unwrap_or_default();
         let variable = argument.get_env().unwrap_or_default().to_string_lossy();
         let help = argument.get_help().map(ToString::to_string).unwrap_or_default();

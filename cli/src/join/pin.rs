@@ -48,7 +48,8 @@ impl Pinned {
         found.map(|certificate| certificate.clone().into_owned()).ok_or_else(|| {
             let shown = others.last().map_or_else(|| fingerprint(end_entity), |c| fingerprint(c));
             Error::General(format!(
-                "it belongs to another cluster: its CA hash is {}…, the token's is {}…",
+                "it belongs to another cluster: its CA hash is {}…, the token's is {}… (tokens from \
+                 before `kontiki rotate ca` are refused, too)",
                 head(&shown),
                 head(&self.fingerprint)
             ))

@@ -87,16 +87,17 @@ impl DataFolder {
         state.save(&self.path)
     }
 
-    /// Refuses a token for a cluster that is not this folder's.
-    pub(crate) fn check_cluster(&self, own_fingerprint: &str, token: Option<&str>) -> Result<()> {
+    /// Refuses a token for a cluster that is not this folder's. `hashes` are those of all CAs that its
+    /// cluster has had, the current one first.
+    pub(crate) fn check_cluster(&self, hashes: &[String], token: Option<&str>) -> Result<()> {
         let Some(token) = token else { return Ok(()) };
         let pinned = token.parse::<crate::token::Token>()?.ca_fingerprint;
-        if pinned != own_fingerprint {
+        if !hashes.contains(&pinned) {
             bail!(
                 "the data folder {} belongs to another cluster: its CA hash is {}…, the token's is \
                  {}…; choose another --data-dir, or remove the folder to give up what it holds",
                 self.path.display(),
-                head(own_fingerprint),
+                head(hashes.first().map_or("", String::as_str)),
                 head(&pinned)
             );
         }
@@ -150,10 +151,10 @@ mod tests {
     fn token_of_another_cluster_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let data = DataFolder::open(folder.path()).unwrap();
-        let own = "0a".repeat(32);
+        let own = ["0a".repeat(32), "0c".repeat(32)];
         let token = Token::generate(&"0b".repeat(32)).to_string();
         data.check_cluster(&own, None).unwrap();
-        data.check_cluster(&own, Some(&Token::generate(&own).to_string())).unwrap();
+        data.check_cluster(&own, Some(&Token::generate(&own[1]).to_string())).unwrap();
         let error = data.check_cluster(&own, Some(&token)).unwrap_err().to_string();
         assert!(error.contains("belongs to another cluster: its CA hash is 0a0a"), "{error}");
     }

@@ -1,5 +1,7 @@
 //! Requests and responses of `/kontiki/v1/` on the API's port: joining, members, backups.
 
+pub(crate) mod rotation;
+
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -68,8 +70,11 @@ pub(crate) struct AgentRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AgentReply {
-    /// The cluster's CA.
+    /// The cluster's trusted CAs.
     pub(crate) ca: String,
+    /// The serial of the cluster's secrets.
+    #[serde(default)]
+    pub(crate) serial: u64,
     pub(crate) client_chain: String,
     pub(crate) serving_chain: String,
     pub(crate) servers: Vec<String>,
@@ -161,6 +166,9 @@ pub(crate) struct ServerListReply {
     /// Servers of earlier releases do not send them.
     #[serde(default)]
     pub(crate) cluster: Option<ClusterSettings>,
+    /// Absent until the first rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rotation: Option<rotation::Announcement>,
 }
 
 /// The state of one member at a revision, as a hash.

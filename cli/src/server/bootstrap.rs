@@ -9,11 +9,12 @@ use crate::{
         state::{DataFolder, Origin, State},
         wire::{JOIN_SERVER_PATH, ServerReply, ServerRequest},
     },
-    pki::{Folder, Secrets},
+    pki::{Folder, Secrets, fingerprints},
 };
 
 /// Secrets and state of this server.
 pub(crate) struct Prepared {
+    /// As they were at the start. `BaseServer::keys` has them after rotations.
     pub(crate) secrets: Secrets,
     pub(crate) state: State,
     pub(crate) pki: Folder,
@@ -31,7 +32,7 @@ pub(crate) async fn prepare(config: &Server, folder: &DataFolder) -> Result<Prep
             state.node_name
         ),
         (Some(state), Some(secrets)) => {
-            folder.check_cluster(&secrets.fingerprint()?, config.common.token.as_deref())?;
+            folder.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
             (secrets, state)
         }
         (Some(_), None) => bail!(
@@ -93,12 +94,12 @@ async fn join(
 ) -> Result<(Secrets, State)> {
     let token = call::required_token(config.common.token.as_deref())?;
     if let Some(secrets) = saved {
-        folder.check_cluster(&secrets.fingerprint()?, config.common.token.as_deref())?;
+        folder.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
     }
     let request = ServerRequest { name: config.common.node_name.clone() };
     let reply: ServerReply = call::post(host, &token, JOIN_SERVER_PATH, &request).await?;
-    let fingerprint = reply.secrets.fingerprint().context("the cluster's CA")?;
-    if fingerprint != token.ca_fingerprint {
+    let trusted = fingerprints(&reply.secrets.cluster.roots()).context("the cluster's CA")?;
+    if !trusted.contains(&token.ca_fingerprint) {
         bail!("{host} has sent a CA certificate that does not match the token's hash");
     }
     check_kind(config.cluster.store_only, reply.cluster.store_only)?;

@@ -1,18 +1,17 @@
-//! The certificates of a server: issued at its start and renewed before they expire. Those of the
-//! administrator are also written to the data folder.
+//! The certificates of a server: issued at its start, and renewed before they expire or when they are
+//! rotated. Those of the administrator are also written to the data folder.
 
 use std::{
     future::ready,
     net::{IpAddr, SocketAddr},
-    path::{Path, PathBuf},
+    path::PathBuf,
+    sync::Arc,
 };
 
 use anyhow::Result;
 use jiff::Timestamp;
-use kontiki_base::{
-    tasks::{TaskKind, Tasks},
-    tls::{Identity, Roots},
-};
+use kontiki_base::tasks::{TaskKind, Tasks};
+use parking_lot::Mutex;
 
 use super::bootstrap::Prepared;
 use crate::{
@@ -26,69 +25,103 @@ use crate::{
 
 const RENEWAL: TaskKind = TaskKind::logged("certificate renewal");
 
-/// Issues the certificates of a server.
-pub(super) struct CertificateIssuer {
-    secrets: Secrets,
+/// The certificates of a server, and the secrets that they are issued with.
+pub(super) struct Certificates {
+    pub(super) identities: ServerIdentities,
+    /// Locked while certificates are replaced or written.
+    secrets: Mutex<Secrets>,
     server: ServerNames,
     pki: Folder,
     folder: PathBuf,
     api_address: SocketAddr,
 }
 
-impl CertificateIssuer {
-    /// The certificates will have every address of this server.
-    pub(super) fn new(
+impl Certificates {
+    /// Issues certificates with every address of this server.
+    pub(super) fn issue(
         config: &Server,
         folder: &DataFolder,
         prepared: &Prepared,
         api_address: SocketAddr,
         node_addresses: &[IpAddr],
-    ) -> CertificateIssuer {
-        CertificateIssuer {
-            secrets: prepared.secrets.clone(),
-            server: names(config, prepared, api_address.ip(), node_addresses),
+    ) -> Result<Arc<Certificates>> {
+        let server = names(config, prepared, api_address.ip(), node_addresses);
+        let certificates = Certificates {
+            identities: ServerIdentities::issue(&prepared.secrets, &server)?,
+            secrets: Mutex::new(prepared.secrets.clone()),
+            server,
             pki: prepared.pki.clone(),
             folder: folder.path.clone(),
             api_address,
-        }
+        };
+        certificates.save()?;
+        Ok(Arc::new(certificates))
     }
 
-    /// Issues new certificates.
-    pub(super) fn issue(&self) -> Result<ServerIdentities> {
-        let identities = ServerIdentities::issue(&self.secrets, &self.server)?;
-        self.write_admin_files(&identities)?;
-        Ok(identities)
+    /// The current secrets.
+    pub(super) fn secrets(&self) -> Secrets {
+        self.secrets.lock().clone()
     }
 
     /// Renews the certificates in the background.
-    pub(super) fn renew_before_expiry(
-        self,
-        identities: ServerIdentities,
-        tasks: &Tasks,
-    ) -> Result<()> {
-        let first = due(&identities)?;
+    pub(super) fn renew_before_expiry(self: Arc<Self>, tasks: &Tasks) -> Result<()> {
+        let first = due(&self.identities)?;
         let shutdown = tasks.shutdown();
         tasks.spawn_infallible(RENEWAL, async move {
-            let renew = || ready(self.replace(&identities));
+            let renew = || ready(self.renew());
             shutdown.run_until_cancelled(renewal::keep(Timestamp::now, first, renew)).await;
         });
         Ok(())
     }
 
-    fn replace(&self, identities: &ServerIdentities) -> Result<Timestamp> {
-        identities.replace(&self.issue()?)?;
-        tracing::info!("the certificates of this server are renewed");
-        due(identities)
+    fn renew(&self) -> Result<Timestamp> {
+        self.replace(&self.secrets.lock())?;
+        self.save()?;
+        due(&self.identities)
     }
 
-    /// Writes the administrator's certificates and kubeconfig.
-    fn write_admin_files(&self, identities: &ServerIdentities) -> Result<()> {
-        let admin = identities.admin.identity();
-        self.pki.save_identity("admin", &admin)?;
-        self.pki.save_identity("store/client", &identities.store_client.identity())?;
-        let servers = State::load(&self.folder)?.map(|state| state.servers).unwrap_or_default();
-        let (own, roots) = (self.api_address.to_string(), self.secrets.cluster.roots());
-        write_kubeconfig(&self.folder, &own, &servers, &roots, &admin)
+    fn replace(&self, secrets: &Secrets) -> Result<()> {
+        self.identities.replace(&ServerIdentities::issue(secrets, &self.server)?)?;
+        tracing::info!("the certificates of this server are renewed");
+        Ok(())
+    }
+
+    /// Uses rotated secrets from now on. They are not saved yet.
+    pub(super) fn adopt(&self, new: &Secrets) -> Result<()> {
+        let mut own = self.secrets.lock();
+        let has_other_roots = own.cluster != new.cluster;
+        if has_other_roots {
+            self.identities.replace_roots(new)?;
+        }
+        if has_other_roots || own.certificates_serial != new.certificates_serial {
+            self.replace(new)?;
+        }
+        own.clone_from(new);
+        Ok(())
+    }
+
+    /// Writes rotated secrets, and the administrator's certificates and kubeconfig.
+    pub(super) fn save(&self) -> Result<()> {
+        let secrets = self.secrets.lock();
+        if secrets.serial != 0 {
+            self.pki.save(&secrets)?;
+        }
+        self.pki.save_identity("admin", &self.identities.admin.identity())?;
+        self.pki.save_identity("store/client", &self.identities.store_client.identity())?;
+        drop(secrets);
+        self.save_kubeconfig()
+    }
+
+    /// Writes the administrator's kubeconfig: this server first, then the other saved ones.
+    pub(super) fn save_kubeconfig(&self) -> Result<()> {
+        let secrets = self.secrets.lock();
+        let own = self.api_address.to_string();
+        let mut servers = State::load(&self.folder)?.map(|state| state.servers).unwrap_or_default();
+        servers.retain(|server| *server != own);
+        servers.insert(0, own);
+        let admin = self.identities.admin.identity();
+        let text = kubeconfig::render(&servers, &secrets.cluster.roots(), &admin)?;
+        files::write_private(&self.folder.join("admin.kubeconfig"), &text)
     }
 }
 
@@ -123,18 +156,4 @@ fn names(
         addresses,
         domain: cluster.cluster_domain.clone(),
     }
-}
-
-/// The administrator's kubeconfig: this server first, then the others.
-pub(super) fn write_kubeconfig(
-    folder: &Path,
-    own: &str,
-    servers: &[String],
-    roots: &Roots,
-    admin: &Identity,
-) -> Result<()> {
-    let others = servers.iter().map(String::as_str).filter(|server| *server != own);
-    let servers: Vec<String> = [own].into_iter().chain(others).map(str::to_owned).collect();
-    let text = kubeconfig::render(&servers, roots, admin)?;
-    files::write_private(&folder.join("admin.kubeconfig"), &text)
 }

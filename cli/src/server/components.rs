@@ -8,6 +8,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use kontiki_client::Client;
+use kontiki_controllers::ClusterKeys;
 use kontiki_raft::{Store, mutations::Mutation};
 use tokio::sync::watch;
 
@@ -26,6 +27,7 @@ pub(super) fn start(
     prepared: &Prepared,
     api: &ApiServer,
     store: &Store,
+    keys: watch::Receiver<ClusterKeys>,
     tasks: &Tasks,
 ) {
     let fence = fence(store, tasks);
@@ -40,7 +42,7 @@ pub(super) fn start(
     }
     if !config.disabled.contains(&Component::Controllers) {
         let service = kontiki_controllers::Service::new(
-            controller_options(config, prepared),
+            kontiki_controllers::Options { keys, ..controller_options(config, prepared) },
             client("system:kube-controller-manager"),
             fence,
         );
@@ -61,10 +63,7 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
         cluster_cidrs: cluster.cluster_cidr.clone(),
         service_cluster_ip_ranges: cluster.service_cidr.clone(),
         load_balancer_pool: config.load_balancer_pool.clone(),
-        signer: Some(prepared.secrets.cluster.authority()),
         signing_duration: config.signing_duration,
-        service_account_key: prepared.secrets.service_account_key.clone(),
-        root_ca: prepared.secrets.cluster.roots().pem,
         ..kontiki_controllers::Options::default()
     }
 }

@@ -4,6 +4,7 @@
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -11,7 +12,6 @@ use anyhow::{Context, Result, anyhow, bail};
 use kontiki_base::{
     listen,
     tasks::{Tasks, error_chain},
-    tls::{Credentials, Roots},
 };
 use kontiki_kubelet::options::RESERVED_SPACE_FILE;
 use kontiki_netproxy::plan::Family;
@@ -19,11 +19,8 @@ use kontiki_raft::{PeerTls, Start, Store, Timing, Tuning};
 use tokio::{net::TcpListener, time::timeout};
 
 use super::{
-    bootstrap::Prepared,
-    certificates::{CertificateIssuer, write_kubeconfig},
-    clients::Clients,
-    membership,
-    operations::Operations,
+    bootstrap::Prepared, certificates::Certificates, clients::Clients, membership,
+    operations::Operations, rotation::ServerKeys,
 };
 use crate::{
     config::{ClusterSettings, Server, second_address},
@@ -46,6 +43,9 @@ pub(super) struct BaseServer {
     /// Addresses of the node, the main one first.
     pub(super) node_addresses: Vec<IpAddr>,
     pub(super) identities: ServerIdentities,
+    /// The keys in use, which follow rotations.
+    pub(super) keys: Arc<ServerKeys>,
+    certificates: Arc<Certificates>,
     store_tasks: Tasks,
     pub(super) api_tasks: Tasks,
 }
@@ -61,24 +61,28 @@ impl BaseServer {
         let advertised = config.advertised(&prepared.state.cluster)?;
         let node_addresses = node_addresses(config, &prepared.state.cluster, advertised).await;
         let api_address = SocketAddr::new(advertised, config.api_port);
-        let issuer = CertificateIssuer::new(config, folder, prepared, api_address, &node_addresses);
-        let identities = issuer.issue()?;
+        let certificates =
+            Certificates::issue(config, folder, prepared, api_address, &node_addresses)?;
+        let identities = certificates.identities.clone();
         // Ports first: one that is in use is the most likely error.
         let listener = open_port(config.api_listen(), "--api-port")?;
         let clients = Clients::listen(config, &folder.path)?;
         drop(open_port(config.peer_listen(), "--peer-port")?);
         let (store_tasks, api_tasks) = (tasks.child(), tasks.child());
-        issuer.renew_before_expiry(identities.clone(), &api_tasks)?;
+        certificates.clone().renew_before_expiry(&api_tasks)?;
         let options = store_options(config, folder, prepared, &identities, advertised);
         let store = Store::open(options, &store_tasks)
             .await
             .map_err(|error| anyhow!(error_chain(&error)))?;
+        let keys = ServerKeys::new(store.clone(), certificates.clone(), folder.path.clone());
         let base = BaseServer {
             store,
             clients,
             api_address,
             node_addresses,
             identities,
+            keys: Arc::new(keys),
+            certificates,
             store_tasks,
             api_tasks,
         };
@@ -102,7 +106,7 @@ impl BaseServer {
     pub(super) fn operations(&self, prepared: &Prepared) -> Operations {
         Operations {
             store: self.store.clone(),
-            secrets: prepared.secrets.clone(),
+            keys: self.keys.clone(),
             cluster: prepared.state.cluster.clone(),
             addresses: self.node_addresses.clone(),
         }
@@ -125,9 +129,7 @@ impl BaseServer {
     pub(super) fn server_list(&self, folder: &DataFolder, prepared: &Prepared) -> SavedServers {
         SavedServers {
             path: folder.path.clone(),
-            own: self.api_address.to_string(),
-            roots: prepared.secrets.cluster.roots(),
-            admin: self.identities.admin.clone(),
+            certificates: self.certificates.clone(),
             state: prepared.state.clone(),
         }
     }
@@ -179,9 +181,7 @@ pub(super) async fn drain(tasks: &Tasks) {
 /// The list of servers in the data folder and in the administrator's kubeconfig.
 pub(super) struct SavedServers {
     path: PathBuf,
-    own: String,
-    roots: Roots,
-    admin: Credentials,
+    certificates: Arc<Certificates>,
     state: State,
 }
 
@@ -193,10 +193,11 @@ impl SavedServers {
 
     /// Saves another list.
     pub(super) fn update(&mut self, servers: Vec<String>) -> Result<()> {
-        let admin = self.admin.identity();
-        write_kubeconfig(&self.path, &self.own, &servers, &self.roots, &admin)?;
-        self.state.servers = servers;
-        self.state.save(&self.path)
+        let state = State { servers, ..self.state.clone() };
+        state.save(&self.path)?;
+        self.certificates.save_kubeconfig()?;
+        self.state = state;
+        Ok(())
     }
 }
 

@@ -2,7 +2,10 @@
 //!
 //! Requests are authenticated already; authorization is here.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -14,10 +17,13 @@ use kontiki_apiserver::{Body, Extension};
 use kontiki_raft::{Member, MemberId, MemberStatus, Revision, Store, backup::Attachment};
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::rotation::ServerKeys;
 use crate::{
     config::{CLUSTER_ATTACHMENT, ClusterSettings, is_subdomain},
-    join::wire::{self, AgentReply, AgentRequest, ServerReply, ServerRequest},
-    pki::{Secrets, node_requests},
+    join::wire::{
+        self, AgentReply, AgentRequest, ServerReply, ServerRequest, rotation::Announcement,
+    },
+    pki::node_requests,
     token::Role,
 };
 
@@ -27,7 +33,7 @@ pub(super) const MASTERS: &str = "system:masters";
 /// The endpoints of one server.
 pub(crate) struct Operations {
     pub(crate) store: Store,
-    pub(crate) secrets: Secrets,
+    pub(super) keys: Arc<ServerKeys>,
     pub(crate) cluster: ClusterSettings,
     /// This server's addresses of both families. Those of members are the advertised ones only.
     pub(crate) addresses: Vec<IpAddr>,
@@ -74,16 +80,16 @@ impl Operations {
             }
             (&Method::POST, wire::JOIN_AGENT_PATH) => {
                 allow(user, &[Role::Agent.group(), Role::Server.group(), MASTERS])?;
-                encode(&self.join_agent(&decode(request)?)?)
+                encode(&self.join_agent(&decode(request)?).await?)
             }
             (&Method::POST, wire::JOIN_SERVER_PATH) => {
                 allow_server(user)?;
-                encode(&self.join_server(&decode(request)?))
+                encode(&self.join_server(&decode(request)?).await)
             }
             (&Method::POST, wire::RENEW_PATH) => {
                 let request: AgentRequest = decode(request)?;
                 match user.node_name() {
-                    Some(name) if name == request.node_name => encode(&self.sign(&request)?),
+                    Some(name) if name == request.node_name => encode(&self.sign(&request).await?),
                     _ => Err(forbidden(user, "a node renews its own certificates only")),
                 }
             }
@@ -108,15 +114,12 @@ impl Operations {
             }
             (&Method::GET, wire::SERVERS_PATH) => {
                 allow(user, &[MASTERS, "system:nodes"])?;
-                encode(&wire::ServerListReply {
-                    servers: servers(&self.store.members()),
-                    cluster: Some(self.cluster.clone()),
-                })
+                encode(&self.server_list().await)
             }
             (&Method::GET, wire::SECRETS_PATH) => {
                 allow(user, &[MASTERS])?;
                 tracing::info!("handing the cluster's keys to {} for a backup", user.name);
-                encode(&wire::SecretsReply { secrets: self.secrets.clone() })
+                encode(&wire::SecretsReply { secrets: self.keys.secrets().await })
             }
             (&Method::GET, wire::HASH_PATH) => {
                 allow(user, &[MASTERS])?;
@@ -134,14 +137,27 @@ impl Operations {
         }
     }
 
-    fn join_agent(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
+    async fn server_list(&self) -> wire::ServerListReply {
+        let secrets = self.keys.secrets().await;
+        wire::ServerListReply {
+            servers: servers(&self.store.members()),
+            cluster: Some(self.cluster.clone()),
+            rotation: (secrets.serial != 0).then(|| Announcement {
+                serial: secrets.serial,
+                certificates_serial: secrets.certificates_serial,
+                ca: secrets.cluster.roots().pem,
+            }),
+        }
+    }
+
+    async fn join_agent(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
         tracing::info!("agent {} joins", request.node_name);
-        self.sign(request)
+        self.sign(request).await
     }
 
     /// Signs a node's certificates. Names and addresses of API servers are refused, because the node
     /// could impersonate one.
-    fn sign(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
+    async fn sign(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
         let name = &request.node_name;
         let reserved = name == "localhost" || name.starts_with("kubernetes");
         if !is_subdomain(name) || reserved {
@@ -155,13 +171,15 @@ impl Operations {
                  --node-ip"
             )));
         }
-        let authority = self.secrets.cluster.authority();
+        let secrets = self.keys.secrets().await;
+        let authority = secrets.cluster.signer();
         let (client, serving) = node_requests(name, &request.addresses);
         let sign = |csr: &str, certificate| {
             authority.sign(csr, certificate).map_err(|e| Status::bad_request(e.to_string()))
         };
         Ok(AgentReply {
-            ca: authority.certificate_pem.clone(),
+            ca: secrets.cluster.roots().pem,
+            serial: secrets.serial,
             client_chain: sign(&request.client_request, &client)?,
             serving_chain: sign(&request.serving_request, &serving)?,
             servers: servers(&members),
@@ -169,10 +187,10 @@ impl Operations {
         })
     }
 
-    fn join_server(&self, request: &ServerRequest) -> ServerReply {
+    async fn join_server(&self, request: &ServerRequest) -> ServerReply {
         tracing::info!("server {} joins", request.name);
         ServerReply {
-            secrets: self.secrets.clone(),
+            secrets: self.keys.secrets().await,
             servers: servers(&self.store.members()),
             cluster: self.cluster.clone(),
         }

@@ -1,6 +1,6 @@
-//! The two join tokens that the first server creates.
+//! The two join tokens that the first server creates, and their files.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
 use kontiki_base::{backoff::Backoff, tasks::error_chain};
@@ -25,6 +25,25 @@ pub(super) async fn ensure(client: &Client, folder: &DataFolder, fingerprint: &s
             .await
             .with_context(|| format!("cannot create the {role} token"))?;
         files::write_private(&path, &format!("{token}\n"))?;
+    }
+    Ok(())
+}
+
+/// Rewrites the files after a rotation: with the hash of the current CA, and with the `ID.SECRET` of
+/// the roles that have a new one.
+pub(super) fn update_files(
+    folder: &Path,
+    fingerprint: &str,
+    rotated: &BTreeMap<String, String>,
+) -> Result<()> {
+    for role in [Role::Server, Role::Agent] {
+        let path = folder.join(format!("{role}-token"));
+        let saved: Option<Token> = files::read_if_exists(&path)?.and_then(|text| text.parse().ok());
+        let bearer = rotated.get(&role.to_string()).cloned().or(saved.as_ref().map(Token::bearer));
+        let token = bearer.map(|bearer| Token::with_bearer(fingerprint, &bearer)).transpose()?;
+        if let Some(token) = token.filter(|token| Some(token) != saved.as_ref()) {
+            files::write_private(&path, &format!("{token}\n"))?;
+        }
     }
     Ok(())
 }

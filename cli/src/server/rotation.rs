@@ -1,0 +1,53 @@
+//! Rotation of keys and certificates on servers.
+//!
+//! ```text
+//! kontiki rotate -> endpoint -> keyring in the store -> keys: every server puts it to use
+//!                                                   `-> leader: rewrites Secrets, tells the agents
+//! ```
+//!
+//! Each step is one write of the [keyring](crate::pki::keyring), and everything else follows from its
+//! contents. So a rotation goes on whichever server or command is interrupted, and a server that was
+//! down follows when it returns.
+
+mod endpoint;
+mod keys;
+mod leader;
+mod overview;
+mod stored_secrets;
+mod upkeep;
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use kontiki_apiserver::{ApiServer, Extension};
+use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_client::Client;
+
+pub(super) use self::keys::ServerKeys;
+use crate::join::wire::rotation::PATH;
+
+/// Connects the keys with the API server, and adds the endpoint. `client` is an administrator.
+pub(super) fn attach(keys: &Arc<ServerKeys>, api: &ApiServer, client: Client) -> Result<()> {
+    keys.attach(api.token_keys())?;
+    let endpoint: Arc<dyn Extension> = Arc::new(endpoint::Endpoint { keys: keys.clone(), client });
+    api.extend(PATH, endpoint);
+    Ok(())
+}
+
+/// Reads the keyring from a store that is ready, and follows it until the tasks are stopped.
+pub(super) async fn start(
+    keys: &Arc<ServerKeys>,
+    client: Client,
+    discard_encrypted_secrets: bool,
+    tasks: &Tasks,
+) -> Result<()> {
+    upkeep::open(keys, discard_encrypted_secrets).await?;
+    let (keys, shutdown) = (keys.clone(), tasks.shutdown());
+    tasks.spawn_infallible(TaskKind::logged("rotation"), async move {
+        let all = async {
+            tokio::join!(upkeep::follow(&keys), upkeep::erase(&keys), leader::run(&keys, &client))
+        };
+        shutdown.run_until_cancelled(Box::pin(all)).await;
+    });
+    Ok(())
+}

@@ -1,0 +1,42 @@
+//! The join tokens that a cluster has.
+
+use anyhow::Result;
+use k8s_openapi::api::core::v1::Secret;
+use kontiki_client::{Client, DeleteOptions, ListOptions, ObjectKey};
+
+use super::{NAMESPACE, Role, SECRET_TYPE};
+
+/// The public part of a token.
+pub(crate) struct Stored {
+    pub(crate) id: String,
+    pub(crate) role: Role,
+    /// RFC 3339; `None` if it does not expire.
+    pub(crate) expiration: Option<String>,
+}
+
+/// All bootstrap tokens with which a machine can join.
+pub(crate) async fn list(client: &Client) -> Result<Vec<Stored>> {
+    let options = ListOptions::namespace(NAMESPACE).fields(&format!("type={SECRET_TYPE}"));
+    Ok(client.list::<Secret>(&options).await?.items.iter().filter_map(read).collect())
+}
+
+fn read(secret: &Secret) -> Option<Stored> {
+    let text = |name: &str| String::from_utf8(secret.data.as_ref()?.get(name)?.0.clone()).ok();
+    let groups = text("auth-extra-groups")?;
+    let has = |role: &Role| groups.split(',').any(|group| group.trim() == role.group());
+    Some(Stored {
+        id: secret.metadata.name.as_ref()?.strip_prefix("bootstrap-token-")?.to_owned(),
+        role: [Role::Server, Role::Agent].into_iter().find(has)?,
+        expiration: text("expiration").filter(|text| !text.is_empty()),
+    })
+}
+
+/// Deletes a token. Returns whether it existed.
+pub(crate) async fn delete(client: &Client, id: &str) -> Result<bool> {
+    let key = ObjectKey::new(NAMESPACE, format!("bootstrap-token-{id}"));
+    match client.delete::<Secret>(&key, &DeleteOptions::default()).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
