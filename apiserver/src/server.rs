@@ -15,7 +15,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use kontiki_access::{
     audit,
-    authn::{self, Authenticator, KeyError, certificate},
+    authn::{self, Authenticator, KeyError, certificate, service_account::TokenKeys},
     authz::{Authorizer, Mode},
     flowcontrol::FlowControl,
 };
@@ -25,7 +25,7 @@ use kontiki_base::{
     open_files,
     tasks::{TaskKind, Tasks},
     tls::{
-        self,
+        self, Trust,
         peer::{Validity, verify_client},
     },
 };
@@ -96,7 +96,7 @@ pub enum Error {
 pub struct ApiServer {
     state: Arc<ServerState>,
     /// CA of client certificates.
-    client_roots: Arc<RootCertStore>,
+    client_roots: Trust,
 }
 
 impl ApiServer {
@@ -123,7 +123,7 @@ impl ApiServer {
             (&options.enable_admission_plugins, &options.disable_admission_plugins);
         let admission = admission::Chain::select(enable, disable)?;
         let log = options.audit.clone().map(audit::Log::open).transpose().map_err(Error::Audit)?;
-        let client_roots = options.cluster_roots.store()?;
+        let client_roots = options.kubelet_client.trust(&options.cluster_roots)?;
         let tunnels = Arc::new(Tunnels::new(options.is_worker, caches.clone(), tasks));
         let dialer = Dialer::new(&options.cluster_roots, &options.kubelet_client, tunnels, tasks)?;
         let network = Network { caches: caches.clone(), dialer: Arc::new(dialer) };
@@ -188,6 +188,11 @@ impl ApiServer {
         Ok(ApiServer { state, client_roots })
     }
 
+    /// The keys of service account tokens.
+    pub fn token_keys(&self) -> TokenKeys {
+        self.state.authenticator.tokens.clone()
+    }
+
     /// Number of upgraded connections, such as `exec`.
     pub fn open_streams(&self) -> usize {
         self.state.streams.count()
@@ -228,6 +233,7 @@ impl ApiServer {
         let limits = Limits::new(CONNECTION, open_files::share(2, CONNECTIONS_MAX));
         let port = Port { state: self.state.clone(), client_roots: self.client_roots.clone() };
         let service = https::Service::new(https::Options::new(limits), Arc::new(port));
+        let service = service.closing_untrusted(self.client_roots.clone());
         tasks.spawn_infallible(ACCEPT, service.run(listener, config, tasks.clone()));
     }
 }
@@ -240,7 +246,7 @@ fn inflight_limit(number: usize) -> Option<Arc<Semaphore>> {
 /// The HTTPS port of the API.
 struct Port {
     state: Arc<ServerState>,
-    client_roots: Arc<RootCertStore>,
+    client_roots: Trust,
 }
 
 /// A client's connection.
@@ -281,7 +287,7 @@ impl https::Serve for Port {
         mut request: Request<RequestBody>,
     ) -> Response<Body> {
         connection.peer.introduce(request.extensions_mut());
-        let certificate = connection.user(&self.client_roots, UnixTime::now());
+        let certificate = connection.user(&self.client_roots.store(), UnixTime::now());
         handle(self.state.clone(), Source::Network { certificate }, request).await
     }
 }
@@ -334,7 +340,7 @@ fn authentication(options: &Options) -> authn::Settings<'_> {
         // upstream.
         anonymous: options.anonymous_auth
             && !options.authorization_modes.contains(&Mode::AlwaysAllow),
-        client_roots: options.cluster_roots.store().ok(),
+        client_roots: options.kubelet_client.trust(&options.cluster_roots).ok(),
     }
 }
 

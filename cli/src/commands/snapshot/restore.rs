@@ -12,7 +12,7 @@ use crate::{
     encrypted_keys::{self, PassphraseArguments},
     join::state::{DataFolder, Origin, State},
     output::Output,
-    pki::{Folder, Secrets},
+    pki::{Folder, Secrets, keyring},
 };
 
 #[derive(Args, Debug)]
@@ -67,6 +67,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
              `pki` folder of a former server at {}.",
             folder.path.join("pki").display()
         ));
+    }
+    if let Some(secrets) = pki.load()?
+        && keyring::lacks_keys(&folder.path.join("store"), &secrets)?
+    {
+        Output.note(&format!("The server will not start yet: {}.", keyring::OTHER_KEYS));
     }
     Output.line(&format!(
         "restored revision {} as generation {} of cluster {:016x} in {at}, which goes on at \
