@@ -1,5 +1,7 @@
 //! The API server: opened on a store, serving sockets and callers in this process.
 
+mod gateway;
+
 use std::{
     collections::BTreeSet,
     convert::Infallible,
@@ -12,7 +14,7 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Either};
 use kontiki_access::{
     audit,
     authn::{self, Authenticator, KeyError, certificate, service_account::TokenKeys},
@@ -35,6 +37,7 @@ use tokio::{
     sync::{Semaphore, watch},
 };
 
+pub use self::gateway::{Caller, Gateway, GatewayBody};
 use crate::{
     admission, aggregation, bootstrap,
     cache::{Caches, reflector},
@@ -97,6 +100,7 @@ pub struct ApiServer {
     state: Arc<ServerState>,
     /// CA of client certificates.
     client_roots: Trust,
+    gateway: Arc<OnceLock<Box<dyn Gateway>>>,
 }
 
 impl ApiServer {
@@ -185,7 +189,7 @@ impl ApiServer {
             sync::flow_control::run(state.clone(), tasks.shutdown()),
         );
         tasks.spawn_infallible(BOOTSTRAP, bootstrap::run(state.clone(), tasks.shutdown()));
-        Ok(ApiServer { state, client_roots })
+        Ok(ApiServer { state, client_roots, gateway: Arc::default() })
     }
 
     /// The keys of service account tokens.
@@ -203,9 +207,17 @@ impl ApiServer {
         self.state.dialer.tunnels().count()
     }
 
-    /// Adds endpoints below a path prefix such as `/kontiki/v1/`.
+    /// Adds endpoints below a path prefix such as `/kontiki/v1/`. The longest prefix that matches
+    /// is used.
     pub fn extend(&self, prefix: &str, extension: Arc<dyn Extension>) {
-        self.state.extensions.write().push((prefix.to_owned(), extension));
+        let mut extensions = self.state.extensions.write();
+        let at = extensions.partition_point(|(other, _)| other.len() >= prefix.len());
+        extensions.insert(at, (prefix.to_owned(), extension));
+    }
+
+    /// Serves another protocol on the API's port. There is at most one.
+    pub fn set_gateway(&self, gateway: Box<dyn Gateway>) {
+        assert!(self.gateway.set(gateway).is_ok(), "the API server has a gateway already");
     }
 
     /// True once everything is served.
@@ -231,7 +243,11 @@ impl ApiServer {
     /// Serves a listener until the tasks are stopped.
     pub fn serve(&self, listener: TcpListener, config: rustls::ServerConfig, tasks: &Tasks) {
         let limits = Limits::new(CONNECTION, open_files::share(2, CONNECTIONS_MAX));
-        let port = Port { state: self.state.clone(), client_roots: self.client_roots.clone() };
+        let port = Port {
+            state: self.state.clone(),
+            client_roots: self.client_roots.clone(),
+            gateway: self.gateway.clone(),
+        };
         let service = https::Service::new(https::Options::new(limits), Arc::new(port));
         let service = service.closing_untrusted(self.client_roots.clone());
         tasks.spawn_infallible(ACCEPT, service.run(listener, config, tasks.clone()));
@@ -247,6 +263,7 @@ fn inflight_limit(number: usize) -> Option<Arc<Semaphore>> {
 struct Port {
     state: Arc<ServerState>,
     client_roots: Trust,
+    gateway: Arc<OnceLock<Box<dyn Gateway>>>,
 }
 
 /// A client's connection.
@@ -273,9 +290,17 @@ impl Connection {
     }
 }
 
+impl Port {
+    /// Marks a request as one of this connection.
+    fn source<B>(&self, connection: &Connection, request: &mut Request<B>) -> Source {
+        connection.peer.introduce(request.extensions_mut());
+        Source::Network { certificate: connection.user(&self.client_roots.store(), UnixTime::now()) }
+    }
+}
+
 impl https::Serve for Port {
     type Connection = Arc<Connection>;
-    type Body = Body;
+    type Body = Either<Body, GatewayBody>;
 
     fn connected(&self, peer: Peer) -> Arc<Connection> {
         Arc::new(Connection { peer, verified: OnceLock::new() })
@@ -285,10 +310,13 @@ impl https::Serve for Port {
         self: Arc<Self>,
         connection: Arc<Connection>,
         mut request: Request<RequestBody>,
-    ) -> Response<Body> {
-        connection.peer.introduce(request.extensions_mut());
-        let certificate = connection.user(&self.client_roots.store(), UnixTime::now());
-        handle(self.state.clone(), Source::Network { certificate }, request).await
+    ) -> Response<Self::Body> {
+        if let Some(gateway) = self.gateway.get().filter(|gateway| gateway.serves(&request)) {
+            let caller = Caller::new(self.clone(), connection);
+            return gateway.call(caller, request).await.map(Either::Right);
+        }
+        let source = self.source(&connection, &mut request);
+        handle(self.state.clone(), source, request).await.map(Either::Left)
     }
 }
 
