@@ -23,6 +23,8 @@ use crate::{
 };
 
 const CONFIG: &str = "etc/kontiki/config.yaml";
+/// The definition of the gRPC API, below `grpc/proto` and below `/usr/include`.
+const PROTO: &str = "kontiki/v1/kontiki.proto";
 
 /// What differs in the unit of agents.
 const AGENT_UNIT: &[(&str, &str)] = &[
@@ -97,6 +99,9 @@ fn add_documentation(environment: &Environment, root: &Path, binary: &Path) -> R
     let pages = root.join("usr/share/man/man1");
     capture(Command::new(binary).arg("man-pages").arg(&pages))?;
     capture(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(&pages))?;
+    let proto = fs::read_to_string(environment.root.join("grpc/proto").join(PROTO))
+        .with_context(|| format!("cannot read grpc/proto/{PROTO}"))?;
+    write(&root.join("usr/include").join(PROTO), &proto)?;
     write(&root.join("usr/share/doc/kontiki/copyright"), &copyright::text(environment)?)
 }
 
