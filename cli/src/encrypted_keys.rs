@@ -3,7 +3,10 @@
 //! The key is derived with Argon2id, and the contents are encrypted with ChaCha20-Poly1305. The
 //! parameters are stored with them, so that later releases can change them.
 
-use std::{num::NonZeroU32, path::PathBuf};
+use std::{
+    num::NonZeroU32,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use argon2::{Algorithm, Argon2, Params, Version};
@@ -14,6 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::pki::Secrets;
 use crate::text;
+
+/// The file in a backup with the encrypted keys.
+pub(crate) const SECRETS: &str = "secrets.sealed";
 
 const FORMAT: u32 = 1;
 /// Cost of deriving the key: 64 MiB, three passes, one thread.
@@ -36,18 +42,25 @@ pub(crate) struct PassphraseArguments {
 }
 
 impl PassphraseArguments {
-    /// The passphrase, if there is one: the first line of the file.
+    /// The passphrase, if there is one.
     pub(crate) fn read(&self) -> Result<Option<String>> {
-        let Some(path) = &self.passphrase_file else { return Ok(None) };
-        let text = text::read(path)?;
-        let passphrase = text.lines().next().unwrap_or_default().trim().to_owned();
-        ensure!(
-            passphrase.chars().count() >= PASSPHRASE_CHARACTERS_MIN,
-            "the passphrase in {} has fewer than {PASSPHRASE_CHARACTERS_MIN} characters",
-            path.display()
-        );
-        Ok(Some(passphrase))
+        self.passphrase_file.as_deref().map(read_passphrase).transpose()
     }
+}
+
+/// The passphrase in a file: its first line.
+pub(crate) fn read_passphrase(path: &Path) -> Result<String> {
+    passphrase(&text::read(path)?, &path.display().to_string())
+}
+
+/// The passphrase in a text, which errors call `name`.
+pub(crate) fn passphrase(text: &str, name: &str) -> Result<String> {
+    let passphrase = text.lines().next().unwrap_or_default().trim().to_owned();
+    ensure!(
+        passphrase.chars().count() >= PASSPHRASE_CHARACTERS_MIN,
+        "the passphrase in {name} has fewer than {PASSPHRASE_CHARACTERS_MIN} characters"
+    );
+    Ok(passphrase)
 }
 
 /// The encrypted keys with their parameters.

@@ -1,5 +1,6 @@
 //! `kontiki snapshot`: backups of the whole cluster's state.
 
+mod list;
 mod restore;
 mod save;
 mod status;
@@ -7,13 +8,14 @@ mod status;
 use anyhow::Result;
 use clap::Subcommand;
 
-/// The file in a backup with the encrypted keys of the cluster.
-const SECRETS: &str = "secrets.sealed";
+use crate::encrypted_keys::SECRETS;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Verb {
     /// Write a backup to a file
     Save(save::Arguments),
+    /// List the scheduled backups
+    List(list::Arguments),
     /// Verify a backup and show its details
     Status(status::Arguments),
     /// Create a new data folder from a backup
@@ -23,6 +25,7 @@ pub(crate) enum Verb {
 pub(crate) async fn run(verb: Verb) -> Result<()> {
     match verb {
         Verb::Save(arguments) => save::run(arguments).await,
+        Verb::List(arguments) => list::run(arguments).await,
         Verb::Status(arguments) => status::run(&arguments),
         Verb::Restore(arguments) => restore::run(&arguments),
     }

@@ -8,7 +8,7 @@ mod token;
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks};
 
 use self::endpoint::Endpoint;
@@ -46,6 +46,11 @@ async fn start(
     prepared: &Prepared,
     tasks: &Tasks,
 ) -> Result<BaseServer> {
+    ensure!(
+        config.backups.schedule.is_none(),
+        "--store-only schedules no backups; remove the --backup-* flags, and run `kontiki snapshot \
+         save` from a timer"
+    );
     let token = token::derive(&prepared.secrets)?;
     files::write_private(&folder.path.join("server-token"), &format!("{token}\n"))?;
     let (base, listener) = BaseServer::start(config, folder, prepared, tasks).await?;

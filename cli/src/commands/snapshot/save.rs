@@ -1,9 +1,9 @@
 //! `kontiki snapshot save`.
 
 use std::{
-    fs::OpenOptions,
+    fs::{self, OpenOptions, Permissions},
     io::Write,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -51,12 +51,18 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         bail!("{} exists already; a backup never replaces a file", path.display());
     }
     let passphrase = arguments.passphrase.read()?;
-    let manifest = if arguments.offline {
-        offline(arguments.connection.data_dir(), passphrase.as_deref(), path)?
+    // The file gets its name once it is complete.
+    let partial = path.with_added_extension("partial");
+    files::remove_if_exists(&partial)?;
+    let written = if arguments.offline {
+        offline(arguments.connection.data_dir(), passphrase.as_deref(), &partial)
     } else {
         let session = arguments.connection.open()?;
-        online(&session, passphrase.as_deref(), arguments.stale, path).await?
+        online(&session, passphrase.as_deref(), arguments.stale, &partial).await
     };
+    // What is left of it may have filled the disk.
+    let manifest = written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    files::rename(&partial, path).with_context(|| format!("cannot write {}", path.display()))?;
     if passphrase.is_none() {
         Output.note(
             "The cluster's keys are not in this backup: give --passphrase-file to put them in, or \
@@ -67,7 +73,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     Output.line(&format!("saved revision {revision} with {keys} keys to {}", path.display()))
 }
 
-/// Writes the backup of a running server. The file gets its name once it is complete.
+/// Writes the backup of a running server.
 async fn online(
     session: &Session,
     passphrase: Option<&str>,
@@ -84,14 +90,12 @@ async fn online(
     }
     let request = serde_json::to_vec(&SnapshotRequest { attachments, stale })?;
     let mut body = session.post(SNAPSHOT_PATH, request).await?;
-    let partial = path.with_added_extension("partial");
-    let failed = || format!("cannot write {}", partial.display());
+    let failed = || format!("cannot write {}", path.display());
     let mut file = OpenOptions::new()
         .write(true)
-        .create(true)
-        .truncate(true)
+        .create_new(true)
         .mode(0o600)
-        .open(&partial)
+        .open(path)
         .with_context(failed)?;
     while let Some(frame) = body.frame().await {
         let frame = frame.context("the backup was interrupted")?;
@@ -101,9 +105,7 @@ async fn online(
     }
     file.sync_all().with_context(failed)?;
     // Verifies the checksums.
-    let manifest = backup::inspect(&partial)?.manifest;
-    files::rename(&partial, path).with_context(failed)?;
-    Ok(manifest)
+    Ok(backup::inspect(path)?.manifest)
 }
 
 fn offline(folder: &Path, passphrase: Option<&str>, path: &Path) -> Result<Manifest> {
@@ -120,5 +122,8 @@ fn offline(folder: &Path, passphrase: Option<&str>, path: &Path) -> Result<Manif
         let contents = encrypted_keys::seal(&secrets, passphrase)?.into();
         attachments.push(Attachment { name: SECRETS.to_owned(), contents });
     }
-    Ok(backup::save_folder(&folder.path.join("store"), path, attachments)?)
+    let manifest = backup::save_folder(&folder.path.join("store"), path, attachments)?;
+    fs::set_permissions(path, Permissions::from_mode(0o600))
+        .with_context(|| format!("cannot restrict {}", path.display()))?;
+    Ok(manifest)
 }

@@ -1,0 +1,178 @@
+"""An S3 server for tests, which verifies signatures and is unreliable on purpose.
+
+    s3_server.py FOLDER
+
+FOLDER has `server.pem` with certificate and key. The objects of the bucket "bucket" are files below
+FOLDER/objects, and incomplete uploads are files in FOLDER/uploads that hold their key. The first
+request of each kind fails. While FOLDER/full exists, second parts are refused. It prints its port,
+and ends with its input.
+"""
+
+import hashlib
+import hmac
+import http.server
+import pathlib
+import re
+import ssl
+import sys
+import threading
+import uuid
+from urllib.parse import parse_qsl, quote, unquote
+from xml.etree import ElementTree
+from xml.sax.saxutils import escape
+
+FOLDER = pathlib.Path(sys.argv[1])
+OBJECTS, UPLOADS = FOLDER / "objects", FOLDER / "uploads"
+KEY_ID, SECRET, TOKEN, REGION = "test-key-id", "test/secret+key", "test-token", "test-region"
+PAGE = 2
+parts, failed_once = {}, set()
+
+
+class Refused(Exception):
+    """Its arguments are a status and an error code."""
+
+
+def require(condition, status, code):
+    if not condition:
+        raise Refused(status, code)
+
+
+def element(name, *contents):
+    return f"<{name}>{''.join(map(str, contents))}</{name}>"
+
+
+def keyed(key):
+    return element("Key", escape(key))
+
+
+def sha256(data):
+    return hashlib.sha256(data).hexdigest()
+
+
+def etag(data):
+    return f'"{sha256(data)[:32]}"'
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def log_message(self, *_):
+        pass
+
+    def serve(self):
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        path, _, query = self.path.partition("?")
+        path, query = unquote(path), dict(parse_qsl(query, keep_blank_values=True))
+        try:
+            self.verify(path, query, body)
+            bucket, _, key = path[1:].partition("/")
+            require(bucket == "bucket", 404, "NoSuchBucket")
+            kind = (self.command, *sorted(query))
+            if kind not in failed_once:
+                failed_once.add(kind)
+                if self.command == "PUT":
+                    self.close_connection = True
+                    return
+                raise Refused(200 if kind == ("POST", "uploadId") else 503, "SlowDown")
+            status, text = 200, self.change(key, query, body) if key else self.list(query)
+        except Refused as refusal:
+            status, code = refusal.args
+            text = element("Error", element("Code", code), element("Message", "for ", KEY_ID))
+        self.send_response(status)
+        self.send_header("ETag", etag(body))
+        self.send_header("Content-Length", len(text.encode()))
+        self.send_header("Connection", "close")
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    do_GET = do_PUT = do_POST = do_DELETE = serve
+
+    def verify(self, path, query, body):
+        given = dict(re.findall(r"(\w+)=([^, ]+)", self.headers["authorization"]))
+        time, names = self.headers["x-amz-date"], given["SignedHeaders"].split(";")
+        scope = [time[:8], REGION, "s3", "aws4_request"]
+        require(given["Credential"] == "/".join([KEY_ID, *scope]), 403, "InvalidAccessKeyId")
+        require(self.headers["x-amz-security-token"] == TOKEN, 403, "InvalidToken")
+        needed = {name.lower() for name in self.headers if name.lower().startswith("x-amz-")}
+        require(needed | {"host"} <= set(names), 403, "AccessDenied")
+        require(self.headers["x-amz-content-sha256"] == sha256(body), 400, "BadDigest")
+        pairs = sorted((quote(name, ""), quote(value, "")) for name, value in query.items())
+        lines = [self.command, quote(path), "&".join(map("=".join, pairs))]
+        lines += [f"{name}:{self.headers[name]}" for name in sorted(names)]
+        canonical = "\n".join([*lines, "", ";".join(sorted(names)), sha256(body)])
+        key = f"AWS4{SECRET}".encode()
+        for part in scope:
+            key = hmac.digest(key, part.encode(), "sha256")
+        signed = "\n".join(["AWS4-HMAC-SHA256", time, "/".join(scope), sha256(canonical.encode())])
+        expected = hmac.digest(key, signed.encode(), "sha256").hex()
+        require(given["Signature"] == expected, 403, "SignatureDoesNotMatch")
+
+    def list(self, query):
+        if "uploads" in query:
+            uploads = [
+                element("Upload", keyed(one.read_text()), element("UploadId", one.name))
+                for one in UPLOADS.iterdir()
+            ]
+            return element("ListMultipartUploadsResult", *uploads)
+        after = query.get("continuation-token", "")
+        keys = sorted(str(one.relative_to(OBJECTS)) for one in OBJECTS.rglob("*") if one.is_file())
+        keys = [key for key in keys if key.startswith(query["prefix"]) and key > after]
+        found = [
+            element("Contents", keyed(key), element("Size", (OBJECTS / key).stat().st_size))
+            for key in keys[:PAGE]
+        ]
+        found.append(element("IsTruncated", str(len(keys) > PAGE).lower()))
+        if len(keys) > PAGE:
+            found.append(element("NextContinuationToken", escape(keys[PAGE - 1])))
+        return element("ListBucketResult", *found)
+
+    def change(self, key, query, body):
+        if "uploads" in query:
+            upload = f"{uuid.uuid4()}+="
+            (UPLOADS / upload).write_text(key)
+            return element("InitiateMultipartUploadResult", element("UploadId", upload))
+        if "uploadId" in query:
+            return self.change_upload(key, query, body)
+        if self.command == "PUT":
+            require(len(body) <= 8 << 20, 400, "EntityTooLarge")
+            store(key, body)
+        else:
+            (OBJECTS / key).unlink(missing_ok=True)
+        return ""
+
+    def change_upload(self, key, query, body):
+        upload = UPLOADS / query["uploadId"]
+        require(upload.exists() and upload.read_text() == key, 404, "NoSuchUpload")
+        if self.command == "PUT":
+            has_room = query["partNumber"] == "1" or not (FOLDER / "full").exists()
+            require(has_room, 507, "StorageFull")
+            parts.setdefault(upload.name, {})[query["partNumber"]] = body
+            return ""
+        received = parts.get(upload.name, {})
+        if self.command == "POST":
+            listed = ElementTree.fromstring(body)
+            listed = [(one.findtext("PartNumber"), one.findtext("ETag")) for one in listed]
+            require(listed == [(n, etag(data)) for n, data in received.items()], 400, "InvalidPart")
+            sizes = [len(data) for data in received.values()]
+            require(all(size >= 5 << 20 for size in sizes[:-1]), 400, "EntityTooSmall")
+            store(key, b"".join(received.values()))
+        received.clear()
+        upload.unlink()
+        return ""
+
+
+def store(key, data):
+    (FOLDER / "new").write_bytes(data)
+    (OBJECTS / key).parent.mkdir(parents=True, exist_ok=True)
+    (FOLDER / "new").rename(OBJECTS / key)
+
+
+OBJECTS.mkdir(exist_ok=True)
+UPLOADS.mkdir(exist_ok=True)
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+context.load_cert_chain(FOLDER / "server.pem")
+server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
+server.socket = context.wrap_socket(server.socket, server_side=True)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+print(server.server_port, flush=True)
+sys.stdin.read()

@@ -1,0 +1,144 @@
+//! Backups to the S3 server of `python/s3_server.py`.
+
+use std::{
+    fs,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_base::pki::{Authority, CertificateRequest, Usage};
+use kontiki_tests::{
+    command::{python, run_kontiki},
+    server::Server,
+};
+use tempfile::TempDir;
+
+use crate::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
+
+/// It has characters that are escaped in paths, queries and XML.
+const PREFIX: &str = "site ü/a&b+c";
+const SECRETS: [&str; 3] = ["test-key-id", "test/secret+key", "test-token"];
+const FOREIGN: [&str; 3] = [
+    "kontiki-0000000000000001-1-20200101T000000Z-1.backup",
+    "kontiki-0000000000000001-1-20200102T000000Z-1.backup",
+    "kontiki-notes.txt",
+];
+
+struct S3 {
+    _helper: Helper,
+    folder: TempDir,
+    port: String,
+}
+
+impl S3 {
+    fn start(python: &Path) -> Result<S3> {
+        let (folder, authority) = (tempfile::tempdir()?, Authority::generate("s3")?);
+        let addresses = vec![Ipv4Addr::LOCALHOST.into()];
+        let request = CertificateRequest::serving("s3-server", vec![], addresses, Usage::Server);
+        let identity = authority.issue(&request)?;
+        fs::write(folder.path().join("server.pem"), identity.chain_pem + &identity.key_pem)?;
+        fs::write(folder.path().join("ca.crt"), &authority.certificate_pem)?;
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/s3_server.py");
+        let (helper, port) = Helper::start(Command::new(python).arg(script).arg(folder.path()))?;
+        let s3 = S3 { _helper: helper, folder, port };
+        fs::create_dir_all(s3.objects())?;
+        FOREIGN.iter().try_for_each(|name| fs::write(s3.objects().join(name), "x"))?;
+        Ok(s3)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn objects(&self) -> PathBuf {
+        self.path("objects").join(PREFIX)
+    }
+
+    /// The objects that the server has written.
+    fn own(&self) -> Result<Vec<String>> {
+        let mut names = files(&self.objects())?;
+        names.retain(|name| !FOREIGN.contains(&name.as_str()));
+        Ok(names)
+    }
+
+    fn write_credentials(&self, secret: &str) -> Result<()> {
+        let [id, _, token] = SECRETS;
+        let text = format!(
+            "[default]\naws_access_key_id = {id}\naws_secret_access_key = {secret}\n\
+             aws_session_token = {token}\n"
+        );
+        fs::write(self.path("next"), text)?;
+        Ok(fs::rename(self.path("next"), self.path("credentials"))?)
+    }
+
+    fn server(&self) -> Result<Server> {
+        Ok(Server::new("one")?
+            .with(&["--backup-s3-endpoint", &format!("https://127.0.0.1:{}", self.port)])
+            .with(&["--backup-s3-bucket=bucket", "--backup-s3-prefix", PREFIX])
+            .with(&["--backup-s3-ca-file", &text(&self.path("ca.crt"))])
+            .with(&["--backup-s3-credentials-file", &text(&self.path("credentials"))])
+            .with(&["--backup-s3-region=test-region", "--backup-retention=1"]))
+    }
+}
+
+async fn logs(server: &Server, words: &str) -> Result<()> {
+    until(server, words, || Ok(server.log().contains(words))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_reach_an_unreliable_s3_server_and_can_be_restored() -> Result<()> {
+    let Some(python) = python() else { return Ok(()) };
+    let s3 = S3::start(&python)?;
+    s3.write_credentials("wrong")?;
+    let mut server = s3.server()?.with(&["--backup-interval=2s"]);
+    server.start_ready().await?;
+    logs(&server, "403 Forbidden: SignatureDoesNotMatch").await?;
+    assert_eq!(metric(&server, LAST_SUCCESS).await?, 0.0);
+    s3.write_credentials(SECRETS[1])?;
+    rises(&server, LAST_SUCCESS, 0.0).await?;
+    // Requests that succeed when they are repeated are no failures.
+    let lines = problems(&server);
+    ensure!(lines.iter().all(|line| line.contains("SignatureDoesNotMatch")), "{lines:#?}");
+
+    // A backup of several parts fails in the second, where an earlier one has crashed.
+    let crashed = format!("{PREFIX}/{}", s3.own()?.first().context("no backup")?);
+    fs::write(s3.path("uploads/crashed"), crashed)?;
+    fs::write(s3.path("uploads/foreign"), format!("{PREFIX}/{}", FOREIGN[0]))?;
+    fs::write(s3.path("full"), "")?;
+    for number in 0..10 {
+        create(&server, &format!("large-{number}"), 1_000_000).await?;
+    }
+    logs(&server, "cannot upload part 2").await?;
+    let (last, failures) = (metric(&server, LAST_SUCCESS).await?, metric(&server, FAILURES).await?);
+    let kept = s3.own()?;
+    rises(&server, FAILURES, failures).await?;
+    ensure!(kept.len() == 1 && s3.own()? == kept, "{kept:?}");
+    until(&server, "aborted uploads", || Ok(files(&s3.path("uploads"))? == ["foreign"])).await?;
+
+    fs::remove_file(s3.path("full"))?;
+    rises(&server, LAST_SUCCESS, last).await?;
+    until(&server, "retention", || Ok(!s3.own()?.contains(&kept[0]))).await?;
+    server.kill()?;
+    ensure!(FOREIGN.iter().all(|name| s3.objects().join(name).exists()));
+    ensure!(!SECRETS.iter().any(|secret| server.log().contains(secret)), "{}", server.log());
+    restored_cluster_keeps_the_backups_of_its_original(&s3).await
+}
+
+async fn restored_cluster_keeps_the_backups_of_its_original(s3: &S3) -> Result<()> {
+    let originals = s3.own()?;
+    let file = s3.objects().join(originals.last().context("no backup")?);
+    ensure!(file.metadata()?.len() > 8 << 20);
+    let mut server = s3.server()?.with(&["--backup-interval=1s"]);
+    let (file, data) = (text(&file), text(&server.data_dir()));
+    let restore = ["snapshot", "restore", &file, "--data-dir", &data, "--node-name", "one"];
+    run_kontiki(&[&restore[..], &["--new-keys"]].concat())?.success()?;
+    server.start_ready().await?;
+    server.get("/api/v1/namespaces/default/configmaps/large-0").await?;
+    // The second backup begins when the first has deleted what it would.
+    let written = || server.log().matches(" written to s3://").count();
+    until(&server, "two backups", || Ok(written() >= 2)).await?;
+    ensure!(originals.iter().all(|name| s3.objects().join(name).exists()));
+    Ok(())
+}
