@@ -1,5 +1,7 @@
 //! The `api` generator: creates, gets, lists and watches by many clients.
 
+mod calls;
+mod grpc;
 pub mod servers;
 
 use std::{
@@ -61,6 +63,9 @@ pub struct ApiArgs {
     /// Writes that the watchers see
     #[arg(long, default_value_t = 1_000)]
     pub watched_writes: usize,
+    /// Compare applies, gets, lists and watches of pods over gRPC with JSON over HTTP instead
+    #[arg(long)]
+    pub grpc: bool,
     /// Process whose CPU time and memory are read, NAME=PID; repeatable
     #[arg(long = "pid", value_name = "NAME=PID")]
     pub pids: Vec<Process>,
@@ -98,6 +103,9 @@ async fn measure(
     tasks: &Tasks,
 ) -> Result<()> {
     report.add_count("clients", args.clients);
+    if args.grpc {
+        return Box::pin(grpc::compare(target, args, run, clients, report, tasks)).await;
+    }
     let maps = format!("/api/v1/namespaces/{run}/configmaps");
     let meter = Meter::start(&args.pids)?;
     let creates = clients

@@ -201,11 +201,15 @@ impl Server {
         eventually("a token", || async { Ok(fs::read_to_string(&path)?.trim().to_owned()) }).await
     }
 
+    /// The id of the process.
+    pub fn pid(&self) -> Result<u32> {
+        Ok(self.child.as_ref().with_context(|| format!("{} does not run", self.name))?.id())
+    }
+
     /// Sends a signal to the process.
     pub fn signal(&self, signal: &str) -> Result<()> {
-        let child = self.child.as_ref().with_context(|| format!("{} does not run", self.name))?;
         let status =
-            Command::new("kill").arg(format!("-{signal}")).arg(child.id().to_string()).status()?;
+            Command::new("kill").arg(format!("-{signal}")).arg(self.pid()?.to_string()).status()?;
         ensure!(status.success(), "kill -{signal}: {status}");
         Ok(())
     }
