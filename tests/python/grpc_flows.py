@@ -110,7 +110,8 @@ def refused(code, text, call):
 
 def request(api_version, kind, plural, name, namespace="shop", labels=None, **fields):
     body = {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **fields}
-    body["metadata"]["labels"] = labels or {}
+    if labels:
+        body["metadata"]["labels"] = labels
     return pb.ApplyRequest(
         resource=resource(api_version, plural),
         namespace=namespace,
