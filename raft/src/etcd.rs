@@ -3,6 +3,7 @@
 //! ```text
 //! server     TLS, connections, and routing by path
 //!   http_endpoints            health, version and metrics
+//!   observed                  metrics of calls
 //!   gateway                   the same services as JSON over HTTP
 //!   kv, lease, cluster, maintenance, auth, watch,
 //!   lock, election            one file per service; these two on `queue`
@@ -26,6 +27,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod observed;
 mod queue;
 mod requests;
 mod responses;

@@ -5,8 +5,9 @@ mod health;
 use std::sync::OnceLock;
 
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntGauge, exponential_buckets,
-    register_histogram, register_histogram_vec, register_int_counter, register_int_gauge,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
+    exponential_buckets, register_histogram, register_histogram_vec, register_int_counter,
+    register_int_counter_vec, register_int_gauge,
 };
 
 pub(crate) use self::health::health;
@@ -27,10 +28,25 @@ pub(crate) struct StoreMetrics {
     pub(crate) slow_watchers: IntCounter,
     pub(crate) current_revision: IntGauge,
     pub(crate) compact_revision: IntGauge,
-    pub(crate) database_bytes: IntGauge,
+    pub(crate) database: DatabaseMetrics,
     pub(crate) peer_round_trip_seconds: HistogramVec,
     pub(crate) tick_lag_seconds: Histogram,
     pub(crate) members: MemberMetrics,
+    pub(crate) peers: PeerMetrics,
+}
+
+/// The size of the database.
+pub(crate) struct DatabaseMetrics {
+    pub(crate) bytes: IntGauge,
+    pub(crate) bytes_in_use: IntGauge,
+    pub(crate) quota_bytes: IntGauge,
+}
+
+/// The traffic with each other member.
+pub(crate) struct PeerMetrics {
+    pub(crate) sent_bytes: IntCounterVec,
+    pub(crate) received_bytes: IntCounterVec,
+    pub(crate) sent_failures: IntCounterVec,
 }
 
 /// The numbers of members.
@@ -58,6 +74,48 @@ impl MemberMetrics {
                  fewer. 1 if it is."
             )?,
             learners: register_int_gauge!("kontiki_store_learners", "Number of learners.")?,
+        })
+    }
+}
+
+impl DatabaseMetrics {
+    fn register() -> prometheus::Result<DatabaseMetrics> {
+        Ok(DatabaseMetrics {
+            bytes: register_int_gauge!(
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Total size of the underlying database physically allocated in bytes."
+            )?,
+            bytes_in_use: register_int_gauge!(
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "The same as the total size: space is reclaimed continuously."
+            )?,
+            quota_bytes: register_int_gauge!(
+                "etcd_server_quota_backend_bytes",
+                "The size at which puts are refused: the database and the free space of its \
+                 disk, without the reserve."
+            )?,
+        })
+    }
+}
+
+impl PeerMetrics {
+    fn register() -> prometheus::Result<PeerMetrics> {
+        Ok(PeerMetrics {
+            sent_bytes: register_int_counter_vec!(
+                "etcd_network_peer_sent_bytes_total",
+                "Bytes of messages to a member.",
+                &["To"]
+            )?,
+            received_bytes: register_int_counter_vec!(
+                "etcd_network_peer_received_bytes_total",
+                "Bytes of messages from a member.",
+                &["From"]
+            )?,
+            sent_failures: register_int_counter_vec!(
+                "etcd_network_peer_sent_failures_total",
+                "Heartbeats to a member that counts as unreachable.",
+                &["To"]
+            )?,
         })
     }
 }
@@ -123,10 +181,8 @@ impl StoreMetrics {
                 "kontiki_store_tick_lag_seconds",
                 "How much later than scheduled timers of the store's threads fired.",
             )?,
-            database_bytes: gauge(
-                "etcd_mvcc_db_total_size_in_bytes",
-                "Total size of the underlying database physically allocated in bytes.",
-            )?,
+            database: DatabaseMetrics::register()?,
+            peers: PeerMetrics::register()?,
             peer_round_trip_seconds: round_trips()?,
             members: MemberMetrics::register()?,
             compact_revision: gauge(

@@ -22,6 +22,7 @@ mod server;
 mod service;
 mod snapshot;
 mod tls;
+mod traffic;
 mod transport;
 
 /// Generated from `proto/peer.proto`.

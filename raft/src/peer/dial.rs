@@ -27,6 +27,7 @@ use crate::{
     command::{Proposal, Reply},
     failpoints::{Step, pass_between},
     identity::MemberIdentity,
+    metrics,
     raft_types::MemberNode,
     types::{LeaseStatus, MemberId},
 };
@@ -126,6 +127,10 @@ impl Peers {
                 *missed = missed.saturating_add(1);
                 if *missed == MISSED_MAX {
                     tracing::warn!(%member, "the member does not respond: {}", problem.message());
+                }
+                if *missed >= MISSED_MAX {
+                    let failures = &metrics::store().peers.sent_failures;
+                    failures.with_label_values(&[member.to_string()]).inc();
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::BoxFuture};
+use futures::{Stream, StreamExt, future::BoxFuture};
 use hyper_util::rt::TokioIo;
 use kontiki_base::CancellationToken;
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use super::{
     handshake::ANY_MEMBER,
     proto::{Frame, peer_client::PeerClient},
     tls,
+    traffic::Traffic,
     transport::{
         Call, ConnectionClass, Frames, Method, Outgoing, StreamMethod, Transport, UploadMethod,
     },
@@ -105,6 +106,10 @@ fn request<T>(call: &Call, message: T) -> Request<T> {
     request
 }
 
+fn counted(frames: impl Stream<Item = Frame> + Send + 'static, traffic: Traffic) -> Outgoing {
+    Outgoing::new(frames.inspect(move |frame| traffic.count_sent(frame)))
+}
+
 impl Transport for Grpc {
     fn unary(
         &self,
@@ -114,6 +119,8 @@ impl Transport for Grpc {
     ) -> BoxFuture<'_, Result<Frame, Status>> {
         Box::pin(async move {
             let mut client = self.client(&call)?;
+            let traffic = Traffic::with(call.header.next_hop());
+            traffic.count_sent(&message);
             let request = request(&call, message);
             let response = match method {
                 Method::Hello => client.hello(request).await,
@@ -126,7 +133,7 @@ impl Transport for Grpc {
                 Method::Lease => client.lease(request).await,
                 Method::Examine => client.examine(request).await,
             };
-            response.map(tonic::Response::into_inner)
+            response.map(tonic::Response::into_inner).inspect(|frame| traffic.count_received(frame))
         })
     }
 
@@ -143,7 +150,8 @@ impl Transport for Grpc {
             let ended = CancellationToken::new();
             let open = ended.clone().drop_guard();
             let messages = messages.take_until(ended.cancelled_owned());
-            let request = request(&call, messages);
+            let traffic = Traffic::with(call.header.next_hop());
+            let request = request(&call, counted(messages, traffic.clone()));
             let responses = match what {
                 StreamMethod::Append => client.append_stream(request).await?,
                 StreamMethod::Propose => client.propose(request).await?,
@@ -152,7 +160,7 @@ impl Transport for Grpc {
             let responses = responses.into_inner().inspect(move |_| {
                 let _ = &open;
             });
-            Ok(responses.boxed())
+            Ok(traffic.of_stream(responses, Traffic::count_received))
         })
     }
 
@@ -164,7 +172,7 @@ impl Transport for Grpc {
     ) -> BoxFuture<'_, Result<Frame, Status>> {
         Box::pin(async move {
             let mut client = self.client(&call)?;
-            let request = request(&call, parts);
+            let request = request(&call, counted(parts, Traffic::with(call.header.next_hop())));
             let response = match what {
                 UploadMethod::InstallSnapshot => client.install_snapshot(request).await,
             };

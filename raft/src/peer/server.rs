@@ -7,7 +7,6 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures::StreamExt;
 use kontiki_base::{
     CancellationToken,
     https::{Handler, Limits, Listener, Stream},
@@ -34,6 +33,7 @@ use super::{
     },
     service::{Caller, PeerSession, RejectionLog, Service},
     tls,
+    traffic::Traffic,
     transport::{Frames, Method, StreamMethod},
 };
 use crate::{error::Error, options::Options};
@@ -201,7 +201,11 @@ fn parts<T>(request: Request<T>) -> Result<(Caller, T), Status> {
 impl Service {
     async fn handle_unary(&self, method: Method, request: Request<Frame>) -> UnaryResponse {
         let (caller, message) = parts(request)?;
-        self.unary(method, &caller, message).await.map(Response::new)
+        let traffic = Traffic::with(caller.header.last_hop());
+        traffic.count_received(&message);
+        let answer = self.unary(method, &caller, message).await?;
+        traffic.count_sent(&answer);
+        Ok(Response::new(answer))
     }
 
     fn handle_stream(
@@ -210,7 +214,10 @@ impl Service {
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Frames>, Status> {
         let (caller, frames) = parts(request)?;
-        self.bidirectional(what, &caller, frames.boxed()).map(Response::new)
+        let traffic = Traffic::with(caller.header.last_hop());
+        let frames = traffic.of_stream(frames, Traffic::count_received);
+        let answers = self.bidirectional(what, &caller, frames)?;
+        Ok(Response::new(traffic.of_stream(answers, Traffic::count_sent)))
     }
 }
 
@@ -253,7 +260,9 @@ impl Peer for Service {
 
     async fn install_snapshot(&self, request: Request<Streaming<Frame>>) -> UnaryResponse {
         let (caller, parts) = parts(request)?;
-        self.install(&caller, parts.boxed()).await.map(Response::new)
+        let parts =
+            Traffic::with(caller.header.last_hop()).of_stream(parts, Traffic::count_received);
+        self.install(&caller, parts).await.map(Response::new)
     }
 
     async fn propose(

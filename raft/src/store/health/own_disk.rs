@@ -90,7 +90,13 @@ impl Inner {
             }
         }
         let bytes = i64::try_from(self.state.db().disk_bytes()).unwrap_or(i64::MAX);
-        metrics::store().database_bytes.set(bytes);
+        let database = &metrics::store().database;
+        database.bytes.set(bytes);
+        database.bytes_in_use.set(bytes);
+        if let Some(space) = space {
+            let room = space.available.saturating_sub(space.reserve(reserve));
+            database.quota_bytes.set(bytes.saturating_add_unsigned(room));
+        }
         metrics.fsync_p99_seconds.set(fsyncs.p99.as_secs_f64());
         metrics.disk_full.set(level as i64);
         metrics.corrupt.set(i64::from(corrupt));
