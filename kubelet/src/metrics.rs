@@ -176,6 +176,12 @@ static STORAGE_OPERATIONS: LazyLock<HistogramVec> = LazyLock::new(|| {
     .expect("the metric is registered once")
 });
 
+static STORAGE_ERRORS: family::Counter = family::Counter::new(
+    "storage_operation_errors_total",
+    "Failed operations on volumes.",
+    &["volume_plugin", "operation_name"],
+);
+
 /// Observes a call of a CSI driver.
 pub fn observe_csi_operation(driver: &str, method: &str, code: &str, took: Duration) {
     let labels = [driver, method, code, "false"];
@@ -190,10 +196,26 @@ pub async fn observe_storage_operation<T, E>(
 ) -> Result<T, E> {
     let start = Instant::now();
     let outcome = work.await;
+    record_storage_operation(plugin, operation, start, &outcome);
+    outcome
+}
+
+/// The same for an operation that has ended.
+pub fn record_storage_operation<T, E>(
+    plugin: &str,
+    operation: &str,
+    start: Instant,
+    outcome: &Result<T, E>,
+) {
+    STORAGE_ERRORS.count_if(outcome.is_err(), &[plugin, operation]);
     let status = if outcome.is_ok() { "success" } else { "fail-unknown" };
     let labels = [plugin, operation, status, "false"];
     STORAGE_OPERATIONS.with_label_values(&labels).observe(start.elapsed().as_secs_f64());
-    outcome
+}
+
+/// Makes the series of a signal, so that its first eviction shows in rates.
+fn expect_evictions(signal: &str) {
+    EVICTIONS.with_label_values(&[signal]);
 }
 
 /// Counts an evicted pod.

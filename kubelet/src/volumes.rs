@@ -13,6 +13,7 @@
 //! ```
 
 pub mod atomic_writer;
+pub mod counts;
 mod empty_dir;
 mod error;
 pub mod file_access;
@@ -37,7 +38,7 @@ use kontiki_api::{Object, PodReferences};
 use kontiki_base::tasks::error_chain;
 
 use crate::{
-    environment,
+    environment, metrics,
     node::context::Context,
     options::Paths,
     pod::{operations::Cancellable, spec::PodExt},
@@ -159,7 +160,9 @@ pub async fn prepare(
     cancellable.set(false);
     let mut current = current.clone();
     current.extend(storage);
-    prepare_contents(context, pod, current).await.map_err(|error| vec![error])
+    let mounted = prepare_contents(context, pod, current).await.map_err(|error| vec![error])?;
+    counts::set_prepared(pod.uid());
+    Ok(mounted)
 }
 
 /// Sets up the volumes that end with the pod.
@@ -225,8 +228,11 @@ fn set_up(
         }
         let path = paths.volume(pod.uid(), plugin.name(), &volume.name);
         let context = SetUpContext { path, environment, tokens };
+        let start = tokio::time::Instant::now();
+        let path = plugin.set_up(volume, &context);
+        metrics::record_storage_operation(&counts::label(plugin), "volume_mount", start, &path);
         let set_up = MountedVolume {
-            path: plugin.set_up(volume, &context).map_err(failed)?,
+            path: path.map_err(failed)?,
             read_only: plugin.is_read_only(),
             is_kubelet_written,
             belongs_to_pod: plugin.belongs_to_pod(),
@@ -245,6 +251,7 @@ pub async fn release(context: &Context, uid: &str) -> Result<(), String> {
     in_background(move || sub_path::remove_all(&sub_paths)).await?;
     storage::tear_down::tear_down_all(context, uid).await?;
     image::release(context, uid).await?;
+    counts::set_released(uid);
     let volumes = paths.pod(uid).join("volumes");
     in_background(move || filesystem::unmount_and_remove(&volumes)).await
 }

@@ -13,6 +13,7 @@ pub(crate) struct Metrics {
     pub(crate) sync_duration: Histogram,
     pub(crate) full_sync_duration: Histogram,
     pub(crate) partial_sync_duration: Histogram,
+    pub(crate) programming_duration: Histogram,
     pub(crate) last_sync: Gauge,
     pub(crate) last_queued: Gauge,
     pub(crate) sync_failures: IntCounter,
@@ -49,6 +50,10 @@ pub(crate) static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
         partial_sync_duration: histogram(
             "kubeproxy_sync_partial_proxy_rules_duration_seconds",
             "SyncProxyRules latency in seconds for partial resyncs",
+        ),
+        programming_duration: histogram(
+            "kubeproxy_network_programming_duration_seconds",
+            "Time from the arrival of changed endpoints to rules in the kernel",
         ),
         last_sync: register_gauge!(
             "kubeproxy_sync_proxy_rules_last_timestamp_seconds",

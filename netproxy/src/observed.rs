@@ -19,7 +19,7 @@ use k8s_openapi::api::{
 use kontiki_api::typed::Object;
 use kontiki_client::ObjectKey;
 use parking_lot::{RwLock, RwLockReadGuard};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     plan::{cluster_addresses, local_addresses},
@@ -52,6 +52,8 @@ pub struct State {
     /// The addresses of endpoints on this node, with the number of slices that have each.
     local: BTreeMap<IpAddr, usize>,
     pending: PendingChanges,
+    /// When the first of the pending changes of endpoints arrived.
+    endpoints_changed_at: Option<Instant>,
 }
 
 /// Changes since the proxy last took them.
@@ -99,6 +101,11 @@ impl Observed {
     /// Takes the pending changes.
     pub fn take_pending(&self) -> PendingChanges {
         std::mem::take(&mut self.state.write().pending)
+    }
+
+    /// Takes the time at which the first of the pending changes of endpoints arrived.
+    pub fn take_endpoints_changed_at(&self) -> Option<Instant> {
+        self.state.write().endpoints_changed_at.take()
     }
 
     /// Marks all objects as changed.
@@ -190,6 +197,7 @@ impl Observed {
             state.pending.services.insert(service);
         }
         state.pending.endpoint_changes += 1;
+        state.endpoints_changed_at.get_or_insert_with(Instant::now);
         self.changed.notify_one();
     }
 

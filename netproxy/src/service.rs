@@ -298,6 +298,7 @@ impl Service {
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut table = TableCheck::new(ruleset::TABLE);
+        let mut changed_at = None;
         self.observed.mark_all_changed();
         loop {
             tokio::select! { biased;
@@ -313,6 +314,7 @@ impl Service {
                     continue;
                 }
             }
+            changed_at = changed_at.or(self.observed.take_endpoints_changed_at());
             let pending = self.observed.take_pending();
             if pending.host_ports {
                 kernel.read_listeners(&self.observed);
@@ -327,6 +329,9 @@ impl Service {
             match kernel.sync(&self.observed, &pending).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
+                    if let Some(since) = changed_at.take() {
+                        METRICS.programming_duration.observe(since.elapsed().as_secs_f64());
+                    }
                     table.written();
                     backoff.reset();
                     if kernel.listeners.matter() {

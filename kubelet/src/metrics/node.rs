@@ -7,7 +7,7 @@ use kontiki_base::tls;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::family::{Counter, Gauge, Histogram};
-use crate::{options::Options, resources::cgroup::Version};
+use crate::{node::pressure::Signal, options::Options, resources::cgroup::Version};
 
 const REQUEST: &[&str] = &["method", "path", "server_type", "long_running"];
 /// Paths that get a label of their own, the longer ones first.
@@ -28,6 +28,11 @@ const PATHS: &[&str] = &[
 ];
 
 static NAME: Gauge = Gauge::new("kubelet_node_name", "Always 1, with the node's name.", &["node"]);
+static CONFIG_ERROR: Gauge = Gauge::new(
+    "kubelet_node_config_error",
+    "0: with a wrong configuration the kubelet does not start.",
+    &[],
+);
 static CGROUP_VERSION: Gauge =
     Gauge::new("kubelet_cgroup_version", "The version of cgroups on the host.", &[]);
 static CERTIFICATE_TTL: Gauge = Gauge::new(
@@ -68,6 +73,10 @@ static REQUEST_SECONDS: Histogram = Histogram::new(
 /// Sets what is read from the options and the machine.
 pub fn refresh(options: &Options) {
     NAME.of(&[&options.node_name]).set(1.0);
+    CONFIG_ERROR.of(&[]).set(0.0);
+    for signal in Signal::ALL.into_iter().chain([Signal::AllocatableMemoryAvailable]) {
+        super::expect_evictions(signal.name());
+    }
     CGROUP_VERSION.of(&[]).set(if Version::of_this_machine() == Version::V2 { 2.0 } else { 1.0 });
     let chain = tls::certificates(&options.serving.identity().chain_pem).unwrap_or_default();
     if let Some(Ok((_, leaf))) = chain.first().map(|der| X509Certificate::from_der(der)) {

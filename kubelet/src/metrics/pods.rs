@@ -43,7 +43,9 @@ static WORKER_SECONDS: Histogram = Histogram::new(
     "kubelet_pod_worker_duration_seconds",
     "Duration of one sync of a pod, or of one of its operations.",
     &["operation_type"],
-);
+)
+// Kubernetes' buckets end at 10 s, so that the usual alert at 60 s could never fire.
+.with_buckets(&[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0]);
 static STATUS_SECONDS: Histogram = Histogram::new(
     "kubelet_pod_status_sync_duration_seconds",
     "Duration of writes of a pod's status.",

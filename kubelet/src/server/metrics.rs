@@ -7,34 +7,62 @@ mod groups;
 mod logs;
 mod resource;
 
+use std::{sync::Arc, time::Duration};
+
 use http::{HeaderValue, Response, StatusCode, header};
+use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::telemetry;
 
-use super::{Body, ServerState, text};
-use crate::{metrics, node::context::Context};
+use self::exposition::{Exposition, Sample};
+use super::{Body, ServerState, text, usage::Usage};
+use crate::{metrics, node::context::Context, volumes::counts};
 
 /// Prometheus' text format.
 const FORMAT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+
+/// How long a scrape waits for the runtime: less than Prometheus' default timeout, so that it gets
+/// the metric that tells of the error.
+const RUNTIME_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// The metrics of the kubelet itself. They do not depend on the runtime.
 pub(super) async fn own(context: &Context) -> Response<Body> {
     let (pods, paths) = (context.known_pods(), context.options.paths());
     metrics::node::refresh(&context.options);
     metrics::pods::set_counts(&pods);
+    let volumes = volumes(context, &pods).text();
     let logs = tokio::task::spawn_blocking(move || logs::families(&pods, &paths).text()).await;
-    response(telemetry::metrics_text() + &logs.unwrap_or_default())
+    response(telemetry::metrics_text() + &volumes + &logs.unwrap_or_default())
+}
+
+fn volumes(context: &Context, pods: &[Arc<Pod>]) -> Exposition {
+    let samples = counts::by_plugin(context, pods).into_iter().flat_map(|(plugin, count)| {
+        let states =
+            [("actual_state_of_world", count.actual), ("desired_state_of_world", count.desired)];
+        states.map(|(state, volumes)| {
+            let labels = vec![("plugin_name", plugin.clone()), ("state", state.to_owned())];
+            Sample { labels, value: volumes.into(), at: 0 }
+        })
+    });
+    let mut families = Exposition::default();
+    let help = "Volumes that pods need, and those that are set up.";
+    families.gauges("volume_manager_total_volumes", help, samples);
+    families
+}
+
+async fn usage(state: &ServerState) -> Option<Arc<Usage>> {
+    tokio::time::timeout(RUNTIME_WAIT_MAX, state.usages.get(&state.context, false)).await.ok()?
 }
 
 /// The metrics for metrics-server.
 pub(super) async fn resource(state: &ServerState) -> Response<Body> {
-    let usage = state.usages.get(&state.context, false).await;
+    let usage = usage(state).await;
     response(resource::families(usage.as_deref()).text())
 }
 
 /// The metrics of cAdvisor.
 pub(super) async fn cadvisor(state: &ServerState) -> Response<Body> {
     let machine = &state.context.machine;
-    let Some(usage) = state.usages.get(&state.context, false).await else {
+    let Some(usage) = usage(state).await else {
         return response(cadvisor::families(&[], machine, true).text());
     };
     let disks = state.disks.get(&state.context, &usage).await;

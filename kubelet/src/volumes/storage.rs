@@ -263,7 +263,7 @@ impl StorageVolume {
     }
 
     /// The name of its plugin in metrics. CSI volumes have that of their driver too.
-    fn plugin_in_metrics(&self, plugin: &dyn StoragePlugin) -> String {
+    pub(super) fn plugin_in_metrics(&self, plugin: &dyn StoragePlugin) -> String {
         let driver = match &self.source {
             Source::Inline(volume) => volume.csi.as_ref().map(|source| &source.driver),
             Source::Persistent(found) => {
