@@ -87,6 +87,15 @@ static EXTENSION_POINT_DURATION: LazyLock<HistogramVec> = LazyLock::new(|| {
     register_histogram_vec!(options, &["extension_point", "status", "profile"]).expect(INVARIANT)
 });
 
+static VOLUME_DURATION: LazyLock<HistogramVec> = LazyLock::new(|| {
+    let options = histogram_opts!(
+        "scheduler_volume_scheduling_duration_seconds",
+        "Time from the choice of a node until the pod's volumes are bound.",
+        exponential_buckets(0.001, 2.0, 20).expect(INVARIANT)
+    );
+    register_histogram_vec!(options, &["operation"]).expect(INVARIANT)
+});
+
 static VOLUME_STAGE_ERRORS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     let options = opts!(
         "scheduler_volume_scheduling_stage_error_total",
@@ -158,6 +167,11 @@ pub(crate) fn scheduled(attempts: u32, since_queued: Duration) {
 pub(crate) fn pre_bind(status: &str, profile: &str, duration: Duration) {
     let labels = ["PreBind", status, profile];
     EXTENSION_POINT_DURATION.with_label_values(&labels).observe(duration.as_secs_f64());
+}
+
+/// Observes a successful binding of a pod's volumes.
+pub(crate) fn volumes_bound(duration: Duration) {
+    VOLUME_DURATION.with_label_values(&["bind"]).observe(duration.as_secs_f64());
 }
 
 /// Counts a failed binding of a pod's volumes.

@@ -71,6 +71,7 @@ impl Scheduler {
             match result {
                 Ok(()) => {
                     metrics::pre_bind("Success", &self.options.profile, placement.began.elapsed());
+                    metrics::volumes_bound(placement.began.elapsed());
                     self.bind_devices(leader, placement, None);
                 }
                 Err(why) => {
