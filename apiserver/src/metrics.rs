@@ -1,12 +1,18 @@
 //! Metrics of the API server, with upstream's names.
 
+pub(crate) mod parts;
+pub(crate) mod queue;
+pub mod scrapes;
+pub(crate) mod sli;
+
 use std::sync::LazyLock;
 
 use prometheus::{
-    CounterVec, GaugeVec, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, register_counter_vec,
-    register_gauge_vec, register_histogram_vec, register_int_counter_vec, register_int_gauge,
-    register_int_gauge_vec,
+    CounterVec, GaugeVec, Histogram, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec,
+    register_counter_vec, register_gauge_vec, register_histogram, register_histogram_vec,
+    register_int_counter_vec, register_int_gauge, register_int_gauge_vec,
 };
+use rustls::pki_types::UnixTime;
 
 /// Upstream's buckets of request durations.
 const DURATIONS: [f64; 20] = [
@@ -44,6 +50,28 @@ pub static DURATION: LazyLock<HistogramVec> = LazyLock::new(|| {
         DURATIONS.to_vec()
     )
     .expect("the name is free")
+});
+
+/// The labels of the next two.
+const REQUEST: [&str; 8] =
+    ["verb", "group", "version", "resource", "subresource", "scope", "component", "code"];
+
+/// Duration of requests without their waits for webhooks and in queues.
+pub static SLI_DURATION: LazyLock<HistogramVec> = LazyLock::new(|| {
+    register_histogram_vec!(
+        "apiserver_request_sli_duration_seconds",
+        "Duration of requests without the time of webhooks and of queues of priority and fairness.",
+        &REQUEST[..7],
+        [&DURATIONS[2..], &[30.0, 45.0, 60.0]].concat()
+    )
+    .expect("the name is free")
+});
+
+/// Requests that the server rejected under load, or ended at their deadline.
+pub static TERMINATIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    let help = "Requests that the server rejected under load, or ended at their deadline.";
+    register_int_counter_vec!("apiserver_request_terminations_total", help, &REQUEST)
+        .expect("the name is free")
 });
 
 /// Requests in flight.
@@ -181,10 +209,16 @@ pub static UNAVAILABLE_APISERVICE_TOTAL: LazyLock<IntCounterVec> = LazyLock::new
     .expect("the name is free")
 });
 
-/// All metrics of the process in the text format.
-pub fn render() -> Result<Vec<u8>, prometheus::Error> {
-    use prometheus::Encoder as _;
-    let mut out = Vec::new();
-    prometheus::TextEncoder::new().encode(&prometheus::gather(), &mut out)?;
-    Ok(out)
+/// Observes how long the client certificate of a request is still valid.
+pub fn observe_client_certificate(not_after: UnixTime, now: UnixTime) {
+    static REMAINING: LazyLock<Histogram> = LazyLock::new(|| {
+        let hours = [0., 0.5, 1., 2., 6., 12., 24., 48., 96., 168., 720., 2160., 4320., 8640.];
+        register_histogram!(
+            "apiserver_client_certificate_expiration_seconds",
+            "Remaining lifetime of the certificates that authenticate requests.",
+            hours.map(|hours| hours * 3600.0).to_vec()
+        )
+        .expect("the name is free")
+    });
+    REMAINING.observe(not_after.as_secs().saturating_sub(now.as_secs()) as f64);
 }

@@ -77,7 +77,8 @@ pub static STAGES: &[Stage] = &[
 
 /// Handles one request.
 pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Response<Body> {
-    let guarded = AssertUnwindSafe(within_deadline(&state, &mut context)).catch_unwind().await;
+    let guarded = AssertUnwindSafe(within_deadline(&state, &mut context)).catch_unwind();
+    let (guarded, waited) = metrics::sli::with_waits(guarded).await;
     let panicked = guarded.is_err();
     let mut response = match guarded {
         Ok(Ok(response)) => response,
@@ -105,7 +106,7 @@ pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Res
             response.headers_mut().append(http::header::WARNING, value);
         }
     }
-    observe::request(&context, &response);
+    observe::request(&context, &response, waited);
     let response = fairness::on_response(&state, &mut context, response);
     let response = audit::on_response(&mut context, response, panicked);
     encode_response::on_response(&context, response)
@@ -127,10 +128,13 @@ async fn within_deadline(
     };
     match tokio::time::timeout(limit, run_stages(state, context)).await {
         Ok(outcome) => outcome,
-        Err(_) => Err(Status::timeout(
-            "request did not complete within requested timeout - context deadline exceeded",
-            0,
-        )),
+        Err(_) => {
+            observe::termination(context, http::StatusCode::GATEWAY_TIMEOUT);
+            Err(Status::timeout(
+                "request did not complete within requested timeout - context deadline exceeded",
+                0,
+            ))
+        }
     }
 }
 

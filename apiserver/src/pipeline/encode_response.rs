@@ -14,6 +14,7 @@ use kontiki_resources::protobuf::{self, encode};
 use serde_json::Value;
 
 use crate::{
+    metrics::scrapes,
     request_context::RequestContext,
     response::{Body, BodyError},
     verbs::negotiation,
@@ -72,6 +73,7 @@ fn compresses(context: &RequestContext, response: &Response<Body>) -> bool {
     let text = media_type(response);
     let ours = text.starts_with(JSON)
         || text.starts_with("application/yaml")
+        || text == scrapes::MEDIA_TYPE
         || text.starts_with(protobuf::MEDIA_TYPE);
     // A stream is more than one chunk, so it is large.
     ours && response.body().as_full().map_or(!response.body().is_whole(), |b| b.len() > LARGE_BYTES)

@@ -9,8 +9,10 @@ use kontiki_access::flowcontrol::{
 };
 use tokio::time::Instant;
 
-use super::{Flow, StageFuture, limits};
-use crate::{request_context::RequestContext, response::Body, server_state::ServerState};
+use super::{Flow, StageFuture, limits, observe};
+use crate::{
+    metrics::sli, request_context::RequestContext, response::Body, server_state::ServerState,
+};
 
 pub(super) fn run<'a>(
     state: &'a Arc<ServerState>,
@@ -21,6 +23,7 @@ pub(super) fn run<'a>(
         Ok(Some(waiting)) => {
             let limit = FlowControl::wait_max(time_left(state, context));
             async move {
+                let _excluded = sli::excluded();
                 let Some(seat) = waiting.seat(limit).await else { return Ok(rejected(context)) };
                 context.seat.hold(seat);
                 Ok(Flow::Continue)
@@ -39,6 +42,7 @@ struct Refused;
 /// A 429 with the retry time of the priority level.
 fn rejected(context: &RequestContext) -> Flow {
     let seconds = context.schema.as_ref().map_or(1, |schema| schema.retry_after_seconds());
+    observe::termination(context, http::StatusCode::TOO_MANY_REQUESTS);
     Flow::Respond(limits::too_many_requests(seconds))
 }
 

@@ -1,6 +1,8 @@
 //! Request metrics.
 
-use http::Response;
+use std::time::Duration;
+
+use http::{Response, StatusCode};
 use kontiki_api::Status;
 
 use crate::{metrics, request_context::RequestContext, response::Body};
@@ -42,31 +44,34 @@ pub(super) fn conflict(context: &RequestContext, status: &Status) {
     );
 }
 
-pub(super) fn request(context: &RequestContext, response: &Response<Body>) {
+/// Verb, group, version, resource, subresource, scope and component.
+fn labels(context: &RequestContext) -> [&str; 7] {
     let info = &context.info;
     // Names of resources that do not exist must not become labels.
-    let known = context.resource.is_some();
-    let label = |text: &'static str, value: &str| {
-        if known { value.to_owned() } else { text.to_owned() }
-    };
+    let [group, version, resource, subresource] =
+        [&info.group, &info.version, &info.resource, &info.subresource]
+            .map(|name| if context.resource.is_some() { name.as_str() } else { "" });
+    [verb(context), group, version, resource, subresource, info.scope(), "apiserver"]
+}
+
+/// Counts a request that the server rejected under load, or ended at its deadline.
+pub(super) fn termination(context: &RequestContext, code: StatusCode) {
+    let labels = [&labels(context)[..], &[code.as_str()]].concat();
+    metrics::TERMINATIONS.with_label_values(&labels).inc();
+}
+
+/// Counts a request that has `waited` for webhooks and in queues.
+pub(super) fn request(context: &RequestContext, response: &Response<Body>, waited: Duration) {
     let dry_run = if context.query.non_empty("dryRun").is_some() { "All" } else { "" };
-    let (group, version) = (label("", &info.group), label("", &info.version));
-    let (resource, subresource) = (label("", &info.resource), label("", &info.subresource));
-    let mut labels = vec![
-        verb(context),
-        dry_run,
-        &group,
-        &version,
-        &resource,
-        &subresource,
-        info.scope(),
-        "apiserver",
-    ];
-    if !info.is_long_running() {
-        let elapsed = context.started.elapsed().as_secs_f64();
-        metrics::DURATION.with_label_values(&labels).observe(elapsed);
+    let (labels, code) = (labels(context), response.status());
+    let [verb, group, version, resource, subresource, scope, component] = labels;
+    let all =
+        [verb, dry_run, group, version, resource, subresource, scope, component, code.as_str()];
+    if !context.info.is_long_running() {
+        let elapsed = context.started.elapsed();
+        metrics::DURATION.with_label_values(&all[..8]).observe(elapsed.as_secs_f64());
+        let own = elapsed.saturating_sub(waited);
+        metrics::SLI_DURATION.with_label_values(&labels).observe(own.as_secs_f64());
     }
-    let code = response.status();
-    labels.push(code.as_str());
-    metrics::REQUESTS.with_label_values(&labels).inc();
+    metrics::REQUESTS.with_label_values(&all).inc();
 }

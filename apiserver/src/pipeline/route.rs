@@ -145,6 +145,8 @@ async fn serve_fixed_path(
         *request.method_mut() = context.parts.method.clone();
         *request.uri_mut() = context.parts.uri.clone();
         *request.headers_mut() = context.parts.headers.clone();
+        // For extensions that read the caches or ask the authorizer.
+        request.extensions_mut().insert(state.clone());
         return Ok(extension.call(&context.user, request).await);
     }
     if !matches!(context.parts.method, Method::GET | Method::HEAD) {
@@ -156,13 +158,8 @@ async fn serve_fixed_path(
             Ok(health::serve(state, context, parts[0], rest).await)
         }
         ["version"] => Ok(discovery::version()),
-        ["metrics"] => {
-            observe_caches(state);
-            let text = metrics::render().map_err(|error| {
-                Status::internal_error(&format!("cannot gather metrics: {error}"))
-            })?;
-            Ok(response::typed(StatusCode::OK, "text/plain; version=0.0.4", Body::full(text)))
-        }
+        ["metrics"] => scrape(state, context, None),
+        ["metrics", part] if metrics::parts::is_part(part) => scrape(state, context, Some(part)),
         ["debug", "api_priority_and_fairness", name] => {
             let text = state.flow_control.as_ref().and_then(|control| control.dump(name));
             text.map(|text| response::text(StatusCode::OK, text)).ok_or_else(not_a_path)
@@ -180,6 +177,17 @@ async fn serve_fixed_path(
         }
         _ => Err(not_a_path()),
     }
+}
+
+fn scrape(
+    state: &ServerState,
+    context: &RequestContext,
+    part: Option<&str>,
+) -> Result<Response<Body>, Status> {
+    observe_caches(state);
+    let text = metrics::parts::render(part)
+        .map_err(|error| Status::internal_error(&format!("cannot gather metrics: {error}")))?;
+    Ok(metrics::scrapes::respond(&context.user.name, metrics::scrapes::chunks(text)))
 }
 
 fn observe_caches(state: &ServerState) {

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cache::ObjectRef,
+    metrics::queue::wait_in_queue,
     server_state::ServerState,
     verbs::update::{self, Subresource},
     writer::Writer,
@@ -59,7 +60,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
             _ = select_all(all.iter_mut().map(|changes| Box::pin(changes.changed()))) => {}
             () = tokio::time::sleep(RETRY), if !done => continue,
         }
-        tokio::time::sleep(GATHER).await;
+        wait_in_queue("admission_policies", GATHER).await;
     }
 }
 

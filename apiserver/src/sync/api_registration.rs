@@ -15,6 +15,7 @@ use crate::{
     aggregation::{GROUP, RESOURCE, client_ca, local},
     cache::ObjectRef,
     discovery,
+    metrics::queue::wait_in_queue,
     server_state::ServerState,
     verbs::{
         create, delete,
@@ -56,7 +57,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
             _ = definitions.changed() => definitions.mark_changed(),
             () = tokio::time::sleep(RETRY), if !done => continue,
         }
-        tokio::time::sleep(GATHER).await;
+        wait_in_queue("api_registration", GATHER).await;
     }
 }
 

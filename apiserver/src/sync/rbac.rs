@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use kontiki_access::authz::Authorizer;
 use kontiki_base::CancellationToken;
 
-use crate::{rbac_compiler::Objects, server_state::ServerState};
+use crate::{metrics::queue::wait_in_queue, rbac_compiler::Objects, server_state::ServerState};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// Delay in which several changes are collected.
@@ -28,7 +28,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
             _ = c.changed() => {}
             _ = d.changed() => {}
         }
-        tokio::time::sleep(GATHER).await;
+        wait_in_queue("rbac", GATHER).await;
     }
 }
 

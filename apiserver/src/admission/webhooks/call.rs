@@ -96,6 +96,7 @@ async fn send(
         code: 500,
     })?;
     let url = client.endpoint.url(&webhook.path, webhook.timeout);
+    let _excluded = crate::metrics::sli::excluded();
     let slot = tokio::time::timeout(SLOT_WAIT_MAX, webhook.slots.acquire()).await;
     let _slot = slot.map_err(|_| Failure::Call {
         reason: format!("{CALLS_MAX} requests wait for it already"),
