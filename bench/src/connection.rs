@@ -119,7 +119,18 @@ impl Connection {
 
     /// Reads an answer without keeping it; its size.
     pub async fn drain(&mut self, uri: &str) -> Result<usize> {
-        let response = self.send(Method::GET, uri, None).await?;
+        Connection::size_of(uri, self.send(Method::GET, uri, None).await?).await
+    }
+
+    /// The same, asking for gzip.
+    pub async fn drain_gzip(&mut self, uri: &str) -> Result<usize> {
+        let request = Request::get(format!("https://{}{uri}", self.server));
+        let request = request.header("accept-encoding", "gzip").body(Full::default())?;
+        self.sender.ready().await?;
+        Connection::size_of(uri, self.sender.send_request(request).await?).await
+    }
+
+    async fn size_of(uri: &str, response: Response<Incoming>) -> Result<usize> {
         let status = response.status();
         let mut body = response.into_body();
         let mut size = 0;

@@ -7,7 +7,7 @@
 //! [`schedule`] measures a scheduler and [`workloads`] controllers, with [`nodes`] that exist only
 //! as objects; [`kubelets`] report their pods. Each simulated client has its own [`connection`].
 //! Results are in a [`report`]. [`store`] measures a store by etcd's API, [`tunnels`] what idle
-//! tunnels of agents cost, and [`node`] an agent with real containers.
+//! tunnels of agents cost, [`scrape`] what metrics cost, and [`node`] an agent with real containers.
 
 pub mod admission;
 pub mod api;
@@ -23,6 +23,7 @@ pub mod objects;
 pub mod process;
 pub mod report;
 pub mod schedule;
+pub mod scrape;
 pub mod store;
 pub mod target;
 pub mod tunnels;

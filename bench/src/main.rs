@@ -19,6 +19,7 @@ use kontiki_bench::{
     ingress::{self, IngressArgs},
     node::{self, NodeArgs},
     schedule::{self, ScheduleArgs},
+    scrape::{self, ScrapeArgs},
     store::{self, StoreVerb},
     target::{Target, TargetArgs},
     tunnels::{self, TunnelArgs},
@@ -73,6 +74,13 @@ enum Verb {
         target: TargetArgs,
         #[command(flatten)]
         args: ScheduleArgs,
+    },
+    /// Time, CPU and memory that Prometheus' scrapes cost a server with many pods
+    Scrape {
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        args: ScrapeArgs,
     },
     /// Puts, reads, watches and transactions against stores that speak etcd's API
     Store {
@@ -153,6 +161,9 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Node { args } => node::run(&args, &tasks).await?.print(),
         Verb::Schedule { target, args } => {
             schedule::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
+        }
+        Verb::Scrape { target, args } => {
+            scrape::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
         Verb::Store { verb } => store::run(&verb, &tasks).await,
         Verb::Tunnels { target, args } => {
