@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, lab::Lab};
 
 /// Its name.
 pub const IMAGE: &str = "kontiki.dev/busybox:1";
@@ -21,11 +21,16 @@ const SOCKET: &str = "/var/lib/kontiki/kubelet/containerd/containerd.sock";
 
 /// Makes the image, and imports it on these hosts.
 pub fn import(cluster: &Cluster, hosts: &[&str]) -> Result<()> {
+    import_into(cluster.lab(), hosts)
+}
+
+/// The same for hosts whose agents were started in another way.
+pub fn import_into(lab: &Lab, hosts: &[&str]) -> Result<()> {
     let folder = tempfile::Builder::new().prefix("kontiki-busybox-").tempdir()?;
     let archive = folder.path().join("image.tar");
     make_image(folder.path(), &archive)?;
     for host in hosts {
-        let (host, archive) = (cluster.lab().host(host)?, archive.display().to_string());
+        let (host, archive) = (lab.host(host)?, archive.display().to_string());
         host.run(&["ctr", "-a", SOCKET, "-n", "k8s.io", "images", "import", &archive])?;
     }
     Ok(())

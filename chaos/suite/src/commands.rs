@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
-    faults, invariants,
+    alerts, faults, invariants,
     report::{self, Report, Summary, Verdict},
     requirements,
     run::{self, Plan},
@@ -48,6 +48,8 @@ const MUTATIONS: [&str; 14] = [
 #[derive(Parser)]
 #[command(name = "kontiki-chaos", version)]
 pub(crate) enum Command {
+    /// Check that alerts fire under their faults and that dashboards have data
+    Alerts(alerts::Arguments),
     /// List scenarios, faults and invariants
     List,
     /// Run scenarios, each on a new cluster
@@ -124,6 +126,7 @@ pub(crate) struct Settings {
 impl Command {
     pub(crate) fn execute(self) -> Result<Verdict> {
         match self {
+            Command::Alerts(arguments) => arguments.run(cancelled_by_signals()?),
             Command::List => list().map(|()| Verdict::Passed),
             Command::Run { selection, settings } => {
                 settings.run(&selection.plans()?, selection.all)

@@ -1,7 +1,7 @@
 //! The faults, one file each. A fault begins, lasts for its duration, and removes its cause.
 
 mod injection;
-mod processes;
+pub(crate) mod processes;
 mod target;
 
 mod add_member;

@@ -5,6 +5,7 @@
 //!                 └▶ workloads ─┘
 //! ```
 
+mod alerts;
 mod cleanup;
 mod commands;
 mod faults;

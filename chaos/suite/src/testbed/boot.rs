@@ -23,6 +23,11 @@ const AGENT_FLAGS: [&str; 2] = ["agent", "--node-status-update-frequency=5s"];
 impl Testbed {
     /// Starts all servers and agents.
     pub(crate) fn boot(&self, mutation: Option<&str>) -> Result<()> {
+        self.boot_with(&[], mutation)
+    }
+
+    /// The same with further flags for the servers.
+    pub(crate) fn boot_with(&self, flags: &[&str], mutation: Option<&str>) -> Result<()> {
         self.lab.add_segment()?;
         for host in self.hosts() {
             let binary = self.options.upgrade_from.as_ref().unwrap_or(&self.options.binary);
@@ -32,7 +37,8 @@ impl Testbed {
             disk::create(self, server)?;
             preload::install(self, server)?;
             let mut service = self.service(server);
-            service.arguments = SERVER_FLAGS.map(str::to_owned).into();
+            service.arguments =
+                SERVER_FLAGS.iter().chain(flags).map(|&flag| flag.to_owned()).collect();
             service.arguments.extend([
                 format!("--data-dir={DATA_DIR}"),
                 format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end()),

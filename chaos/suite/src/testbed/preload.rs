@@ -21,7 +21,7 @@ pub(crate) enum Setting {
     FsyncFails,
 }
 
-pub(super) fn install(testbed: &Testbed, server: &str) -> Result<()> {
+pub(crate) fn install(testbed: &Testbed, server: &str) -> Result<()> {
     let folder = testbed.lab.host(server)?.disk();
     let (library, settings) = (folder.join("preload.so"), folder.join(SETTINGS_FILE));
     fs::write(&library, LIBRARY)?;

@@ -1,0 +1,168 @@
+//! Prometheus, with the configuration of the manual, gets the series that the public rules and
+//! dashboards use: each of them once, also after the leader has changed.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use http::Method;
+use kontiki_api::k8s_openapi::api::core::v1::Secret;
+use kontiki_chaos::{
+    cluster::{Cluster, product},
+    lab::{Lab, Options, SHARED_DISK},
+    prometheus::{self, Prometheus},
+};
+use tokio::time::{Instant, sleep};
+
+/// The last is a node too.
+const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+const WORKER: &str = "w1";
+/// Five jobs for each server, four for each node.
+const TARGETS: usize = 3 * 5 + 2 * 4;
+/// Timeout of each step, on a busy machine.
+const STEP_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Queries that must have a result.
+const SERIES: &str = include_str!("series.txt");
+const MANIFEST: &str = include_str!("shop.yaml");
+/// Metrics that more than one job has, apart from those that describe a process.
+const REPEATED: &str = r#"count by (__name__) (count by (__name__, job) ({
+    __name__!~"up|(scrape|go|process|rest_client|kubernetes_build|workqueue)_.*", job!=""
+})) > 1"#;
+
+#[test]
+fn prometheus_gets_every_series_once() -> Result<()> {
+    let hosts = SERVERS.into_iter().chain([WORKER]).map(str::to_owned).collect();
+    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
+    let cluster = Cluster::new(lab, product()?, &SERVERS, &[WORKER])?;
+    let network = cluster.lab().lan().network()?;
+    network.run(|| Ok(network.runtime(2)?.block_on(run(&cluster))))?
+}
+
+async fn run(cluster: &Cluster) -> Result<()> {
+    start_cluster(cluster).await?;
+    let prometheus = start_prometheus(cluster).await?;
+    let all_up = async || {
+        ensure!(prometheus.targets_up()? == TARGETS, "targets are missing: {}", prometheus.log());
+        Ok(())
+    };
+    until("all targets are up", all_up).await?;
+    apply(cluster, MANIFEST)?;
+    until("an etcd client is served", async || etcdctl(cluster, &["get", "a"])).await?;
+    until("all series are there", async || {
+        let queries = SERIES.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let is_missing = |query: &&str| !prometheus.query(query).is_ok_and(|all| !all.is_empty());
+        let missing = Vec::from_iter(queries.filter(is_missing));
+        ensure!(missing.is_empty(), "no result:\n{}", missing.join("\n"));
+        Ok(())
+    })
+    .await?;
+    let repeated = prometheus.query(REPEATED)?;
+    ensure!(repeated.is_empty(), "sums would count these several times: {repeated:?}");
+    for leader in [SERVERS[2], SERVERS[0]] {
+        let move_leader = async || cluster.kontiki(&["member", "move-leader", leader]);
+        until("the leader has moved", move_leader).await?;
+        until("only the leader reports", async || reports(cluster, &prometheus, leader)).await?;
+    }
+    until("all targets are still up", all_up).await?;
+    access_follows_rbac(cluster, &prometheus).await
+}
+
+/// Fails unless the state of objects comes from this server alone.
+fn reports(cluster: &Cluster, prometheus: &Prometheus, leader: &str) -> Result<()> {
+    let found = prometheus.query(r#"scrape_samples_scraped{job="kube-state-metrics"} > 0"#)?;
+    let instances = Vec::from_iter(found.iter().map(|sample| &sample.metric["instance"]));
+    let expected = format!("{}:6443", cluster.lab().host(leader)?.address());
+    ensure!(instances == [&expected], "{instances:?} report");
+    let nodes = prometheus.query(r#"kube_node_info{instance=""}"#)?;
+    ensure!(nodes.len() == 2, "{nodes:?}");
+    Ok(())
+}
+
+async fn access_follows_rbac(cluster: &Cluster, prometheus: &Prometheus) -> Result<()> {
+    let client = cluster.client(&SERVERS[..1])?;
+    let text = client.call(Method::GET, "/metrics/state", None).await?.body;
+    let text = String::from_utf8_lossy(&text);
+    let data = client.get::<Secret>("shop", "password").await?.data.context("no data")?;
+    ensure!(text.contains(r#"secret="password""#) && data["key"].0 == b"swordfish");
+    ensure!(!text.contains("swordfish") && !text.contains("c3dvcmRmaXNo"), "a Secret shows");
+    cluster.kontiki(&["delete", "clusterrolebinding", "prometheus-servers"])?;
+    until("servers refuse the account without its role", async || {
+        let data = prometheus.get("targets", &[("state", "active")])?.to_string();
+        ensure!(data.matches("403 Forbidden").count() == 3 * 5, "{data}");
+        Ok(())
+    })
+    .await
+}
+
+async fn start_cluster(cluster: &Cluster) -> Result<()> {
+    let words = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+    cluster.start(SERVERS[0], &words("server --no-agent"))?;
+    let for_servers =
+        until("the API serves", async || cluster.kontiki(&["token", "create", "--server"])).await?;
+    let for_agents = cluster.kontiki(&["token", "create"])?;
+    let first = cluster.lab().host(SERVERS[0])?.address();
+    for (name, command, token) in [
+        (SERVERS[1], "server --no-agent", &for_servers),
+        (SERVERS[2], "server", &for_servers),
+        (WORKER, "agent", &for_agents),
+    ] {
+        let (token, cgroup) = (token.trim(), cluster.lab().host(name)?.pods_cgroup());
+        let mut words =
+            words(&format!("{command} --join={first} --token={token} --cgroup-root={cgroup}"));
+        words.extend(SHARED_DISK.map(str::to_owned));
+        cluster.start(name, &words)?;
+    }
+    // Prometheus looks for targets once a minute.
+    until("both nodes are ready", async || {
+        cluster.check_alive()?;
+        let nodes = cluster.kontiki(&["get", "nodes"])?;
+        ensure!(nodes.matches(" Ready").count() == 2, "{nodes}");
+        let members = cluster.kontiki(&["member", "list"])?;
+        ensure!(SERVERS.iter().all(|server| members.contains(server)), "{members}");
+        Ok(())
+    })
+    .await
+}
+
+/// `PROMETHEUS_WITH_KUBERNETES` may name a build that has `kubernetes_sd_configs`, to test those.
+async fn start_prometheus(cluster: &Cluster) -> Result<Prometheus> {
+    apply(cluster, prometheus::RBAC)?;
+    let other = std::env::var_os("PROMETHEUS_WITH_KUBERNETES");
+    let options = prometheus::Options {
+        kubernetes_discovery: other.is_some(),
+        program: other.unwrap_or_else(|| "prometheus".into()).into(),
+        interval_seconds: 5,
+    };
+    let (lab, client) = (cluster.lab(), cluster.client(&SERVERS)?);
+    let server = lab.host(SERVERS[0])?.address();
+    let install = async || Prometheus::install(lab, &options, server, &client).await;
+    let prometheus = until("the account has a token", install).await?;
+    prometheus.start(lab)?;
+    Ok(prometheus)
+}
+
+fn apply(cluster: &Cluster, manifest: &str) -> Result<()> {
+    let path = cluster.lab().folder().join("manifest.yaml");
+    fs::write(&path, manifest)?;
+    cluster.kontiki(&["apply", "-f", &path.display().to_string()]).map(drop)
+}
+
+fn etcdctl(cluster: &Cluster, words: &[&str]) -> Result<String> {
+    let host = cluster.lab().host(SERVERS[0])?;
+    let mut command = vec!["etcdctl".to_owned(), format!("--endpoints={}:2379", host.address())];
+    for (flag, file) in [("cacert", "ca.crt"), ("cert", "client.crt"), ("key", "client.key")] {
+        command.push(format!("--{flag}=/var/lib/kontiki/pki/store/{file}"));
+    }
+    host.run(&Vec::from_iter(command.iter().map(String::as_str).chain(words.iter().copied())))
+}
+
+async fn until<T>(what: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + STEP_MAX;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            outcome => return outcome.with_context(|| format!("waited until {what}")),
+        }
+    }
+}
