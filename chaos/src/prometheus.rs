@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{Read, Write},
     net::{IpAddr, TcpStream},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::Command,
     time::Duration,
 };
@@ -90,17 +90,18 @@ impl Prometheus {
     /// Starts it, with the data of earlier runs.
     pub fn start(&self, lab: &Lab) -> Result<Daemon> {
         let mut command = Command::new(&self.program);
-        command.current_dir(&self.folder).args([
-            "--config.file=prometheus.yml",
-            "--storage.tsdb.path=data",
-            &format!("--web.listen-address={ADDRESS}"),
+        let folder = self.folder.display();
+        command.args([
+            format!("--config.file={folder}/prometheus.yml"),
+            format!("--storage.tsdb.path={folder}/data"),
+            format!("--web.listen-address={ADDRESS}"),
         ]);
         lab.lan().spawn("prometheus", &mut command).context("is the package prometheus installed?")
     }
 
     /// What it has logged.
     pub fn log(&self) -> String {
-        fs::read_to_string(Path::with_extension(&self.folder, "log")).unwrap_or_default()
+        fs::read_to_string(self.folder.with_extension("log")).unwrap_or_default()
     }
 
     /// The result of a query now.

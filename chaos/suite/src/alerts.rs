@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 
 use self::{
     dashboards::Panel,
-    report::{Outcome, Report},
+    report::Report,
     rules::Rules,
     trial::{Fault, Stage, Trial},
 };
@@ -148,9 +148,9 @@ impl Arguments {
             let trials = step.iter().copied().filter(is_wanted);
             let trials = trials.map(|fault| Trial::new(&stage, fault, rules));
             thread::scope(|scope| {
-                let threads = Vec::from_iter(trials.map(|trial| scope.spawn(|| trial.run())));
+                let threads = Vec::from_iter(trials.map(|trial| scope.spawn(move || trial.run())));
                 let outcomes = threads.into_iter().map(|one| one.join().expect("no fault panics"));
-                report.outcomes.extend(outcomes.flat_map(|outcomes: Vec<Outcome>| outcomes));
+                report.outcomes.extend(outcomes.flatten());
             });
             if testbed.options.interrupted.is_cancelled() {
                 break;

@@ -64,6 +64,7 @@ async fn run(cluster: &Cluster) -> Result<()> {
         until("the leader has moved", move_leader).await?;
         until("only the leader reports", async || reports(cluster, &prometheus, leader)).await?;
     }
+    hung_scrapes_are_ended(cluster).await?;
     until("all targets are still up", all_up).await?;
     access_follows_rbac(cluster, &prometheus).await
 }
@@ -76,6 +77,20 @@ fn reports(cluster: &Cluster, prometheus: &Prometheus, leader: &str) -> Result<(
     ensure!(instances == [&expected], "{instances:?} report");
     let nodes = prometheus.query(r#"kube_node_info{instance=""}"#)?;
     ensure!(nodes.len() == 2, "{nodes:?}");
+    Ok(())
+}
+
+async fn hung_scrapes_are_ended(cluster: &Cluster) -> Result<()> {
+    let (hanging, healthy) = (cluster.client(&SERVERS[..1])?, cluster.client(&SERVERS[..1])?);
+    let log = cluster.lab().host(SERVERS[0])?.disk().join("kontiki.log");
+    let mut unread = Vec::new();
+    // The first ones fit into the buffers of the connection.
+    while !fs::read_to_string(&log)?.contains("ended a scrape whose client does not read") {
+        ensure!(unread.len() < 200, "no scrape is ended");
+        unread.push(hanging.stream("/metrics").await?);
+    }
+    let text = healthy.call(Method::GET, "/metrics/state", None).await?.body;
+    ensure!(String::from_utf8_lossy(&text).contains("kube_node_info{"), "no nodes are reported");
     Ok(())
 }
 

@@ -46,8 +46,8 @@ pub(super) const CUT_FROM_PROMETHEUS: Fault = Fault {
 
 pub(super) const SLOW_DISKS: Fault = Fault {
     name: "slow-disks",
-    description: "each fsync of each server takes 0.6 s, while a client of etcd's API writes",
-    alerts: &["etcdGRPCRequestsSlow", "etcdHighFsyncDurations"],
+    description: "each fsync of each server takes 0.6 s, while clients with short timeouts write",
+    alerts: &["KubeAPITerminatedRequests", "etcdGRPCRequestsSlow", "etcdHighFsyncDurations"],
     inject: slow_disks,
 };
 
@@ -75,12 +75,7 @@ pub(super) const MEMBER_DOWN: Fault = Fault {
 pub(super) const QUORUM_LOST: Fault = Fault {
     name: "quorum-lost",
     description: "two of three servers are killed, while many clients write",
-    alerts: &[
-        "KubeAPITerminatedRequests",
-        "etcdHighNumberOfFailedProposals",
-        "etcdInsufficientMembers",
-        "etcdNoLeader",
-    ],
+    alerts: &["etcdHighNumberOfFailedProposals", "etcdInsufficientMembers", "etcdNoLeader"],
     inject: quorum_lost,
 };
 
@@ -117,7 +112,10 @@ fn slow_member(trial: &mut Trial<'_>) -> Result<()> {
 /// Puts keys with etcd's API at the same time. Whether that works is for the metrics to say.
 async fn put(testbed: &Testbed, keys: usize) {
     let Ok(client) = testbed.etcd(&testbed.servers[0], 0).await else { return };
-    let put = async |key| bounded(client.kv_client().put(format!("/key/{key}"), "1", None)).await;
+    let put = |key| {
+        let mut client = client.kv_client();
+        async move { bounded(client.put(format!("/key/{key}"), "1", None)).await }
+    };
     join_all((0..keys).map(put)).await;
 }
 
@@ -134,7 +132,14 @@ fn slow_disks(trial: &mut Trial<'_>) -> Result<()> {
         testbed.servers.iter().try_for_each(set)
     };
     delay(600)?;
-    trial.repeat(write_one).and(delay(0))
+    let object = json!({"metadata": {"generateName": "settings-"}});
+    let held = trial.repeat(|testbed| {
+        let path = "/api/v1/namespaces/default/configmaps?timeout=300ms";
+        let creates = (0..20).map(|_| testbed.send("s1", Method::POST, path, &object));
+        testbed.runtime.block_on(join_all(creates));
+        write_one(testbed)
+    });
+    held.and(delay(0))
 }
 
 fn full_disks(trial: &mut Trial<'_>) -> Result<()> {
@@ -155,11 +160,8 @@ fn full_disks(trial: &mut Trial<'_>) -> Result<()> {
 
 fn quorum_lost(trial: &mut Trial<'_>) -> Result<()> {
     ["s2", "s3"].iter().for_each(|server| trial.testbed.stop(server, Signal::Kill));
-    let object = json!({"metadata": {"generateName": "settings-"}});
     trial.repeat(|testbed| {
-        let path = "/api/v1/namespaces/default/configmaps?timeout=1s";
-        let creates = (0..50).map(|_| testbed.send("s1", Method::POST, path, &object));
-        testbed.runtime.block_on(futures::future::join(join_all(creates), put(testbed, 150)));
+        testbed.runtime.block_on(put(testbed, 150));
         testbed.sleep(Duration::from_secs(1))
     })
 }
