@@ -13,7 +13,8 @@ scrape_configs:
       scheme: https
       <<: &client
         tls_config: {ca_file: ca.crt}
-        authorization: {credentials_file: token}
+        # Prometheus 2.42 gets 401 in http_sd_configs without the type.
+        authorization: {type: Bearer, credentials_file: token}
       # Either line finds the servers. Debian's Prometheus knows only the first.
       http_sd_configs: [{<<: *client, url: "https://SERVER:6443/metrics/targets/servers"}]
       # kubernetes_sd_configs: [{<<: *client, api_server: "https://SERVER:6443", role: endpoints, namespaces: {names: [default]}, selectors: [{role: endpoints, field: metadata.name=kubernetes}]}]
