@@ -286,6 +286,7 @@ impl Connection {
                 self.verified.get_or_init(|| (user, validity))
             }
         };
+        crate::metrics::observe_client_certificate(validity.not_after, now);
         validity.contains(now).then(|| user.clone())
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod allocator;
 mod enroll;
+pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod preflight;
 mod renew;
@@ -36,6 +37,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     let join = config.join.clone();
     servers.update(servers::with_join(&node.state.servers, join.as_deref()));
     let client = connect(&node, &servers)?;
+    metrics::register_agent(node.client.clone());
     let locating = async {
         node.follow_settings(servers::cluster_settings(&client).await, &folder)?;
         node.addresses(&config).await

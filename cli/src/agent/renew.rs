@@ -99,7 +99,7 @@ impl Renewal {
         if due > Timestamp::now() && !has_moved && !is_outdated()? {
             return Ok(due);
         }
-        let due = self.renew().await?;
+        let due = self.renew().await.inspect_err(|_| super::metrics::count_renewal_error())?;
         ensure!(!is_outdated()?, "the server that signed them has not followed the rotation yet");
         Ok(due)
     }

@@ -32,6 +32,7 @@ use super::{
     lease::LeaseService,
     lock::LockService,
     maintenance::MaintenanceService,
+    observed::{self, Call},
     proto::{
         self,
         etcdserverpb::{
@@ -97,6 +98,7 @@ pub fn serve(
     let reporter = HealthReporter::new();
     let services = Services::new(api.clone(), progress_every, reporter.clone(), tasks)
         .map_err(|error| refused(format!("the API's descriptors: {error}")))?;
+    observed::register();
     tasks.spawn_infallible(HEALTH, report(api, reporter));
     let server = https::Service::new(serving(), Arc::new(services)).closing_untrusted(trust);
     tasks.spawn_infallible(LISTENER, server.run(listener, config, tasks.clone()));
@@ -208,7 +210,9 @@ impl https::Serve for Services {
 
     async fn handle(self: Arc<Self>, (): (), request: Request<RequestBody>) -> Response<Body> {
         if is_grpc(&request) {
-            return self.call(request).await.unwrap_or_else(|never| match never {});
+            let (call, request) = Call::begin(request);
+            let Ok(response) = self.call(request).await;
+            return call.answer(response).map(Body::new);
         }
         if request.uri().path().starts_with(gateway::PREFIX) {
             return gateway::answer(self, request).await;
