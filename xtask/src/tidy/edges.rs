@@ -47,7 +47,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("scheduler", &["api", "base", "cel", "client"]),
     ("statemetrics", &["api", "base", "client"]),
     ("tests", &["api", "base", "client"]),
-    ("ui", &["api"]),
+    ("ui", &[]),
     ("xtask", &[]),
 ];
 

@@ -1,9 +1,26 @@
-//! To be written.
+//! The web UI below `/ui/`. The API server serves this prefix without authentication.
+
+use std::sync::Arc;
 
 use anyhow::Result;
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{Request, Response};
+use kontiki_api::user::UserInfo;
+use kontiki_apiserver::{Body, Extension};
 
 use super::Parts;
 
-pub(super) fn start(_parts: &Parts<'_>) -> Result<()> {
+pub(super) fn start(parts: &Parts<'_>) -> Result<()> {
+    parts.api.extend(kontiki_ui::PREFIX, Arc::new(Files));
     Ok(())
+}
+
+struct Files;
+
+#[async_trait]
+impl Extension for Files {
+    async fn call(&self, _: &UserInfo, request: Request<Bytes>) -> Response<Body> {
+        kontiki_ui::respond(&request).map(Body::full)
+    }
 }
