@@ -7,6 +7,7 @@ use crate::{
     browser::{BACKSPACE, ENTER, ESCAPE, Imported},
     objects, other_origins,
     site::{DEPLOYMENTS, MARKUP, SHOP, Site},
+    tokens,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -24,6 +25,7 @@ async fn administrator_finds_what_is_wrong_and_acts() -> Result<()> {
     keyboard_alone_scales_a_deployment(&site).await?;
     actions_need_confirmation(&site).await?;
     site.browser.check_quiet(&["/kontiki/history/"])?;
+    token_goes_without_the_certificate(&site).await?;
     other_origins::cannot_use_the_certificate(&site).await
 }
 
@@ -151,4 +153,12 @@ async fn actions_need_confirmation(site: &Site) -> Result<()> {
     browser.sees(".title", "Terminating").await?;
     site.delete(&format!("{pod}?gracePeriodSeconds=0")).await?;
     browser.sees("main", "This Pod does not exist.").await
+}
+
+async fn token_goes_without_the_certificate(Site { browser, .. }: &Site) -> Result<()> {
+    browser.click("//button[.='Use a token']").await?;
+    tokens::paste(browser, "wrong").await?;
+    browser.sees("[role=alert]", "The server does not accept the token.").await?;
+    browser.click("//button[contains(., 'certificate')]").await?;
+    browser.sees("header", "admin").await
 }

@@ -106,10 +106,11 @@ pub(crate) async fn secret_is_hidden_until_asked_for(site: &Site) -> Result<()> 
 }
 
 pub(crate) async fn of_custom_kinds_are_shown(site: &Site) -> Result<()> {
+    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let column = json!({"name": "Colour", "type": "string", "jsonPath": ".spec.colour"});
     let version = json!({
         "name": "v1", "served": true, "storage": true,
-        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}},
-        "additionalPrinterColumns": [{"name": "Colour", "type": "string", "jsonPath": ".spec.colour"}],
+        "schema": {"openAPIV3Schema": schema}, "additionalPrinterColumns": [column],
     });
     let names = json!({"plural": "boats", "kind": "Boat"});
     let spec =

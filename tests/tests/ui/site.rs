@@ -116,7 +116,8 @@ impl Site {
         let containers = json!([{"name": "main", "image": "shop:1"}]);
         let template =
             json!({"metadata": {"labels": {"app": name}}, "spec": {"containers": containers}});
-        let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": name}}, "template": template});
+        let selector = json!({"matchLabels": {"app": name}});
+        let spec = json!({"replicas": 1, "selector": selector, "template": template});
         let metadata = json!({"name": name, "annotations": {"note": MARKUP}});
         let path = format!("{DEPLOYMENTS}?fieldManager=installer");
         self.create(&path, &json!({"metadata": metadata, "spec": spec})).await?;
@@ -161,7 +162,9 @@ impl Site {
     pub(crate) async fn warn(&self, second: usize, message: &str) -> Result<()> {
         let event = json!({
             "metadata": {"name": format!("event-{second}")},
-            "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": "shop", "name": "web-abc-1"},
+            "involvedObject": {
+                "apiVersion": "v1", "kind": "Pod", "namespace": "shop", "name": "web-abc-1",
+            },
             "type": "Warning", "reason": "BackOff", "message": message,
             "lastTimestamp": format!("2026-01-01T00:{:02}:{:02}Z", second / 60, second % 60),
         });

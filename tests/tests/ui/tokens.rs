@@ -68,7 +68,7 @@ async fn developer(site: &Site) -> Result<String> {
     Ok(issued["status"]["token"].as_str().context("no token")?.to_owned())
 }
 
-async fn paste(browser: &Browser, text: &str) -> Result<()> {
+pub(crate) async fn paste(browser: &Browser, text: &str) -> Result<()> {
     browser.click("//input[@id='token']").await?;
     browser.run("document.getElementById('token').select()")?;
     browser.devtools("Input.insertText", &json!({"text": text}))?;

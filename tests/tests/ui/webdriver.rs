@@ -101,7 +101,8 @@ fn capabilities(home: &Path) -> Result<Value> {
     }
     // In place of the dialog in which a user picks the certificate.
     let choice = json!({"https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}});
-    let preferences = json!({"profile": {"content_settings": {"exceptions": {"auto_select_certificate": choice}}}});
+    let settings = json!({"exceptions": {"auto_select_certificate": choice}});
+    let preferences = json!({"profile": {"content_settings": settings}});
     Ok(json!({"capabilities": {"alwaysMatch": {
         "goog:chromeOptions": {"args": arguments, "prefs": preferences},
         "goog:loggingPrefs": {"browser": "ALL", "performance": "ALL"},

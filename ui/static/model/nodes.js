@@ -33,7 +33,8 @@ export function nodeRow(node) {
 
 export function memberRows(members) {
   return members.map((member) => {
-    const role = member.voter ? 'Voter' : 'Learner';
+    const leading = member.reachable ? 'Leader' : 'Last leader';
+    const following = member.voter ? 'Voter' : 'Learner';
     const state = member.reachable ? health(GOOD, 'Reachable') : health(BAD, 'Unreachable', member.problem);
     return {
       ...member,
@@ -41,7 +42,7 @@ export function memberRows(members) {
       key: member.id,
       type: 'Member',
       namespace: '',
-      role: member.leader ? 'Leader' : role,
+      role: member.leader ? leading : following,
     };
   });
 }

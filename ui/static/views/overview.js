@@ -105,7 +105,7 @@ export function overview(scope, { namespace }) {
 
 function totalHealth(rows) {
   const [bad, warning] = [BAD, WARNING].map((level) => rows.filter((row) => row.level === level).length);
-  const parts = [bad && `${count(bad)} failing`, warning && `${count(warning)} to watch`].filter(Boolean);
+  const parts = [bad && `${count(bad)} failing`, warning && `${count(warning)} with warnings`].filter(Boolean);
   if (parts.length > 0) return health(bad ? BAD : WARNING, parts.join(', '));
   return rows.length > 0 ? health(GOOD, 'All healthy') : health(IDLE, 'None');
 }

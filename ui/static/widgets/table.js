@@ -107,8 +107,8 @@ export class Table {
   #filterField() {
     const oninput = (event) => {
       this.#filter = event.target.value;
-      rememberFilter(this.#filter);
       this.#turnTo(0);
+      rememberFilter(this.#filter);
     };
     const label = `Filter ${this.options.label.toLowerCase()}`;
     return h('input', {

@@ -13,7 +13,7 @@ const PATHS_MAX = 12;
 
 const ENDS = {
   compacted: 'The store no longer has earlier versions.',
-  limit: 'There are earlier versions; kontiki why shows more.',
+  limit: 'Earlier versions are not shown.',
 };
 
 const MANAGER_COLUMNS = [
@@ -36,29 +36,35 @@ function paths(all) {
   ];
 }
 
+/** Reads the versions of an object whenever `current()` names another one than before. */
+function followVersions(scope, path, current) {
+  const read = { value: null, loaded: false, error: null };
+  let had = null;
+  const step = async (signal, connected) => {
+    const version = current();
+    if (version !== had) {
+      const value = await request(`/kontiki/history${path}?limit=${VERSIONS_MAX}`, { signal });
+      Object.assign(read, { value, loaded: true, error: null });
+      had = version;
+      connected();
+      scope.changed();
+    }
+    return READ_EVERY_MS;
+  };
+  scope.repeat(step, (error) => {
+    Object.assign(read, { loaded: false, error });
+    scope.changed();
+  });
+  return read;
+}
+
 export function history(scope, target) {
   const order = (a, b) => (Date.parse(b.time) || 0) - (Date.parse(a.time) || 0);
   const table = new Table(scope, { label: 'Managers', order, empty: 'The object has no managed fields.' });
-  const read = { value: null, loaded: false, error: null };
-  let [wanted, had] = [null, null];
-  scope.repeat(
-    async (signal) => {
-      if (wanted === had) return wanted === null ? 50 : READ_EVERY_MS;
-      const version = wanted;
-      const value = await request(`/kontiki/history${target.path}?limit=${VERSIONS_MAX}`, { signal });
-      Object.assign(read, { value, loaded: true, error: null });
-      had = version;
-      scope.changed();
-      return READ_EVERY_MS;
-    },
-    (error) => {
-      Object.assign(read, { loaded: false, error });
-      scope.changed();
-    },
-  );
-
+  let [version, read] = [null, null];
   return ({ metadata }) => {
-    wanted = metadata.resourceVersion ?? '';
+    version = metadata.resourceVersion;
+    read ??= followVersions(scope, target.path, () => version);
     const managers = (metadata.managedFields ?? []).map((entry, index) => ({ ...entry, key: index }));
     // So a server of an earlier release answers.
     const unknown = [403, 404].includes(read.error?.code) && notice('This server does not show earlier versions.');
