@@ -7,12 +7,11 @@ use crate::{
     browser::{BACKSPACE, ENTER, ESCAPE, Imported},
     objects, other_origins,
     site::{DEPLOYMENTS, MARKUP, SHOP, Site},
-    tokens,
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn administrator_finds_what_is_wrong_and_acts() -> Result<()> {
-    let site = Site::start(Imported::AdminCertificate, &[]).await?;
+    let site = Site::start(Imported::AdminCertificate, &["--anonymous-auth=false"]).await?;
     site.warn(0, MARKUP).await?;
     overview_has_members_and_problems(&site).await?;
     nodes_have_their_load(&site).await?;
@@ -25,7 +24,6 @@ async fn administrator_finds_what_is_wrong_and_acts() -> Result<()> {
     keyboard_alone_scales_a_deployment(&site).await?;
     actions_need_confirmation(&site).await?;
     site.browser.check_quiet(&["/kontiki/history/"])?;
-    token_goes_without_the_certificate(&site).await?;
     other_origins::cannot_use_the_certificate(&site).await
 }
 
@@ -153,12 +151,4 @@ async fn actions_need_confirmation(site: &Site) -> Result<()> {
     browser.sees(".title", "Terminating").await?;
     site.delete(&format!("{pod}?gracePeriodSeconds=0")).await?;
     browser.sees("main", "This Pod does not exist.").await
-}
-
-async fn token_goes_without_the_certificate(Site { browser, .. }: &Site) -> Result<()> {
-    browser.click("//button[.='Use a token']").await?;
-    tokens::paste(browser, "wrong").await?;
-    browser.sees("[role=alert]", "The server does not accept the token.").await?;
-    browser.click("//button[contains(., 'certificate')]").await?;
-    browser.sees("header", "admin").await
 }

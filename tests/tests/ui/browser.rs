@@ -135,7 +135,8 @@ impl Browser {
         .await
     }
 
-    fn log(&self, kind: &str) -> Result<Vec<Value>> {
+    /// The new entries of the console (`browser`) or of the network (`performance`).
+    pub(crate) fn log(&self, kind: &str) -> Result<Vec<Value>> {
         Ok(serde_json::from_value(self.command("/se/log", &json!({"type": kind}))?)?)
     }
 

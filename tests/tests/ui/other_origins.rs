@@ -30,6 +30,11 @@ pub(crate) async fn cannot_use_the_certificate(site: &Site) -> Result<()> {
     browser.lists("p", &["another origin"]).await?;
     assert_eq!(write_and_watch("from-elsewhere")?, false);
     assert!(!exists("from-elsewhere").await);
+    // Both had the certificate: without one they would have got 401.
+    let console = browser.log("browser")?;
+    for refusal in ["status of 403", "response code: 403"] {
+        assert!(console.iter().any(|entry| entry.to_string().contains(refusal)), "{console:?}");
+    }
 
     // What a pod has written is shown without the API's origin. Its log stands for its pages: the
     // API's proxy does not connect to loopback addresses.

@@ -27,6 +27,10 @@ async fn token_shows_what_its_rights_allow() -> Result<()> {
     assert!(!page.to_string().contains(end));
     assert!(!browser.requests()?.iter().any(|path| path.contains(end)));
 
+    browser.click("//button[.='Sign out']").await?;
+    paste(browser, &token).await?;
+    browser.sees("header", "shop:developer").await?;
+
     // A reload forgets the token, unless the user has asked to keep it.
     browser.open("workloads?namespace=shop")?;
     browser.command("/refresh", &json!({}))?;
@@ -68,7 +72,7 @@ async fn developer(site: &Site) -> Result<String> {
     Ok(issued["status"]["token"].as_str().context("no token")?.to_owned())
 }
 
-pub(crate) async fn paste(browser: &Browser, text: &str) -> Result<()> {
+async fn paste(browser: &Browser, text: &str) -> Result<()> {
     browser.click("//input[@id='token']").await?;
     browser.run("document.getElementById('token').select()")?;
     browser.devtools("Input.insertText", &json!({"text": text}))?;

@@ -63,8 +63,6 @@ async function send(path, { method, body, type = 'application/json', accept = 'a
     body: body && JSON.stringify(body),
     cache: 'no-store',
     redirect: 'error',
-    // The server would prefer the browser's certificate to the token.
-    credentials: token ? 'omit' : 'same-origin',
   }).catch(failed);
   if (response.ok) return response;
   const status = await response.json().catch(() => null);

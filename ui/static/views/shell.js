@@ -45,7 +45,8 @@ export function shell(scope, { signOut }) {
         'div',
         { class: 'user' },
         h('span', { title: session.user }, session.user.replace(/^system:serviceaccount:/, '')),
-        h('button', { onclick: () => signOut('') }, session.token ? 'Sign out' : 'Use a token'),
+        // A page cannot make the browser withhold its certificate.
+        session.token && h('button', { onclick: () => signOut('') }, 'Sign out'),
       ),
     ];
   };
