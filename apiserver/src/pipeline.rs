@@ -8,6 +8,7 @@ mod aggregate;
 mod audit;
 mod authenticate;
 mod authorize;
+mod browsers;
 mod encode_response;
 mod fairness;
 mod impersonate;
@@ -62,8 +63,10 @@ pub static STAGES: &[Stage] = &[
     stage("request info", request_info::run),
     stage("readiness", readiness::run),
     stage("size limits", limits::run),
+    stage("web UI", browsers::serve_ui),
     stage("authentication", authenticate::run),
     stage("audit (received)", audit::received),
+    stage("cross-origin requests", browsers::refuse_cross_origin),
     stage("impersonation", impersonate::run),
     stage("priority and fairness", fairness::run),
     stage("authorisation", authorize::run),
@@ -98,6 +101,7 @@ pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Res
             response::status(&Status::internal_error("the server panicked at this request"))
         }
     };
+    browsers::on_response(&context, &mut response);
     let noted = context.annotations.take_warnings();
     context.warnings.extend(noted);
     for warning in &context.warnings {

@@ -25,6 +25,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iproute2", "the lab's hosts"),
     ("iptables", "CNI's portmap, delays in the lab"),
     ("libclang-dev", "RocksDB's bindings"),
+    ("libnss3-tools", "a client certificate in the browser of the web UI's tests"),
     ("nftables", "the service proxy"),
     ("prometheus", "the tests of scrapes and alerts"),
     ("protobuf-compiler", "containerd's and CRI's definitions"),
