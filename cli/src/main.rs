@@ -11,6 +11,7 @@ mod explanation;
 mod files;
 mod join;
 mod kubeconfig;
+mod node_record;
 mod output;
 mod pki;
 mod render;
@@ -21,6 +22,7 @@ mod session;
 mod signals;
 mod text;
 mod token;
+mod upgrade;
 
 use std::process::ExitCode;
 

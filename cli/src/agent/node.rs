@@ -14,7 +14,11 @@ use kontiki_client::Client;
 use kontiki_kubelet::PodNetwork;
 use kontiki_netproxy::announce::heartbeats::Servers;
 
-use crate::config::{ClusterSettings, Common};
+use crate::{
+    config::{ClusterSettings, Common},
+    node_record::NodeRecord,
+    upgrade,
+};
 
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
@@ -48,6 +52,13 @@ pub(crate) fn start(
         pod_mtu: Some(proxy.pod_mtu()),
         ..kubelet_options(config, parts)
     };
+    record(config, &options);
+    upgrade::node::reap_inherited_children(tasks);
+    // A server gets the orders for its worker too.
+    if parts.store_dir.is_none() {
+        let worker = upgrade::node::Worker::new(&parts.name, client);
+        upgrade::node::follow_orders(worker, &proxy.objects().nodes, tasks);
+    }
     let kubelet = kontiki_kubelet::Service::new(options, client.clone());
     let kubelet_tasks = tasks.clone();
     tasks.spawn(KUBELET, async move { kubelet.run(&kubelet_tasks).await });
@@ -59,6 +70,18 @@ pub(crate) fn start(
     let ingress = kontiki_ingress::Service::new(options, client.clone(), objects);
     let ingress_tasks = tasks.clone();
     tasks.spawn(INGRESS, async move { ingress.run(&ingress_tasks).await });
+}
+
+/// A worker has to start on a full disk too.
+fn record(config: &Common, options: &kontiki_kubelet::Options) {
+    let record = NodeRecord {
+        cgroup_root: options.cgroup_root.clone(),
+        pod_logs_dir: options.pod_log_dir.clone(),
+        runtime_endpoint: options.containerd_endpoint.clone(),
+    };
+    if let Err(error) = record.save(&config.data_dir) {
+        tracing::warn!("`kontiki reset` will not know the flags of this worker: {error:#}");
+    }
 }
 
 fn kubelet_options(config: &Common, parts: &Parts) -> kontiki_kubelet::Options {

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use futures::FutureExt;
 
 use crate::{
     agent,
     config::{self, AgentSettings},
+    upgrade::Process,
 };
 
 #[derive(Args, Debug)]
@@ -23,5 +25,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let settings = config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
     super::start_logging(&settings.common)?;
     let config = config::agent(settings)?;
-    super::daemon(agent::run(config), agent::allocator::share_arena)
+    let process = Process::begin(&config.data_dir, None);
+    let running = agent::run(config).map(|outcome| process.end(outcome));
+    super::daemon(running, agent::allocator::share_arena)
 }

@@ -1,13 +1,86 @@
-//! `kontiki reset`.
+//! `kontiki reset`: removes what a server or agent has made on this host.
+//!
+//! After the [`checks`] come [`containers`], the [`network`] and the [`data`]. Each step finds its
+//! work on the host and the data goes last, so a reset that has failed can be run again.
 
-use std::process::ExitCode;
+mod checks;
+mod containers;
+mod data;
+mod iptables;
+mod network;
+mod processes;
+mod site;
 
-use anyhow::{Result, bail};
+use std::{
+    io::{IsTerminal, stdin},
+    path::PathBuf,
+    process::ExitCode,
+};
+
+use anyhow::{Result, ensure};
 use clap::Args;
 
+use self::site::Site;
+use crate::output::Output;
+
 #[derive(Args, Debug)]
-pub(crate) struct Arguments {}
+pub(crate) struct Arguments {
+    /// Configuration file [default: /etc/kontiki/config.yaml]
+    #[arg(long, env = "KONTIKI_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Data folder [default: that of the configuration, or /var/lib/kontiki]
+    #[arg(long, env = "KONTIKI_DATA_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Also reset a server that may still be a member of its cluster
+    #[arg(long)]
+    force: bool,
+    /// Also delete the data of local volumes
+    #[arg(long)]
+    delete_local_volumes: bool,
+}
 
 pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
-    bail!("to be written: {arguments:?}")
+    super::block_on(reset(arguments)).map(|()| ExitCode::SUCCESS)
+}
+
+async fn reset(arguments: Arguments) -> Result<()> {
+    let site = Site::find(arguments.config.as_deref(), arguments.data_dir)?;
+    // Held to the end, so that the service does not start meanwhile.
+    let _lock = checks::stopped(&site)?;
+    if !arguments.force {
+        checks::no_member(&site).await?;
+    }
+    if !arguments.delete_local_volumes {
+        checks::no_local_volumes(&site)?;
+    }
+    if !arguments.yes {
+        confirm(&site)?;
+    }
+    // Without root, only a server without a worker can have run.
+    if rustix::process::geteuid().is_root() {
+        containers::remove(&site).await?;
+        network::remove(&site).await?;
+    }
+    for note in data::remove(&site).await? {
+        Output.note(&note);
+    }
+    Output.line("this host is reset")
+}
+
+fn confirm(site: &Site) -> Result<()> {
+    let state =
+        if site.is_server() { ", with this server's copy of the cluster's state" } else { "" };
+    Output.note(&format!(
+        "This ends all pods of this host, removes their network, and deletes the data in {}{state}.",
+        site.data_dir.display()
+    ));
+    ensure!(stdin().is_terminal(), "nothing was changed; run this again with --yes");
+    Output.note("Go on? [y/N]");
+    let mut answer = String::new();
+    stdin().read_line(&mut answer)?;
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
 }

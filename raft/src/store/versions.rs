@@ -6,11 +6,21 @@
 
 use std::sync::Arc;
 
-use kontiki_base::CancellationToken;
+use kontiki_base::{CancellationToken, tasks::TaskKind};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 
-use super::Inner;
+use super::{Inner, Store};
 use crate::{command::Command, raft_types::MemberNode};
+
+impl Store {
+    /// Lets the cluster version rise, up to `max`. For a store that was opened with a limit which
+    /// the cluster version had reached already.
+    pub fn allow_cluster_version(&self, max: Option<u32>) {
+        let tasks = &self.0.tasks;
+        let raise = run(self.0.clone(), max, tasks.shutdown());
+        tasks.spawn_infallible(TaskKind::vital("cluster version"), raise);
+    }
+}
 
 /// The version that the cluster should be raised to. Pure.
 fn version_to_set<'a>(

@@ -1,0 +1,235 @@
+//! A cluster whose hosts each have their own installed binary. Only `w2` has a service manager.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::Write,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Mutex,
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_chaos::{
+    cluster::{Cluster, product},
+    lab::{Daemon, Host, Lab, SHARED_DISK},
+    progress::Progress,
+};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+pub(crate) const HOSTS: [&str; 5] = ["s1", "s2", "s3", "w1", "w2"];
+pub(crate) const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+/// The hosts with a worker.
+pub(crate) const NODES: [&str; 3] = ["s1", "w1", "w2"];
+const STEP_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Starts the service again and again, and tells it so as systemd does.
+const MANAGER: &str =
+    r#"while :; do sh -c 'SYSTEMD_EXEC_PID=$$ exec "$0" "$@"' "$0" "$@"; sleep 0.5; done"#;
+
+pub(crate) struct Stage {
+    pub(crate) cluster: Cluster,
+    /// The product, and the same with one more byte.
+    pub(crate) old: PathBuf,
+    pub(crate) new: PathBuf,
+    daemons: Mutex<BTreeMap<String, Daemon>>,
+    progress: Progress,
+}
+
+impl Stage {
+    pub(crate) fn new(lab: Lab) -> Result<Stage> {
+        let (old, new) = (lab.folder().join("old"), lab.folder().join("new"));
+        // Every host reads all of it, several times.
+        ensure!(Command::new("strip").arg(product()?).arg("-o").arg(&old).status()?.success());
+        fs::copy(&old, &new)?;
+        fs::File::options().append(true).open(&new)?.write_all(b"\0")?;
+        let cluster = Cluster::new(lab, product()?, &SERVERS, &HOSTS[3..])?;
+        let stage =
+            Stage { cluster, old, new, daemons: Mutex::default(), progress: Progress::default() };
+        stage.install(&HOSTS[..4], &stage.old)?;
+        // Without another name, as a package has it: this host has to copy the running binary.
+        fs::copy(&stage.old, stage.installed("w2"))?;
+        Ok(stage)
+    }
+
+    /// Starts all hosts and the apps.
+    pub(crate) async fn start(&self) -> Result<()> {
+        fs::write(self.servers_config(), "cluster-version: 2\n")?;
+        self.start_service("s1", &[])?;
+        let token = |role: &str| fs::read_to_string(self.cluster.data("s1").ok()?.join(role)).ok();
+        until("there are tokens", || token("server-token").and(token("agent-token")).is_some())
+            .await?;
+        for name in &HOSTS[1..] {
+            let token = token(if SERVERS.contains(name) { "server-token" } else { "agent-token" });
+            let join = format!("--join={}", self.host("s1").address());
+            self.start_service(
+                name,
+                &[join, format!("--token={}", token.context("no token")?.trim())],
+            )?;
+        }
+        let apps = self.cluster.lab().folder().join("apps.yaml");
+        fs::write(&apps, include_str!("apps.yaml"))?;
+        let apply = ["apply", "-f", &apps.display().to_string()];
+        until("the apps are applied", || self.cluster.kontiki(&apply).is_ok()).await?;
+        let count = |words: &[&str], text| {
+            self.cluster.kontiki(words).map_or(0, |s| s.matches(text).count())
+        };
+        until("all servers vote", || count(&["member", "list"], "voter") == 2).await?;
+        until("all pods are ready", || count(&["get", "pods"], "1/1") == NODES.len() + 1).await
+    }
+
+    fn start_service(&self, name: &str, join: &[String]) -> Result<()> {
+        let mut command = Command::new(self.installed(name));
+        if name == "w2" {
+            command = Command::new("sh");
+            command.args(["-c", MANAGER]).arg(self.installed(name));
+        }
+        if SERVERS.contains(&name) {
+            command.args(["server", "--pod-network=vxlan", "--node-monitor-grace-period=5m"]);
+            command.arg("--config").arg(self.servers_config());
+        } else {
+            command.arg("agent");
+        }
+        if NODES.contains(&name) {
+            command
+                .arg(format!("--cgroup-root={}", self.host(name).pods_cgroup()))
+                .args(SHARED_DISK);
+        } else {
+            command.arg("--no-agent");
+        }
+        let daemon = self.host(name).spawn("kontiki", command.args(join))?;
+        self.daemons.lock().expect("no panics").insert(name.to_owned(), daemon);
+        Ok(())
+    }
+
+    fn servers_config(&self) -> PathBuf {
+        self.cluster.lab().folder().join("servers.yaml")
+    }
+
+    /// From their next start on, servers would raise the cluster version, as a newer release does.
+    pub(crate) fn drop_cluster_version_flag(&self) -> Result<()> {
+        Ok(fs::write(self.servers_config(), "")?)
+    }
+
+    pub(crate) fn cluster_version(&self) -> Result<u64> {
+        let status: Value =
+            serde_json::from_str(&self.cluster.kontiki(&["member", "status", "-o", "json"])?)?;
+        status["clusterVersion"].as_u64().context("no cluster version")
+    }
+
+    pub(crate) fn host(&self, name: &str) -> &Host {
+        self.cluster.lab().host(name).expect("a host of the lab")
+    }
+
+    /// The process that was started on a host.
+    pub(crate) fn daemon(&self, name: &str) -> Daemon {
+        self.daemons.lock().expect("no panics")[name].clone()
+    }
+
+    pub(crate) fn installed(&self, host: &str) -> PathBuf {
+        self.host(host).disk().join("kontiki")
+    }
+
+    /// Replaces the installed binary, as a package manager does.
+    pub(crate) fn install(&self, hosts: &[&str], binary: &Path) -> Result<()> {
+        for host in hosts {
+            let unpacked = self.host(host).disk().join("unpacked");
+            fs::hard_link(binary, &unpacked)?;
+            fs::rename(&unpacked, self.installed(host))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn script(&self, name: &str, text: &str) -> Result<PathBuf> {
+        let path = self.cluster.lab().folder().join(name);
+        fs::write(&path, text)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+        Ok(path)
+    }
+
+    /// The ids of a host's processes that were started as `kontiki WORDS`.
+    pub(crate) fn processes(&self, host: &str, words: &str) -> Vec<String> {
+        let pattern = format!("^{} {words}", self.installed(host).display());
+        let found = self.host(host).run(&["pgrep", "--full", &pattern]).unwrap_or_default();
+        found.split_whitespace().map(str::to_owned).collect()
+    }
+
+    /// The process id of a host's service. Later ones are children that have not run their program yet.
+    pub(crate) fn service(&self, host: &str) -> Result<String> {
+        self.processes(host, "(server|agent)").into_iter().next().context("no service runs")
+    }
+
+    /// Fails unless the hosts run and have installed these binaries, which differ in size.
+    pub(crate) fn expect(&self, hosts: &[&str], runs: &Path, installed: &Path) -> Result<()> {
+        let size = |path: &Path| fs::metadata(path).map(|found| found.len());
+        for host in hosts {
+            let running = format!("/proc/{}/exe", self.service(host)?);
+            let running = self.host(host).run(&["stat", "-Lc", "%s", &running])?;
+            ensure!(running.trim() == size(runs)?.to_string(), "{host} does not run {runs:?}");
+            ensure!(size(&self.installed(host))? == size(installed)?, "{host} lacks {installed:?}");
+        }
+        Ok(())
+    }
+
+    fn command(&self, words: &[&str]) -> Result<Command> {
+        let mut command = Command::new(product()?);
+        command.args(words).env("KUBECONFIG", self.cluster.data("s2")?.join("admin.kubeconfig"));
+        Ok(command)
+    }
+
+    /// Starts `kontiki WORDS` in the outside world.
+    pub(crate) fn spawn(&self, name: &str, words: &[&str]) -> Result<Daemon> {
+        self.cluster.lab().lan().spawn(name, &mut self.command(words)?)
+    }
+
+    fn run(&self, host: &str, words: &[&str]) -> Result<(bool, String)> {
+        let output = self.host(host).output(&mut self.command(words)?)?;
+        let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+        if matches!(words[0], "upgrade" | "reset") {
+            self.progress.log(&format!("{host}: kontiki {}", words.join(" ")));
+            self.progress.output(&said);
+        }
+        Ok((output.status.success(), said))
+    }
+
+    /// Runs `kontiki WORDS` on a host, and returns all that it prints.
+    pub(crate) fn succeeds(&self, host: &str, words: &[&str]) -> Result<String> {
+        let (has_succeeded, said) = self.run(host, words)?;
+        ensure!(has_succeeded, "{words:?} has failed: {said}");
+        Ok(said)
+    }
+
+    pub(crate) fn fails(&self, host: &str, words: &[&str], reason: &str) -> Result<String> {
+        let (has_succeeded, said) = self.run(host, words)?;
+        ensure!(!has_succeeded && said.contains(reason), "{words:?} lacks {reason:?}: {said}");
+        Ok(said)
+    }
+
+    pub(crate) fn log(&self, host: &str, name: &str) -> String {
+        let host = self.cluster.lab().host(host).unwrap_or(self.cluster.lab().lan());
+        fs::read_to_string(host.disk().join(format!("{name}.log"))).unwrap_or_default()
+    }
+
+    /// The ends of all logs.
+    pub(crate) fn logs(&self) -> String {
+        let logs = HOSTS.map(|host| (host, "kontiki")).into_iter();
+        let end = |(host, name)| {
+            let log = self.log(host, name);
+            let lines: Vec<&str> = log.lines().collect();
+            format!("{host}, {name}:\n{}\n", lines[lines.len().saturating_sub(20)..].join("\n"))
+        };
+        logs.chain([("lan", "first"), ("lan", "harm")]).map(end).collect()
+    }
+}
+
+pub(crate) async fn until(what: &str, mut reached: impl FnMut() -> bool) -> Result<()> {
+    let deadline = Instant::now() + STEP_MAX;
+    while !reached() {
+        ensure!(Instant::now() < deadline, "timeout waiting until {what}");
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,27 @@
+//! A server's or agent's part in `kontiki upgrade`.
+//!
+//! The command sends [`orders`] through the API ([`wire`]); they choose among the host's own
+//! [`binaries`], and never name one.
+//!
+//! ```text
+//! order     installed path   the process runs
+//!           new              old                the package manager has been there
+//! stage     old              old                the new binary waits at PATH.next
+//! restart   old              new, on trial      exec, with the same process id
+//! commit    new              new                the old binary stays at PATH.previous
+//! ```
+//!
+//! Until the commit every start of the service, after a crash or a power cut, runs the old binary. So
+//! nothing depends on the new one, or on the command. The [`watchdog`] ends a new binary that does
+//! not become ready, and starts the service where no service manager does.
+
+mod binaries;
+pub(crate) mod node;
+pub(crate) mod orders;
+mod process;
+mod record;
+pub(crate) mod watchdog;
+pub(crate) mod wire;
+
+pub(crate) use binaries::remove_kept_binaries;
+pub(crate) use process::Process;
