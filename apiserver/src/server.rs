@@ -295,7 +295,9 @@ impl Port {
     /// Marks a request as one of this connection.
     fn source<B>(&self, connection: &Connection, request: &mut Request<B>) -> Source {
         connection.peer.introduce(request.extensions_mut());
-        Source::Network { certificate: connection.user(&self.client_roots.store(), UnixTime::now()) }
+        Source::Network {
+            certificate: connection.user(&self.client_roots.store(), UnixTime::now()),
+        }
     }
 }
 

@@ -190,7 +190,7 @@ impl FailOver {
                     return Ok(response);
                 }
                 Err(error) => {
-                    let never_sent = error.is_connect();
+                    let never_sent = error.is_connect() || was_not_processed(&error);
                     failures
                         .push(format!("{server}: {}", kontiki_base::tasks::error_chain(&error)));
                     if !never_sent && !repeatable {
@@ -204,6 +204,14 @@ impl FailOver {
         }
         unauthorized.ok_or_else(|| failures.join("; ").into())
     }
+}
+
+/// Whether a server that closes its connection in good order has said that it ignores the request.
+fn was_not_processed(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    causes.find_map(|cause| cause.downcast_ref::<h2::Error>()).is_some_and(|error| {
+        error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
+    })
 }
 
 fn addressed(
