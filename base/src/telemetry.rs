@@ -35,8 +35,15 @@ pub fn init(filter: &str, format: LogFormat) -> Result<(), String> {
 
 /// The default registry in Prometheus text format.
 pub fn metrics_text() -> String {
+    metrics_text_of(&[""])
+}
+
+/// The same with only the metrics whose names begin with one of `prefixes`.
+pub fn metrics_text_of(prefixes: &[&str]) -> String {
+    let mut families = prometheus::gather();
+    families.retain(|family| prefixes.iter().any(|prefix| family.name().starts_with(prefix)));
     let mut text = String::new();
-    let encoded = prometheus::TextEncoder::new().encode_utf8(&prometheus::gather(), &mut text);
+    let encoded = prometheus::TextEncoder::new().encode_utf8(&families, &mut text);
     if let Err(error) = encoded {
         tracing::error!("cannot encode metrics: {error}");
     }

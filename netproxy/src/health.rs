@@ -18,6 +18,20 @@ use tokio::time::Instant;
 use self::http::HealthResponse;
 use crate::metrics::METRICS;
 
+/// What everyone may read. The process also has metrics of the kubelet, the API and the store.
+const PUBLIC_METRICS: [&str; 11] = [
+    "coredns_",
+    "go_",
+    "kontiki_announced_",
+    "kontiki_client_",
+    "kontiki_ingress_",
+    "kontiki_network_",
+    "kubeproxy_",
+    "kubernetes_",
+    "nginx_ingress_",
+    "process_",
+    "rest_client_",
+];
 /// How long to wait before listening is retried, as in kube-proxy.
 const LISTEN_RETRY: Duration = Duration::from_secs(5);
 
@@ -88,7 +102,9 @@ impl Health {
             "/healthz" if is_healthy => (StatusCode::OK, text),
             "/healthz" => (StatusCode::SERVICE_UNAVAILABLE, text),
             "/livez" => (StatusCode::OK, text),
-            "/metrics" => (StatusCode::OK, kontiki_base::telemetry::metrics_text()),
+            "/metrics" => {
+                (StatusCode::OK, kontiki_base::telemetry::metrics_text_of(&PUBLIC_METRICS))
+            }
             _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
         };
         let kind =
@@ -100,6 +116,17 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn metrics_of_the_api_are_not_served() {
+        for name in ["apiserver_test_total", "kubeproxy_test_total"] {
+            prometheus::register_int_counter!(name, "A test.").unwrap();
+        }
+        let body = Health::default().answer("/metrics").into_body();
+        let body = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
+        let text = String::from_utf8_lossy(&body);
+        assert!(text.contains("kubeproxy_test_total 0") && !text.contains("apiserver_"), "{text}");
+    }
 
     #[test]
     fn proxy_is_unhealthy_after_long_pending_change() {

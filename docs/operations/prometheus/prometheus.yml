@@ -38,10 +38,6 @@ scrape_configs:
     relabel_configs:
       - &node {source_labels: [__meta_kubernetes_node_name], target_label: node}
       - {source_labels: [__address__], regex: '(.*):\d+', target_label: __address__, replacement: "$1:10256"}
-    metric_relabel_configs:
-      - action: keep
-        source_labels: [__name__]
-        regex: (coredns|go|kontiki_announced|kontiki_ingress|kontiki_network|kubeproxy|kubernetes|nginx_ingress|process|rest_client)_.*
 
   - job_name: kubelet
     <<: &kubelets
