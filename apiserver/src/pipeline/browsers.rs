@@ -4,8 +4,8 @@
 //! caused the request. Two rules keep other pages than the web UI from acting as the user:
 //!
 //! - A request with a certificate is refused if a page of another origin has caused it.
-//! - Every response but the UI's is sandboxed. A pod's page behind `pods/proxy` would otherwise
-//!   have the API's origin, and with it the user's rights.
+//! - Responses are sandboxed, so that a pod's log cannot act as a page. Those of the UI are not, and
+//!   as in Kubernetes those of `proxy` subresources, through which users open web applications.
 //!
 //! Requests through a proxy such as `kubectl proxy` are exempt: the certificate and the origin are
 //! the proxy's. A page cannot claim to be one, because a header of its own needs a CORS preflight,
@@ -63,9 +63,10 @@ pub(super) fn refuse_cross_origin<'a>(
 
 /// Takes scripts and the API's origin from whatever a browser may show as a page.
 pub(super) fn on_response(context: &RequestContext, response: &mut Response<Body>) {
-    if is_browser(&context.parts.headers) && !is_ui(context.parts.uri.path()) {
+    let is_page = is_ui(context.parts.uri.path()) || context.info.subresource == "proxy";
+    if is_browser(&context.parts.headers) && !is_page {
         let headers = response.headers_mut();
-        // Appended: browsers enforce all policies of a response, also that of a proxied backend.
+        // Appended: browsers enforce all policies of a response, also that of an aggregated API.
         let sandbox = HeaderValue::from_static("sandbox allow-downloads; frame-ancestors 'none'");
         headers.append(header::CONTENT_SECURITY_POLICY, sandbox);
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

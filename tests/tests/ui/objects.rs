@@ -23,9 +23,7 @@ pub(crate) async fn have_events_history_and_yaml(site: &Site) -> Result<()> {
     let patch = json!({"spec": {"minReadySeconds": 5}});
     site.merge(&format!("{path}?fieldManager=tuner"), &patch).await?;
     browser.sees("[aria-label=Managers] tr", "spec.minReadySeconds").await?;
-    let has_history = site.server.get(&format!("/kontiki/history{path}")).await.is_ok();
-    let changes = if has_history { "tuner changed it" } else { "does not show earlier versions" };
-    browser.sees("[aria-label=Changes]", changes).await?;
+    browser.sees("[aria-label=Changes]", "tuner changed it").await?;
     yaml_reads_back_as_the_object(site).await
 }
 

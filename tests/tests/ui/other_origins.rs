@@ -36,8 +36,7 @@ pub(crate) async fn cannot_use_the_certificate(site: &Site) -> Result<()> {
         assert!(console.iter().any(|entry| entry.to_string().contains(refusal)), "{console:?}");
     }
 
-    // What a pod has written is shown without the API's origin. Its log stands for its pages: the
-    // API's proxy does not connect to loopback addresses.
+    // What a pod has written is shown without the API's origin.
     browser.visit(&format!("{origin}{SHOP}/pods/api-abc-1/log?previous=true"))?;
     browser.sees("body", "the run before").await?;
     assert_eq!(browser.run("return origin")?, "null");
