@@ -114,11 +114,11 @@ pub(crate) struct AccessSettings {
     #[arg(long, env = "KONTIKI_AUDIT_LOG_MAXSIZE", value_name = "MB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     audit_log_maxsize: Option<u64>,
-    /// Old files of the audit log to keep; 0 for all [default: 100]
+    /// Old files of the audit log to keep [default: all]
     #[arg(long, env = "KONTIKI_AUDIT_LOG_MAXBACKUP", value_name = "NUMBER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     audit_log_maxbackup: Option<usize>,
-    /// Days to keep old files of the audit log; 0 for no limit [default: 366]
+    /// Days to keep old files of the audit log [default: no limit]
     #[arg(long, env = "KONTIKI_AUDIT_LOG_MAXAGE", value_name = "DAYS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     audit_log_maxage: Option<u32>,
@@ -165,9 +165,9 @@ impl Access {
         }
         let rotation = audit::Rotation {
             bytes_max: settings.audit_log_maxsize.unwrap_or(100) << 20,
-            backups_max: settings.audit_log_maxbackup.unwrap_or(100),
+            backups_max: settings.audit_log_maxbackup.unwrap_or(0),
             age_max: Duration::from_secs(
-                u64::from(settings.audit_log_maxage.unwrap_or(366)) * 86_400,
+                u64::from(settings.audit_log_maxage.unwrap_or(0)) * 86_400,
             ),
         };
         let inflight = Inflight {
