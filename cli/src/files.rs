@@ -82,6 +82,11 @@ pub(crate) fn remove_if_exists(path: &Path) -> Result<()> {
     }
 }
 
+/// Parses YAML that may hold keys or tokens: an error has the place, and does not quote its lines.
+pub(crate) fn parse_secret_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T> {
+    serde_saphyr::from_str(text).map_err(|error| anyhow::anyhow!("{}", error.without_snippet()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -97,7 +97,9 @@ async fn apply(
     let source = manifest.source.clone();
     let modified = annotated(session, &resource, manifest)?;
     let written = write(session, arguments.validate, arguments.dry_run, &resource, &modified);
-    let written = written.await.map_err(|error| with_source(error, &source))?;
+    let written = written.await.map_err(|error| {
+        with_source(if resource.kind == "Secret" { without_patch(error) } else { error }, &source)
+    })?;
     report(session, arguments, &written.object, written.change())
 }
 
@@ -137,6 +139,17 @@ pub(super) fn with_source(error: kontiki_client::Error, source: &str) -> anyhow:
         }
         other => other.into(),
     }
+}
+
+/// The server quotes a patch that it cannot decode, and that of a Secret has its values.
+pub(super) fn without_patch(mut error: kontiki_client::Error) -> kontiki_client::Error {
+    if let kontiki_client::Error::Api { message, .. } = &mut error
+        && let Some((_, quoted)) = message.split_once("patch: Invalid value: ")
+    {
+        let (_, cause) = quoted.rsplit_once("}: ").unwrap_or_default();
+        *message = format!("the object is invalid: {cause}");
+    }
+    error
 }
 
 /// The manifest with its namespace and the annotation.

@@ -42,7 +42,8 @@ fn overlay<T: DeserializeOwned>(
         return Ok(());
     }
     let wrong = || format!("in configuration {}", path.display());
-    let value: Option<Map<String, Value>> = serde_saphyr::from_str(text).with_context(wrong)?;
+    let value: Option<Map<String, Value>> =
+        crate::files::parse_secret_yaml(text).with_context(wrong)?;
     let value = value.unwrap_or_default();
     serde_json::from_value::<T>(Value::Object(value.clone())).with_context(wrong)?;
     merged.extend(value);
@@ -93,7 +94,11 @@ mod tests {
         std::fs::write(&main, "api-prot: 1\n").unwrap();
         let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
         assert!(error.contains("config.yaml: unknown field `api-prot`"), "{error}");
+        std::fs::write(&main, "token: hunter2\n  : [\n").unwrap();
+        let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
+        assert!(error.contains("line 2") && !error.contains("hunter2"), "{error}");
     }
+
     #[test]
     fn the_packaged_file_is_inert_and_its_examples_are_valid() {
         let packaged = include_str!("../../../xtask/packaging/config.yaml");

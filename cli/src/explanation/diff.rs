@@ -43,17 +43,20 @@ pub(crate) fn changes(old: &Value, new: &Value) -> Vec<Change> {
 /// An object as it may be shown.
 pub(crate) fn masked(object: &Value) -> Value {
     let mut shown = comparable(object);
-    for (name, value) in shown.as_object_mut().into_iter().flatten() {
-        if is_secret(object, &FieldPath(vec![Step::Field(name.clone())])) {
-            mask(value);
+    if object["kind"] == "Secret" {
+        for pointer in ["/data", "/stringData", "/metadata/annotations"] {
+            shown.pointer_mut(pointer).into_iter().for_each(mask);
         }
     }
     shown
 }
 
+/// Deployment tools copy the whole manifest into annotations of their own.
 fn is_secret(object: &Value, path: &FieldPath) -> bool {
-    let is_data = |name: &str| matches!(name, "data" | "stringData");
-    object["kind"] == "Secret" && matches!(path.0.first(), Some(Step::Field(name)) if is_data(name))
+    let is =
+        |at: usize, field: &str| matches!(path.0.get(at), Some(Step::Field(name)) if name == field);
+    object["kind"] == "Secret"
+        && (is(0, "data") || is(0, "stringData") || is(0, "metadata") && is(1, "annotations"))
 }
 
 fn mask(value: &mut Value) {
@@ -156,6 +159,11 @@ mod tests {
                 "{kind: Secret, data: {a: x, b: v}}",
                 "{kind: Secret, data: {a: z, b: v}}",
                 "~ data.a: *** -> ***\n",
+            ),
+            (
+                "{kind: Secret, metadata: {annotations: {original: x}}}",
+                "{kind: Secret, metadata: {annotations: {original: z}}}",
+                "~ metadata.annotations.original: *** -> ***\n",
             ),
             ("{kind: Secret}", "{kind: Secret, data: {a: z}}", "+ data: {\"a\":\"***\"}\n"),
             (

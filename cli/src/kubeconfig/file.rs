@@ -141,7 +141,7 @@ impl Kubeconfig {
 
     /// Parses a text. Its relative paths start at `folder`.
     pub(super) fn parse(text: &str, folder: &Path) -> Result<Kubeconfig> {
-        let config: Option<Kubeconfig> = serde_saphyr::from_str(text)?;
+        let config: Option<Kubeconfig> = crate::files::parse_secret_yaml(text)?;
         let mut config = config.unwrap_or_default();
         let locate = |path: &mut Option<PathBuf>| {
             *path = path.take().filter(|path| !path.as_os_str().is_empty()).map(|p| folder.join(p));

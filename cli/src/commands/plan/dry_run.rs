@@ -132,7 +132,7 @@ pub(super) async fn of(
     }
     let refusal = match apply::dry_run(session, &resource, &modified).await {
         Ok(Written { live, object }) => return Ok(Planned { live, object, note: None }),
-        Err(error) => without_patch(error),
+        Err(error) => apply::without_patch(error),
     };
     let has_new_namespace = earlier.create_namespace(meta::namespace(&modified));
     if earlier.without_references(&modified) == modified || is_invalid(&refusal) {
@@ -160,17 +160,6 @@ pub(super) async fn create(
     let mut result = session.send(Method::POST, &uri, "application/json", &copy).await?;
     earlier.restore_references(object, &mut result);
     Ok(result)
-}
-
-/// The server quotes a patch that it cannot decode, and that of a Secret has its values.
-fn without_patch(mut error: Error) -> Error {
-    if let Error::Api { message, .. } = &mut error
-        && let Some((_, quoted)) = message.split_once("patch: Invalid value: ")
-    {
-        let (_, cause) = quoted.rsplit_once("}: ").unwrap_or_default();
-        *message = format!("the object is invalid: {cause}");
-    }
-    error
 }
 
 fn is_invalid(error: &Error) -> bool {

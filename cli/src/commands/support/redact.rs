@@ -66,6 +66,9 @@ fn fields(value: &mut Value) {
         return value.as_array_mut().into_iter().flatten().for_each(fields);
     };
     map.shift_remove("managedFields");
+    // The failure of a hook is repeated in the container's state and in the event of its stop.
+    let is_of_hook = |message: &&mut Value| text(message).contains("PostStartHook");
+    map.get_mut("message").filter(is_of_hook).into_iter().for_each(mask);
     for (name, value) in map {
         match name.as_str() {
             "annotations" => {
@@ -288,6 +291,7 @@ mod tests {
                 "{c: [{image: i, args: [x], env: [{name: A, value: x}, {name: B, valueFrom: {key: k}}]}]}",
                 "{c: [{image: i, args: ['***'], env: [{name: A, value: '***'}, {name: B, valueFrom: {key: k}}]}]}",
             ),
+            ("{waiting: {message: 'PostStartHook failed: x'}}", "{waiting: {message: '***'}}"),
             ("{parameters: {name: x}}", "{parameters: {name: '***'}}"),
             (
                 "{terminated: {exitCode: 1, message: x}}",
