@@ -68,6 +68,12 @@ pub(super) fn leader(members: &MemberStatusList) -> Option<String> {
     members.members.iter().find(|one| one.leader).map(|one| one.member.name.clone())
 }
 
+/// Whether all members understand the same formats.
+pub(super) fn have_one_level(members: &MemberStatusList) -> bool {
+    let mut levels = members.members.iter().filter_map(|one| Some(one.report.as_ref()?.version));
+    levels.next().is_none_or(|first| levels.all(|level| level == first))
+}
+
 /// Sorts hosts. Agents are never newer than servers, and the leader goes last: so leadership moves once.
 pub(super) fn rank(host: &Host, direction: Direction, leader: Option<&str>) -> (bool, bool) {
     let first = if direction == Direction::Forward { Role::Server } else { Role::Agent };
@@ -107,10 +113,15 @@ impl Plan {
         }
     }
 
-    /// The name of this upgrade: that of an interrupted one, or else the time, which has to sort last
-    /// also by a wrong clock.
+    /// The name of this upgrade: that of the last one if it was interrupted or has brought the same
+    /// binary to other hosts, or else the time, which has to sort last also by a wrong clock.
     pub(super) fn name(&self, now: &str) -> String {
-        if self.states().any(|(_, state)| state.on_trial) {
+        let is_ahead = |state: &HostState| {
+            state.upgrade == self.last
+                && state.previous.is_some()
+                && self.moves().any(|(_, next)| next.digest == state.running.digest)
+        };
+        if self.states().any(|(_, state)| state.on_trial || is_ahead(state)) {
             return self.last.clone();
         }
         if now > self.last.as_str() { now.to_owned() } else { format!("{}+", self.last) }

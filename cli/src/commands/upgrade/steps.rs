@@ -68,7 +68,11 @@ impl Steps<'_> {
             host.role == Role::Server && (state.holds_cluster_version || hosts.contains(host))
         });
         let servers: Vec<Host> = holds.map(|(host, _)| host.clone()).collect();
-        self.ask_all(&servers, &Action::RaiseClusterVersion).await.context(incomplete)?;
+        let members = self.cluster.healthy_members().await.context(incomplete)?;
+        // Otherwise one of these could raise it as the leader while the last others are on trial.
+        if plan::have_one_level(&members) {
+            self.ask_all(&servers, &Action::RaiseClusterVersion).await.context(incomplete)?;
+        }
         say(&match hosts.len() {
             0 => "nothing to do: no host has a new binary installed".to_owned(),
             count => format!("upgraded {}", hosts_text(count)),
@@ -166,6 +170,7 @@ impl Steps<'_> {
             let members = self.cluster.healthy_members().await;
             let leader = members.as_ref().ok().and_then(plan::leader);
             pending.sort_by_key(|host| plan::rank(host, Direction::Back, leader.as_deref()));
+            let cluster_version = members.as_ref().map_or(0, |members| members.cluster_version);
             // The restart of a server could leave the store without a majority.
             if let (Role::Server, Err(problem)) = (pending[0].role, members) {
                 let names: Vec<&str> = pending.iter().map(|host| host.name.as_str()).collect();
@@ -173,7 +178,7 @@ impl Steps<'_> {
                 break;
             }
             let host = pending.remove(0);
-            if let Err(problem) = self.take_one_back(&host).await {
+            if let Err(problem) = self.take_one_back(&host, cluster_version).await {
                 problems.push(format!("{}: {problem:#}", host.name));
             }
         }
@@ -185,9 +190,13 @@ impl Steps<'_> {
         Ok(())
     }
 
-    async fn take_one_back(&self, host: &Host) -> Result<()> {
+    async fn take_one_back(&self, host: &Host, cluster_version: u32) -> Result<()> {
         let mut state = self.ask(host, &Action::Inspect).await?;
         if let Some(previous) = state.previous {
+            ensure!(
+                host.role == Role::Agent || state.previous_level >= cluster_version,
+                "its previous binary does not understand cluster version {cluster_version}"
+            );
             say(&format!("{}: going back to {previous}", host.name));
             state = self.ask(host, &Action::RollBack { process: state.process }).await?;
             ensure!(state.running.digest == previous.digest, "it runs {}", state.running);

@@ -90,6 +90,14 @@ fn a_rollback_undoes_only_the_last_upgrade_agents_first() {
 }
 
 #[test]
+fn the_same_binary_on_further_hosts_is_the_same_upgrade() {
+    for (next, name) in [(2, "2030"), (3, "2031")] {
+        let hosts = format!("s1 runs=2 previous=1 upgrade=2030\nw1 runs=1 next={next}");
+        assert_eq!(plan(Direction::Forward, &hosts).name("2031"), name);
+    }
+}
+
+#[test]
 fn plans_that_would_do_harm_are_refused() {
     for (direction, hosts, reason) in [
         (Direction::Forward, "s1 runs=1 next=2\ns2 silent", BY_HAND),
