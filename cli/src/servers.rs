@@ -91,7 +91,8 @@ async fn fetch(client: &Client) -> ServerListReply {
     }
 }
 
-async fn list(client: &Client) -> Result<ServerListReply> {
+/// Asks a server for the servers, and for what was rotated.
+pub(crate) async fn list(client: &Client) -> Result<ServerListReply> {
     let answer = client.call(Method::GET, SERVERS_PATH, None).await?;
     serde_json::from_slice(&answer.body).context("the list of servers")
 }

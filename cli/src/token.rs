@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn token_is_parsed_from_its_text() {
         let token = Token::generate(&fingerprint());
-        assert_eq!(token.to_string().parse(), Ok(token.clone()));
+        assert_eq!(token.to_string().parse(), Ok(token));
     }
 
     #[test]

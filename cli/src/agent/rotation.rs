@@ -65,6 +65,9 @@ impl Followed {
     }
 }
 
+/// A Node that was deleted and registered again has no report. An unchanged one is no write.
+const REPORT_INTERVAL: Duration = Duration::from_mins(10);
+
 /// Writes each report to the Node, which may not be registered yet.
 pub(super) async fn report(client: &Client, node: &str, mut reports: watch::Receiver<AgentReport>) {
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
@@ -80,6 +83,7 @@ pub(super) async fn report(client: &Client, node: &str, mut reports: watch::Rece
         tokio::select! { biased;
             changed = reports.changed() => if changed.is_err() { return },
             () = async { tokio::time::sleep(backoff.next_delay()).await }, if failed.is_some() => {}
+            () = tokio::time::sleep(REPORT_INTERVAL) => {}
         }
     }
 }

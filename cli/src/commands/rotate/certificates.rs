@@ -30,9 +30,9 @@ pub(super) async fn authorities(arguments: RetireArguments) -> Result<()> {
     let hosts = current_hosts(&overview);
     output.line(&format!("{hosts} have certificates of the new CAs (cluster: {}…)", head(hash)))?;
     output.note(
-        "The old CAs are still trusted. Replace copies of admin.kubeconfig, of join tokens and of \
-         the pki folder, have users' certificates signed again, and make a backup. Then run \
-         `kontiki rotate ca --retire`.",
+        "The old CAs are still trusted. Replace copies of admin.kubeconfig and of join tokens, have \
+         users' certificates signed again, and make a backup. Make a new copy of the pki folder, \
+         and keep the old one as long as its backups. Then run `kontiki rotate ca --retire`.",
     );
     Ok(())
 }

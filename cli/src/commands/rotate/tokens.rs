@@ -38,6 +38,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
     let mut old = stored::list(client).await?;
     old.retain(|token| roles.contains(&token.role));
     if let Err(error) = introduce(&rotation, &new).await {
+        if error.downcast_ref().is_some_and(kontiki_client::Error::outcome_unknown) {
+            // The servers' files may have the new tokens.
+            return Err(error.context("old and new tokens may be valid; run the command again"));
+        }
         for (_, token) in &new {
             // Otherwise the next rotation deletes it.
             let _ = stored::delete(client, &token.id).await;

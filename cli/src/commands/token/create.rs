@@ -28,8 +28,12 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let session = arguments.connection.open()?;
-    let roots = session.roots.context("the kubeconfig does not name the cluster's CA")?;
-    let roots = certificates(&roots.pem).context("the kubeconfig's CA")?;
+    // A kubeconfig from before a rotation still works, but its CA is about to be retired.
+    let rotation =
+        crate::servers::list(&session.client).await.ok().and_then(|reply| reply.rotation);
+    let pem = rotation.map(|rotation| rotation.ca).or(session.roots.map(|roots| roots.pem));
+    let pem = pem.context("the kubeconfig does not name the cluster's CA")?;
+    let roots = certificates(&pem).context("the cluster's CA")?;
     let token = Token::generate(&fingerprint(&roots[0]));
     let role = if arguments.server { Role::Server } else { Role::Agent };
     let expiration = match arguments.ttl {
