@@ -98,11 +98,12 @@ impl Site {
 
 /// Whether servers or agents make an entry of the data folder.
 pub(super) fn is_ours(name: &str) -> bool {
-    const NAMES: [&str; 14] = [
+    const NAMES: [&str; 18] = [
         "admin.kubeconfig",
         "agent-token",
         "cluster.json",
         "etcdctl.env",
+        "history-erased",
         "kubelet",
         "lock",
         "manifests",
@@ -110,6 +111,9 @@ pub(super) fn is_ours(name: &str) -> bool {
         "pki",
         "server-token",
         "store",
+        "store.recovering",
+        "store.restoring",
+        "store.saving",
         "upgrade.json",
         "wireguard.key",
         "wireguard.next",
