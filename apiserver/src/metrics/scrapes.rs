@@ -19,8 +19,8 @@ use crate::response::{self, Body, BodyError};
 
 /// Prometheus' text format.
 pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4";
-/// Scrapes under way: three Prometheus servers with five jobs each, all at one moment.
-const SCRAPES_MAX: usize = 16;
+/// Scrapes under way: six Prometheus servers with five jobs each, all at one moment.
+const SCRAPES_MAX: usize = 32;
 /// Six times Prometheus' default timeout.
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// What a connection is given at a time.
