@@ -34,6 +34,12 @@ async fn role_binding_grants_access() {
     }
     assert_eq!(jane.get("/api/v1/namespaces/default/secrets").await.code, 403);
     assert_eq!(jane.get("/api/v1/pods").await.code, 403);
+    // The binding covers its own Namespace, and no other by any path.
+    for (path, code) in
+        [("default", 200), ("kube-system", 403), ("default/namespaces/kube-system", 404)]
+    {
+        assert_eq!(jane.get(&format!("/api/v1/namespaces/{path}")).await.code, code, "{path}");
+    }
     let review = json!({"spec": {"resourceAttributes": {
         "namespace": "default", "verb": "delete", "resource": "pods",
     }}});
