@@ -480,22 +480,13 @@ impl Server {
              {heartbeat_interval:?}, or a healthy leader is voted out"
         );
         let [api_port, store_port, peer_port] = ports(&settings)?;
-        ensure!(
-            settings.snapshot_rate != Some(0),
-            "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
-        );
         let watch_progress_notify_interval =
             settings.watch_progress_notify_interval.unwrap_or(second * 600);
         ensure!(
             !watch_progress_notify_interval.is_zero(),
             "--watch-progress-notify-interval must be positive"
         );
-        if let Some(address) = settings.advertise_address {
-            ensure!(
-                !address.is_unspecified(),
-                "--advertise-address {address} is no host's address"
-            );
-        }
+        check_values(&settings)?;
         Ok(Server {
             bind_address: settings.bind_address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
             advertise_address: settings.advertise_address,
@@ -585,6 +576,18 @@ impl Server {
     pub(crate) fn peer_listen(&self) -> SocketAddr {
         SocketAddr::new(self.bind_address, self.peer_port)
     }
+}
+
+/// Refuses values that their types allow.
+fn check_values(settings: &ServerSettings) -> Result<()> {
+    ensure!(
+        settings.snapshot_rate != Some(0),
+        "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
+    );
+    if let Some(address) = settings.advertise_address {
+        ensure!(!address.is_unspecified(), "--advertise-address {address} is no host's address");
+    }
+    Ok(())
 }
 
 /// Validates an agent's settings.

@@ -55,6 +55,11 @@ impl Folder {
         Folder { path: data_dir.join("pki") }
     }
 
+    /// Makes files durable that someone has copied here, as after a restore.
+    pub(crate) fn sync(&self) -> Result<()> {
+        files::sync_folder(&self.path)
+    }
+
     /// The shared secrets; `None` in a new folder. The cluster's CA is written last: if it exists, a
     /// missing file is an error, because a new key would not match those of the other servers.
     pub(crate) fn load(&self) -> Result<Option<Secrets>> {

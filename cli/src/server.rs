@@ -63,7 +63,7 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     let tasks = Tasks::new();
     let mut signals = Signals::listen()?;
     let folder = DataFolder::open(&config.common.data_dir)?;
-    crate::files::sync_folder(&folder.path.join("pki"))?;
+    crate::pki::Folder::of(&folder.path).sync()?;
     let Some(prepared) =
         signals.unless_stopped(&tasks, bootstrap::prepare(&config, &folder)).await?
     else {
@@ -111,7 +111,6 @@ impl Running {
         base.clients.protect(&options.prefix);
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
-        // The first one with a matching prefix is used.
         api.extend(announce::PATH, Arc::new(Announcements::new(&base.store)));
         rotation::attach(&base.keys, &api, own_client(&api))?;
         api.extend(wire::PREFIX, Arc::new(base.operations(prepared)));

@@ -1,4 +1,4 @@
-//! What a server offers its operators beside the Kubernetes API.
+//! What a server offers its operators in addition to the Kubernetes API.
 
 mod backups;
 mod explanations;

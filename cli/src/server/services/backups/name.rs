@@ -46,8 +46,8 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
-    /// Whether both are of one generation of one cluster. A restored cluster has another generation,
-    /// so a trial restore never deletes the backups of its original.
+    /// Whether both are of one generation of one cluster. A restored cluster has the generation
+    /// after that of its backup.
     pub(super) fn has_origin_of(&self, other: &Name) -> bool {
         (self.cluster, self.generation) == (other.cluster, other.generation)
     }
