@@ -97,8 +97,9 @@ async fn data_of_this_release_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_earlier_releases_is_opened() {
     let lab = Lab::new();
-    let releases: Vec<PathBuf> =
-        fs::read_dir(data()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let folders = fs::read_dir(data()).unwrap().map(|entry| entry.unwrap().path());
+    // The others have backups of whole servers, which the tests of the binary restore.
+    let releases: Vec<PathBuf> = folders.filter(|folder| folder.join("store").exists()).collect();
     assert!(!releases.is_empty(), "no folder of any release");
     for release in releases {
         let folder = Folder::new();

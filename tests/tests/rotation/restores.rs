@@ -81,3 +81,28 @@ async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()
     rotate(&restored, &["encryption-key"])?;
     check_secrets(&restored).await
 }
+
+/// The kept backup has the first formats of encrypted objects and of the keyring. Its own keys are
+/// encrypted too. With `KONTIKI_WRITE_DATA_FOLDER=1` this release writes one in its place.
+#[tokio::test(flavor = "multi_thread")]
+async fn encrypted_secrets_of_an_earlier_release_are_read() -> Result<()> {
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../raft/tests/data/encrypted-secrets");
+    let (backup, passphrase) = (text(&data, "backup"), text(&data, "passphrase"));
+    let with_passphrase = ["--passphrase-file", &passphrase];
+    if std::env::var_os("KONTIKI_WRITE_DATA_FOLDER").is_some() {
+        let mut server = Server::new("one")?;
+        server.start_ready().await?;
+        create_secrets(&server).await?;
+        rotate(&server, &["ca"])?;
+        rotate(&server, &["encryption-key", "--compact"])?;
+        server
+            .kontiki(&[&["snapshot", "save", &backup][..], &with_passphrase].concat())?
+            .success()?;
+    }
+    let (mut restored, _) = restore(&backup, &with_passphrase)?;
+    restored.start_ready().await?;
+    check_secrets(&restored).await?;
+    let status = rotate(&restored, &["status"])?;
+    ensure!(status.lines().any(|line| line.starts_with("encryption") && line.contains("in use")));
+    Ok(())
+}
