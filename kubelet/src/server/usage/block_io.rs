@@ -1,6 +1,11 @@
 //! Reads and writes of a cgroup by block device.
 
-use std::{collections::HashMap, fs};
+use std::{
+    collections::HashMap,
+    fs,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use super::cgroup;
 use crate::resources::cgroup::Version;
@@ -50,6 +55,28 @@ impl Devices {
             name.map_or_else(|| number.clone(), |name| format!("/dev/{name}"))
         });
         device.clone_from(known);
+    }
+}
+
+/// Makes cgroup v1 count operations. Recent kernels begin with that on a disk when some cgroup gets a
+/// limit for it, so `cgroup` gets the limit 0, which is none. It is done once.
+pub(super) fn start_counting(version: Version, cgroup: &str) {
+    static STARTED: AtomicBool = AtomicBool::new(false);
+    if version != Version::V1 || STARTED.load(Ordering::Relaxed) {
+        return;
+    }
+    let folder = Path::new("/sys/fs/cgroup/blkio").join(cgroup.trim_start_matches('/'));
+    let file = folder.join("blkio.throttle.read_iops_device");
+    // The runtime makes the cgroup for the first pod.
+    let Ok(limits) = fs::read_to_string(&file) else { return };
+    STARTED.store(true, Ordering::Relaxed);
+    let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+    for disk in disks.filter_map(|disk| fs::read_to_string(disk.path().join("dev")).ok()) {
+        let none = format!("{} 0", disk.trim());
+        let has_limit = limits.lines().any(|line| line.split(' ').next() == Some(disk.trim()));
+        if !has_limit && let Err(error) = fs::write(&file, &none) {
+            tracing::debug!("cannot write {none:?} to {}: {error}", file.display());
+        }
     }
 }
 

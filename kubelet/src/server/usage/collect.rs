@@ -9,7 +9,9 @@ use kontiki_api::Object;
 use kontiki_base::tasks::error_chain;
 
 use super::{
-    ContainerUsage, Figures, Measured, PodUsage, Usage, block_io::Devices, cgroup, machine, network,
+    ContainerUsage, Figures, Measured, PodUsage, Usage,
+    block_io::{self, Devices},
+    cgroup, machine, network,
 };
 use crate::{
     node::context::Context,
@@ -31,8 +33,13 @@ pub(super) async fn usage(context: &Context) -> Option<Usage> {
         };
     let pods = pods(&context.options.cgroup_root, context.known_pods(), sandboxes, containers);
     let system = system_cgroups(context);
+    let root = context.options.cgroup_root.clone();
+    let measure = move || {
+        block_io::start_counting(Version::of_this_machine(), &root);
+        read(system, pods)
+    };
     // The task is cancelled only when the process stops.
-    let mut usage = tokio::task::spawn_blocking(move || read(system, pods)).await.ok()?;
+    let mut usage = tokio::task::spawn_blocking(measure).await.ok()?;
     ask_runtime(context, &mut usage).await;
     Some(usage)
 }
