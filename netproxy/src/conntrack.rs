@@ -1,9 +1,14 @@
-//! Deletes conntrack entries of UDP flows to removed endpoints.
+//! Deletes conntrack entries of UDP flows to removed endpoints, and of TCP connections that such an
+//! endpoint has never answered. For two minutes the kernel would send a new connection from the same
+//! source port there too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    time::Duration,
 };
+
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     command::{self, Error},
@@ -15,9 +20,40 @@ use crate::{
 /// an entry that expires meanwhile, and leaves the others.
 const ATTEMPTS_MAX: usize = 5;
 
+/// Selects the TCP connections that were not answered.
+const UNANSWERED: [&str; 2] = ["--state", "SYN_SENT"];
+
+/// When to look for unanswered connections. A look reads the whole table.
+#[derive(Debug, Default)]
+pub(crate) struct Schedule {
+    due: Option<Instant>,
+    earliest: Option<Instant>,
+}
+
+impl Schedule {
+    /// Endpoints have changed. Those that are alive get a second to answer.
+    pub(crate) fn changed(&mut self, now: Instant) {
+        self.due = self.due.or(Some(now + Duration::from_secs(1)).max(self.earliest));
+    }
+
+    /// Waits until a look is due.
+    pub(crate) async fn due(&self) {
+        match self.due {
+            Some(due) => sleep_until(due).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// A look has ended. They take a fiftieth of the time at most, and are five seconds apart.
+    pub(crate) fn done(&mut self, began: Instant, now: Instant) {
+        let pause = ((now - began) * 50).max(Duration::from_secs(5));
+        *self = Schedule { due: None, earliest: Some(now + pause) };
+    }
+}
+
 /// Flows that could not be deleted, with the last error.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot delete {} UDP flows to removed endpoints", flows.len())]
+#[error("cannot delete {} flows to removed endpoints", flows.len())]
 pub struct Remaining {
     /// The flows.
     pub flows: BTreeSet<Flow>,
@@ -61,16 +97,19 @@ async fn delete_flow(flow: Flow) -> Result<bool, Error> {
     }
 }
 
-/// The endpoints that may have flows, for each UDP frontend.
+/// The endpoints that may have flows, for each frontend.
 type Endpoints = BTreeMap<Frontend, BTreeSet<Endpoint>>;
 
 /// Finds flows whose endpoints are gone, also those that were removed while no proxy was running.
-/// `own` are the node's addresses.
+/// All frontends have one protocol. `own` are the node's addresses.
 pub async fn find_stale(endpoints: &Endpoints, own: &[IpAddr]) -> Result<BTreeSet<Flow>, Error> {
     let mut flows = BTreeSet::new();
     for (family, name) in [(Family::V4, "ipv4"), (Family::V6, "ipv6")] {
-        if endpoints.keys().any(|frontend| frontend.family() == family) {
-            let words = ["-L", "-f", name, "-p", "udp"];
+        if let Some(frontend) = endpoints.keys().find(|frontend| frontend.family() == family) {
+            let mut words = vec!["-L", "-f", name, "-p", frontend.protocol().name()];
+            if frontend.protocol() == Protocol::Tcp {
+                words.extend(UNANSWERED);
+            }
             flows.extend(stale(&command::run("conntrack", &words, "").await?, endpoints, own));
         }
     }
@@ -82,9 +121,9 @@ fn stale(listing: &str, endpoints: &Endpoints, own: &[IpAddr]) -> BTreeSet<Flow>
     let stale = listing.lines().filter_map(|line| {
         let [to, from] = parse(line)?;
         let Endpoint { address, port } = to;
-        let service = Frontend::Address { address, protocol: Protocol::Udp, port };
-        let node =
-            Frontend::NodePort { family: Family::of(address), protocol: Protocol::Udp, port };
+        let protocol = if line.starts_with("tcp") { Protocol::Tcp } else { Protocol::Udp };
+        let service = Frontend::Address { address, protocol, port };
+        let node = Frontend::NodePort { family: Family::of(address), protocol, port };
         // Other hosts have this port too.
         let is_here = to != from || own.contains(&address);
         let frontend =
@@ -124,6 +163,9 @@ fn arguments(flow: Flow) -> Vec<String> {
     if let Some(endpoint) = flow.endpoint {
         push("--reply-src", endpoint.address.to_string());
         push("--reply-port-src", endpoint.port.to_string());
+    }
+    if flow.frontend.protocol() == Protocol::Tcp {
+        words.extend(UNANSWERED.map(str::to_owned));
     }
     words
 }
@@ -166,6 +208,19 @@ mod tests {
             let found: Vec<Flow> =
                 stale(&line, &endpoints, &[[10, 99, 0, 11].into()]).into_iter().collect();
             assert_eq!(found, expected.into_iter().collect::<Vec<_>>(), "{line}");
+        }
+    }
+
+    #[test]
+    fn looks_follow_changes_and_leave_pauses() {
+        let (mut schedule, start) = (Schedule::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        // A change, when the look is due, and when it ends.
+        for (changed, due, ended) in [(0, 1, 1), (2, 6, 7), (8, 57, 57), (100, 101, 101)] {
+            schedule.changed(at(changed));
+            schedule.changed(at(changed + 1));
+            assert_eq!(schedule.due, Some(at(due)), "{changed}");
+            schedule.done(at(due), at(ended));
         }
     }
 

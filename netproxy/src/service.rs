@@ -308,6 +308,10 @@ impl Service {
                     self.observed.mark_all_changed();
                     continue;
                 }
+                () = kernel.unanswered.due() => {
+                    kernel.delete_unanswered().await;
+                    continue;
+                }
                 _ = checks.tick() => {
                     kernel.resync(&self.observed).await;
                     service_health.sync().await;
@@ -364,6 +368,7 @@ struct KernelState<'a> {
     own: Vec<IpAddr>,
     /// Flows that could not be deleted yet.
     stale_flows: BTreeSet<Flow>,
+    unanswered: conntrack::Schedule,
     table: Table,
     netlink: Netlink,
     needs_full_sync: bool,
@@ -388,6 +393,7 @@ impl KernelState<'_> {
             offers,
             own: options.node_ips.clone(),
             stale_flows: BTreeSet::new(),
+            unanswered: conntrack::Schedule::default(),
             table,
             netlink: Netlink::default(),
             needs_full_sync: true,
@@ -432,6 +438,7 @@ impl KernelState<'_> {
             let state = observed.read();
             if pending.endpoint_changes > 0 || self.needs_full_sync {
                 self.hairpins = state.local_endpoints().collect();
+                self.unanswered.changed(Instant::now());
             }
             let ports = self.listeners.ports().clone();
             let name = &self.options.node_name;
@@ -535,6 +542,15 @@ impl KernelState<'_> {
         self.firewall.check().await;
         self.delete_stale_flows().await;
         self.sync_fallback(observed).await;
+    }
+
+    /// Deletes the TCP connections that wait for a removed endpoint.
+    async fn delete_unanswered(&mut self) {
+        let began = Instant::now();
+        let found = conntrack::find_stale(&self.table.tcp_endpoints(), &self.own).await;
+        self.stale_flows.extend(found.unwrap_or_default());
+        self.delete_stale_flows().await;
+        self.unanswered.done(began, Instant::now());
     }
 
     async fn delete_stale_flows(&mut self) {

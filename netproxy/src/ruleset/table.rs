@@ -22,8 +22,8 @@ type ElementId = (Map, Key);
 /// Most elements in one command of a transaction.
 const ELEMENTS_PER_COMMAND: usize = 500;
 
-/// A UDP flow that the kernel would keep sending to a removed endpoint. TCP connections end by
-/// themselves.
+/// A UDP flow that the kernel would keep sending to a removed endpoint, or TCP connections that it
+/// has not answered. Open connections end by themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flow {
     /// What the client sends to.
@@ -116,6 +116,19 @@ impl Table {
         let mut found: BTreeMap<Frontend, BTreeSet<Endpoint>> = BTreeMap::new();
         for route in all.filter(|route| route.frontend.protocol() == Protocol::Udp) {
             found.entry(route.frontend).or_default().extend(&route.serving);
+        }
+        found
+    }
+
+    /// The endpoints that get new connections, for each TCP frontend.
+    pub fn tcp_endpoints(&self) -> BTreeMap<Frontend, BTreeSet<Endpoint>> {
+        let all = self.services.values().flatten().map(|placed| &placed.route);
+        let mut found: BTreeMap<Frontend, BTreeSet<Endpoint>> = BTreeMap::new();
+        for route in all.filter(|route| route.frontend.protocol() == Protocol::Tcp) {
+            let known = found.entry(route.frontend).or_default();
+            if let Backend::Endpoints { endpoints, .. } = &route.backend {
+                known.extend(endpoints);
+            }
         }
         found
     }

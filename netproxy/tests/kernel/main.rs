@@ -14,6 +14,7 @@ mod world;
 
 use std::time::{Duration, Instant};
 
+use socket2::{Domain, Socket, Type};
 use world::{Answer, World, inside, tell};
 
 const WEB: &str = r#"{"clusterIPs": ["10.43.0.1"], "ports": [{"port": 80, "nodePort": 30080}]}"#;
@@ -192,6 +193,29 @@ fn udp_flow_moves_after_endpoint_removal() {
             world.miss("dns", &["10.42.0.4"]);
             world.restart();
             assert_eq!(flow.ask().unwrap().pod, "pod3", "{from}");
+        }
+    });
+}
+
+#[test]
+fn source_port_of_an_unanswered_connection_reaches_the_new_endpoint() {
+    inside("source_port_of_an_unanswered_connection_reaches_the_new_endpoint", || {
+        let mut world = World::new();
+        for (from, to) in [("pod1", CLUSTER_IP), ("outside", NODE_PORT)] {
+            let to: std::net::SocketAddr = to.parse().unwrap();
+            let connects = || {
+                world::within(from, || {
+                    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+                    socket.bind(&std::net::SocketAddr::from(([0, 0, 0, 0], 40_000)).into())?;
+                    socket.connect_timeout(&to.into(), Duration::from_millis(500))
+                })
+            };
+            world.apply("web", WEB, &["10.42.0.99"]);
+            assert!(connects().is_err(), "{from}: no pod has this address");
+            world.apply("web", WEB, &["10.42.0.3"]);
+            assert!(connects().is_err(), "{from}: the kernel remembers the endpoint");
+            world.delete_stale_flows();
+            connects().unwrap_or_else(|error| panic!("{from}: {error}"));
         }
     });
 }

@@ -170,11 +170,17 @@ impl World {
         let services: Vec<_> = self.objects.iter().map(routes).collect();
         let changes = self.change(services);
         self.commit(changes);
-        self.runtime.block_on(async {
-            let own = [[10, 99, 0, 11].into()];
-            let stale = conntrack::find_stale(&self.table.udp_endpoints(), &own).await;
-            conntrack::delete(stale.expect("conntrack is installed")).await.expect("it works");
-        });
+        self.delete_stale_flows();
+    }
+
+    /// Looks for flows and unanswered connections to removed endpoints.
+    pub(crate) fn delete_stale_flows(&self) {
+        for endpoints in [self.table.udp_endpoints(), self.table.tcp_endpoints()] {
+            self.runtime.block_on(async {
+                let stale = conntrack::find_stale(&endpoints, &[[10, 99, 0, 11].into()]).await;
+                conntrack::delete(stale.expect("conntrack is installed")).await.expect("it works");
+            });
+        }
     }
 
     /// Removes endpoints while the proxy does not run.
