@@ -21,7 +21,7 @@ use kontiki_access::{
     authz::{Authorizer, Mode},
     flowcontrol::FlowControl,
 };
-use kontiki_api::{Catalogue, user::UserInfo};
+use kontiki_api::{Catalogue, Status, user::UserInfo};
 use kontiki_base::{
     https::{self, Limits, Peer, RequestBody},
     open_files,
@@ -45,12 +45,13 @@ use crate::{
     conversion_webhooks::Converters,
     dial::Dialer,
     extension::Extension,
+    metrics::parts::Part,
     node_usage::NodeUsages,
     options::Options,
     pipeline,
     quota::Quotas,
     request_context::{RequestContext, Source},
-    response::{Body, BodyError},
+    response::{self, Body, BodyError},
     server_state::ServerState,
     storage::{Storage, backend::Backend},
     streams::Streams,
@@ -76,6 +77,8 @@ const BOOTSTRAP: TaskKind = TaskKind::vital("API bootstrap");
 /// Most connections, if the process may open that many files. Half of the files are left to the
 /// store, other ports and connections to kubelets.
 const CONNECTIONS_MAX: usize = 100_000;
+/// Connections to the port of a component.
+const SCRAPERS_MAX: usize = 64;
 
 /// An error while the API server starts.
 #[derive(Debug, thiserror::Error)]
@@ -243,7 +246,31 @@ impl ApiServer {
     /// Serves a listener until the tasks are stopped.
     pub fn serve(&self, listener: TcpListener, config: rustls::ServerConfig, tasks: &Tasks) {
         let limits = Limits::new(CONNECTION, open_files::share(2, CONNECTIONS_MAX));
+        self.listen(None, limits, listener, config, tasks);
+    }
+
+    /// Serves only health and, as `/metrics`, those of `/metrics/PART`: the port of a component.
+    pub fn serve_metrics(
+        &self,
+        part: &'static str,
+        listener: TcpListener,
+        config: rustls::ServerConfig,
+        tasks: &Tasks,
+    ) {
+        let limits = Limits::new(CONNECTION, SCRAPERS_MAX);
+        self.listen(Some(Part(part)), limits, listener, config, tasks);
+    }
+
+    fn listen(
+        &self,
+        part: Option<Part>,
+        limits: Limits,
+        listener: TcpListener,
+        config: rustls::ServerConfig,
+        tasks: &Tasks,
+    ) {
         let port = Port {
+            part,
             state: self.state.clone(),
             client_roots: self.client_roots.clone(),
             gateway: self.gateway.clone(),
@@ -261,6 +288,8 @@ fn inflight_limit(number: usize) -> Option<Arc<Semaphore>> {
 
 /// The HTTPS port of the API.
 struct Port {
+    /// The component whose metrics it serves in place of the API.
+    part: Option<Part>,
     state: Arc<ServerState>,
     client_roots: Trust,
     gateway: Arc<OnceLock<Box<dyn Gateway>>>,
@@ -314,7 +343,13 @@ impl https::Serve for Port {
         connection: Arc<Connection>,
         mut request: Request<RequestBody>,
     ) -> Response<Self::Body> {
-        if let Some(gateway) = self.gateway.get().filter(|gateway| gateway.serves(&request)) {
+        if let Some(part) = self.part {
+            if !matches!(request.uri().path(), "/metrics" | "/healthz" | "/livez" | "/readyz") {
+                return response::status(&Status::no_such_resource()).map(Either::Left);
+            }
+            request.extensions_mut().insert(part);
+        } else if let Some(gateway) = self.gateway.get().filter(|gateway| gateway.serves(&request))
+        {
             let caller = Caller::new(self.clone(), connection);
             return gateway.call(caller, request).await.map(Either::Right);
         }

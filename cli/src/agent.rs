@@ -31,6 +31,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     enroll::check_arguments(&config)?;
     preflight::check(&config)?;
     let folder = DataFolder::open(&config.data_dir)?;
+    crate::metrics_ports::of_node(&config, &tasks)?;
     let enrolling = enroll::enroll(&config, &folder);
     let Some(mut node) = signals.unless_stopped(&tasks, enrolling).await? else { return Ok(()) };
     let servers = ServerList::new(node.state.servers.clone());

@@ -247,6 +247,11 @@ pub(crate) struct CommonSettings {
     #[arg(long, env = "KONTIKI_KUBELET_PORT", value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) kubelet_port: Option<u16>,
+    /// Also serve metrics on this address, at the ports 2381, 10249, 10257 and 10259 of etcd and
+    /// Kubernetes; the first two need no credentials [default: off]
+    #[arg(long, env = "KONTIKI_METRICS_BIND_ADDRESS", value_name = "IP")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) metrics_bind_address: Option<IpAddr>,
     /// Socket of a containerd that runs already [default: one is started]
     #[arg(long, env = "KONTIKI_CONTAINER_RUNTIME_ENDPOINT", value_name = "SOCKET")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -325,6 +330,7 @@ pub(crate) struct Common {
     pub(crate) node_name: String,
     pub(crate) node_ip: Option<NodeIp>,
     pub(crate) kubelet_port: u16,
+    pub(crate) metrics_bind_address: Option<IpAddr>,
     pub(crate) container_runtime_endpoint: Option<String>,
     pub(crate) cni_bin_dir: Option<PathBuf>,
     pub(crate) pod_logs_dir: Option<PathBuf>,
@@ -428,6 +434,7 @@ impl Common {
             node_name,
             node_ip: settings.node_ip,
             kubelet_port: settings.kubelet_port.unwrap_or(10250),
+            metrics_bind_address: settings.metrics_bind_address,
             container_runtime_endpoint: settings.container_runtime_endpoint,
             cni_bin_dir: settings.cni_bin_dir,
             pod_logs_dir: settings.pod_logs_dir,

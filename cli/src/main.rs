@@ -11,6 +11,7 @@ mod explanation;
 mod files;
 mod join;
 mod kubeconfig;
+mod metrics_ports;
 mod node_record;
 mod output;
 mod pki;

@@ -49,6 +49,7 @@ use crate::{
         state::{DataFolder, Origin},
         wire,
     },
+    metrics_ports,
     pki::ServerIdentities,
     servers,
     signals::Signals,
@@ -64,6 +65,10 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     let mut signals = Signals::listen()?;
     let folder = DataFolder::open(&config.common.data_dir)?;
     crate::pki::Folder::of(&folder.path).sync()?;
+    metrics_ports::of_store(&config.common, &tasks)?;
+    if config.with_agent {
+        metrics_ports::of_node(&config.common, &tasks)?;
+    }
     let Some(prepared) =
         signals.unless_stopped(&tasks, bootstrap::prepare(&config, &folder)).await?
     else {
@@ -123,6 +128,7 @@ impl Running {
         let component_tasks = tasks.child();
         let tasks = &component_tasks;
         services::start(&services::Parts { config, prepared, base: &base, api: &api, tasks })?;
+        metrics_ports::of_components(&config.common, &api, &tls, &base.api_tasks)?;
         api.serve(listener, tls, &base.api_tasks);
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;

@@ -2,6 +2,7 @@
 //! balancers for services ([`services`]).
 
 mod http;
+pub mod metrics;
 pub mod services;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -18,20 +19,6 @@ use tokio::time::Instant;
 use self::http::HealthResponse;
 use crate::metrics::METRICS;
 
-/// What everyone may read. The process also has metrics of the kubelet, the API and the store.
-const PUBLIC_METRICS: [&str; 11] = [
-    "coredns_",
-    "go_",
-    "kontiki_announced_",
-    "kontiki_client_",
-    "kontiki_ingress_",
-    "kontiki_network_",
-    "kubeproxy_",
-    "kubernetes_",
-    "nginx_ingress_",
-    "process_",
-    "rest_client_",
-];
 /// How long to wait before listening is retried, as in kube-proxy.
 const LISTEN_RETRY: Duration = Duration::from_secs(5);
 
@@ -102,14 +89,10 @@ impl Health {
             "/healthz" if is_healthy => (StatusCode::OK, text),
             "/healthz" => (StatusCode::SERVICE_UNAVAILABLE, text),
             "/livez" => (StatusCode::OK, text),
-            "/metrics" => {
-                (StatusCode::OK, kontiki_base::telemetry::metrics_text_of(&PUBLIC_METRICS))
-            }
+            "/metrics" => return metrics::response(metrics::OF_PROXY),
             _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
         };
-        let kind =
-            if path == "/metrics" { "text/plain; version=0.0.4" } else { "application/json" };
-        http::response(status, kind, text)
+        http::response(status, "application/json", text)
     }
 }
 

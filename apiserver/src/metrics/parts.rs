@@ -32,6 +32,10 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("apiserver", &["aggregator_", "apiextensions_", "apiserver_", "authentication_", "kontiki_"]),
 ];
 
+/// On a request: it has come by the port of this part, where `/metrics` has only its metrics.
+#[derive(Clone, Copy)]
+pub(crate) struct Part(pub(crate) &'static str);
+
 /// Whether `/metrics/NAME` exists.
 pub(crate) fn is_part(name: &str) -> bool {
     matches!(name, "apiserver" | "controllers" | "scheduler" | "store")

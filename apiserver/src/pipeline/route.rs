@@ -158,7 +158,10 @@ async fn serve_fixed_path(
             Ok(health::serve(state, context, parts[0], rest).await)
         }
         ["version"] => Ok(discovery::version()),
-        ["metrics"] => scrape(state, context, None),
+        ["metrics"] => {
+            let part = context.parts.extensions.get::<metrics::parts::Part>();
+            scrape(state, context, part.map(|part| part.0))
+        }
         ["metrics", part] if metrics::parts::is_part(part) => scrape(state, context, Some(part)),
         ["debug", "api_priority_and_fairness", name] => {
             let text = state.flow_control.as_ref().and_then(|control| control.dump(name));

@@ -64,6 +64,7 @@ async fn run(cluster: &Cluster) -> Result<()> {
         until("the leader has moved", move_leader).await?;
         until("only the leader reports", async || reports(cluster, &prometheus, leader)).await?;
     }
+    ports_of_components_have_their_own_metrics(cluster)?;
     hung_scrapes_are_ended(cluster).await?;
     until("all targets are still up", all_up).await?;
     access_follows_rbac(cluster, &prometheus).await
@@ -77,6 +78,28 @@ fn reports(cluster: &Cluster, prometheus: &Prometheus, leader: &str) -> Result<(
     ensure!(instances == [&expected], "{instances:?} report");
     let nodes = prometheus.query(r#"kube_node_info{instance=""}"#)?;
     ensure!(nodes.len() == 2, "{nodes:?}");
+    Ok(())
+}
+
+fn ports_of_components_have_their_own_metrics(cluster: &Cluster) -> Result<()> {
+    const ADMIN: &str =
+        "--cert /var/lib/kontiki/pki/admin.crt --key /var/lib/kontiki/pki/admin.key";
+    let host = cluster.lab().host(SERVERS[2])?;
+    for (url, credentials, expected) in [
+        ("http://HOST:2381/metrics", "", "\netcd_server_has_leader 1"),
+        ("http://HOST:10249/metrics", "", "\nkubeproxy_sync_"),
+        ("http://HOST:10256/metrics", "", "\nkubeproxy_sync_"),
+        ("https://HOST:10257/metrics", ADMIN, "\nworkqueue_depth"),
+        ("https://HOST:10259/metrics", ADMIN, "\nscheduler_"),
+        ("https://HOST:10259/metrics", "", r#""code":403"#),
+        ("https://HOST:10259/api/v1/pods", ADMIN, r#""code":404"#),
+    ] {
+        let url = url.replace("HOST", &host.address().to_string());
+        let command =
+            format!("curl -s --noproxy * --cacert /var/lib/kontiki/pki/ca.crt {credentials} {url}");
+        let text = host.run(&Vec::from_iter(command.split_whitespace()))?;
+        ensure!(text.contains(expected) && !text.contains("\napiserver_"), "{url}: {text}");
+    }
     Ok(())
 }
 
@@ -119,7 +142,7 @@ async fn start_cluster(cluster: &Cluster) -> Result<()> {
     let first = cluster.lab().host(SERVERS[0])?.address();
     for (name, command, token) in [
         (SERVERS[1], "server --no-agent", &for_servers),
-        (SERVERS[2], "server", &for_servers),
+        (SERVERS[2], "server --metrics-bind-address=0.0.0.0", &for_servers),
         (WORKER, "agent", &for_agents),
     ] {
         let (token, cgroup) = (token.trim(), cluster.lab().host(name)?.pods_cgroup());

@@ -1,0 +1,46 @@
+//! Metrics over plain HTTP.
+
+use hyper::StatusCode;
+use kontiki_base::{
+    tasks::{TaskKind, Tasks},
+    telemetry,
+};
+use tokio::net::TcpListener;
+
+use super::http::{self, HealthResponse};
+
+/// What everyone may read of a node. Its process also has metrics of the kubelet, and maybe of the
+/// API and the store.
+pub const OF_PROXY: &[&str] = &[
+    "coredns_",
+    "go_",
+    "kontiki_announced_",
+    "kontiki_client_",
+    "kontiki_ingress_",
+    "kontiki_network_",
+    "kubeproxy_",
+    "kubernetes_",
+    "nginx_ingress_",
+    "process_",
+    "rest_client_",
+];
+
+/// Serves `/metrics` with the names that begin with one of `prefixes`, until the tasks are stopped.
+pub fn serve(listener: TcpListener, prefixes: &'static [&'static str], tasks: &Tasks) {
+    let (group, shutdown) = (tasks.clone(), tasks.shutdown());
+    tasks.spawn_infallible(TaskKind::logged("metrics port"), async move {
+        let serve = http::serve(&listener, &group, move |path| match path {
+            "/metrics" => response(prefixes),
+            _ => http::response(StatusCode::NOT_FOUND, "text/plain", "404 page not found\n".into()),
+        });
+        shutdown.run_until_cancelled(serve).await;
+    });
+}
+
+pub(super) fn response(prefixes: &[&str]) -> HealthResponse {
+    http::response(
+        StatusCode::OK,
+        "text/plain; version=0.0.4",
+        telemetry::metrics_text_of(prefixes),
+    )
+}
