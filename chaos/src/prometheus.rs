@@ -53,7 +53,7 @@ impl Sample {
 /// The files of a Prometheus, and its API.
 #[derive(Debug)]
 pub struct Prometheus {
-    program: PathBuf,
+    options: Options,
     folder: PathBuf,
     network: Network,
 }
@@ -79,7 +79,7 @@ impl Prometheus {
             text = text.replace("http_sd", "# http_sd").replace("# kubernetes_sd", "kubernetes_sd");
         }
         fs::write(folder.join("prometheus.yml"), text)?;
-        Ok(Prometheus { program: options.program.clone(), folder, network: lab.lan().network()? })
+        Ok(Prometheus { options: options.clone(), folder, network: lab.lan().network()? })
     }
 
     /// The folder from which it reads rules when it starts.
@@ -89,11 +89,13 @@ impl Prometheus {
 
     /// Starts it, with the data of earlier runs.
     pub fn start(&self, lab: &Lab) -> Result<Daemon> {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.options.program);
         let folder = self.folder.display();
         command.args([
             format!("--config.file={folder}/prometheus.yml"),
             format!("--storage.tsdb.path={folder}/data"),
+            // Otherwise the targets from before a restart would seem to exist for five minutes.
+            format!("--query.lookback-delta={}s", 12 * self.options.interval_seconds),
             format!("--web.listen-address={ADDRESS}"),
         ]);
         lab.lan().spawn("prometheus", &mut command).context("is the package prometheus installed?")
