@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     /// TYPE NAME or TYPE/NAME
     #[arg(required = true, value_name = "OBJECT")]
     object: Vec<String>,
-    /// Tell who has changed a field and when, such as spec.replicas or spec.containers[0].image
+    /// Tell who has changed a field and when, such as `spec.replicas` or `spec.containers[0].image`
     #[arg(long, value_name = "PATH")]
     field: Option<FieldPath>,
     /// List the recent changes of all fields

@@ -16,9 +16,16 @@ pub(super) const FAULT: Fault = Fault {
     inject,
 };
 
+const SOCKET: &str = "/var/lib/kontiki/kubelet/containerd/containerd.sock";
+
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     fault.repeat(|fault| {
         processes::signal(fault, "containerd", "KILL")?;
         fault.testbed.sleep(Duration::from_millis(500))
+    })?;
+    // Running pods do not show that it is still down, and the next fault would prolong this one.
+    let version = ["ctr", "-a", SOCKET, "--connect-timeout=2s", "version"];
+    fault.hosts.iter().try_for_each(|host| {
+        fault.testbed.until("containerd to respond", || fault.testbed.run(host, &version).map(drop))
     })
 }
