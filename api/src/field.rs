@@ -24,19 +24,30 @@ impl Path {
     /// The path of a field in this one.
     #[must_use]
     pub fn child(&self, name: &str) -> Path {
-        if self.0.is_empty() { Path::new(name) } else { Path(format!("{}.{name}", self.0)) }
+        if self.0.is_empty() { Path::new(name) } else { self.followed_by([".", name, ""]) }
     }
 
     /// The path of a list item in this one.
     #[must_use]
     pub fn index(&self, index: usize) -> Path {
-        Path(format!("{}[{index}]", self.0))
+        self.key(itoa::Buffer::new().format(index))
     }
 
     /// The path of a map entry in this one.
     #[must_use]
     pub fn key(&self, key: &str) -> Path {
-        Path(format!("{}[{key}]", self.0))
+        self.followed_by(["[", key, "]"])
+    }
+
+    /// Validation makes a path for every field that it reads, so this allocates only once.
+    #[inline]
+    fn followed_by(&self, [before, name, after]: [&str; 3]) -> Path {
+        let mut path = String::with_capacity(self.0.len() + name.len() + 2);
+        path.push_str(&self.0);
+        path.push_str(before);
+        path.push_str(name);
+        path.push_str(after);
+        Path(path)
     }
 
     /// The path as text.

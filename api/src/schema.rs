@@ -23,6 +23,9 @@ pub(crate) use normalize::is_zero;
 pub use normalize::{UnmarshalError, unknown_field};
 pub use presence::Presence;
 
+/// Up to this many fields, a scan finds one faster than a binary search.
+const SCANNED_FIELDS_MAX: usize = 64;
+
 /// A type in the graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TypeId(usize);
@@ -106,6 +109,10 @@ impl Type {
 
     /// The index of a field.
     pub fn index_of(&self, name: &str) -> Option<usize> {
+        // Most names differ in length, which a test for equality sees without reading them.
+        if self.fields.len() <= SCANNED_FIELDS_MAX {
+            return self.fields.iter().position(|field| field.name == name);
+        }
         self.fields.binary_search_by(|field| field.name.as_str().cmp(name)).ok()
     }
 

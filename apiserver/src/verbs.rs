@@ -51,15 +51,16 @@ pub async fn serve(
         context.parts.headers.insert(http::header::ACCEPT, rest);
     }
     let subresource = update::Subresource::of(&context.info.subresource);
+    // Boxed, so that a request allocates and moves only the state of its own verb.
     match context.info.verb {
-        "get" => get::serve(state, context).await,
-        "list" => list::serve(state, context).await,
-        "watch" => watch::serve(state, context).await,
-        "create" => create::serve(state, context).await,
-        "update" => update::serve(state, context, subresource).await,
-        "patch" => patch::serve(state, context, subresource).await,
-        "delete" => delete::serve(state, context).await,
-        "deletecollection" => delete_collection::serve(state, context).await,
+        "get" => Box::pin(get::serve(state, context)).await,
+        "list" => Box::pin(list::serve(state, context)).await,
+        "watch" => Box::pin(watch::serve(state, context)).await,
+        "create" => Box::pin(create::serve(state, context)).await,
+        "update" => Box::pin(update::serve(state, context, subresource)).await,
+        "patch" => Box::pin(patch::serve(state, context, subresource)).await,
+        "delete" => Box::pin(delete::serve(state, context)).await,
+        "deletecollection" => Box::pin(delete_collection::serve(state, context)).await,
         _ => Err(method_not_allowed()),
     }
 }

@@ -33,9 +33,6 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts of a write that is refused temporarily (429, or a namespace without its service account).
 const ATTEMPTS_MAX: u32 = 50;
 
-/// How long servers with all objects idle before their memory is read again.
-const IDLE: Duration = Duration::from_secs(15);
-
 /// Numbers of clients, objects and requests.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ApiArgs {
@@ -63,6 +60,9 @@ pub struct ApiArgs {
     /// Writes that the watchers see
     #[arg(long, default_value_t = 1_000)]
     pub watched_writes: usize,
+    /// Seconds that servers idle with all objects before their memory is read again
+    #[arg(long, default_value_t = 15)]
+    pub rest: u64,
     /// Compare applies, gets, lists and watches of pods over gRPC with JSON over HTTP instead
     #[arg(long)]
     pub grpc: bool,
@@ -131,7 +131,7 @@ async fn measure(
     watches(target, args, run, clients, report, tasks).await?;
     if !args.pids.is_empty() {
         servers::memory(report, "end", &args.pids)?;
-        tokio::time::sleep(IDLE).await;
+        tokio::time::sleep(Duration::from_secs(args.rest)).await;
         servers::memory(report, "rested", &args.pids)?;
     }
     Ok(())
@@ -225,11 +225,11 @@ async fn watches(
 async fn collect(mut watch: Watch, expected: usize) -> Vec<(String, Instant)> {
     let mut seen = Vec::with_capacity(expected);
     while seen.len() < expected {
-        let next = tokio::time::timeout(WATCH_TIMEOUT, watch.next_json()).await;
-        let Ok(Ok(Some((when, event)))) = next else { break };
-        let name = event["object"]["metadata"]["name"].as_str().unwrap_or_default();
-        if event["type"] == "ADDED" && name.starts_with("watched-") {
-            seen.push((name.to_owned(), when));
+        let next = tokio::time::timeout(WATCH_TIMEOUT, watch.next_fields(["type", "name"])).await;
+        let Ok(Ok(Some((when, [kind, name])))) = next else { break };
+        let name = name.unwrap_or_default();
+        if kind.as_deref() == Some("ADDED") && name.starts_with("watched-") {
+            seen.push((name, when));
         }
     }
     seen

@@ -183,18 +183,13 @@ fn add_figures(
 async fn until_bound(mut watch: Watch, pods: usize) -> Result<HashMap<String, (Instant, String)>> {
     let mut bound: HashMap<String, (Instant, String)> = HashMap::with_capacity(pods);
     while bound.len() < pods {
-        let next = tokio::time::timeout(STALL_MAX, watch.next_json());
+        let next = tokio::time::timeout(STALL_MAX, watch.next_fields(["name", "nodeName"]));
         let Ok(event) = next.await else {
             bail!("no pod was scheduled for {STALL_MAX:?}: {} of {pods} are", bound.len())
         };
         let Some((when, event)) = event? else { bail!("the watch ended at {}", bound.len()) };
-        if event["type"] == "ERROR" {
-            bail!("the watch failed: {}", event["object"]);
-        }
-        let object = &event["object"];
-        let (name, node) = (&object["metadata"]["name"], &object["spec"]["nodeName"]);
-        if let (Some(name), Some(node)) = (name.as_str(), node.as_str()) {
-            bound.entry(name.to_owned()).or_insert_with(|| (when, node.to_owned()));
+        if let [Some(name), Some(node)] = event {
+            bound.entry(name).or_insert((when, node));
         }
     }
     Ok(bound)

@@ -33,7 +33,7 @@ impl Watch {
     pub async fn next(&mut self) -> Result<Option<(Instant, BytesMut)>> {
         loop {
             let fresh = &self.buffer[self.searched..];
-            if let Some(offset) = fresh.iter().position(|byte| *byte == b'\n') {
+            if let Some(offset) = memchr::memchr(b'\n', fresh) {
                 let line = self.buffer.split_to(self.searched + offset + 1);
                 self.searched = 0;
                 return Ok(Some((Instant::now(), line)));
@@ -50,11 +50,44 @@ impl Watch {
         }
     }
 
+    /// The first text of each of these fields in the next event. Parsing whole events would cost the
+    /// generator more than the server spends on them, and both share the same cores.
+    pub async fn next_fields<const N: usize>(
+        &mut self,
+        fields: [&str; N],
+    ) -> Result<Option<(Instant, [Option<String>; N])>> {
+        let Some((when, line)) = self.next().await? else { return Ok(None) };
+        if first_text(&line, "type").as_deref() == Some("ERROR") {
+            bail!("the watch failed: {}", String::from_utf8_lossy(&line));
+        }
+        Ok(Some((when, fields.map(|field| first_text(&line, field)))))
+    }
+
     /// The next event as JSON.
     pub async fn next_json(&mut self) -> Result<Option<(Instant, Value)>> {
         match self.next().await? {
             None => Ok(None),
             Some((when, line)) => Ok(Some((when, serde_json::from_slice(&line)?))),
         }
+    }
+}
+
+/// The first value of a field in compact JSON, at any depth, if it is text without escapes.
+fn first_text(json: &[u8], field: &str) -> Option<String> {
+    let key = ["\"", field, "\":\""].concat();
+    let rest = &json[memchr::memmem::find(json, key.as_bytes())? + key.len()..];
+    String::from_utf8(rest[..memchr::memchr(b'"', rest)?].to_vec()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_text_is_not_confused_by_similar_fields() {
+        let line = br#"{"type":"ADDED","object":{"metadata":{"generateName":"g","name":"a",
+            "managedFields":[{"f:nodeName":{}}]},"spec":{"containers":[{"name":"b"}]}}}"#;
+        let found = ["type", "name", "nodeName"].map(|field| first_text(line, field));
+        assert_eq!(found, [Some("ADDED".to_owned()), Some("a".to_owned()), None]);
     }
 }

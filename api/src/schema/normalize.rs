@@ -1,7 +1,5 @@
 //! Decodes and encodes a value like the Go types of Kubernetes.
 
-use std::fmt::Write;
-
 use base64::{
     DecodeError, Engine, alphabet,
     engine::{GeneralPurpose, GeneralPurposeConfig},
@@ -38,8 +36,8 @@ impl Schema {
     ) -> Result<(Value, Vec<String>), UnmarshalError> {
         let mut normalizer = Normalizer {
             schema: self,
-            path: String::new(),
-            fields: Vec::new(),
+            path: String::with_capacity(128),
+            fields: Vec::with_capacity(8),
             unknown: Vec::new(),
         };
         let Value::Object(map) = value else {
@@ -48,8 +46,8 @@ impl Schema {
         let mut object = normalizer.structure(map, type_id)?;
         // `apiVersion`, `kind` and `metadata` come first.
         for key in ["metadata", "apiVersion", "kind"] {
-            if let Some(value) = object.shift_remove(key) {
-                object.shift_insert(0, key.to_owned(), value);
+            if let Some((key, value)) = object.shift_remove_entry(key) {
+                object.shift_insert(0, key, value);
             }
         }
         Ok((Value::Object(object), normalizer.unknown))
@@ -203,7 +201,7 @@ impl<'a> Normalizer<'a> {
         let mut normalized = Vec::with_capacity(items.len());
         for (index, item) in items.into_iter().enumerate() {
             let length = self.path.len();
-            let _ = write!(self.path, "[{index}]");
+            self.path.extend(["[", itoa::Buffer::new().format(index), "]"]);
             normalized.push(self.value(item, inner, parent)?);
             self.path.truncate(length);
         }

@@ -114,7 +114,7 @@ pub(super) fn serve<'a>(
         )
         .filter(|_| context.info.is_resource)
         {
-            return reviews::serve(state, context, review).await.map(Flow::Respond);
+            return Box::pin(reviews::serve(state, context, review)).await.map(Flow::Respond);
         }
         if context.info.is_resource {
             if let Some(warning) = context.resource()?.row.deprecation_warning.clone() {
@@ -126,7 +126,7 @@ pub(super) fn serve<'a>(
             };
             return response.map(Flow::Respond);
         }
-        serve_fixed_path(state, context).await.map(Flow::Respond)
+        Box::pin(serve_fixed_path(state, context)).await.map(Flow::Respond)
     }
     .boxed()
 }

@@ -72,7 +72,7 @@ pub fn seal(object: &Value) -> Vec<u8> {
 pub fn seal_as(object: &Value, form: &str) -> Vec<u8> {
     let empty = Map::new();
     let map = object.as_object().unwrap_or(&empty);
-    let mut out = Vec::with_capacity(1024);
+    let mut out = Vec::with_capacity(4096);
     out.extend_from_slice(MAGIC);
     out.push(PLAIN);
     out.extend_from_slice(&SCHEMA_EPOCH.to_be_bytes());
@@ -179,12 +179,9 @@ impl Envelope {
 
 /// Writes `"resourceVersion":"N",` into `json` at `slot`.
 pub fn splice(json: &[u8], slot: usize, revision: Revision) -> Bytes {
-    let text = format!("\"resourceVersion\":\"{revision}\",");
-    let mut out = Vec::with_capacity(json.len() + text.len());
-    out.extend_from_slice(&json[..slot]);
-    out.extend_from_slice(text.as_bytes());
-    out.extend_from_slice(&json[slot..]);
-    out.into()
+    let mut digits = itoa::Buffer::new();
+    let digits = digits.format(revision.0).as_bytes();
+    [&json[..slot], b"\"resourceVersion\":\"", digits, b"\",", &json[slot..]].concat().into()
 }
 
 #[cfg(test)]

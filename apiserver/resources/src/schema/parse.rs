@@ -17,7 +17,7 @@ pub(super) struct Parsed {
 
 /// Parses a JSON document.
 pub(super) fn parse(body: &[u8]) -> Result<Parsed, String> {
-    let (mut path, mut duplicates) = (String::new(), Vec::new());
+    let (mut path, mut duplicates) = (String::with_capacity(128), Vec::new());
     let mut deserializer = serde_json::Deserializer::from_slice(body);
     let seed = ValueVisitor { path: &mut path, duplicates: &mut duplicates };
     let value = seed.deserialize(&mut deserializer).map_err(|error| error_message(&error))?;
@@ -82,7 +82,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
         let mut list = Vec::new();
         let length = self.path.len();
         loop {
-            write!(self.path, "[{}]", list.len()).map_err(de::Error::custom)?;
+            self.path.extend(["[", itoa::Buffer::new().format(list.len()), "]"]);
             let seed = ValueVisitor { path: self.path, duplicates: self.duplicates };
             let next = items.next_element_seed(seed)?;
             self.path.truncate(length);
