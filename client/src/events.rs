@@ -25,12 +25,13 @@ use tokio::{sync::mpsc, time::Instant};
 
 use crate::{Client, ObjectKey, Patch};
 
-/// Number of tasks that write. The store commits concurrent writes together.
-const WRITERS: usize = 8;
+/// Number of tasks that write. Each gets one Event into a batch of the store, and a busy store makes
+/// few, large batches.
+const WRITERS: usize = 32;
 /// Events queued for one task; more are dropped.
-const QUEUE_MAX: usize = 500;
+const QUEUE_MAX: usize = 128;
 /// Events that one task remembers in order to count them.
-const KNOWN_MAX: usize = 512;
+const KNOWN_MAX: usize = 128;
 /// Events of one object that are written without a limit.
 const BURST: f64 = 25.0;
 /// The limit of an object is raised by one Event in this time.
@@ -251,13 +252,16 @@ impl Known {
 #[derive(Default)]
 struct Limits {
     buckets: HashMap<ObjectKey, (f64, Instant)>,
+    /// How many were left when full ones were last removed.
+    kept: usize,
 }
 
 impl Limits {
     fn allow(&mut self, regarding: &Regarding, now: Instant) -> bool {
-        if self.buckets.len() > KNOWN_MAX {
+        if self.buckets.len() > KNOWN_MAX.max(2 * self.kept) {
             // A full bucket is the same as none.
             self.buckets.retain(|_, (tokens, since)| refilled(*tokens, *since, now) < BURST);
+            self.kept = self.buckets.len();
         }
         let bucket = self.buckets.entry(regarding.key.clone()).or_insert((BURST, now));
         let tokens = refilled(bucket.0, bucket.1, now);
@@ -299,6 +303,17 @@ mod tests {
         assert_eq!(known.increase_count(&occurrence("x")).unwrap().1, 2);
         assert_eq!(known.increase_count(&occurrence("x")).unwrap().1, 3);
         assert_eq!(known.increase_count(&occurrence("y")), None);
+    }
+
+    #[test]
+    fn refilled_buckets_are_forgotten() {
+        let (mut limits, start) = (Limits::default(), Instant::now());
+        let mut regarding = occurrence("x").regarding;
+        for second in 0..10_000 {
+            regarding.key.name = second.to_string();
+            assert!(limits.allow(&regarding, start + Duration::from_secs(second)));
+            assert!(limits.buckets.len() as u64 <= 2 * REFILL.as_secs() + 2);
+        }
     }
 
     #[test]
