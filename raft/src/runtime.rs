@@ -6,7 +6,7 @@ use std::io;
 
 use futures::{StreamExt, stream::BoxStream};
 use tokio::{
-    runtime::{Handle, RuntimeFlavor},
+    runtime::{Handle, RuntimeFlavor, RuntimeMetrics},
     sync::mpsc,
     task::JoinError,
 };
@@ -22,6 +22,24 @@ const RAFT_NICE: i32 = -10;
 pub(crate) type AsyncRuntime = openraft::impls::TokioRuntime;
 #[cfg(test)]
 pub(crate) type AsyncRuntime = crate::sim::SimRuntime;
+
+/// The runtime of the store's callers, if Raft has one of its own.
+pub(crate) struct CallerRuntime(Option<RuntimeMetrics>);
+
+impl CallerRuntime {
+    pub(crate) fn new(runtime: Option<Handle>) -> CallerRuntime {
+        CallerRuntime(runtime.map(|runtime| runtime.metrics()))
+    }
+
+    /// Whether none of its threads is idle.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.0.as_ref().is_some_and(|metrics| {
+            // The count is odd while a thread is parked.
+            let is_busy = |thread| metrics.worker_park_unpark_count(thread).is_multiple_of(2);
+            (0..metrics.num_workers()).all(is_busy)
+        })
+    }
+}
 
 /// Runs blocking work on a thread for that purpose.
 pub(crate) async fn blocking<T, F>(work: F) -> Result<T, JoinError>
@@ -76,5 +94,36 @@ pub(crate) fn raise_thread_priority() {
     let thread = rustix::thread::gettid();
     if let Err(error) = rustix::process::setpriority_process(Some(thread), RAFT_NICE) {
         tracing::debug!("cannot raise the priority of Raft's threads: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Barrier};
+
+    use super::*;
+
+    #[test]
+    fn runtime_is_saturated_only_while_all_threads_work() {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        let callers = CallerRuntime::new(Some(runtime.handle().clone()));
+        let until = |saturated| {
+            while callers.is_saturated() != saturated {
+                std::thread::yield_now();
+            }
+        };
+        let released = Arc::new(Barrier::new(3));
+        for is_last in [false, true] {
+            until(false);
+            let (started, released) = (Arc::new(Barrier::new(2)), released.clone());
+            let starting = started.clone();
+            runtime.spawn(async move { [starting.wait(), released.wait()] });
+            started.wait();
+            until(is_last);
+        }
+        released.wait();
+        until(false);
+        assert!(!CallerRuntime::new(None).is_saturated());
     }
 }

@@ -16,6 +16,11 @@
 //! callers would split into many small batches. So with several concurrent callers, a batch waits
 //! for a moment until most of the recent callers are back, like PostgreSQL with `commit_delay` and
 //! `commit_siblings`.
+//!
+//! Callers that need much CPU between their proposals, as the API server does, come back more slowly
+//! than that. While they keep all their threads busy, replies would only queue up behind them, and
+//! every batch takes CPU from them. So a batch waits on as long as they are busy and more proposals
+//! arrive.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,13 +28,14 @@ use futures::{StreamExt, stream::BoxStream};
 use kontiki_base::CancellationToken;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{Inner, propose::not_written};
 use crate::{
     command::{Proposal, Reply},
     peer::Attempt,
+    runtime::CallerRuntime,
 };
 
 /// Messages of callers that may wait for the next batch.
@@ -41,6 +47,12 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 const WAIT_CALLERS_MIN: usize = 8;
 /// How long a batch waits for callers: the shortest time of a timer.
 const WAIT_MAX: Duration = Duration::from_millis(1);
+/// With fewer concurrent callers, it is other work that keeps their threads busy.
+const BUSY_CALLERS_MIN: usize = 4;
+/// How long a batch waits for callers whose threads are all busy.
+const BUSY_WAIT_MAX: Duration = Duration::from_millis(8);
+/// How often it looks at them: at the next tick of the timer.
+const BUSY_LOOK_EVERY: Duration = Duration::from_micros(100);
 
 /// A proposal and the channel for its reply.
 pub(super) struct PendingProposal {
@@ -67,7 +79,12 @@ pub(super) fn queue() -> (ProposalSender, ProposalQueue) {
 }
 
 /// Proposes queued proposals until `shutdown`.
-pub(super) async fn run(inner: Arc<Inner>, queue: ProposalQueue, shutdown: CancellationToken) {
+pub(super) async fn run(
+    inner: Arc<Inner>,
+    queue: ProposalQueue,
+    callers: CallerRuntime,
+    shutdown: CancellationToken,
+) {
     let write = |proposals: Vec<Proposal>| {
         let inner = inner.clone();
         async move {
@@ -82,13 +99,16 @@ pub(super) async fn run(inner: Arc<Inner>, queue: ProposalQueue, shutdown: Cance
     };
     tokio::select! { biased;
         () = shutdown.cancelled() => {}
-        () = batch(queue, write) => {}
+        () = batch(queue, write, || callers.is_saturated()) => {}
     }
 }
 
 /// Writes queued proposals in batches; ends when all senders are dropped.
-async fn batch<W>(mut queue: ProposalQueue, write: impl Fn(Vec<Proposal>) -> W)
-where
+async fn batch<W>(
+    mut queue: ProposalQueue,
+    write: impl Fn(Vec<Proposal>) -> W,
+    is_saturated: impl Fn() -> bool,
+) where
     W: Future<Output = Option<BoxStream<'static, Attempt<Reply>>>>,
 {
     let mut window = GroupCommitWindow::default();
@@ -102,6 +122,7 @@ where
             batch.add(first);
             batch.gather(&mut queue);
         }
+        window.wait_while_busy(&mut batch, &mut queue, &is_saturated).await;
         window.wait_for_more(&mut batch, &mut queue).await;
         answered = batch.pending.len();
         propose(batch.pending, &write).await;
@@ -154,6 +175,28 @@ impl GroupCommitWindow {
         if self.callers < WAIT_CALLERS_MIN { 1 } else { self.callers * 3 / 5 }
     }
 
+    /// Lets a batch grow while its callers keep all their threads busy.
+    async fn wait_while_busy(
+        &self,
+        batch: &mut Batch,
+        queue: &mut ProposalQueue,
+        is_saturated: impl Fn() -> bool,
+    ) {
+        if self.callers < BUSY_CALLERS_MIN {
+            return;
+        }
+        let deadline = Instant::now() + BUSY_WAIT_MAX;
+        while !batch.is_full() && Instant::now() < deadline && is_saturated() {
+            let before = batch.pending.len();
+            // Waiting for the queue instead would wake this thread for every proposal.
+            sleep(BUSY_LOOK_EVERY).await;
+            batch.gather(queue);
+            if batch.pending.len() == before {
+                return;
+            }
+        }
+    }
+
     /// Lets a batch wait for more callers if they are likely to come.
     async fn wait_for_more(&mut self, batch: &mut Batch, queue: &mut ProposalQueue) {
         let deadline = Instant::now() + WAIT_MAX;
@@ -192,130 +235,4 @@ where
 }
 
 #[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-    use parking_lot::Mutex;
-
-    use super::*;
-
-    fn proposal(name: &str) -> (PendingProposal, ReplyReceiver) {
-        PendingProposal::new(Proposal(name.to_owned().into()))
-    }
-
-    /// A written batch, and the channel that completes it.
-    struct One(Vec<String>, Option<oneshot::Sender<()>>);
-
-    #[derive(Clone, Default)]
-    struct Written(Arc<Mutex<Vec<One>>>);
-
-    impl Written {
-        fn write(
-            &self,
-            proposals: &[Proposal],
-        ) -> impl Future<Output = Option<BoxStream<'static, Attempt<Reply>>>> + use<> {
-            let (go, goes) = oneshot::channel::<()>();
-            let names = proposals.iter().map(|p| String::from_utf8_lossy(&p.0).into_owned());
-            self.0.lock().push(One(names.collect(), Some(go)));
-            let count = proposals.len();
-            let answers = goes.into_stream().flat_map(move |_| {
-                futures::stream::iter((0..count).map(|_| Attempt::Done(Reply::None)))
-            });
-            std::future::ready(Some(answers.boxed()))
-        }
-
-        fn names(&self) -> Vec<Vec<String>> {
-            self.0.lock().iter().map(|one| one.0.clone()).collect()
-        }
-
-        fn finish(&self, batch: usize) {
-            let _ = self.0.lock()[batch].1.take().unwrap().send(());
-        }
-    }
-
-    #[tokio::test]
-    async fn proposals_during_a_batch_form_the_next_batch() {
-        let written = Written::default();
-        let (batching, queue) = queue();
-        let mut run = Box::pin(batch(queue, |proposals| written.write(&proposals)));
-        let mut answers = Vec::new();
-        for names in ["a", "b", "c d", "e"] {
-            let (pending, more): (Vec<_>, Vec<_>) = names.split(' ').map(proposal).unzip();
-            batching.send(pending).await.unwrap();
-            answers.extend(more);
-            assert!((&mut run).now_or_never().is_none());
-        }
-        assert_eq!(written.names(), [["a"]], "the first does not wait");
-        drop(answers.pop());
-        written.finish(0);
-        assert!((&mut run).now_or_never().is_none());
-        assert_eq!(written.names()[1], ["b", "c", "d"], "the caller of e is gone");
-        assert!(matches!(answers[0].try_recv(), Ok(Attempt::Done(Reply::None))));
-        assert!(answers[1].try_recv().is_err(), "its batch is not complete yet");
-        written.finish(1);
-        drop(batching);
-        run.await;
-        for answer in &mut answers[1..] {
-            assert!(matches!(answer.try_recv(), Ok(Attempt::Done(Reply::None))));
-        }
-    }
-
-    #[tokio::test]
-    async fn batch_is_bounded_in_bytes() {
-        let (batching, mut queue) = queue();
-        let mut answers = Vec::new();
-        for size in [BATCH_BYTES_MAX / 2, BATCH_BYTES_MAX, 1] {
-            let (pending, answer) = PendingProposal::new(Proposal(vec![0; size].into()));
-            batching.send(vec![pending]).await.unwrap();
-            answers.push(answer);
-        }
-        let mut window = GroupCommitWindow { callers: 100 };
-        let mut first = Batch::default();
-        first.gather(&mut queue);
-        assert_eq!(first.pending.len(), 2, "full with the second");
-        window.wait_for_more(&mut first, &mut queue).await;
-        assert_eq!(first.pending.len(), 2, "a full batch does not wait");
-        let mut last = Batch::default();
-        last.gather(&mut queue);
-        assert_eq!(last.pending.len(), 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn batch_waits_briefly_for_recent_callers() {
-        let (batching, mut queue) = queue();
-        let mut answers = Vec::new();
-        let mut send = async |count: usize| {
-            let (pending, more): (Vec<_>, Vec<_>) = (0..count).map(|_| proposal("x")).unzip();
-            answers.extend(more);
-            batching.send(pending).await.unwrap();
-        };
-        let mut window = GroupCommitWindow::default();
-        window.observe(WAIT_CALLERS_MIN - 1);
-        assert_eq!(window.target(), 1, "few callers do not wait");
-        window.observe(20);
-        assert_eq!(window.target(), 12);
-
-        let start = Instant::now();
-        let mut batch = Batch::default();
-        send(11).await;
-        batch.gather(&mut queue);
-        {
-            let mut joined = Box::pin(window.wait_for_more(&mut batch, &mut queue));
-            assert!((&mut joined).now_or_never().is_none());
-            send(2).await;
-            assert!(joined.now_or_never().is_some());
-        }
-        assert_eq!((batch.pending.len(), start.elapsed()), (13, Duration::ZERO));
-
-        let mut batch = Batch::default();
-        send(9).await;
-        batch.gather(&mut queue);
-        window.wait_for_more(&mut batch, &mut queue).await;
-        assert_eq!(batch.pending.len(), 9);
-        assert!(start.elapsed() >= WAIT_MAX, "it waited for the others");
-        assert_eq!(window.target(), 5, "they are not expected any more");
-        for _ in 0..3 {
-            window.observe(1);
-        }
-        assert_eq!(window.target(), 1);
-    }
-}
+mod tests;

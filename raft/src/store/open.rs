@@ -7,7 +7,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 
 use super::{
     Inner, ReadIndexes, Store, batching, compactor,
@@ -24,7 +24,7 @@ use crate::{
     peer::{Peers, Service, ServiceParts},
     proposals::Sequencer,
     raft_types::MemberNode,
-    runtime::blocking,
+    runtime::{CallerRuntime, blocking},
     stall_detector::StallDetector,
     state::{self, AppliedEntry, Raft, StateMachine},
     types::MemberId,
@@ -50,7 +50,8 @@ impl Store {
             .await
             .map_err(|error| Error::Storage(io::Error::other(error)))??;
         let runtime = environment.runtime()?;
-        let starting = start(environment, options, opened, tasks.clone());
+        let callers = CallerRuntime::new(runtime.is_some().then(Handle::current));
+        let starting = start(environment, options, opened, callers, tasks.clone());
         let started = match &runtime {
             Some(runtime) => {
                 let started = runtime.spawn(starting).await;
@@ -167,6 +168,7 @@ async fn start(
     environment: Arc<dyn Environment>,
     options: Options,
     opened: Opened,
+    callers: CallerRuntime,
     tasks: Tasks,
 ) -> Result<Arc<Inner>, Error> {
     let Opened { log, identity, boot, state, machine, corrupt } = opened;
@@ -229,7 +231,7 @@ async fn start(
     );
     tasks.spawn_infallible(
         TaskKind::vital("batching"),
-        batching::run(inner.clone(), proposals, tasks.shutdown()),
+        batching::run(inner.clone(), proposals, callers, tasks.shutdown()),
     );
     tasks.spawn(TaskKind::vital("lease keeper"), leases::run(inner.clone(), tasks.shutdown()));
     start_maintenance(&inner, &options, &tasks);
