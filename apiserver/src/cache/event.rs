@@ -1,4 +1,4 @@
-//! A watch event, encoded once for all watchers.
+//! A watch event, which all watchers share.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,6 +6,9 @@ use bytes::Bytes;
 use kontiki_raft::types::Revision;
 
 use super::object::Object;
+
+/// Lines of smaller objects are not kept: that would double the memory of recent events.
+const SHARED_LINE_BYTES_MIN: usize = 16 << 10;
 
 /// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +43,13 @@ pub struct Event {
     pub deleted: bool,
     /// Time of the event in seconds since the start of the cache.
     pub(super) second: u32,
+    /// How many watchers it concerned when it happened.
+    pub watchers: u32,
     /// The previous object at this event's revision: sent as `DELETED` to watchers whose selection
     /// no longer matches.
     previous_at_revision: OnceLock<Arc<Object>>,
-    lines: [OnceLock<Bytes>; 3],
+    /// The lines of a large object, by type.
+    shared_lines: OnceLock<Box<[OnceLock<Bytes>; 3]>>,
 }
 
 impl Event {
@@ -55,8 +61,9 @@ impl Event {
             previous,
             deleted: false,
             second: 0,
+            watchers: 0,
             previous_at_revision: OnceLock::new(),
-            lines: Default::default(),
+            shared_lines: OnceLock::new(),
         }
     }
 
@@ -68,8 +75,9 @@ impl Event {
             previous: Some(previous),
             deleted: true,
             second: 0,
+            watchers: 0,
             previous_at_revision: OnceLock::new(),
-            lines: Default::default(),
+            shared_lines: OnceLock::new(),
         }
     }
 
@@ -82,8 +90,9 @@ impl Event {
             previous,
             deleted: self.deleted,
             second: self.second,
+            watchers: self.watchers,
             previous_at_revision: OnceLock::new(),
-            lines: Default::default(),
+            shared_lines: OnceLock::new(),
         }
     }
 
@@ -109,31 +118,50 @@ impl Event {
         }
     }
 
-    /// The line of a JSON watch stream, encoded on first use. That of a compressed object is not
-    /// kept.
-    pub fn json_line(&self, kind: EventType) -> Bytes {
-        let encode = || line(kind.name(), &self.object_for(kind).json());
-        if self.object.is_compressed() {
-            return encode();
+    /// The line of a JSON watch stream, if the object is too large for each watcher to have a copy.
+    /// That of a compressed object is not kept.
+    pub fn shared_line(&self, kind: EventType) -> Option<Bytes> {
+        let object = self.object_for(kind);
+        if object.json_len() < SHARED_LINE_BYTES_MIN || object.is_compressed() {
+            return None;
         }
-        self.lines[kind as usize].get_or_init(encode).clone()
+        let encode = || {
+            let mut line = Vec::new();
+            write_line(&mut line, kind.name(), &object.json());
+            line.into()
+        };
+        Some(self.shared_lines.get_or_init(Box::default)[kind as usize].get_or_init(encode).clone())
     }
 }
 
-/// One line of a watch stream.
-pub fn line(kind: &str, object: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(object.len() + kind.len() + 26);
+/// Bytes of a line of a watch stream besides its object, at most.
+pub const LINE_FRAME_BYTES: usize = 30;
+
+/// Appends one line of a JSON watch stream.
+pub fn write_line(out: &mut Vec<u8>, kind: &str, object: &[u8]) {
+    out.reserve(object.len() + LINE_FRAME_BYTES);
     out.extend_from_slice(b"{\"type\":\"");
     out.extend_from_slice(kind.as_bytes());
     out.extend_from_slice(b"\",\"object\":");
     out.extend_from_slice(object);
     out.extend_from_slice(b"}\n");
-    out.into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_lines_of_large_objects_are_kept() {
+        let of = |bytes| {
+            Event::put(Object::for_tests("a/x", 1).with_bytes_for_tests(bytes).into(), None)
+        };
+        assert_eq!(of(SHARED_LINE_BYTES_MIN - 1).shared_line(EventType::Added), None);
+        let large = of(SHARED_LINE_BYTES_MIN);
+        let line = |kind| large.shared_line(kind).unwrap();
+        assert_eq!(line(EventType::Added).as_ptr(), line(EventType::Added).as_ptr());
+        assert!(line(EventType::Modified).starts_with(br#"{"type":"MODIFIED","object": "#));
+    }
 
     #[test]
     fn event_type_depends_on_selection() {
@@ -152,8 +180,10 @@ mod tests {
         assert_eq!(changed.type_for(only_new), Some(EventType::Added));
         assert_eq!(deleted.type_for(only_old), None);
         assert_eq!(changed.object_for(EventType::Deleted).revision, Revision(2));
+        let mut line = Vec::new();
+        write_line(&mut line, "DELETED", &changed.object_for(EventType::Deleted).json());
         assert_eq!(
-            changed.json_line(EventType::Deleted),
+            String::from_utf8(line).unwrap(),
             "{\"type\":\"DELETED\",\"object\":{\"metadata\":{\"resourceVersion\":\"2\",\"name\":\"x\"}}}\n"
         );
     }

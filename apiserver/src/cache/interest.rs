@@ -145,9 +145,11 @@ impl Interests {
     }
 
     /// Sets the position of all watchers that an event concerns. Adds those to `woken` that were
-    /// waiting.
-    pub fn notify(&self, event: &Event, number: u64, woken: &mut Signals) {
+    /// waiting. Returns about how many it concerns: one that selects a field or label may count twice.
+    pub fn notify(&self, event: &Event, number: u64, woken: &mut Signals) -> usize {
+        let mut concerned = 0;
         let mut tell = |signals: &Signals| {
+            concerned += signals.len();
             for signal in signals {
                 let waits = signal.position.load(Ordering::Relaxed) == NONE;
                 if waits {
@@ -174,6 +176,7 @@ impl Interests {
             }
             self.labels_of(object, |signals| tell(signals));
         }
+        concerned
     }
 
     fn labels_of(&self, object: &Object, mut tell: impl FnMut(&Signals)) {

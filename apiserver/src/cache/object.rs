@@ -85,6 +85,14 @@ impl Object {
         self.json.with_revision(self.revision)
     }
 
+    /// Reads the JSON without sharing it: many threads that count references slow each other down.
+    pub fn with_json<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+        match &self.json {
+            Json::Plain { json, .. } => read(json),
+            Json::Compressed { .. } => read(&self.json()),
+        }
+    }
+
     /// The length of the JSON.
     pub fn json_len(&self) -> usize {
         self.json.len()

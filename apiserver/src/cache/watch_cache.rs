@@ -207,9 +207,10 @@ impl WatchCache {
 
 impl State {
     /// Adds an event; returns the watchers to wake.
-    fn push(&mut self, event: Event, second: u32) -> Vec<Arc<Signal>> {
+    fn push(&mut self, mut event: Event, second: u32) -> Vec<Arc<Signal>> {
         let mut woken = Vec::new();
-        self.interests.notify(&event, self.window.end(), &mut woken);
+        let watchers = self.interests.notify(&event, self.window.end(), &mut woken);
+        event.watchers = u32::try_from(watchers).unwrap_or(u32::MAX);
         self.applied = event.revision;
         self.window.push(event, second);
         woken

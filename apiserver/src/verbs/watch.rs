@@ -4,6 +4,9 @@
 //! it, sends what its selection sees, and in between sends bookmarks: the revision up to which it
 //! has seen everything.
 
+mod encoder;
+mod pacing;
+
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -13,20 +16,18 @@ use kontiki_access::{flowcontrol::SendingSeat, query::Query};
 use kontiki_api::{Status, field};
 use kontiki_base::{CancellationToken, fence::PromptBookmarks};
 use kontiki_raft::types::Revision;
-use kontiki_resources::protobuf::encode;
-use serde_json::{Value, json};
 use tokio::{sync::watch, time::Instant};
 
+use self::{encoder::Encoder, pacing::Pacing};
 use super::{
     get, list,
-    negotiation::{self, Encoding, Form, NegotiatedFormat},
-    response_body,
+    negotiation::{self, Encoding},
     selection::Selection,
 };
 use crate::{
     cache::{
         Resource,
-        event::{self, Event, EventType},
+        event::{Event, EventType},
         object::Object,
         watch_cache::{CacheWatcher, Cursor, Expired},
     },
@@ -82,7 +83,9 @@ pub(super) async fn serve(
         initial_end: start.initial_end,
         expired: start.expired,
         initial: start.initial,
-        query: context.query.clone(),
+        encoder: Encoder { resource: resource.clone(), query: context.query.clone(), format },
+        pacing: matches!(context.source, Source::Network { .. }).then(Pacing::default),
+        is_drained: false,
         events_sent: metrics::WATCH_EVENTS.with_label_values(&[
             &resource.row.group,
             &resource.row.version,
@@ -90,7 +93,6 @@ pub(super) async fn serve(
         ]),
         resource,
         selection,
-        format,
         seat,
         done: false,
     };
@@ -247,8 +249,11 @@ struct Watcher {
     /// Initial objects that are converted already.
     converted: std::vec::IntoIter<Arc<Object>>,
     selection: Selection,
-    query: Query,
-    format: NegotiatedFormat,
+    encoder: Encoder,
+    /// `None` for clients in this process, to which sending costs little.
+    pacing: Option<Pacing>,
+    /// Whether the last chunk had all events that there were.
+    is_drained: bool,
     changes: CacheWatcher,
     cache_revision: watch::Receiver<Revision>,
     cache_stopped: CancellationToken,
@@ -287,6 +292,9 @@ impl Watcher {
             Err(status) => return Some(self.last_event(&status)),
         }
         self.seat = None;
+        if let Some(pacing) = self.pacing.as_mut().filter(|_| self.is_drained) {
+            pacing.pause().await;
+        }
         loop {
             // In this order: events that are in the window after the revision is read cover it.
             let passed = *self.cache_revision.borrow_and_update();
@@ -299,14 +307,17 @@ impl Watcher {
                 Ok(events) => events,
                 Err(status) => return Some(self.last_event(&status)),
             };
-            let mut lines = self.encode_events(&events);
-            if drained && let Some(bookmark) = self.bookmark(passed, lines.is_empty()) {
-                lines.push(bookmark);
+            let mut chunk = self.encode_events(&events);
+            self.is_drained = drained;
+            if drained && let Some(revision) = self.bookmark(passed, chunk.is_empty()) {
+                let mut longer = Vec::from(chunk);
+                self.encoder.bookmark(&mut longer, revision, false);
+                chunk = longer.into();
             }
-            if !lines.is_empty() {
+            if !chunk.is_empty() {
                 // After the deadline a bookmark is always due, so the watch would never wait again.
                 self.done = Instant::now() >= self.deadline;
-                return Some(join(lines));
+                return Some(chunk);
             }
             if drained && !self.wait().await {
                 return None;
@@ -395,71 +406,38 @@ impl Watcher {
     }
 
     async fn initial_chunk(&mut self) -> Result<Option<Bytes>, Status> {
-        let mut lines = Vec::new();
-        let mut bytes = 0;
-        while bytes < CHUNK_BYTES {
+        let mut chunk = Vec::new();
+        while chunk.len() < CHUNK_BYTES {
             let Some(object) = self.next_initial().await? else {
                 if let Some(revision) = self.initial_end.take() {
-                    lines.push(self.bookmark_line(revision, true));
+                    self.encoder.bookmark(&mut chunk, revision, true);
                 }
                 break;
             };
-            let line = self.encode("ADDED", &self.formatted(&object));
-            bytes += line.len();
+            self.encoder.object(&mut chunk, EventType::Added, &object);
             self.events_sent.inc();
-            lines.push(line);
         }
-        Ok((!lines.is_empty()).then(|| join(lines)))
+        Ok((!chunk.is_empty()).then(|| chunk.into()))
     }
 
-    fn encode_events(&mut self, events: &[Arc<Event>]) -> Vec<Bytes> {
-        let mut lines = Vec::new();
-        for event in events {
-            if let Some(kind) = event.type_for(|object| self.selection.selects(object)) {
-                lines.push(self.line(event, kind));
-                self.sent_revision = self.sent_revision.max(event.revision);
-            }
+    /// The events that the watch selects, as they are sent.
+    fn encode_events(&mut self, events: &[Arc<Event>]) -> Bytes {
+        let selected = |event| {
+            let kind = Event::type_for(event, |object| self.selection.selects(object))?;
+            Some((kind, event))
+        };
+        let selected: Vec<_> = events.iter().map(Arc::as_ref).filter_map(selected).collect();
+        let Some((_, last)) = selected.last() else { return Bytes::new() };
+        self.sent_revision = self.sent_revision.max(last.revision);
+        self.events_sent.inc_by(selected.len() as u64);
+        if let Some(pacing) = &mut self.pacing {
+            pacing.sent(Instant::now(), selected.len(), last.watchers);
         }
-        self.events_sent.inc_by(lines.len() as u64);
-        lines
+        self.encoder.events(&selected)
     }
 
-    fn line(&self, event: &Event, kind: EventType) -> Bytes {
-        match self.format {
-            NegotiatedFormat { form: Form::Object, encoding: Encoding::Json, .. } => {
-                event.json_line(kind)
-            }
-            _ => self.encode(kind.name(), &self.formatted(event.object_for(kind))),
-        }
-    }
-
-    /// One event as it is sent: a JSON line or a protobuf frame.
-    fn encode(&self, kind: &str, object: &[u8]) -> Bytes {
-        if self.format.encoding != Encoding::Protobuf {
-            return event::line(kind, object);
-        }
-        let value: Option<Value> = serde_json::from_slice(object).ok();
-        let frame = value.and_then(|value| encode::watch_frame(kind, &value).ok());
-        // Kinds without a protobuf message were refused with 406 before.
-        frame.map(Bytes::from).unwrap_or_default()
-    }
-
-    fn formatted(&self, object: &Object) -> Bytes {
-        match self.format.form {
-            Form::Object => object.json(),
-            Form::Metadata => response_body::partial_json(&object.json(), self.format.meta),
-            Form::Table => {
-                let metadata = json!({"resourceVersion": object.revision.to_string()});
-                self.table(&[object.value()], &metadata).to_string().into()
-            }
-        }
-    }
-
-    fn table(&self, objects: &[Value], metadata: &Value) -> Value {
-        response_body::table(&self.resource, objects, &self.query, metadata, self.format.meta)
-    }
-
-    fn bookmark(&mut self, passed: Revision, idle: bool) -> Option<Bytes> {
+    /// The revision of the bookmark that is due.
+    fn bookmark(&mut self, passed: Revision, idle: bool) -> Option<Revision> {
         let bookmarks = self.bookmarks.as_mut()?;
         let is_due = Instant::now() >= bookmarks.next;
         if !is_due || passed <= self.sent_revision && bookmarks.prompt.is_none() && !idle {
@@ -471,34 +449,7 @@ impl Watcher {
         }
         bookmarks.last = Instant::now();
         self.sent_revision = self.sent_revision.max(passed);
-        Some(self.bookmark_line(self.sent_revision, false))
-    }
-
-    fn bookmark_line(&self, revision: Revision, initial_end: bool) -> Bytes {
-        let row = &self.resource.row;
-        let mut metadata =
-            json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
-        if initial_end {
-            metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
-        }
-        let object = match self.format.form {
-            Form::Object => {
-                json!({"kind": row.kind, "apiVersion": row.api_version(), "metadata": metadata})
-            }
-            Form::Metadata => {
-                response_body::metadata_only(&json!({"metadata": metadata}), self.format.meta)
-            }
-            Form::Table => {
-                let mut table = self.table(&[], &json!({"resourceVersion": revision.to_string()}));
-                if initial_end {
-                    let object = json!({"metadata": metadata});
-                    let object = response_body::metadata_only(&object, self.format.meta);
-                    table["rows"] = json!([{"cells": [], "object": object}]);
-                }
-                table
-            }
-        };
-        self.encode("BOOKMARK", object.to_string().as_bytes())
+        Some(self.sent_revision)
     }
 
     /// The `ERROR` event of a watch whose position is no longer in the window.
@@ -511,15 +462,8 @@ impl Watcher {
     /// Ends the watch with an error.
     fn last_event(&mut self, status: &Status) -> Bytes {
         self.done = true;
-        self.encode("ERROR", &status.encode())
+        self.encoder.error(status)
     }
-}
-
-fn join(mut lines: Vec<Bytes>) -> Bytes {
-    if lines.len() == 1 {
-        return lines.swap_remove(0);
-    }
-    lines.concat().into()
 }
 
 #[cfg(test)]

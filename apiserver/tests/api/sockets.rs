@@ -21,6 +21,20 @@ pub(crate) async fn ask(
     path: &str,
     token: Option<&str>,
 ) -> (StatusCode, Value) {
+    let response = open(cluster, address, identity, path, token).await;
+    let code = response.status();
+    let bytes = response.into_body().collect().await.unwrap().to_bytes();
+    (code, serde_json::from_slice(&bytes).unwrap_or_default())
+}
+
+/// The same, without reading the body.
+async fn open(
+    cluster: &Cluster,
+    address: std::net::SocketAddr,
+    identity: Option<&Identity>,
+    path: &str,
+    token: Option<&str>,
+) -> http::Response<hyper::body::Incoming> {
     let roots = Roots { pem: cluster.authority.certificate_pem.clone() };
     let config = tls::client_config(&roots, identity, &[b"http/1.1"]).unwrap();
     let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
@@ -39,10 +53,46 @@ pub(crate) async fn ask(
         request = request.header("authorization", format!("Bearer {token}"));
     }
     let request = request.body(String::new()).unwrap();
-    let response = sender.send_request(request).await.unwrap();
-    let code = response.status();
-    let bytes = response.into_body().collect().await.unwrap().to_bytes();
-    (code, serde_json::from_slice(&bytes).unwrap_or_default())
+    sender.send_request(request).await.unwrap()
+}
+
+/// So many watchers that they pause between writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_watchers_get_all_events_of_a_burst_in_order() {
+    const MAPS: &str = "/api/v1/namespaces/kube-node-lease/configmaps";
+    let cluster = Cluster::start().await;
+    let (address, admin) = (cluster.listen().await, cluster.admin());
+    let request = CertificateRequest::client("admin", Some("system:masters"));
+    let identity = cluster.authority.issue(&request).unwrap();
+    let mut watches = Vec::new();
+    for _ in 0..40 {
+        let path = format!("{MAPS}?watch=true");
+        watches.push(open(&cluster, address, Some(&identity), &path, None).await.into_body());
+    }
+    let create = async |number: usize| {
+        let bytes = if number.is_multiple_of(50) { 20_000 } else { 10 };
+        let data = json!({"value": "x".repeat(bytes)});
+        let map = json!({"metadata": {"name": format!("map-{number}")}, "data": data});
+        admin.create(MAPS, &map).await.ok()
+    };
+    let mut created = Vec::new();
+    for burst in [0..1, 1..50, 50..100, 100..101] {
+        created.extend(futures::future::join_all(burst.map(create)).await);
+    }
+    let revision = |map: &Value| map["metadata"]["resourceVersion"].as_str()?.parse::<u64>().ok();
+    created.sort_by_key(revision);
+    let expected: Vec<Value> =
+        created.iter().map(|map| json!({"type": "ADDED", "object": map})).collect();
+    for mut watch in watches {
+        let mut text = String::new();
+        while text.matches('\n').count() < expected.len() {
+            let data = watch.frame().await.unwrap().unwrap().into_data().unwrap();
+            text.push_str(std::str::from_utf8(&data).unwrap());
+        }
+        let events: Vec<Value> = text.lines().map(|line| line.parse().unwrap()).collect();
+        assert_eq!(events, expected);
+    }
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,63 @@
+//! Limits how often a watch writes to its connection during a burst of events that many watch.
+//!
+//! A write costs about as much as twenty small events in it. So a watch that had several events to
+//! send at once pauses afterwards, and the events of that time share the next write. Events that come
+//! one by one, or that few watch, are never delayed.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The pause for each watcher of an event: several times what a write costs.
+const PAUSE_PER_WATCHER: Duration = Duration::from_micros(100);
+/// The pause for each event after the first of a write. Pauses end when fewer events come than one in
+/// this time.
+const PAUSE_PER_EVENT: Duration = Duration::from_millis(2);
+/// Shorter pauses are left out: timers count milliseconds.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// The pause of one watch.
+#[derive(Default)]
+pub(super) struct Pacing {
+    until: Option<Instant>,
+}
+
+impl Pacing {
+    /// Notes a write of so many events, of which the last concerned so many watchers.
+    pub(super) fn sent(&mut self, now: Instant, events: usize, watchers: u32) {
+        let further = u32::try_from(events.saturating_sub(1)).unwrap_or(u32::MAX);
+        let pause = (PAUSE_PER_WATCHER * watchers).min(PAUSE_PER_EVENT * further).min(PAUSE_MAX);
+        self.until = (pause >= PAUSE_MIN).then(|| now + pause);
+    }
+
+    /// Waits for the end of the pause.
+    pub(super) async fn pause(&mut self) {
+        if let Some(until) = self.until.take() {
+            tokio::time::sleep_until(until).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_bursts_with_many_watchers_pause() {
+        for (events, watchers, milliseconds) in [
+            (1, 5_000, 0),
+            (256, 19, 0),
+            (256, 20, 2),
+            (256, 100, 10),
+            (3, 100, 4),
+            (256, 5_000, 20),
+        ] {
+            let (mut pacing, start) = (Pacing::default(), Instant::now());
+            pacing.sent(start, events, watchers);
+            pacing.pause().await;
+            let paused = start.elapsed();
+            assert_eq!(paused, Duration::from_millis(milliseconds), "{events} for {watchers}");
+        }
+    }
+}
