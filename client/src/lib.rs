@@ -11,6 +11,7 @@ pub mod discovery;
 pub mod error;
 pub mod events;
 pub mod informer;
+mod interner;
 pub mod leadership;
 mod metrics;
 mod object_key;
@@ -23,6 +24,7 @@ pub use client::{Client, DeleteOptions, List, ListOptions, Patch, Propagation, W
 pub use error::{Cause, Details, Error};
 pub use events::{EventRecorder, EventType, Regarding};
 pub use informer::Informer;
+pub use interner::Interner;
 pub use leadership::{FenceReceiver, Leadership, Term};
 pub use object_key::ObjectKey;
 pub use store::{Change, Store};

@@ -14,6 +14,7 @@ use kontiki_api::{
     selector::{NodeTerm, Operator},
     slim::{Container, Pod, PodSpec},
 };
+use kontiki_client::Interner;
 
 use crate::{
     query::{Clause, NamespaceLabels, Namespaces, Query},
@@ -135,11 +136,11 @@ pub struct PodInfo {
     /// When it was created.
     pub created: Timestamp,
     /// Its labels.
-    pub labels: Labels,
+    pub labels: Arc<Labels>,
     /// Its resource requests.
     pub requests: PodRequests,
     /// Its tolerations.
-    pub tolerations: Vec<Toleration>,
+    pub tolerations: Arc<Vec<Toleration>>,
     /// `spec.nodeSelector`.
     pub node_selector: Labels,
     /// Required node affinity, of which one term must match.
@@ -161,7 +162,7 @@ pub struct PodInfo {
     /// The uid of its controller.
     pub owner: Option<Arc<str>>,
     /// Images of its containers.
-    pub images: BTreeSet<String>,
+    pub images: Arc<BTreeSet<String>>,
     /// Names of its scheduling gates.
     pub gates: Vec<String>,
     /// Whether it has terminated, and uses no resources.
@@ -174,6 +175,10 @@ pub struct PodInfo {
     pub unschedulable_message: Option<String>,
 }
 
+static LABELS: Interner<Labels> = Interner::new();
+static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
+static IMAGES: Interner<BTreeSet<String>> = Interner::new();
+
 impl PodInfo {
     /// Reads a pod.
     pub fn new(pod: &Pod) -> PodInfo {
@@ -181,7 +186,7 @@ impl PodInfo {
         let spec = pod.spec.as_ref().unwrap_or(&absent);
         let metadata = pod.metadata();
         let key = PodKey::of(pod);
-        let labels = metadata.labels.clone().unwrap_or_default();
+        let labels = LABELS.intern(metadata.labels.as_ref());
         let scheduler = spec.scheduler_name.as_deref().unwrap_or_default();
         let node_affinity = spec.affinity.as_ref().and_then(|a| a.node_affinity.as_ref());
         let status = pod.status.as_ref();
@@ -210,7 +215,8 @@ impl PodInfo {
             spread: spread_constraints(spec, &key.namespace, &labels),
             affinity: pod_affinity(spec.affinity.as_deref(), &key.namespace, &labels),
             owner: controller_uid(pod),
-            images: containers(spec).filter_map(|c| c.image.clone()).collect(),
+            images: IMAGES
+                .intern(Some(&containers(spec).filter_map(|c| c.image.clone()).collect())),
             gates: spec.scheduling_gates.iter().flatten().map(|g| g.name.clone()).collect(),
             terminal: status
                 .and_then(|s| s.phase.as_deref())
@@ -221,7 +227,7 @@ impl PodInfo {
                 .filter(|name| !name.is_empty())
                 .map(Arc::from),
             unschedulable_message: unschedulable_message(pod),
-            tolerations: spec.tolerations.clone().unwrap_or_default(),
+            tolerations: TOLERATIONS.intern(spec.tolerations.as_ref()),
             labels,
             key,
         }

@@ -146,7 +146,7 @@ impl Simulation {
         let all = snapshot.order().iter().flat_map(|slot| &snapshot.node(*slot).pods);
         let is_selected = |pod: &&Arc<PodInfo>| {
             let is_active = pod.owner.is_some() && pod.node_name.is_some() && !pod.deleting;
-            is_active && &*pod.key.namespace == namespace && selector.matches(&pod.labels)
+            is_active && &*pod.key.namespace == namespace && selector.matches(&*pod.labels)
         };
         let mut pods: Vec<Arc<PodInfo>> = all.filter(is_selected).cloned().collect();
         pods.sort_by_key(|pod| (pod.created, pod.key.clone()));

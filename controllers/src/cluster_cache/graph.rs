@@ -2,7 +2,10 @@
 //!
 //! An entry holds the metadata that garbage collection and look-ups by owner need.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
@@ -34,29 +37,37 @@ impl Entry {
     }
 }
 
+/// Identifies an entry; all indexes share it.
+type Id = Arc<(Kind, Key)>;
+
 /// All entries, with the edges from owners to dependents.
 #[derive(Default)]
 pub struct Graph {
-    entries: BTreeMap<(Kind, Key), Entry>,
-    by_uid: HashMap<String, (Kind, Key)>,
-    dependents: HashMap<String, BTreeSet<(Kind, Key)>>,
-    uncontrolled: BTreeSet<(Kind, Key)>,
+    /// Boxed, because about half of the slots of a B-tree are empty.
+    entries: BTreeMap<Id, Box<Entry>>,
+    by_uid: HashMap<String, Id>,
+    dependents: HashMap<String, BTreeSet<Id>>,
+    uncontrolled: BTreeSet<Id>,
 }
 
 impl Graph {
     /// The entry of an object.
     pub fn get(&self, kind: Kind, key: &Key) -> Option<&Entry> {
-        self.entries.get(&(kind, key.clone()))
+        self.by_id(&(kind, key.clone()))
+    }
+
+    fn by_id(&self, id: &(Kind, Key)) -> Option<&Entry> {
+        self.entries.get(id).map(Box::as_ref)
     }
 
     /// The entry with a uid.
     pub fn by_uid(&self, uid: &str) -> Option<&Entry> {
-        self.by_uid.get(uid).and_then(|id| self.entries.get(id))
+        self.by_uid.get(uid).and_then(|id| self.by_id(id))
     }
 
     /// The objects that name `uid` as an owner.
     pub fn dependents<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Entry> {
-        self.dependents.get(uid).into_iter().flatten().filter_map(|id| self.entries.get(id))
+        self.dependents.get(uid).into_iter().flatten().filter_map(|id| self.by_id(id))
     }
 
     /// The keys of one kind in one namespace that no owner controls.
@@ -67,6 +78,7 @@ impl Graph {
     ) -> impl Iterator<Item = &'a Key> {
         self.uncontrolled
             .range((kind, Key::new(namespace, ""))..)
+            .map(Arc::as_ref)
             .take_while(move |(other, key)| *other == kind && key.namespace == namespace)
             .map(|(_, key)| key)
     }
@@ -74,17 +86,16 @@ impl Graph {
     /// The entries of one kind.
     pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
         let entries = self.entries.range((kind, Key::new("", ""))..);
-        entries.take_while(move |((other, _), _)| *other == kind).map(|(_, entry)| entry)
+        entries.map(|(_, entry)| &**entry).take_while(move |entry| entry.kind == kind)
     }
 
     /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.values()
+        self.entries.values().map(Box::as_ref)
     }
 
     /// Inserts or replaces an entry.
     pub fn upsert(&mut self, kind: Kind, key: &Key, metadata: &ObjectMeta) {
-        self.remove(kind, key);
         let entry = Entry {
             kind,
             key: key.clone(),
@@ -95,6 +106,15 @@ impl Graph {
             deleting: metadata.deletion_timestamp.is_some(),
         };
         let id = (kind, key.clone());
+        if let Some(known) = self.entries.get_mut(&id) {
+            // Most changes affect no index.
+            if known.uid == entry.uid && known.owners == entry.owners {
+                **known = entry;
+                return;
+            }
+            self.remove(kind, key);
+        }
+        let id = Arc::new(id);
         for owner in &entry.owners {
             self.dependents.entry(owner.uid.clone()).or_default().insert(id.clone());
         }
@@ -102,7 +122,7 @@ impl Graph {
             self.uncontrolled.insert(id.clone());
         }
         self.by_uid.insert(entry.uid.clone(), id.clone());
-        self.entries.insert(id, entry);
+        self.entries.insert(id, Box::new(entry));
     }
 
     /// Removes an entry.
@@ -119,6 +139,41 @@ impl Graph {
                 }
             }
         }
-        Some(entry)
+        Some(*entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn indexes_follow_changes_of_uid_and_owners() {
+        let (mut graph, key) = (Graph::default(), Key::new("a", "web"));
+        let steps =
+            [("1", None), ("1", None), ("1", Some("x")), ("1", Some("y")), ("2", Some("y"))];
+        for (version, (uid, owner)) in steps.into_iter().enumerate() {
+            let reference = |uid: &str| {
+                let controller = Some(true);
+                vec![OwnerReference {
+                    uid: uid.to_owned(),
+                    controller,
+                    ..OwnerReference::default()
+                }]
+            };
+            let metadata = ObjectMeta {
+                uid: Some(uid.to_owned()),
+                resource_version: Some(version.to_string()),
+                owner_references: owner.map(reference),
+                ..ObjectMeta::default()
+            };
+            graph.upsert(Kind::Pod, &key, &metadata);
+            assert_eq!(graph.by_uid(uid).unwrap().resource_version, version.to_string());
+            assert_eq!(graph.by_uid.len(), 1);
+            for other in ["x", "y"] {
+                assert_eq!(graph.dependents(other).count(), usize::from(owner == Some(other)));
+            }
+            assert_eq!(graph.uncontrolled(Kind::Pod, "a").count(), usize::from(owner.is_none()));
+        }
     }
 }

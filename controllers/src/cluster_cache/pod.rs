@@ -4,6 +4,8 @@
 //! There are no containers: a pod cannot be compared with its template. Compare the hash label
 //! that the pod was created with instead.
 
+use std::sync::Arc;
+
 use k8s_openapi::{
     api::core::v1::{PodResourceClaim, Toleration},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
@@ -13,11 +15,14 @@ use kontiki_api::{
     slim::{self, ContainerResults, PodStatus},
     typed::{self, DecodeError},
 };
+use kontiki_client::Interner;
 use serde_json::{Value, json};
 
 use super::{PodOfJob, PodRequests};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+
+static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
 
 /// A pod in the cache.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,7 +40,7 @@ pub struct CachedPod {
     /// `spec.subdomain`.
     pub subdomain: Option<String>,
     /// `spec.tolerations`.
-    pub tolerations: Vec<Toleration>,
+    pub tolerations: Arc<Vec<Toleration>>,
     /// Named ports of containers, then of sidecars: targets of Services.
     pub named_ports: Vec<NamedPort>,
     /// PersistentVolumeClaims that its volumes use.
@@ -113,7 +118,8 @@ impl From<&slim::Pod> for CachedPod {
     fn from(pod: &slim::Pod) -> CachedPod {
         let annotations = pod.metadata.annotations.as_ref();
         let cost = annotations.and_then(|all| all.get(DELETION_COST)?.parse().ok());
-        let spec = pod.spec.clone().unwrap_or_default();
+        let absent = slim::PodSpec::default();
+        let spec = pod.spec.as_ref().unwrap_or(&absent);
         CachedPod {
             metadata: ObjectMeta {
                 annotations: None,
@@ -121,16 +127,16 @@ impl From<&slim::Pod> for CachedPod {
                 ..pod.metadata.clone()
             },
             deletion_cost: cost.unwrap_or(0),
-            named_ports: named_ports(&spec),
-            claims: claims(pod.name(), &spec),
+            named_ports: named_ports(spec),
+            claims: claims(pod.name(), spec),
             ephemeral_volumes: Vec::new(),
             resource_claims: spec.resource_claims.clone().unwrap_or_default(),
-            requests: PodRequests::of(&spec),
-            affinity_node: affinity_node(&spec),
-            node_name: spec.node_name,
-            hostname: spec.hostname,
-            subdomain: spec.subdomain,
-            tolerations: spec.tolerations.unwrap_or_default(),
+            requests: PodRequests::of(spec),
+            affinity_node: affinity_node(spec),
+            node_name: spec.node_name.clone(),
+            hostname: spec.hostname.clone(),
+            subdomain: spec.subdomain.clone(),
+            tolerations: TOLERATIONS.intern(spec.tolerations.as_ref()),
             status: pod.status.clone().unwrap_or_default(),
             job: None,
         }

@@ -25,9 +25,9 @@ use crate::{
 const META: &str = "meta";
 const ENTRIES: &str = "entries";
 
-/// Memory for entries before RocksDB writes them to a table file. Most are purged before that, and
-/// are written only once, to the write-ahead log.
-const WRITE_BUFFER_BYTES: usize = 32 << 20;
+/// Memory for entries before RocksDB writes them to a table file. Tables of consecutive entries do
+/// not overlap, so more of them cause no more compaction.
+const WRITE_BUFFER_BYTES: usize = 8 << 20;
 /// The step by which a memtable grows.
 const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// The size of the write-ahead log at which RocksDB flushes memtables.

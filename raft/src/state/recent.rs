@@ -12,6 +12,8 @@ use crate::mvcc::{Space, View, Writes, view::Visit};
 
 /// Bytes of keys and records in one generation.
 const GENERATION_BYTES_MAX: usize = 24 << 20;
+/// Larger records are not cached: few would fit, and reading one costs little compared with writing it.
+const RECORD_BYTES_MAX: usize = 512;
 /// Approximate memory of an entry besides its key and record.
 const ENTRY_BYTES: usize = 96;
 
@@ -58,11 +60,11 @@ impl RecentKeys {
     pub(super) fn record(&mut self, writes: &Writes) {
         for (key, record) in writes.of(Space::Current) {
             match record {
-                Some(record) => {
+                Some(record) if record.len() <= RECORD_BYTES_MAX => {
                     self.old.remove(key);
                     self.insert(key.into(), record.clone());
                 }
-                None => self.remove(key),
+                _ => self.remove(key),
             }
         }
     }
@@ -73,26 +75,35 @@ impl RecentKeys {
     }
 }
 
-/// A view that uses the cache.
+/// A view that uses the cache. The state does not change while it exists.
 pub(super) struct CachedView<'a, V: View> {
     below: V,
     recent: RefCell<&'a mut RecentKeys>,
+    /// The last key that was not cached, and its record: a transaction compares a key, then writes it.
+    last_read: RefCell<Option<(Vec<u8>, Option<Bytes>)>>,
 }
 
 impl<'a, V: View> CachedView<'a, V> {
     pub(super) fn new(below: V, recent: &'a mut RecentKeys) -> CachedView<'a, V> {
-        CachedView { below, recent: RefCell::new(recent) }
+        CachedView { below, recent: RefCell::new(recent), last_read: RefCell::default() }
     }
 }
 
 impl<V: View> View for CachedView<'_, V> {
     fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Bytes>> {
-        if space == Space::Current
-            && let Some(record) = self.recent.borrow_mut().get(key)
-        {
+        if space != Space::Current {
+            return self.below.get(space, key);
+        }
+        if let Some(record) = self.recent.borrow_mut().get(key) {
             return Ok(Some(record));
         }
-        self.below.get(space, key)
+        let mut last_read = self.last_read.borrow_mut();
+        if let Some((_, record)) = last_read.as_ref().filter(|(last, _)| last == key) {
+            return Ok(record.clone());
+        }
+        let record = self.below.get(space, key)?;
+        *last_read = Some((key.to_vec(), record.clone()));
+        Ok(record)
     }
 
     fn walk(
@@ -131,31 +142,58 @@ mod tests {
         assert_eq!(recent.get(b"a"), None);
     }
 
+    /// Writes other keys that take so many MiB of the cache.
+    fn fill(recent: &mut RecentKeys, mebibytes: std::ops::Range<u32>) {
+        for n in mebibytes.start << 11..mebibytes.end << 11 {
+            written(recent, &n.to_be_bytes(), Some(vec![0; 512 - ENTRY_BYTES - 4]));
+        }
+    }
+
     #[test]
     fn keys_that_are_read_stay_cached() {
         let mut recent = RecentKeys::default();
         written(&mut recent, b"wanted", Some(b"1".to_vec()));
         written(&mut recent, b"forgotten", Some(b"1".to_vec()));
-        let large = vec![0; 1 << 20];
-        for n in 0..100u8 {
-            written(&mut recent, &[n], Some(large.clone()));
-            assert!(recent.get(b"wanted").is_some(), "after {n} others");
+        for n in 0..60 {
+            fill(&mut recent, n..n + 1);
+            assert!(recent.get(b"wanted").is_some(), "after {n} MiB of others");
             assert!(recent.young_bytes <= GENERATION_BYTES_MAX);
         }
         assert!(recent.get(b"forgotten").is_none());
         let held = recent.young.len() + recent.old.len();
-        assert!(held < 52, "{held} records of a MiB are held");
+        assert!(held * 512 <= 2 * GENERATION_BYTES_MAX, "{held} records are held");
     }
 
     #[test]
-    fn deleted_key_does_not_reappear_from_the_old_generation() {
+    fn key_does_not_reappear_from_the_old_generation() {
         let mut recent = RecentKeys::default();
-        written(&mut recent, b"a", Some(b"old".to_vec()));
-        for n in 0..30u8 {
-            written(&mut recent, &[n], Some(vec![0; 1 << 20]));
+        for key in [b"deleted", b"growing"] {
+            written(&mut recent, key, Some(b"old".to_vec()));
         }
-        written(&mut recent, b"a", Some(b"new".to_vec()));
-        written(&mut recent, b"a", None);
-        assert_eq!(recent.get(b"a"), None);
+        fill(&mut recent, 0..30);
+        written(&mut recent, b"deleted", Some(b"new".to_vec()));
+        written(&mut recent, b"deleted", None);
+        written(&mut recent, b"growing", Some(vec![0; RECORD_BYTES_MAX + 1]));
+        assert_eq!((recent.get(b"deleted"), recent.get(b"growing")), (None, None));
+    }
+
+    #[test]
+    fn view_tells_uncached_keys_apart() {
+        let empty = Memory::default();
+        let mut below = Overlay::new(&empty);
+        below.put(Space::Current, b"a".to_vec(), "current");
+        below.put(Space::Meta, b"a".to_vec(), "meta");
+        let mut recent = RecentKeys::default();
+        let view = CachedView::new(below, &mut recent);
+        for (space, key, record) in [
+            (Space::Current, b"a", Some("current")),
+            (Space::Current, b"a", Some("current")),
+            (Space::Meta, b"a", Some("meta")),
+            (Space::Current, b"b", None),
+            (Space::Current, b"b", None),
+            (Space::Current, b"a", Some("current")),
+        ] {
+            assert_eq!(view.get(space, key).unwrap(), record.map(Bytes::from));
+        }
     }
 }

@@ -7,7 +7,14 @@ use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, 
 use crate::{disk::database, mvcc::Space};
 
 /// Unflushed state of all column families together: what a restart replays.
-const WRITE_BUFFERS_BYTES: usize = 48 << 20;
+const WRITE_BUFFERS_BYTES: usize = 24 << 20;
+/// The numbers of level-0 tables at which a space is compacted, and at which writes are slowed down
+/// and stopped: twice RocksDB's defaults, because tables are small.
+const COMPACTION_TABLES: i32 = 8;
+const SLOWDOWN_TABLES: i32 = 40;
+const STOP_TABLES: i32 = 72;
+/// The size of the filter of the memtable of current keys, as a share of its limit of 64 MiB.
+const MEMTABLE_FILTER_RATIO: f64 = 0.004;
 /// The step by which a memtable grows: small, because several hardly grow.
 const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// Cache for table blocks, and for the indexes of all spaces except current keys.
@@ -21,8 +28,8 @@ const DELETIONS_RATIO: f64 = 0.5;
 /// The numbers of level-0 tables of changes at which writes are slowed down and stopped. All spaces
 /// are flushed together, so small tables of changes pile up while larger spaces are compacted. Each
 /// holds one range of revisions, so many of them do no harm.
-const CHANGES_SLOWDOWN_TABLES: i32 = 100;
-const CHANGES_STOP_TABLES: i32 = 200;
+const CHANGES_SLOWDOWN_TABLES: i32 = 200;
+const CHANGES_STOP_TABLES: i32 = 400;
 
 /// The cache that all spaces share.
 pub(super) fn cache() -> Cache {
@@ -69,6 +76,14 @@ pub(super) fn column(space: Space, cache: &Cache) -> Options {
         DELETIONS_RATIO,
     );
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
+    options.set_level_zero_file_num_compaction_trigger(COMPACTION_TABLES);
+    options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_TABLES);
+    options.set_level_zero_stop_writes_trigger(STOP_TABLES);
+    if space == Space::Current {
+        // Most keys that are looked up are not in the memtable, which a filter sees without a search.
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
+        options.set_memtable_whole_key_filtering(true);
+    }
     if space == Space::Changes {
         options.set_level_zero_slowdown_writes_trigger(CHANGES_SLOWDOWN_TABLES);
         options.set_level_zero_stop_writes_trigger(CHANGES_STOP_TABLES);
