@@ -15,6 +15,7 @@ mod flusher;
 mod log_size;
 mod meta;
 mod power_cut;
+mod preallocation;
 mod rocks;
 mod sync_mark;
 mod tail;

@@ -1,6 +1,14 @@
 //! RocksDB options for both databases of a member, the log's and the state's.
 
-use rocksdb::{LogLevel, Options};
+use rocksdb::{LogLevel, Options, WriteBatch};
+
+/// What a batch needs for a write besides its key and value, and for its own header.
+const WRITE_OVERHEAD_BYTES: usize = 32;
+
+/// A batch with room for writes of these sizes, so that it is not copied as it grows.
+pub(crate) fn batch(sizes: impl Iterator<Item = usize>) -> WriteBatch {
+    WriteBatch::with_capacity_bytes(sizes.map(|bytes| bytes + WRITE_OVERHEAD_BYTES).sum())
+}
 
 /// Creates a missing database, and logs only warnings.
 pub(crate) fn options() -> Options {

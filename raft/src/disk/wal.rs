@@ -13,7 +13,8 @@ use std::{
 };
 
 const BLOCK: usize = 32 << 10;
-const HEADER: usize = 7;
+/// The bytes before the payload of a record.
+pub(crate) const HEADER: usize = 7;
 /// Records of these kinds have the log's number after the header.
 const RECYCLED: std::ops::RangeInclusive<u8> = 5..=8;
 const LOG_NUMBER: usize = 4;
@@ -49,13 +50,16 @@ struct WalExtent {
     next: Option<u64>,
     /// The offset of the damaged record, and whether there is data after it.
     damage: Option<(u64, bool)>,
+    /// Whether the damage is only zeros after the last record, which preallocation leaves too.
+    ends_in_zeros: bool,
 }
 
 /// The first damage in the logs of a database, in order. A damaged end does not count if the next
-/// log continues at the same write: then the log was reopened after it.
+/// log continues at the same write: then the log was reopened after it. Zeros at the end count only
+/// if the next log does not.
 pub(crate) fn first_damage(logs: &[PathBuf], look: ScanDepth) -> io::Result<Option<Damage>> {
     let mut next = None;
-    let mut damage: Option<Damage> = None;
+    let (mut damage, mut is_zeros): (Option<Damage>, _) = (None, false);
     for log in logs {
         let extent = read(&mut File::open(log)?, look)?;
         match damage.as_mut() {
@@ -69,15 +73,16 @@ pub(crate) fn first_damage(logs: &[PathBuf], look: ScanDepth) -> io::Result<Opti
         next = extent.next.or(next);
         if let (None, Some((offset, is_followed))) = (&damage, extent.damage) {
             damage = Some(Damage { file: log.clone(), offset, is_followed });
+            is_zeros = extent.ends_in_zeros;
         }
     }
-    Ok(damage)
+    Ok(damage.filter(|damage| damage.is_followed || !is_zeros))
 }
 
 /// The offset of the first damaged record of one log.
 pub(super) fn damaged_at(log: &Path) -> Option<u64> {
     let extent = read(&mut File::open(log).ok()?, ScanDepth::Checksums).ok()?;
-    extent.damage.map(|(offset, _)| offset)
+    extent.damage.filter(|_| !extent.ends_in_zeros).map(|(offset, _)| offset)
 }
 
 /// A fragment of a record in a block.
@@ -110,7 +115,9 @@ fn read(log: &mut impl Read, look: ScanDepth) -> io::Result<WalExtent> {
             let (kind, payload, bytes) = match fragment(&block[at..], look) {
                 Fragment::Whole { kind, payload, bytes } => (kind, payload, bytes),
                 Fragment::Zeros => {
-                    extent.damage = Some((start, is_used(&block[at..], log)?));
+                    let is_followed = is_used(&block[at..], log)?;
+                    extent.damage = Some((start, is_followed));
+                    extent.ends_in_zeros = !is_followed && begun.is_none();
                     return Ok(extent);
                 }
                 Fragment::Broken => {
@@ -153,7 +160,13 @@ impl WalExtent {
 }
 
 fn fragment(block: &[u8], look: ScanDepth) -> Fragment<'_> {
-    let Some((header, rest)) = block.split_at_checked(HEADER) else { return Fragment::Broken };
+    let Some((header, rest)) = block.split_at_checked(HEADER) else {
+        return if block.iter().all(|byte| *byte == 0) {
+            Fragment::Zeros
+        } else {
+            Fragment::Broken
+        };
+    };
     let stored = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
     let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
     let kind = header[6];
@@ -238,7 +251,7 @@ mod tests {
         let first = record(1, &batch(10, 3, 100));
         let at = first.len() as u64;
         let log = [first.clone(), record(1, &batch(13, 1, 200))].concat();
-        let whole = WalExtent { first: Some(10), next: Some(14), damage: None };
+        let whole = WalExtent { first: Some(10), next: Some(14), ..WalExtent::default() };
         assert_eq!(read(&mut &*log, ScanDepth::Checksums).unwrap(), whole);
         assert_eq!(damage(&[], ScanDepth::Checksums), None);
         let mut flipped = log.clone();
@@ -265,7 +278,7 @@ mod tests {
         let long = batch(2, 5, BLOCK);
         let (head, tail) = long.split_at(BLOCK - first.len() - HEADER);
         let log = [first.clone(), record(2, head), record(4, tail)].concat();
-        let whole = WalExtent { first: Some(1), next: Some(7), damage: None };
+        let whole = WalExtent { first: Some(1), next: Some(7), ..WalExtent::default() };
         assert_eq!(read(&mut &*log, ScanDepth::Checksums).unwrap(), whole);
         let at = first.len() as u64;
         assert_eq!(damage(&log[..BLOCK], ScanDepth::Headers), Some((at, false)));
@@ -301,6 +314,10 @@ mod tests {
         assert_eq!(found(&[torn.clone(), vec![]]), Some((at, false)));
         assert_eq!(found(&[torn.clone(), record(1, &batch(5, 0, 0))]), None);
         assert_eq!(found(&[torn, record(1, &batch(6, 1, 0))]), Some((at, true)));
+        let preallocated = [whole.clone(), vec![0; BLOCK]].concat();
+        assert_eq!(found(&[preallocated.clone(), vec![]]), None);
+        assert_eq!(found(&[preallocated.clone(), record(1, &batch(5, 1, 0))]), None);
+        assert_eq!(found(&[preallocated, record(1, &batch(6, 1, 0))]), Some((at, true)));
         assert_eq!(found(&[whole, record(1, &batch(9, 1, 0))]), None);
     }
 }

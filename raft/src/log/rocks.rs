@@ -9,12 +9,13 @@ use std::{
 
 use rocksdb::{
     BoundColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction,
-    ErrorKind, IteratorMode, Options, WriteBatch,
+    ErrorKind, IteratorMode, Options,
 };
 
 use super::{
     disk::{LogDisk, LogWrite, VisitEntry},
     power_cut,
+    preallocation::Preallocation,
     sync_mark::SyncMark,
 };
 use crate::{
@@ -37,6 +38,7 @@ const WAL_BYTES_MAX: u64 = 64 << 20;
 pub(super) struct RocksLog {
     db: DB,
     mark: SyncMark,
+    preallocation: Preallocation,
 }
 
 impl RocksLog {
@@ -53,7 +55,7 @@ impl RocksLog {
                 damage::end_of_log(path)
             )));
         }
-        Ok(RocksLog { db, mark })
+        Ok(RocksLog { db, mark, preallocation: Preallocation::new(path) })
     }
 
     fn column(&self, name: &str) -> Arc<BoundColumnFamily<'_>> {
@@ -68,7 +70,11 @@ impl LogDisk for RocksLog {
 
     fn write(&self, writes: Vec<LogWrite>) -> io::Result<()> {
         let (meta, entries) = (self.column(META), self.column(ENTRIES));
-        let mut batch = WriteBatch::default();
+        let bytes = writes.iter().map(|write| match write {
+            LogWrite::Entry(_, entry) => entry.len(),
+            LogWrite::Meta(..) | LogWrite::Remove(_) => 0,
+        });
+        let mut batch = database::batch(bytes);
         for write in writes {
             match write {
                 LogWrite::Meta(key, value) => batch.put_cf(&meta, key, value),
@@ -80,6 +86,7 @@ impl LogDisk for RocksLog {
                 }
             }
         }
+        self.preallocation.record(batch.size_in_bytes());
         self.db.write(batch).map_err(io_error)
     }
 
@@ -87,6 +94,7 @@ impl LogDisk for RocksLog {
         if Mutation::SkipFsync.is_on() {
             return self.db.flush_wal(false).map_err(io_error);
         }
+        self.preallocation.before_sync();
         let written = self.db.latest_sequence_number();
         self.db.flush_wal(true).map_err(io_error)?;
         self.mark.advance(written)
@@ -166,6 +174,7 @@ mod tests {
     use std::{fs, path::PathBuf};
 
     use super::*;
+    use crate::disk::wal::{self, ScanDepth};
 
     const SYNCED: u64 = 50;
     const ALL: u64 = 150;
@@ -191,19 +200,72 @@ mod tests {
     }
 
     fn power_failure() -> AfterPowerFailure {
-        let (lived, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let lived = tempfile::tempdir().unwrap();
         let log = RocksLog::open(lived.path()).unwrap();
         write(&log, 0..SYNCED);
         log.sync().unwrap();
         let path = damage::files(lived.path(), "log").pop().unwrap();
         let synced = usize::try_from(fs::metadata(&path).unwrap().len()).unwrap();
         write(&log, SYNCED..ALL);
-        for entry in fs::read_dir(lived.path()).unwrap() {
+        let folder = crashed(lived.path());
+        let log = folder.path().join(path.file_name().unwrap());
+        AfterPowerFailure { folder, log, synced }
+    }
+
+    /// The files of an open log, as a crash would leave them.
+    fn crashed(lived: &Path) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        for entry in fs::read_dir(lived).unwrap() {
             let path = entry.unwrap().path();
             fs::copy(&path, folder.path().join(path.file_name().unwrap())).unwrap();
         }
-        let log = folder.path().join(path.file_name().unwrap());
-        AfterPowerFailure { folder, log, synced }
+        folder
+    }
+
+    /// A log whose entries were synced one by one, and the lengths of its file after each.
+    fn small_syncs(folder: &Path, entries: u64) -> (RocksLog, Vec<u64>) {
+        let log = RocksLog::open(folder).unwrap();
+        let append = |index| {
+            write(&log, index..index + 1);
+            log.sync().unwrap();
+            fs::metadata(damage::files(folder, "log").pop().unwrap()).unwrap().len()
+        };
+        let lengths = (0..entries).map(append).collect();
+        (log, lengths)
+    }
+
+    #[test]
+    fn small_syncs_rarely_extend_the_file_and_survive_a_crash() {
+        let lived = tempfile::tempdir().unwrap();
+        let (log, mut lengths) = small_syncs(lived.path(), ALL);
+        lengths.dedup();
+        assert!(lengths.len() <= 3, "{lengths:?}");
+        // A second file follows the zeros of the first.
+        log.db.flush_cf(&log.column(META)).unwrap();
+        for last in [ALL, ALL + 1] {
+            let left = crashed(lived.path());
+            let logs = damage::files(left.path(), "log");
+            assert_eq!(wal::first_damage(&logs, ScanDepth::Checksums).unwrap(), None);
+            assert_eq!(count(&RocksLog::open(left.path()).unwrap()), last);
+            write(&log, last..last + 1);
+            log.sync().unwrap();
+        }
+    }
+
+    #[test]
+    fn preallocated_log_tells_a_torn_write_from_a_lost_one() {
+        let lived = tempfile::tempdir().unwrap();
+        let (log, _) = small_syncs(lived.path(), 5);
+        write(&log, 5..6);
+        for (lost_bytes, expected) in [(100, Some(5)), (ENTRY_BYTES + 500, None)] {
+            let left = crashed(lived.path());
+            let path = damage::files(left.path(), "log").pop().unwrap();
+            let mut bytes = fs::read(&path).unwrap();
+            let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+            bytes[end - lost_bytes..].fill(0);
+            fs::write(path, bytes).unwrap();
+            assert_eq!(RocksLog::open(left.path()).ok().map(|log| count(&log)), expected);
+        }
     }
 
     /// Counts the entries, which must be without gaps, and checks that the latest metadata is

@@ -28,7 +28,7 @@ use super::{
     tables,
 };
 use crate::{
-    disk::{CorruptionSignal, damage, folder},
+    disk::{CorruptionSignal, damage, database, folder},
     failpoints::{Step, pass},
     mvcc::{Space, View, view::Visit},
 };
@@ -115,7 +115,9 @@ impl StateDisk for RocksState {
 
     fn write(&self, writes: &mut dyn Iterator<Item = Write>) -> io::Result<()> {
         let columns = Space::ALL.map(|space| self.column(space));
-        let mut batch = WriteBatch::default();
+        let writes: Vec<Write> = writes.collect();
+        let bytes = |((_, key), value): &Write| key.len() + value.as_ref().map_or(0, Bytes::len);
+        let mut batch = database::batch(writes.iter().map(bytes));
         for ((space, key), value) in writes {
             let column = &columns[space as usize];
             match value {
