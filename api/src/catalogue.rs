@@ -9,7 +9,7 @@ mod group_version;
 
 use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub use custom_schema::{CustomSchema, ObjectSchema};
 pub use group_version::{GroupKind, GroupResource, GroupVersion};
@@ -56,7 +56,7 @@ impl SelectableField {
         for path in &self.paths {
             let found = path.iter().try_fold(object, |value, name| value.get(name.as_ref()));
             match found {
-                Some(Value::String(text)) if !text.is_empty() => return text.clone(),
+                Some(Value::String(text)) if !text.is_empty() => return text.to_string(),
                 Some(Value::Bool(flag)) => return flag.to_string(),
                 Some(Value::Number(number)) => return number.to_string(),
                 _ => {}
@@ -312,7 +312,7 @@ impl ApiResource {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

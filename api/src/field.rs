@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The path of a field, e.g. `spec.containers[0].ports[1].name`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -370,7 +370,7 @@ mod tests {
         check(
             &Error::immutable(
                 &Path::new("spec").child("selector"),
-                serde_json::json!({"matchLabels": {"app": "web"}}),
+                kontiki_json::json!({"matchLabels": {"app": "web"}}),
             ),
             r#"spec.selector: Invalid value: {"matchLabels":{"app":"web"}}: field is immutable"#,
         );

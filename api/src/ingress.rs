@@ -83,7 +83,7 @@ pub fn serving_nodes<'a>(nodes: impl Iterator<Item = &'a Node> + Clone) -> BTree
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn class_is_named_by_the_field_or_by_the_old_annotation() {
-        let ingress = |value: serde_json::Value| Ingress::from_value(value).unwrap();
+        let ingress = |value: kontiki_json::Value| Ingress::from_value(value).unwrap();
         let named = ingress(json!({"spec": {"ingressClassName": "kontiki"}}));
         let annotated =
             ingress(json!({"metadata": {"annotations": {"kubernetes.io/ingress.class": "nginx"}}}));

@@ -1,7 +1,7 @@
 //! Fields that are a number or a percentage, such as `maxUnavailable`.
 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// How a share that is no whole number is rounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct NotAPercentage(String);
 pub fn from_value(value: &Value) -> Option<IntOrString> {
     match value {
         Value::Null => None,
-        Value::String(text) => Some(IntOrString::String(text.clone())),
+        Value::String(text) => Some(IntOrString::String(text.to_string())),
         other => {
             let number = other.as_i64().and_then(|number| i32::try_from(number).ok());
             Some(number.map_or_else(|| IntOrString::String(other.to_string()), IntOrString::Int))
@@ -45,7 +45,7 @@ pub fn scaled(value: &IntOrString, total: i64, rounding: Rounding) -> Result<i64
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -7,7 +7,7 @@
 mod find;
 mod parse;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// A path that was parsed.
 #[derive(Clone, Debug, PartialEq)]

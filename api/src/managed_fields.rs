@@ -21,7 +21,7 @@ mod entries;
 mod scale;
 mod update;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     fieldpath::{Set, TypeRef},

@@ -2,7 +2,7 @@
 //!
 //! Reading an absent field returns an empty value; writing a field creates `metadata` if needed.
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use jiff::Timestamp;
 
@@ -37,7 +37,7 @@ pub fn generation(object: &Value) -> i64 {
 }
 
 /// `metadata.labels`.
-pub fn labels(object: &Value) -> Option<&Map<String, Value>> {
+pub fn labels(object: &Value) -> Option<&Map> {
     object["metadata"]["labels"].as_object()
 }
 
@@ -72,7 +72,7 @@ pub fn controller_of(object: &Value) -> Option<&Value> {
 ///
 /// # Panics
 /// If the value is not a JSON object; decoding rejects others.
-pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
+pub fn metadata_mut(object: &mut Value) -> &mut Map {
     let object = object.as_object_mut().expect("an API object is a JSON object");
     let metadata = object.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if !metadata.is_object() {
@@ -107,7 +107,7 @@ pub fn set_annotation(object: &mut Value, key: &str, value: &str) {
 fn set_entry(object: &mut Value, field: &str, key: &str, value: &str) {
     let map = metadata_mut(object).entry(field).or_insert_with(|| Value::Object(Map::new()));
     if let Some(map) = map.as_object_mut() {
-        map.insert(key.to_owned(), value.into());
+        map.insert(key, value.into());
     }
 }
 
@@ -128,7 +128,7 @@ pub fn parse_time(text: &str) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

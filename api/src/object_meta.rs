@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use kontiki_json::Value;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 
 /// JSON that is not an object of the expected kind.
 #[derive(Debug, thiserror::Error)]
@@ -83,5 +83,5 @@ pub fn decode_metadata(json: &[u8]) -> Result<ObjectMeta, DecodeError> {
 
 /// Metadata as a JSON value.
 pub fn metadata_value(metadata: &ObjectMeta) -> Value {
-    serde_json::to_value(metadata).expect("Kubernetes types serialise to JSON")
+    kontiki_json::to_value(metadata).expect("Kubernetes types serialise to JSON")
 }

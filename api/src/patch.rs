@@ -3,7 +3,7 @@
 mod json;
 mod strategic;
 
-use serde_json::Value;
+use kontiki_json::{Map, Value};
 
 pub use json::{COPIED_BYTES_MAX, JsonPatch, OPERATIONS_MAX};
 pub use strategic::strategic_merge;
@@ -27,12 +27,22 @@ pub enum Error {
 
 /// Applies an RFC 7396 merge patch.
 pub fn merge(document: &mut Value, patch: &Value) {
-    json_patch::merge(document, patch);
+    let Value::Object(changes) = patch else { return document.clone_from(patch) };
+    let mut members =
+        if let Value::Object(members) = document.take() { members } else { Map::new() };
+    for (name, change) in changes {
+        if change.is_null() {
+            members.remove(name);
+        } else {
+            merge(members.entry(name.clone()).or_insert(Value::Null), change);
+        }
+    }
+    *document = Value::Object(members);
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

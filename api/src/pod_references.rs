@@ -161,7 +161,7 @@ fn insert_secrets<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     fn references(pod: Value) -> String {
         let references = PodReferences::of_pod(&Pod::from_value(pod).unwrap());

@@ -75,8 +75,10 @@ impl Quantity {
             return Err(Error::Number);
         }
         let (format, scale) = suffix_scale(suffix)?;
-        let mantissa = format!("{whole}{fraction}");
-        let magnitude = scaled(&mantissa, fraction.len(), scale);
+        let magnitude = match fraction {
+            "" => scaled(whole, 0, scale),
+            _ => scaled(&[whole, fraction].concat(), fraction.len(), scale),
+        };
         let nanos = if negative { -magnitude } else { magnitude };
         Ok(Quantity { nanos, format })
     }

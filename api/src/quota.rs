@@ -13,7 +13,7 @@ mod storage;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use crate::quantity::Quantity;
 
@@ -115,14 +115,14 @@ pub fn is_extended_resource(name: &str) -> bool {
 pub fn parse_list(list: &Value) -> ResourceList {
     let entries = list.as_object().into_iter().flatten();
     entries
-        .filter_map(|(name, text)| Some((name.clone(), Quantity::parse(text.as_str()?).ok()?)))
+        .filter_map(|(name, text)| Some((name.to_string(), Quantity::parse(text.as_str()?).ok()?)))
         .collect()
 }
 
 /// Encodes a resource list.
 pub fn encode_list(usage: &ResourceList) -> Value {
     let entries = usage.iter().map(|(name, amount)| (name.clone(), amount.to_string().into()));
-    Value::Object(entries.collect::<Map<String, Value>>())
+    Value::Object(entries.collect::<Map>())
 }
 
 /// Whether an object counts for a quota: the quota limits a resource of this type and all scopes
@@ -142,7 +142,7 @@ pub fn in_scope(quota: &Value, evaluator: Evaluator<'_>, object: &Value) -> bool
         evaluator.is_core("pods")
             && pods::in_scope(object, scope.as_str().unwrap_or_default(), expression)
     };
-    let exists = serde_json::json!({"operator": "Exists"});
+    let exists = kontiki_json::json!({"operator": "Exists"});
     scopes.into_iter().all(|scope| holds(scope, &exists))
         && selected.into_iter().all(|expression| holds(&expression["scopeName"], expression))
 }

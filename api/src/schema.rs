@@ -9,13 +9,14 @@ mod builder;
 mod components;
 mod kinds;
 mod lists;
+mod location;
 mod normalize;
 mod presence;
 mod resource_metrics;
 
 use std::{collections::HashMap, sync::OnceLock};
 
-use serde_json::{Map, Value};
+use kontiki_json::Map;
 
 pub use builder::Builder;
 pub use lists::{ListType, Semantics};
@@ -79,6 +80,13 @@ pub struct Field {
 }
 
 impl Field {
+    /// Most names differ in their length or first byte, which saves a call of `memcmp`.
+    #[inline]
+    fn has_name(&self, name: &str) -> bool {
+        let (own, name) = (self.name.as_bytes(), name.as_bytes());
+        own.len() == name.len() && own.first() == name.first() && own == name
+    }
+
     /// Whether Go encodes the field even if it was never set. Such fields are not owned by the
     /// manager that creates an object.
     pub fn is_always_written(&self) -> bool {
@@ -109,9 +117,8 @@ impl Type {
 
     /// The index of a field.
     pub fn index_of(&self, name: &str) -> Option<usize> {
-        // Most names differ in length, which a test for equality sees without reading them.
         if self.fields.len() <= SCANNED_FIELDS_MAX {
-            return self.fields.iter().position(|field| field.name == name);
+            return self.fields.iter().position(|field| field.has_name(name));
         }
         self.fields.binary_search_by(|field| field.name.as_str().cmp(name)).ok()
     }
@@ -133,7 +140,7 @@ pub struct Schema {
 
 /// The JSON schemas of all types by OpenAPI name, with references `#/components/schemas/NAME` and
 /// without extensions. They are large and rarely used, so they are generated for each call.
-pub fn components() -> Map<String, Value> {
+pub fn components() -> Map {
     kinds::roots().definitions
 }
 

@@ -11,7 +11,7 @@ mod parse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub use nodes::NodeTerm;
 pub use parse::Error;
@@ -98,7 +98,7 @@ impl Labels for Option<BTreeMap<String, String>> {
     }
 }
 
-impl Labels for serde_json::Map<String, Value> {
+impl Labels for kontiki_json::Map {
     fn label(&self, key: &str) -> Option<&str> {
         self.get(key).and_then(Value::as_str)
     }

@@ -19,8 +19,8 @@ use k8s_openapi::{
         apis::meta::v1::{ObjectMeta, Time},
     },
 };
+use kontiki_json::Value;
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
 
 use crate::{
     object_meta::{self, DecodeError},
@@ -211,16 +211,21 @@ impl Object for Pod {
     const NAMESPACED: bool = true;
 
     fn decode(json: &[u8]) -> Result<Pod, DecodeError> {
-        serde_json::from_slice(json).map_err(|error| decode_error(&error))
+        // Checking UTF-8 at once costs less than for each string.
+        let pod = match std::str::from_utf8(json) {
+            Ok(json) => serde_json::from_str(json),
+            Err(error) => Err(serde::de::Error::custom(error)),
+        };
+        pod.map_err(|error| decode_error(&error))
     }
     fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
     fn read(value: &Value) -> Result<Pod, DecodeError> {
         Pod::deserialize(value).map_err(|error| decode_error(&error))
     }
     fn to_value(&self) -> Value {
-        let mut object = serde_json::to_value(self).expect("pods serialise to JSON");
+        let mut object = kontiki_json::to_value(self).expect("pods serialise to JSON");
         object["apiVersion"] = Self::api_version().into();
         object["kind"] = Self::KIND.into();
         object
@@ -240,7 +245,7 @@ fn decode_error(error: &serde_json::Error) -> DecodeError {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -7,7 +7,7 @@ mod conflict;
 
 use std::borrow::Cow;
 
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 pub use conflict::ConflictReason;
 
@@ -358,7 +358,7 @@ the object",
 
     /// The Status as JSON text.
     pub fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
 }
 
@@ -373,15 +373,15 @@ impl Details {
         ];
         for (key, text) in texts {
             if !text.is_empty() {
-                details.insert(key.to_owned(), text.as_str().into());
+                details.insert(key, text.as_str().into());
             }
         }
         if !self.causes.is_empty() {
             let causes = self.causes.iter().map(Cause::to_value).collect();
-            details.insert("causes".to_owned(), Value::Array(causes));
+            details.insert("causes", Value::Array(causes));
         }
         if self.retry_after_seconds > 0 {
-            details.insert("retryAfterSeconds".to_owned(), self.retry_after_seconds.into());
+            details.insert("retryAfterSeconds", self.retry_after_seconds.into());
         }
         Value::Object(details)
     }
@@ -393,7 +393,7 @@ impl Cause {
         let texts = [("reason", &self.reason), ("message", &self.message), ("field", &self.field)];
         for (key, text) in texts {
             if !text.is_empty() {
-                cause.insert(key.to_owned(), text.as_str().into());
+                cause.insert(key, text.as_str().into());
             }
         }
         Value::Object(cause)

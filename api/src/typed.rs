@@ -44,13 +44,13 @@ pub trait Object: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// Writes an object as JSON, with apiVersion and kind.
     fn encode(&self) -> Vec<u8>;
     /// Reads an object from a JSON value.
-    fn from_value(value: serde_json::Value) -> Result<Self, DecodeError> {
+    fn from_value(value: kontiki_json::Value) -> Result<Self, DecodeError> {
         Self::read(&value)
     }
     /// Reads an object from a borrowed JSON value.
-    fn read(value: &serde_json::Value) -> Result<Self, DecodeError>;
+    fn read(value: &kontiki_json::Value) -> Result<Self, DecodeError>;
     /// The object as a JSON value, with apiVersion and kind.
-    fn to_value(&self) -> serde_json::Value;
+    fn to_value(&self) -> kontiki_json::Value;
     /// Its metadata.
     fn metadata(&self) -> &ObjectMeta;
     /// Its metadata, mutable.
@@ -83,19 +83,19 @@ pub trait Object: Clone + std::fmt::Debug + Send + Sync + 'static {
 }
 
 /// Reads a pod template, which many kinds contain. Null is an empty one.
-pub fn pod_template(value: &serde_json::Value) -> Result<PodTemplateSpec, DecodeError> {
+pub fn pod_template(value: &kontiki_json::Value) -> Result<PodTemplateSpec, DecodeError> {
     read_or_default("PodTemplateSpec", value)
 }
 
 /// Reads a label selector, which many kinds contain. Null is an empty one, which selects
 /// everything.
-pub fn label_selector(value: &serde_json::Value) -> Result<LabelSelector, DecodeError> {
+pub fn label_selector(value: &kontiki_json::Value) -> Result<LabelSelector, DecodeError> {
     read_or_default("LabelSelector", value)
 }
 
 fn read_or_default<T: serde::de::DeserializeOwned + Default>(
     kind: &'static str,
-    value: &serde_json::Value,
+    value: &kontiki_json::Value,
 ) -> Result<T, DecodeError> {
     if value.is_null() {
         return Ok(T::default());
@@ -119,12 +119,12 @@ macro_rules! objects {
             fn encode(&self) -> Vec<u8> {
                 serde_json::to_vec(self).expect("Kubernetes types serialise to JSON")
             }
-            fn read(value: &serde_json::Value) -> Result<Self, DecodeError> {
+            fn read(value: &kontiki_json::Value) -> Result<Self, DecodeError> {
                 serde::Deserialize::deserialize(value)
                     .map_err(|e: serde_json::Error| DecodeError { kind: stringify!($kind), reason: e.to_string() })
             }
-            fn to_value(&self) -> serde_json::Value {
-                serde_json::to_value(self).expect("Kubernetes types serialise to JSON")
+            fn to_value(&self) -> kontiki_json::Value {
+                kontiki_json::to_value(self).expect("Kubernetes types serialise to JSON")
             }
             fn metadata(&self) -> &ObjectMeta {
                 &self.metadata

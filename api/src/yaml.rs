@@ -11,7 +11,7 @@ mod value;
 
 use std::{borrow::Cow, fmt};
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// Why a document cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

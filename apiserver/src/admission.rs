@@ -29,7 +29,7 @@ pub use node_restriction::is_allowed_label as is_allowed_node_label;
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{cache::Resource, cluster_reader::ClusterReader, writer::Writer};
 

@@ -12,7 +12,7 @@ use futures::future::{try_join_all, try_join3};
 use kontiki_access::authz;
 use kontiki_api::{Status, meta};
 use kontiki_base::{CancellationToken, backoff::Backoff};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     admission::storage,

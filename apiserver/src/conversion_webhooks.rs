@@ -20,9 +20,9 @@ use std::{
 
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
 use kontiki_api::{Status, catalogue::ApiResource, meta};
+use kontiki_json::{Value, json};
 use kontiki_resources::schema;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::{sync::Semaphore, time::timeout};
 
 pub(crate) use self::pending::Fallback;
@@ -224,7 +224,7 @@ impl Converter {
         });
         let call = async {
             let _slot = self.slots.acquire().await;
-            webhook.client.post(&webhook.url, question.to_string().into_bytes()).await
+            webhook.client.post(&webhook.url, question.to_vec()).await
         };
         let body = match timeout(TIMEOUT, call).await {
             Ok(answer) => answer.map_err(|error| failed(error.reason))?,
@@ -241,7 +241,7 @@ impl Converter {
 }
 
 fn connect(config: &Value, network: &Network) -> Result<Webhook, String> {
-    let client: WebhookClientConfig = serde_json::from_value(config["clientConfig"].clone())
+    let client: WebhookClientConfig = kontiki_json::from_value(config["clientConfig"].clone())
         .map_err(|error| error.to_string())?;
     let (mut endpoint, path) = Endpoint::new(&client)?;
     // Definitions whose certificates another program fills in begin with a line break.

@@ -4,8 +4,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use kontiki_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 
 /// Converts an object from one `apiVersion` to another, if that is known.
 type Convert = dyn Fn(&Value, &str, &str) -> Option<Value> + Send + Sync;

@@ -13,8 +13,8 @@ use kontiki_api::{
     Catalogue,
     catalogue::{ApiResource, GroupVersion},
 };
+use kontiki_json::{Value, json};
 use kontiki_resources::reviews;
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::{

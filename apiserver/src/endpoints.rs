@@ -7,8 +7,8 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use kontiki_api::Status;
 use kontiki_base::CancellationToken;
+use kontiki_json::{Value, json};
 use kontiki_raft::types::{Delete, KeyRange, Op, Put, RangeRequest, Txn};
-use serde_json::{Value, json};
 
 use crate::{
     cache::ObjectRef,

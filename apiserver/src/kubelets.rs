@@ -7,7 +7,7 @@ use http::{Request, Response, header};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use kontiki_api::{Status, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     dial::{DialTarget, Dialer, Location, Security},

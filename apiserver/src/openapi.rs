@@ -1,8 +1,8 @@
 //! Serves the OpenAPI documents: those of this server, and those of aggregated API servers.
 
 use http::{HeaderValue, Response, StatusCode, header};
+use kontiki_json::Value;
 use kontiki_resources::openapi;
-use serde_json::Value;
 
 use crate::{
     aggregation::openapi as aggregated,
@@ -38,7 +38,7 @@ pub(crate) async fn serve(
         openapi::document(&catalogue, path, accept)?
     };
     if path == ["v3"] && !others.is_empty() {
-        let mut index: Value = serde_json::from_slice(&document.bytes).unwrap_or_default();
+        let mut index = Value::parse(&document.bytes).unwrap_or_default();
         aggregated::merge_index(&mut index, &others);
         return Some(response::value(StatusCode::OK, &index));
     }

@@ -20,8 +20,8 @@ use kontiki_api::{
     quantity::Quantity,
     quota::{self, Evaluator},
 };
+use kontiki_json::Value;
 use kontiki_raft::types::Revision;
-use serde_json::Value;
 
 use namespace_locks::NamespaceLocks;
 

@@ -15,8 +15,8 @@ use kontiki_access::{
 };
 use kontiki_api::{Status, managed_fields, user::UserInfo};
 use kontiki_base::{Fence, fence::PromptBookmarks};
+use kontiki_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 
 use crate::{
     cache::Resource,

@@ -12,10 +12,17 @@ use futures::Stream;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The header with the store's revision after a successful write.
 pub const REVISION_HEADER: &str = "kontiki-revision";
+
+/// Marks the value of a header that differs in every response. HTTP/2 then keeps it out of its table
+/// of headers, which it would fill, and in which it would be compared with all earlier values.
+pub(crate) fn unindexed(mut value: HeaderValue) -> HeaderValue {
+    value.set_sensitive(true);
+    value
+}
 
 /// An error while a body is read.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use http::{Response, StatusCode};
 use kontiki_access::authz::Attributes;
 use kontiki_api::{Status, field, user::UserInfo};
+use kontiki_json::{Map, Value, json};
 use kontiki_resources::{reviews::Review, schema::GroupVersionKind};
-use serde_json::{Map, Value, json};
 
 use crate::{
     request_context::RequestContext,
@@ -81,13 +81,13 @@ pub async fn serve(
 /// A user as the API shows it.
 fn user_value(user: &UserInfo) -> Value {
     let mut value = Map::new();
-    value.insert("username".to_owned(), user.name.as_str().into());
+    value.insert("username", user.name.as_str().into());
     if !user.uid.is_empty() {
-        value.insert("uid".to_owned(), user.uid.as_str().into());
+        value.insert("uid", user.uid.as_str().into());
     }
-    value.insert("groups".to_owned(), user.groups.clone().into());
+    value.insert("groups", user.groups.clone().into());
     if !user.extra.is_empty() {
-        value.insert("extra".to_owned(), json!(user.extra));
+        value.insert("extra", json!(user.extra));
     }
     Value::Object(value)
 }
@@ -186,7 +186,7 @@ fn subject(review: &Value) -> UserInfo {
     };
     let text = |field: &str| spec[field].as_str().unwrap_or_default().to_owned();
     let extra = spec["extra"].as_object().into_iter().flatten();
-    let extra = extra.map(|(key, values)| (key.clone(), strings(values))).collect();
+    let extra = extra.map(|(key, values)| (key.to_string(), strings(values))).collect();
     UserInfo { name: text("user"), uid: text("uid"), groups: strings(&spec["groups"]), extra }
 }
 

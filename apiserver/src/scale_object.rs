@@ -7,7 +7,7 @@ use kontiki_api::{
     selector::Selector,
     typed,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// The Scale of an object.
 pub(crate) fn scale_of(object: &Value, paths: &ScalePaths) -> Value {
@@ -53,15 +53,16 @@ fn field_at<'a>(object: &'a Value, path: &[Name]) -> &'a Value {
 /// A selector as text, from text, a label selector, or a map of labels.
 fn selector_text(selector: &Value) -> Option<String> {
     let map = match selector {
-        Value::String(text) => return Some(text.clone()),
+        Value::String(text) => return Some(text.to_string()),
         Value::Object(map) => map,
         _ => return None,
     };
     if map.values().any(Value::is_string) {
-        let labels = map.iter().filter_map(|(key, value)| Some((key, value.as_str()?.to_owned())));
-        let labels: BTreeMap<&String, String> = labels.collect();
-        let pairs = labels.iter().map(|(key, value)| (*key, value));
-        return Some(Selector::from_map(pairs).to_string());
+        let labels = map
+            .iter()
+            .filter_map(|(key, value)| Some((key.to_string(), value.as_str()?.to_owned())));
+        let labels: BTreeMap<_, String> = labels.collect();
+        return Some(Selector::from_map(&labels).to_string());
     }
     let typed = typed::label_selector(selector).ok()?;
     Some(Selector::from_typed(Some(&typed)).ok()?.to_string())

@@ -9,8 +9,8 @@ use std::{
 };
 
 use kontiki_api::selector::Labels;
+use kontiki_json::Value;
 use rand::seq::SliceRandom;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::{

@@ -18,8 +18,8 @@ use std::{
 };
 
 use kontiki_base::tasks::Tasks;
+use kontiki_json::Value;
 use parking_lot::RwLock;
-use serde_json::Value;
 use tokio::sync::watch;
 
 pub(crate) use self::{

@@ -243,14 +243,14 @@ fn refusal(status: StatusCode, media_type: &str, body: &[u8]) -> Unanswered {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 
     #[test]
     fn servers_are_named_as_upstream_names_them() {
         let url = |config: Value| {
-            let config: WebhookClientConfig = serde_json::from_value(config).unwrap();
+            let config: WebhookClientConfig = kontiki_json::from_value(config).unwrap();
             let found = Endpoint::new(&config);
             found.map(|(endpoint, path)| endpoint.url(&path, Duration::from_secs(10)))
         };

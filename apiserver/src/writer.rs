@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kontiki_api::user::UserInfo;
 use kontiki_base::Fence;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     conversions::Conversions, request_annotations::RequestAnnotations, shared_seat::SharedSeat,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use http::{Method, StatusCode};
 use kontiki_base::tasks::Tasks;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     connection::Connection,

@@ -239,7 +239,7 @@ async fn collect(mut watch: Watch, expected: usize) -> Vec<(String, Instant)> {
 pub(crate) async fn create(
     mut connection: Connection,
     collection: &str,
-    object: serde_json::Value,
+    object: kontiki_json::Value,
 ) -> Result<()> {
     let body = Bytes::from(serde_json::to_vec(&object)?);
     for _ in 0..ATTEMPTS_MAX {

@@ -9,8 +9,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, client::conn::http2::SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_json::Value;
 use rustls::{ClientConfig, pki_types::ServerName};
-use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use http::Method;
 use kontiki_base::tasks::Tasks;
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use crate::{
     api::{add_load_figures, create, servers},
@@ -189,11 +189,10 @@ fn definition(singular: &str, fields: usize) -> Value {
     };
     let group = |group: usize| {
         let own = (group..fields).step_by(GROUPS);
-        let fields: Map<String, Value> =
-            own.map(|number| (format!("field{number}"), field(number))).collect();
+        let fields: Map = own.map(|number| (format!("field{number}"), field(number))).collect();
         (format!("group{group}"), json!({"type": "object", "properties": fields}))
     };
-    let groups: Map<String, Value> = (0..GROUPS).map(group).collect();
+    let groups: Map = (0..GROUPS).map(group).collect();
     let spec = json!({"type": "object", "properties": groups});
     let schema = json!({"type": "object", "properties": {"spec": spec}});
     let plural = format!("{singular}s");

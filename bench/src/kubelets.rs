@@ -9,7 +9,7 @@ use kontiki_api::{
 };
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, DeleteOptions, Informer, ListOptions, ObjectKey, Patch, Store};
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::objects;
@@ -109,7 +109,7 @@ async fn take(client: &Client, step: &Step, pod: &Pod) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 use http::Method;
 use kontiki_base::tasks::Tasks;
 use kontiki_chaos::cluster::Cluster;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use self::{floor::Floor, hosts::WORKER};

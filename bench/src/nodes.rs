@@ -14,7 +14,7 @@ use kontiki_api::{
 };
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, DeleteOptions, Informer, ListOptions, ObjectKey, Patch};
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::objects;
 

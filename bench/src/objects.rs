@@ -1,7 +1,7 @@
 //! The objects that the generators create.
 
 use kontiki_api::local_volumes;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// A label on everything that is created, so that leftovers can be found.
 pub const LABEL: &str = "kontiki-bench";

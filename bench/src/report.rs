@@ -3,7 +3,7 @@
 use std::{io::Write, time::Duration};
 
 use anyhow::Result;
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 /// One figure.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl Report {
             (key.to_lowercase(), json!((row.value * 1000.0).round() / 1000.0))
         });
         let name = ("bench".to_owned(), json!(self.bench));
-        Value::Object(std::iter::once(name).chain(entries).collect::<Map<_, _>>())
+        Value::Object(std::iter::once(name).chain(entries).collect::<Map>())
     }
 
     /// All figures as aligned lines.

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use http::Method;
 use kontiki_base::tasks::Tasks;
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::sync::Mutex;
 
 use crate::{
@@ -197,17 +197,17 @@ async fn until_bound(mut watch: Watch, pods: usize) -> Result<HashMap<String, (I
 
 fn shape(pod: &mut Value, shape: Shape) {
     let selector =
-        serde_json::json!({ "matchLabels": { "app": pod["metadata"]["labels"]["app"] } });
+        kontiki_json::json!({ "matchLabels": { "app": pod["metadata"]["labels"]["app"] } });
     match shape {
         Shape::Plain => {}
         Shape::Spread => {
-            pod["spec"]["topologySpreadConstraints"] = serde_json::json!([{
+            pod["spec"]["topologySpreadConstraints"] = kontiki_json::json!([{
                 "maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone",
                 "whenUnsatisfiable": "DoNotSchedule", "labelSelector": selector,
             }]);
         }
         Shape::AntiAffinity => {
-            pod["spec"]["affinity"]["podAntiAffinity"] = serde_json::json!({
+            pod["spec"]["affinity"]["podAntiAffinity"] = kontiki_json::json!({
                 "requiredDuringSchedulingIgnoredDuringExecution": [
                     { "topologyKey": "kubernetes.io/hostname", "labelSelector": selector },
                 ],

@@ -8,7 +8,7 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use http::Method;
 use kontiki_base::tasks::Tasks;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     connection::Connection,

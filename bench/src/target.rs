@@ -8,8 +8,8 @@ use std::{
 use anyhow::{Context, Result, bail};
 use kontiki_base::tls::{self, Identity, Roots};
 use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_json::Value;
 use rustls::ClientConfig;
-use serde_json::Value;
 
 /// Flags that name a server and our identity.
 #[derive(Clone, Debug, clap::Args)]

@@ -16,7 +16,7 @@ use kontiki_base::{
     },
 };
 use kontiki_client::Client;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{

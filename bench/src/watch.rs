@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::connection::Connection;
 

@@ -20,7 +20,7 @@ use kontiki_api::{
 };
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, DeleteOptions, Informer, ListOptions, ObjectKey, Propagation, Store};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::sync::Notify;
 
 use crate::{

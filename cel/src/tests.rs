@@ -1,5 +1,5 @@
+use kontiki_json::{Value as Json, json};
 use proptest::prelude::*;
-use serde_json::{Value as Json, json};
 
 use super::*;
 

@@ -13,8 +13,8 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_api::k8s_openapi::api::core::v1::Secret;
 use kontiki_client::Client;
+use kontiki_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::lab::{Daemon, Lab, Network};
 
@@ -108,7 +108,7 @@ impl Prometheus {
 
     /// The result of a query now.
     pub fn query(&self, query: &str) -> Result<Vec<Sample>> {
-        Ok(serde_json::from_value(self.get("query", &[("query", query)])?["result"].take())?)
+        Ok(kontiki_json::from_value(self.get("query", &[("query", query)])?["result"].take())?)
     }
 
     /// The `data` of a path below `/api/v1/`.

@@ -139,7 +139,7 @@ async fn start(cluster: &Cluster) -> Result<()> {
     let deadline = Instant::now() + STEP_MAX;
     loop {
         let list = cluster.kontiki(&["member", "list", "-o", "json"])?;
-        let list: serde_json::Value = serde_json::from_str(&list)?;
+        let list: kontiki_json::Value = serde_json::from_str(&list)?;
         let members = list["members"].as_array().context("a list of members")?;
         if members.iter().filter(|member| member["voter"] == true).count() == SERVERS.len() {
             return Ok(());

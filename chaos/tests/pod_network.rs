@@ -15,7 +15,7 @@ use kontiki_chaos::{
     progress::Progress,
     view::{View, is_ready, node_of},
 };
-use serde_json::json;
+use kontiki_json::json;
 use tokio::time::{Instant, sleep};
 
 const SERVER: &str = "s1";
@@ -213,7 +213,7 @@ fn get(cluster: &Cluster, pod: &Pod, target: &str) -> Result<String> {
 }
 
 /// A pod on each worker that serves a large file, and a Service for them.
-fn manifests() -> serde_json::Value {
+fn manifests() -> kontiki_json::Value {
     let container = json!({
         "name": "web", "image": "kontiki.dev/demo-web:v1",
         "readinessProbe": {"httpGet": {"path": "/readyz", "port": 8080}, "periodSeconds": 1},

@@ -7,7 +7,7 @@ use kontiki_chaos::{
     cluster::{Cluster, product},
     lab::{Lab, Options, SHARED_DISK},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::{Instant, sleep};
 
 /// The server is a node too.

@@ -27,7 +27,7 @@ use kontiki_chaos::{
 };
 use kontiki_client::{Client, ObjectKey, Patch};
 use kontiki_csi_driver::Driver;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::Instant;
 
 const SERVER: &str = "s1";

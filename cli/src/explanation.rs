@@ -6,7 +6,7 @@ pub(crate) mod field_path;
 pub(crate) mod history;
 pub(crate) mod placement;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The items of an array; none for anything else.
 pub(crate) fn items(value: &Value) -> &[Value] {

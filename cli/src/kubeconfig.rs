@@ -13,8 +13,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use kontiki_base::tls::{Identity, Roots, system_roots};
 use kontiki_client::{Proxy, Route};
+use kontiki_json::{Value, json};
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use self::file::{Cluster, Kubeconfig, User};
 use crate::{config::with_port, text};

@@ -8,7 +8,7 @@ mod adapter;
 #[path = "metrics_adapter/cluster.rs"]
 mod cluster;
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use self::cluster::Cluster;
 

@@ -14,8 +14,9 @@ use http::{Method, Request, header};
 use http_body_util::BodyExt;
 use kontiki_api::{Object, typed::DecodeError};
 use kontiki_base::{Fence, fence::PromptBookmarks};
+use kontiki_json::Value;
 use serde::Deserialize;
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 use tower::{BoxError, ServiceExt, util::BoxCloneSyncService};
 
@@ -214,6 +215,12 @@ impl Client {
         self.write(Method::POST, &uri, "application/json", object.encode()).await
     }
 
+    /// Creates an object whose name is known, and does not decode the response.
+    pub(crate) async fn create_named<T: Object>(&self, object: &T) -> Result<Reply, Error> {
+        let uri = collection::<T>(Some(object.namespace()));
+        self.call(Method::POST, &uri, Some(("application/json", object.encode()))).await
+    }
+
     /// Replaces an object. If it carries a resourceVersion, that must be the current one.
     pub async fn update<T: Object>(&self, object: &T) -> Result<Written<T>, Error> {
         let uri = object_path::<T>(object.namespace(), object.name(), "")?;
@@ -256,7 +263,7 @@ impl Client {
             Patch::Strategic(body) => ("application/strategic-merge-patch+json", body),
         };
         let uri = object_path::<T>(&key.namespace, &key.name, subresource)?;
-        self.write(Method::PATCH, &uri, content_type, body.to_string().into_bytes()).await
+        self.write(Method::PATCH, &uri, content_type, body.to_vec()).await
     }
 
     /// Deletes an object. Returns the revision of the deletion, or of `deletionTimestamp`.
@@ -266,7 +273,7 @@ impl Client {
         options: &DeleteOptions,
     ) -> Result<u64, Error> {
         let uri = object_path::<T>(&key.namespace, &key.name, "")?;
-        let body = options.to_json().to_string().into_bytes();
+        let body = options.to_json().to_vec();
         let reply = self.call(Method::DELETE, &uri, Some(("application/json", body))).await?;
         Ok(reply.revision)
     }
@@ -279,7 +286,7 @@ impl Client {
         body: &Value,
     ) -> Result<Reply, Error> {
         let uri = object_path::<T>(&key.namespace, &key.name, subresource)?;
-        let body = body.to_string().into_bytes();
+        let body = body.to_vec();
         self.call(Method::POST, &uri, Some(("application/json", body))).await
     }
 

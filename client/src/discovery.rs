@@ -74,14 +74,14 @@ impl ResourceList {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
     #[test]
     fn core_group_comes_first_and_has_its_own_path() {
         let group = json!({"name": "apps", "preferredVersion": {"groupVersion": "apps/v1"}});
-        let list: GroupList = serde_json::from_value(json!({"groups": [group]})).unwrap();
+        let list: GroupList = kontiki_json::from_value(json!({"groups": [group]})).unwrap();
         let paths: Vec<String> = list.preferred_versions().map(|version| path(&version)).collect();
         assert_eq!(paths, ["/api/v1", "/apis/apps/v1"]);
     }

@@ -20,7 +20,7 @@ use kontiki_api::{
     },
 };
 use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
-use serde_json::json;
+use kontiki_json::json;
 use tokio::{sync::mpsc, time::Instant};
 
 use crate::{Client, ObjectKey, Patch};
@@ -173,8 +173,8 @@ impl Writer {
             }
         }
         let event = self.event(&occurrence, now);
-        match self.client.create(&event).await {
-            Ok(written) => self.known.insert(occurrence, ObjectKey::of(&written.object)),
+        match self.client.create_named(&event).await {
+            Ok(_) => self.known.insert(occurrence, ObjectKey::of(&event)),
             // Expected: nothing can be created in a namespace that is being deleted.
             Err(error) if error.is_forbidden() || error.is_not_found() => {}
             Err(error) => dropped(&occurrence, &error),

@@ -7,8 +7,8 @@
 use std::{sync::Arc, sync::LazyLock};
 
 use kontiki_api::typed::DecodeError;
+use kontiki_json::Value;
 use prometheus::{IntCounterVec, opts, register_int_counter_vec};
-use serde_json::Value;
 
 use crate::ObjectKey;
 
@@ -33,7 +33,7 @@ pub struct Unreadable {
 
 impl Unreadable {
     pub(crate) fn new(json: &[u8], error: &DecodeError) -> Unreadable {
-        let json: Value = serde_json::from_slice(json).unwrap_or_default();
+        let json = Value::parse(json).unwrap_or_default();
         let text = |name: &str| json["metadata"][name].as_str().unwrap_or_default();
         let key = ObjectKey::new(text("namespace"), text("name"));
         Unreadable { key, reason: error.to_string(), json: Arc::new(json) }

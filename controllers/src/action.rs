@@ -14,7 +14,7 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::Object;
 use kontiki_client::{Propagation, Regarding};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 pub(crate) use self::plan::UNREADABLE_RECHECK;
 pub(crate) use self::versions::Versions;

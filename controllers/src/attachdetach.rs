@@ -10,7 +10,7 @@ mod events;
 mod users;
 
 use kontiki_api::Object;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     action::{Context, Plan},

@@ -10,7 +10,7 @@ mod kubelet;
 mod signer;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub(crate) use self::{approver::Approver, cleaner::Cleaner, signer::SigningController};
 use crate::cluster_cache::CertificateSigningRequest;

@@ -1,7 +1,7 @@
 //! Aggregated ClusterRoles: their rules are those of all ClusterRoles that they select.
 
 use kontiki_api::{Object, selector::labels, typed};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     action::{Action, Context, Plan},

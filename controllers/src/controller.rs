@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     action::{Context, Plan},

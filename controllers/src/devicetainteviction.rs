@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use kontiki_api::{Object, time::elapsed};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     action::{Action, Context, Count, EventNote, Plan, Target},

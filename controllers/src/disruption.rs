@@ -19,7 +19,7 @@ use kontiki_api::{
     time::elapsed,
     typed,
 };
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use crate::{
     action::{Action, Context, EventNote, Plan},
@@ -219,7 +219,7 @@ fn disrupted(
     pods: &[&CachedPod],
     now: Timestamp,
     plan: &mut Plan,
-) -> Map<String, Value> {
+) -> Map {
     let allowed = &budget.status()["disruptedPods"];
     let mut kept = Map::new();
     for pod in pods.iter().filter(|pod| !pod.is_deleting()) {

@@ -8,7 +8,7 @@ use std::{
 use futures::StreamExt;
 use http::Method;
 use kontiki_client::{Client, Error};
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::Instant;
 
 /// Concurrent requests.

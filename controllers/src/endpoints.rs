@@ -13,7 +13,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kontiki_api::{Object, selector::labels};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 pub(crate) use self::mirror::EndpointSliceMirroring;
 use crate::{
@@ -245,7 +245,7 @@ fn pack(
                 subset[field] = Value::Array(found);
             }
         }
-        if subset.as_object().is_none_or(serde_json::Map::is_empty) {
+        if subset.as_object().is_none_or(kontiki_json::Map::is_empty) {
             continue;
         }
         let ports: Vec<Value> = ports.into_iter().flatten().map(port_value).collect();

@@ -3,7 +3,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_api::{Object, typed};
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::{
     action::{Action, Context, Count, EventNote, Plan, controller_reference},

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kontiki_client::{Propagation, Regarding};
-use serde_json::json;
+use kontiki_json::json;
 
 use self::owners::Owners;
 use crate::{
@@ -240,13 +240,13 @@ fn orphan_dependents(cache: &ClusterCache, entry: &Entry) -> Plan {
 
 fn without_owners(entry: &Entry, is_removed: impl Fn(&str) -> bool) -> Action {
     let kept: Vec<_> = entry.owners.iter().filter(|owner| !is_removed(&owner.uid)).collect();
-    let kept = if kept.is_empty() { serde_json::Value::Null } else { json!(kept) };
+    let kept = if kept.is_empty() { kontiki_json::Value::Null } else { json!(kept) };
     Action::patch_metadata(entry, &json!({ "ownerReferences": kept }))
 }
 
 fn without_finalizer(entry: &Entry, finalizer: &str) -> Action {
     let kept: Vec<_> = entry.finalizers.iter().filter(|name| *name != finalizer).collect();
-    let kept = if kept.is_empty() { serde_json::Value::Null } else { json!(kept) };
+    let kept = if kept.is_empty() { kontiki_json::Value::Null } else { json!(kept) };
     Action::patch_metadata(entry, &json!({ "finalizers": kept }))
 }
 

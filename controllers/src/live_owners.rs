@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Method;
 use kontiki_client::{Client, Error};
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// An owner as the API server has it, by its path.
 pub(crate) type LiveOwners = BTreeMap<String, LiveOwner>;
@@ -26,7 +26,7 @@ pub(crate) async fn get(client: &Client, paths: BTreeSet<String>) -> Result<Live
     for path in paths {
         let owner = match client.call(Method::GET, &path, None).await {
             Ok(response) => {
-                let mut object: Value = serde_json::from_slice(&response.body)
+                let mut object = Value::parse(&response.body)
                     .map_err(|error| Error::InvalidRequest(format!("{path}: {error}")))?;
                 LiveOwner::Exists(object["metadata"].take())
             }

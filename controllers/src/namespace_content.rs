@@ -212,7 +212,7 @@ mod tests {
     use http::{Request, Response, StatusCode};
     use http_body_util::Full;
     use kontiki_client::Body;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::Object;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     Options,

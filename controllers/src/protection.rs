@@ -4,7 +4,7 @@
 //! Admission adds a finalizer to each. It is removed when the object is being deleted and not in
 //! use. Objects without the finalizer, because the admission plugin was disabled, get it here.
 use kontiki_api::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     action::{Action, Context, Plan},

@@ -8,7 +8,7 @@ mod pod_claims;
 mod reservations;
 
 use kontiki_api::Object;
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub(crate) use self::{pod_claims::PodClaims, reservations::ClaimReservations};
 use crate::cluster_cache::{CachedPod, Key, ResourceClaim};

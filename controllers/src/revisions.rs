@@ -15,7 +15,7 @@ use kontiki_api::{
     selector::labels,
     typed::{self, DecodeError},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 pub(crate) use self::data::safe_encode;
 use crate::{
@@ -204,7 +204,7 @@ fn create<T: Object>(
     let template = &data["spec"]["template"]["metadata"]["labels"];
     let labels = template.as_object().into_iter().flatten();
     let mut labels: std::collections::BTreeMap<String, String> = labels
-        .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())))
+        .filter_map(|(name, value)| Some((name.to_string(), value.as_str()?.to_owned())))
         .collect();
     labels.insert(hash_label.to_owned(), hash.clone());
     let metadata = ObjectMeta {

@@ -10,7 +10,7 @@ use std::{net::IpAddr, time::Duration};
 
 use k8s_openapi::{api::core::v1::Service, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kontiki_api::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 pub(crate) use self::ranges::ServiceCidrController;
 use crate::{

@@ -13,7 +13,7 @@ use std::{sync::LazyLock, time::Duration};
 
 use expect_test::Expect;
 use jiff::Timestamp;
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::Instant;
 
 pub(crate) use self::fake::Fake;
@@ -144,7 +144,7 @@ fn brief(value: &Value) -> String {
             let items: Vec<String> = items.iter().map(brief).collect();
             format!("[{}]", items.join(", "))
         }
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         other => other.to_string(),
     }
 }

@@ -8,7 +8,7 @@ use kontiki_api::{
     local_volumes::{PROVISIONED_BY, PROVISIONER},
     meta,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     action::{Action, Context, EventNote, Plan},

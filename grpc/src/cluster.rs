@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream::BoxStream};
 use http::{HeaderValue, Method};
 use kontiki_base::tasks::{TaskKind, Tasks};
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use kontiki_client::{Body, Client};
-use serde_json::Value;
+use kontiki_json::Value;
 use tonic::{Response, Status, metadata::MetadataMap};
 
 use crate::{paths::Target, status};

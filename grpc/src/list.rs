@@ -4,7 +4,7 @@ mod scanner;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{StreamExt, stream::BoxStream};
-use serde_json::Value;
+use kontiki_json::Value;
 use tonic::Status;
 
 use self::scanner::Scanner;

@@ -2,7 +2,7 @@
 
 use futures::stream::BoxStream;
 use http::Method;
-use serde_json::json;
+use kontiki_json::json;
 use tonic::{Request, Response, Status};
 
 use crate::{

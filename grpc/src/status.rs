@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
+use kontiki_json::Value;
 use prost::Message;
-use serde_json::Value;
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use crate::proto;
@@ -52,7 +52,7 @@ pub(crate) struct Failure {
 impl Failure {
     /// Reads the body of a response: a Kubernetes `Status`, or text.
     pub(crate) fn new(code: u16, body: &[u8]) -> Failure {
-        let status: Value = serde_json::from_slice(body).unwrap_or_default();
+        let status = Value::parse(body).unwrap_or_default();
         let mut failure = Failure::of_status(&status);
         failure.details.code = code.into();
         if status["kind"] != "Status" {
@@ -148,7 +148,7 @@ pub(crate) fn shortened(text: &str, most: usize) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

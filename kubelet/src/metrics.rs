@@ -235,9 +235,9 @@ mod tests {
     #[test]
     fn probe_metrics_are_removed_with_their_pod() {
         let pod = |uid: &str| {
-            let metadata = serde_json::json!({"name": "web", "namespace": "shop", "uid": uid});
-            let spec = serde_json::json!({"containers": [{"name": "c"}]});
-            Pod::from_value(serde_json::json!({"metadata": metadata, "spec": spec})).unwrap()
+            let metadata = kontiki_json::json!({"name": "web", "namespace": "shop", "uid": uid});
+            let spec = kontiki_json::json!({"containers": [{"name": "c"}]});
+            Pod::from_value(kontiki_json::json!({"metadata": metadata, "spec": spec})).unwrap()
         };
         let (old, new) = (pod("old"), pod("new"));
         let took = Duration::from_millis(20);

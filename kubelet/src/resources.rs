@@ -18,7 +18,7 @@ use k8s_openapi::{
 };
 
 use kontiki_api::quota::ComputeResources;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::pod::spec::PodExt;
 

@@ -32,8 +32,8 @@ use kontiki_base::{
         peer::{PeerCertificates, verify_client},
     },
 };
+use kontiki_json::json;
 use rustls::pki_types::UnixTime;
-use serde_json::json;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -190,7 +190,7 @@ async fn answer(
 
 fn pods(context: &Context) -> Response<Body> {
     let workers = context.workers.lock();
-    let items: Vec<serde_json::Value> = workers
+    let items: Vec<kontiki_json::Value> = workers
         .values()
         .filter_map(|inbox| inbox.latest())
         .map(|pod| Pod::to_value(&pod))

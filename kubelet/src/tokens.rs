@@ -10,8 +10,8 @@ use k8s_openapi::api::{
 use kontiki_api::Object;
 use kontiki_base::tasks::error_chain;
 use kontiki_client::{Client, ObjectKey};
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use crate::pod::spec::PodExt;
 

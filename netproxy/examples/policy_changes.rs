@@ -16,11 +16,11 @@ use std::{
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_json::json;
 use kontiki_netproxy::{
     command,
     policy::{Cluster, PodInfo, Table},
 };
-use serde_json::json;
 
 const INSIDE: &str = "KONTIKI_BENCH_INSIDE";
 const NAMESPACES: usize = 100;

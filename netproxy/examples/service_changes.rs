@@ -17,13 +17,13 @@ use std::{
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_json::json;
 use kontiki_netproxy::{
     nftables::Netlink,
     observed::Observed,
     plan::{self, LocalNode},
     ruleset::{Networks, Table},
 };
-use serde_json::json;
 
 const INSIDE: &str = "KONTIKI_BENCH_INSIDE";
 const NODE: &str = "n1";

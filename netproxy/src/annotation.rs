@@ -76,6 +76,6 @@ async fn write(
     if annotations.and_then(|all| all.get(name)) == text.as_ref() {
         return Ok(());
     }
-    let patch = serde_json::json!({ "metadata": { "annotations": { name: text } } });
+    let patch = kontiki_json::json!({ "metadata": { "annotations": { name: text } } });
     client.patch::<Node>(key, Patch::Merge(patch)).await.map(drop)
 }

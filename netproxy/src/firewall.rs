@@ -292,12 +292,12 @@ mod tests {
     #[test]
     fn other_firewalls_cause_warnings() {
         let chain = |family: &str, table: &str, name: &str, policy: &str| {
-            serde_json::json!({"chain": {
+            kontiki_json::json!({"chain": {
                 "family": family, "table": table, "name": name, "handle": 1,
                 "type": "filter", "hook": "forward", "prio": 0, "policy": policy,
             }})
         };
-        let listing = serde_json::json!({"nftables": [
+        let listing = kontiki_json::json!({"nftables": [
             {"metainfo": {"version": "1.0.6"}},
             {"chain": {"family": "ip", "table": "filter", "name": "DOCKER-USER", "handle": 2}},
             chain("ip", "filter", "FORWARD", "drop"),

@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn pods_have_host_ports_until_they_end() {
         let pod = |phase: &str| {
-            let pod = Pod::from_value(serde_json::json!({
+            let pod = Pod::from_value(kontiki_json::json!({
                 "metadata": {"name": "a"}, "status": {"phase": phase},
                 "spec": {"containers": [{"name": "a", "ports": [
                     {"containerPort": 80, "hostPort": 8080},

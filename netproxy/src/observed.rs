@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     fn node(address: &str, heartbeat: &str) -> Option<Arc<Node>> {
-        let node = Node::from_value(serde_json::json!({
+        let node = Node::from_value(kontiki_json::json!({
             "apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
             "spec": {"podCIDR": "10.42.0.0/24"},
             "status": {
@@ -348,9 +348,9 @@ mod tests {
         let slice = |name: &str, endpoints: &[&str]| {
             let endpoints = endpoints.iter().map(|text| {
                 let (address, node) = text.split_once('@').expect("address@node");
-                serde_json::json!({"addresses": [address], "nodeName": node})
+                kontiki_json::json!({"addresses": [address], "nodeName": node})
             });
-            let slice = EndpointSlice::from_value(serde_json::json!({
+            let slice = EndpointSlice::from_value(kontiki_json::json!({
                 "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
                 "metadata": {"namespace": "default", "name": name},
                 "addressType": "IPv4", "endpoints": endpoints.collect::<Vec<_>>(),

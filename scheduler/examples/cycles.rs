@@ -18,6 +18,7 @@ use kontiki_api::{
     slim::Pod,
 };
 use kontiki_client::ObjectKey;
+use kontiki_json::{Value, json};
 use kontiki_scheduler::{
     cache::SchedulerCache,
     cycle::{CycleInput, schedule},
@@ -26,7 +27,6 @@ use kontiki_scheduler::{
     pod::PodInfo,
     volumes::objects::{Claim, Class, Volume},
 };
-use serde_json::{Value, json};
 
 fn main() -> std::io::Result<()> {
     let mut numbers = std::env::args().skip(1).filter_map(|text| text.parse::<usize>().ok());

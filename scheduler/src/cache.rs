@@ -268,7 +268,7 @@ impl SchedulerCache {
 #[cfg(test)]
 mod tests {
     use kontiki_api::{Object, k8s_openapi::api::core::v1::Node, slim::Pod};
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

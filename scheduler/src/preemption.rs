@@ -152,7 +152,7 @@ fn disruption_cost(victims: &[Arc<PodInfo>]) -> (i32, i64, usize, Reverse<i64>) 
 mod tests {
     use expect_test::{Expect, expect};
     use kontiki_api::{Object, k8s_openapi::api::core::v1::Node, slim::Pod};
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
     use crate::{

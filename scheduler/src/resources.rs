@@ -185,7 +185,7 @@ fn requests(container: &Container, defaults: Option<&Resources>) -> Resources {
 #[cfg(test)]
 mod tests {
     use kontiki_api::{Object, slim::Pod};
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

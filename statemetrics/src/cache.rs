@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{exposition::Exposition, family::Kind, kinds::KINDS, samples::Samples};
 
@@ -60,7 +60,7 @@ fn update(
 mod tests {
     use std::cell::Cell;
 
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use kontiki_api::{meta, quantity::Quantity};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::samples::{Samples, sanitized};
 
@@ -233,9 +233,9 @@ pub(crate) fn items<'a>(object: &'a Value, path: &str) -> &'a [Value] {
 }
 
 /// The entries of a map; none if it is missing.
-pub(crate) fn entries<'a>(object: &'a Value, path: &str) -> serde_json::map::Iter<'a> {
-    static EMPTY: std::sync::LazyLock<serde_json::Map<String, Value>> =
-        std::sync::LazyLock::new(serde_json::Map::new);
+pub(crate) fn entries<'a>(object: &'a Value, path: &str) -> kontiki_json::map::Iter<'a> {
+    static EMPTY: std::sync::LazyLock<kontiki_json::Map> =
+        std::sync::LazyLock::new(kontiki_json::Map::new);
     at(object, path).as_object().unwrap_or(&EMPTY).iter()
 }
 

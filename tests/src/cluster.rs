@@ -1,7 +1,7 @@
 //! Three servers on one host.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{eventually, server::Server};
 

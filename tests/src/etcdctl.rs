@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{TIMEOUT, command, server::Server};
 

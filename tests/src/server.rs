@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use http::Method;
 use kontiki_base::tls::{Identity, Roots};
 use kontiki_client::{Client, ConnectOptions, ServerList};
-use serde_json::Value;
+use kontiki_json::Value;
 use tempfile::TempDir;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 

@@ -4,11 +4,11 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use http::Method;
+use kontiki_json::Value;
 use kontiki_tests::{
     command::{kontiki_binary, python, run, run_kontiki},
     server::Server,
 };
-use serde_json::Value;
 
 const AUDIT_POLICY: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n\
     - {level: Metadata, users: [ann]}\n- {level: Request, nonResourceURLs: ['/kontiki/*']}\n";

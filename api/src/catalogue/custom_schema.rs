@@ -2,7 +2,7 @@
 
 use std::{fmt, ops::Deref, sync::Arc};
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::schema::UnmarshalError;
 

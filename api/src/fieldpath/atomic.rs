@@ -1,6 +1,6 @@
 //! The atomic lists, maps and structs that a configuration sets.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     element::{Path, PathElement},

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     element::PathElement,
@@ -112,6 +112,7 @@ fn new_fields(type_ref: TypeRef<'_>, value: &Value, present: bool) -> (bool, Set
     }
     let leaf = match (type_ref.atom(value), value) {
         (Atom::Map(entries), Value::Object(map)) if !map.is_empty() => {
+            set.reserve(map.len());
             for (key, value) in map {
                 let written = present && entries.named(key).is_some_and(Field::is_always_written);
                 if written && is_zero(value) {
@@ -123,9 +124,15 @@ fn new_fields(type_ref: TypeRef<'_>, value: &Value, present: bool) -> (bool, Set
             false
         }
         (Atom::List(items), Value::Array(list)) if !list.is_empty() => {
-            for (element, [_, list]) in items_by_element(items, &[], list) {
-                let (member, below) = match list.as_slice() {
-                    [only] => new_fields(items.type_ref(), only, false),
+            let mut keyed = Vec::with_capacity(list.len());
+            keyed.extend(list.iter().filter_map(|item| Some((items.element(item).ok()?, item))));
+            keyed.sort_by(|a, b| a.0.cmp(&b.0));
+            set.reserve(keyed.len());
+            let mut keyed = keyed.into_iter().peekable();
+            while let Some((element, item)) = keyed.next() {
+                let duplicates = std::iter::from_fn(|| keyed.next_if(|(next, _)| *next == element));
+                let (member, below) = match duplicates.count() {
+                    0 => new_fields(items.type_ref(), item, false),
                     _ => (true, Set::default()),
                 };
                 set.insert_subtree(element, member, below);
@@ -139,8 +146,8 @@ fn new_fields(type_ref: TypeRef<'_>, value: &Value, present: bool) -> (bool, Set
 
 /// The entries of two maps; `present` means that the old object has the field, possibly as null.
 struct MapComparison<'v> {
-    old: Option<&'v Map<String, Value>>,
-    new: Option<&'v Map<String, Value>>,
+    old: Option<&'v Map>,
+    new: Option<&'v Map>,
     present: bool,
 }
 
@@ -155,7 +162,7 @@ impl<'v> MapComparison<'v> {
 
     /// Compares the entries. Returns whether the map is a leaf because both are empty.
     fn compare(&self, old_entries: Entries<'_>, entries: Entries<'_>, diff: &mut Diff) -> bool {
-        let empty = |map: Option<&Map<String, Value>>| map.is_none_or(Map::is_empty);
+        let empty = |map: Option<&Map>| map.is_none_or(Map::is_empty);
         if empty(self.old) && empty(self.new) {
             return true;
         }

@@ -2,15 +2,15 @@
 
 use std::{cmp::Ordering, fmt};
 
-use serde_json::{Map, Value};
+use kontiki_json::{CompactString, Map, Value};
 
 /// One element of a path.
 #[derive(Clone, Debug)]
 pub enum PathElement {
     /// A field of a struct or an entry of a map.
-    Field(String),
+    Field(CompactString),
     /// A list item with these keys, sorted by name.
-    Key(Vec<(String, Value)>),
+    Key(Vec<(CompactString, Value)>),
     /// An item of a set, identified by its value.
     Value(Value),
     /// A list item by its index. Not created here, but stored sets may contain it.
@@ -54,7 +54,7 @@ impl PartialEq for PathElement {
 
 impl Eq for PathElement {}
 
-fn compare_keys(a: &[(String, Value)], b: &[(String, Value)]) -> Ordering {
+fn compare_keys(a: &[(CompactString, Value)], b: &[(CompactString, Value)]) -> Ordering {
     for (left, right) in a.iter().zip(b) {
         let order = left.0.cmp(&right.0).then_with(|| compare_values(&left.1, &right.1));
         if order != Ordering::Equal {
@@ -92,8 +92,8 @@ fn compare_values(a: &Value, b: &Value) -> Ordering {
             pairs.fold(Ordering::Equal, Ordering::then).then(a.len().cmp(&b.len()))
         }
         (Value::Object(a), Value::Object(b)) => {
-            let sorted = |map: &Map<String, Value>| {
-                let mut entries: Vec<(String, Value)> =
+            let sorted = |map: &Map| {
+                let mut entries: Vec<_> =
                     map.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
                 entries.sort_by(|a, b| a.0.cmp(&b.0));
                 entries
@@ -154,7 +154,7 @@ pub struct Path(pub Vec<PathElement>);
 impl Path {
     /// A path that consists of field names.
     pub fn from_field_names(names: &[&str]) -> Path {
-        Path(names.iter().map(|name| PathElement::Field((*name).to_owned())).collect())
+        Path(names.iter().map(|name| PathElement::Field((*name).into())).collect())
     }
 }
 

@@ -2,8 +2,7 @@
 //! `i:INDEX`), the values are the members below them. The key `.` marks an element with members
 //! below it as a member itself.
 
-use serde::Serializer;
-use serde_json::{Map, Value};
+use kontiki_json::{CompactString, Map, Value, write_string};
 
 use super::{
     element::PathElement,
@@ -17,36 +16,37 @@ pub fn encode(set: &Set) -> Value {
     Value::Object(encode_nodes(set.nodes(), false))
 }
 
-fn encode_nodes(nodes: &[Node], member: bool) -> Map<String, Value> {
-    let mut map = Map::with_capacity(nodes.len() + usize::from(member));
-    if member && !nodes.is_empty() {
-        map.insert(SELF.to_owned(), Value::Object(Map::new()));
+fn encode_nodes(nodes: &[Node], member: bool) -> Map {
+    if nodes.is_empty() {
+        return Map::new();
     }
-    for node in nodes {
-        let below = encode_nodes(node.children.nodes(), node.member);
-        map.insert(key(&node.element), Value::Object(below));
-    }
-    map
+    let own = member.then(|| (CompactString::const_new(SELF), Map::new()));
+    let below =
+        |node: &Node| (key(&node.element), encode_nodes(node.children.nodes(), node.member));
+    own.into_iter().chain(nodes.iter().map(below)).map(|(key, map)| (key, map.into())).collect()
 }
 
-fn key(element: &PathElement) -> String {
+fn key(element: &PathElement) -> CompactString {
     match element {
         PathElement::Field(name) => {
-            let mut key = String::with_capacity(name.len() + 2);
-            key.push_str("f:");
+            let mut key = CompactString::const_new("f:");
             key.push_str(name);
             key
         }
         PathElement::Key(keys) => {
-            let mut key = b"k:".to_vec();
-            let pairs = keys.iter().map(|(name, value)| (name, value));
-            let written = serde_json::Serializer::new(&mut key).collect_map(pairs);
-            // Serialization fails only for keys that are not strings.
-            debug_assert!(written.is_ok(), "{written:?}");
-            String::from_utf8(key).unwrap_or_default()
+            let mut key = Vec::with_capacity(64);
+            key.extend_from_slice(b"k:{");
+            for (at, (name, value)) in keys.iter().enumerate() {
+                key.extend((at > 0).then_some(b','));
+                write_string(name, &mut key);
+                key.push(b':');
+                value.write(&mut key);
+            }
+            key.push(b'}');
+            CompactString::from_utf8(key).unwrap_or_default()
         }
-        PathElement::Value(value) => format!("v:{value}"),
-        PathElement::Index(index) => format!("i:{index}"),
+        PathElement::Value(value) => format!("v:{value}").into(),
+        PathElement::Index(index) => format!("i:{index}").into(),
     }
 }
 
@@ -84,17 +84,17 @@ pub fn check_encoding(fields: &Value) -> Result<(), String> {
 
 fn element(key: &str) -> Result<PathElement, String> {
     let parsed = |text: &str| -> Result<Value, String> {
-        serde_json::from_str(text).map_err(|error| format!("{key}: {error}"))
+        text.parse().map_err(|error| format!("{key}: {error}"))
     };
     match key.split_once(':') {
-        Some(("f", name)) => Ok(PathElement::Field(name.to_owned())),
+        Some(("f", name)) => Ok(PathElement::Field(name.into())),
         Some(("v", text)) => parsed(text).map(PathElement::Value),
         Some(("i", text)) => {
             text.parse().map(PathElement::Index).map_err(|error| format!("{key}: {error}"))
         }
         Some(("k", text)) => match parsed(text)? {
             Value::Object(map) if !map.is_empty() => {
-                let mut keys: Vec<(String, Value)> = map.into_iter().collect();
+                let mut keys: Vec<_> = map.into_iter().collect();
                 keys.sort_by(|a, b| a.0.cmp(&b.0));
                 Ok(PathElement::Key(keys))
             }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     element::PathElement,
@@ -39,11 +39,7 @@ fn merge_values(type_ref: TypeRef<'_>, live: &Value, config: &Value) -> Value {
     }
 }
 
-fn merge_maps(
-    entries: Entries<'_>,
-    live: &Map<String, Value>,
-    config: &Map<String, Value>,
-) -> Map<String, Value> {
+fn merge_maps(entries: Entries<'_>, live: &Map, config: &Map) -> Map {
     let mut merged = live.clone();
     for (key, value) in config {
         match merged.get_mut(key) {

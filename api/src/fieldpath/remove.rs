@@ -1,6 +1,6 @@
 //! Removal of fields from an object.
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     element::PathElement,

@@ -48,6 +48,11 @@ impl Set {
         self.nodes.iter().map(|node| usize::from(node.member) + node.children.len()).sum()
     }
 
+    /// Makes room for more elements on the first level.
+    pub(super) fn reserve(&mut self, elements: usize) {
+        self.nodes.reserve_exact(elements);
+    }
+
     pub(super) fn nodes(&self) -> &[Node] {
         &self.nodes
     }

@@ -1,6 +1,6 @@
 //! Sets of paths: encoding and operations.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! The schema type of a value in an object: whether it is a scalar, a map or a list, and how items
 //! of a list are identified.
 
-use serde_json::{Map, Value};
+use kontiki_json::{CompactString, Map, Value};
 
 use super::element::PathElement;
 use crate::schema::{Field, ListType, Schema, Semantics, Shape, Type, TypeId};
@@ -153,17 +153,18 @@ impl<'a> Items<'a> {
     }
 
     fn keyed(self, item: &Value) -> Result<PathElement, String> {
-        let map: &Map<String, Value> = match item {
+        let map: &Map = match item {
             Value::Object(map) => map,
             Value::Null => {
                 return Err("associative list with keys may not have a null element".to_owned());
             }
             _ => return Err("associative list with keys may not have non-map elements".to_owned()),
         };
-        let mut keys = Vec::with_capacity(self.semantics.map_keys.len());
+        let mut keys: Vec<(CompactString, Value)> =
+            Vec::with_capacity(self.semantics.map_keys.len());
         for key in &self.semantics.map_keys {
             let value = map.get(key).or_else(|| self.semantics.key_default(key));
-            keys.extend(value.map(|value| (key.clone(), value.clone())));
+            keys.extend(value.map(|value| (key.into(), value.clone())));
         }
         if keys.is_empty() {
             return Err(format!(

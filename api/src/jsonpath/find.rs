@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Filter, JsonPath, Operator, PathError, Slice, Step};
 

@@ -1,6 +1,6 @@
 //! From text to steps.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Filter, JsonPath, Operator, PathError, Slice, Step};
 

@@ -1,4 +1,4 @@
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::JsonPath;
 

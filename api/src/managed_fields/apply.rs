@@ -1,7 +1,7 @@
 //! Server-side apply.
 
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     RequestScope,

@@ -1,6 +1,6 @@
 //! Decoding and encoding `metadata.managedFields`.
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use crate::fieldpath::{self, Set};
 
@@ -226,7 +226,7 @@ fn decode_entry(entry: &Value, index: usize) -> Result<ManagedFieldsEntry, Strin
 
 fn encode_entry(entry: ManagedFieldsEntry) -> Value {
     let mut map = Map::with_capacity(7);
-    let mut put = |key: &str, value: Value| map.insert(key.to_owned(), value);
+    let mut put = |key: &str, value: Value| map.insert(key, value);
     put("apiVersion", entry.api_version.into());
     put("fieldsType", FIELDS_TYPE.into());
     put("fieldsV1", entry.fields.into_value());

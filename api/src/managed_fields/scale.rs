@@ -3,7 +3,7 @@
 //! The only field of a Scale that can be owned is `.spec.replicas`. Before a write to the Scale,
 //! the managers of the object's replicas are mapped to the Scale; afterwards they are mapped back.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::entries::{ManagedFields, ManagedFieldsEntry, ManagerId, Operation, OwnedFields};
 use crate::fieldpath::{Path, Set};

@@ -1,6 +1,6 @@
 //! Sequences of writes by several managers, and the resulting managed fields.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::*;
 use crate::{fieldpath, meta};

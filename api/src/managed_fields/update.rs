@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     MANAGER_BYTES_MAX, RequestScope,
@@ -53,7 +53,7 @@ pub fn update(
     if live.is_none() && managed.entries.is_empty() {
         managed.entries.extend(entry_for_create(scope, new, manager, now));
     } else if !managed.entries.is_empty() || live.is_none() {
-        let empty = Value::Object(serde_json::Map::new());
+        let empty = Value::Object(kontiki_json::Map::new());
         record_changes(scope, &mut managed, live.unwrap_or(&empty), new, manager, now);
     }
     meta::set(new, "managedFields", managed.encode());
@@ -222,7 +222,7 @@ pub(super) fn remove_changed_fields(
 
 /// The set without fields that have no owner.
 pub(super) fn strip_meta(set: &Set) -> Set {
-    let field = |name: &str| PathElement::Field(name.to_owned());
+    let field = |name: &str| PathElement::Field(name.into());
     let mut stripped = Set::default();
     for name in IDENTITY {
         stripped.insert(&[field(name)]);

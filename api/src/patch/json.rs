@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use json_patch::{AddOperation, PatchErrorKind, PatchOperation};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::Error;
 
@@ -33,7 +33,7 @@ impl JsonPatch {
                 members.entry("value").or_insert(Value::Null);
             }
         }
-        let patch: json_patch::Patch = serde_json::from_value(operations).map_err(malformed)?;
+        let patch: json_patch::Patch = kontiki_json::from_value(operations).map_err(malformed)?;
         if patch.0.len() > OPERATIONS_MAX {
             return Err(Error::TooLarge(format!(
                 "The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {}",
@@ -47,7 +47,7 @@ impl JsonPatch {
     pub fn apply(&self, document: &mut Value) -> Result<(), Error> {
         // Applied to a copy: the rollback of the library panics if an operation moved a value into
         // itself.
-        let (mut next, mut copied) = (document.clone(), 0);
+        let (mut next, mut copied) = (serde_json::Value::from(&*document), 0);
         for (index, operation) in self.0.0.iter().enumerate() {
             if let PatchOperation::Copy(copy) = operation {
                 copied += next.pointer(copy.from.as_str()).map_or(0, encoded_length);
@@ -68,7 +68,7 @@ impl JsonPatch {
                 }
             })?;
         }
-        *document = next;
+        *document = next.into();
         Ok(())
     }
 }
@@ -78,7 +78,7 @@ impl JsonPatch {
 /// drivers replace annotations that do not exist.
 fn as_in_kubernetes<'a>(
     operation: &'a PatchOperation,
-    document: &Value,
+    document: &serde_json::Value,
 ) -> Cow<'a, [PatchOperation]> {
     let add = |path, value| vec![PatchOperation::Add(AddOperation { path, value })].into();
     match operation {
@@ -91,16 +91,16 @@ fn as_in_kubernetes<'a>(
             Cow::default()
         }
         PatchOperation::Copy(copy) if lacks_member(document, copy.from.as_str()) => {
-            add(copy.path.clone(), Value::Null)
+            add(copy.path.clone(), serde_json::Value::Null)
         }
         _ => std::slice::from_ref(operation).into(),
     }
 }
 
 /// Whether a path leads to an object that does not have the last name in it.
-fn lacks_member(document: &Value, path: &str) -> bool {
+fn lacks_member(document: &serde_json::Value, path: &str) -> bool {
     let Some((parent, name)) = path.rsplit_once('/') else { return false };
-    let members = document.pointer(parent).and_then(Value::as_object);
+    let members = document.pointer(parent).and_then(serde_json::Value::as_object);
     members
         .is_some_and(|members| !members.contains_key(&name.replace("~1", "/").replace("~0", "~")))
 }
@@ -111,7 +111,7 @@ fn malformed(error: serde_json::Error) -> Error {
 }
 
 /// The length of a value as JSON.
-fn encoded_length(value: &Value) -> usize {
+fn encoded_length(value: &serde_json::Value) -> usize {
     struct Counter(usize);
     impl std::io::Write for Counter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -130,7 +130,7 @@ fn encoded_length(value: &Value) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

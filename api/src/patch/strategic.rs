@@ -6,7 +6,7 @@
 
 mod order;
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::Error;
 use crate::schema::{Schema, Semantics, Shape, TypeId};
@@ -77,12 +77,7 @@ impl<'a> Merge<'a> {
     }
 
     /// Merges a patch into a map.
-    fn map(
-        &self,
-        target: &mut Map<String, Value>,
-        mut patch: Map<String, Value>,
-        shape: Option<&'a Shape>,
-    ) -> Result<(), Error> {
+    fn map(&self, target: &mut Map, mut patch: Map, shape: Option<&'a Shape>) -> Result<(), Error> {
         if let Some(directive) = patch.shift_remove(DIRECTIVE) {
             match directive.as_str() {
                 Some("replace") => {
@@ -103,7 +98,7 @@ impl<'a> Merge<'a> {
         for (key, values) in deletions {
             delete_from_primitives(target, &key, &values)?;
         }
-        let orders: Map<String, Value> = orders.into_iter().collect();
+        let orders: Map = orders.into_iter().collect();
         for (key, order) in &orders {
             // `$setElementOrder` without changes still sorts the existing items.
             let field = self.field(shape, key);
@@ -135,9 +130,9 @@ impl<'a> Merge<'a> {
     /// Merges a map into the value of a key, which is replaced if it is not a map.
     fn nested(
         &self,
-        target: &mut Map<String, Value>,
+        target: &mut Map,
         key: &str,
-        patch: Map<String, Value>,
+        patch: Map,
         shape: Option<&'a Shape>,
     ) -> Result<(), Error> {
         if matches!(shape, Some(Shape::StructOr(_) | Shape::Any)) {
@@ -163,7 +158,7 @@ impl<'a> Merge<'a> {
     /// Merges a list into the value of a key.
     fn list(
         &self,
-        target: &mut Map<String, Value>,
+        target: &mut Map,
         key: &str,
         patch: Vec<Value>,
         order: Option<&Value>,
@@ -173,8 +168,8 @@ impl<'a> Merge<'a> {
             target.insert(key.to_owned(), Value::Array(self.plain_items(patch, field.item())?));
             return Ok(());
         }
-        let original = match target.shift_remove_entry(key) {
-            Some((_, Value::Array(items))) => items,
+        let original = match target.shift_remove(key) {
+            Some(Value::Array(items)) => items,
             _ => Vec::new(),
         };
         let order = match order {
@@ -269,17 +264,15 @@ fn unknown_directive(directive: &Value) -> Error {
 }
 
 /// Takes `PREFIXfield` entries out of a patch, as (field, value).
-fn take_prefixed(patch: &mut Map<String, Value>, prefix: &str) -> Vec<(String, Value)> {
-    let keys: Vec<String> = patch.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
-    let taken = keys.into_iter().filter_map(|key| patch.shift_remove_entry(&key));
-    taken.map(|(key, value)| (key[prefix.len()..].to_owned(), value)).collect()
+fn take_prefixed(patch: &mut Map, prefix: &str) -> Vec<(String, Value)> {
+    let keys: Vec<_> = patch.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
+    keys.iter()
+        .filter_map(|key| Some((key[prefix.len()..].to_owned(), patch.shift_remove(key)?)))
+        .collect()
 }
 
 /// Applies `$retainKeys`: all other keys are removed, and the patch must not contain others.
-fn retain_keys(
-    target: &mut Map<String, Value>,
-    patch: &mut Map<String, Value>,
-) -> Result<(), Error> {
+fn retain_keys(target: &mut Map, patch: &mut Map) -> Result<(), Error> {
     let Some(retained) = patch.shift_remove(RETAIN_KEYS) else { return Ok(()) };
     let bad = || Error::Malformed("invalid patch format of retainKeys".to_owned());
     let Value::Array(retained) = retained else { return Err(bad()) };
@@ -294,11 +287,7 @@ fn retain_keys(
     Ok(())
 }
 
-fn delete_from_primitives(
-    target: &mut Map<String, Value>,
-    key: &str,
-    values: &Value,
-) -> Result<(), Error> {
+fn delete_from_primitives(target: &mut Map, key: &str, values: &Value) -> Result<(), Error> {
     let Value::Array(values) = values else {
         return Err(Error::Malformed(format!("{DELETE_FROM}{key} must be a list")));
     };

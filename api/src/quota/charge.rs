@@ -1,7 +1,7 @@
 //! Checks a write against a quota and computes the new usage.
 
 use jiff::Timestamp;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Evaluator, ResourceList, in_scope, matches, parse_list, pods};
 use crate::{meta, quantity::Quantity};

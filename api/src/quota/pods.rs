@@ -1,7 +1,7 @@
 //! The usage of pods, and the scopes of quotas for pods.
 
 use jiff::Timestamp;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{ComputeResources, ResourceList, is_extended_resource};
 use crate::{meta, quantity::Quantity};

@@ -1,6 +1,6 @@
 //! The resource requests and limits of containers and pods.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{ResourceList, parse_list};
 

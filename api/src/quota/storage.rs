@@ -1,6 +1,6 @@
 //! The usage of PersistentVolumeClaims: number and size, in total and by storage class.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::ResourceList;
 use crate::{meta, quantity::Quantity};

@@ -1,4 +1,4 @@
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     Field, Schema, Shape, Type, TypeId,
@@ -27,13 +27,13 @@ const ANY_JSON: [&str; 4] = [
 /// Builds the graph of all types that are reachable from the roots.
 pub(super) fn graph(roots: Roots) -> Schema {
     let Roots { kinds, definitions } = roots;
-    let names: Vec<&String> = definitions
+    let names: Vec<&str> = definitions
         .iter()
         .filter(|(name, schema)| is_struct(name, schema))
-        .map(|(n, _)| n)
+        .map(|(name, _)| name.as_str())
         .collect();
     let by_name: HashMap<String, TypeId> =
-        names.iter().enumerate().map(|(at, name)| ((*name).clone(), TypeId(at))).collect();
+        names.iter().enumerate().map(|(at, name)| ((*name).to_owned(), TypeId(at))).collect();
     let mut semantics: HashMap<(&str, &str), Semantics> = HashMap::new();
     for (type_name, field, row) in lists::rows() {
         semantics.insert((type_name, field), row);
@@ -69,9 +69,9 @@ fn is_inner_schema(name: &str) -> bool {
 }
 
 struct Builder<'a> {
-    definitions: &'a Map<String, Value>,
+    definitions: &'a Map,
     /// The names of the types by index.
-    names: &'a [&'a String],
+    names: &'a [&'a str],
     by_name: &'a HashMap<String, TypeId>,
     semantics: &'a HashMap<(&'a str, &'a str), Semantics>,
     presence: &'a HashMap<(&'a str, &'a str), Presence>,
@@ -86,7 +86,7 @@ impl Builder<'_> {
                 let shape = self.shape(property);
                 let known = self.presence.get(&(name, field));
                 Field {
-                    name: field.clone(),
+                    name: field.to_string(),
                     presence: known.map_or_else(
                         || Presence::default_for(&shape),
                         |presence| presence.for_shape(&shape),
@@ -108,7 +108,7 @@ impl Builder<'_> {
         let mut own = self.semantics.get(&(name, field)).cloned().unwrap_or_default();
         let Shape::List(item) = shape else { return own };
         let Shape::Struct(id) = **item else { return own };
-        let item = self.names[id.0].as_str();
+        let item = self.names[id.0];
         for key in &own.map_keys {
             let always = self.presence.get(&(item, key)) == Some(&Presence::Always);
             if !always || own.key_default(key).is_some() {

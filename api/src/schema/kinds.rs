@@ -41,8 +41,8 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{DeleteOptions, ListMeta, Patch, Status},
     kube_aggregator::pkg::apis::apiregistration::v1::APIService,
 };
+use kontiki_json::Map;
 use schemars::SchemaGenerator;
-use serde_json::{Map, Value};
 
 use super::resource_metrics::{NodeMetrics, PodMetrics};
 
@@ -51,7 +51,7 @@ pub(super) struct Roots {
     /// Group, version, kind and the schema's name.
     pub(super) kinds: Vec<Kind>,
     /// All schemas by name.
-    pub(super) definitions: Map<String, Value>,
+    pub(super) definitions: Map,
 }
 
 macro_rules! roots {
@@ -70,7 +70,11 @@ pub(super) fn roots() -> Roots {
     let kinds = kinds(&mut generator);
     reference::<ListMeta>(&mut generator);
     reference::<Patch>(&mut generator);
-    let definitions = generator.take_definitions(true).into_iter().collect();
+    let definitions = generator
+        .take_definitions(true)
+        .into_iter()
+        .map(|(name, schema)| (name, schema.into()))
+        .collect();
     Roots { kinds, definitions }
 }
 

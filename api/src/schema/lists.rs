@@ -1,6 +1,6 @@
 //! How lists and maps are merged, from the table `lists.tsv`.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// `x-kubernetes-list-type`: how server-side apply merges a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

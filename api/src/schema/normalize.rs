@@ -5,9 +5,9 @@ use base64::{
     engine::{GeneralPurpose, GeneralPurposeConfig},
     prelude::BASE64_STANDARD,
 };
-use serde_json::{Map, Value};
+use kontiki_json::{CompactString, Map, Value};
 
-use super::{Presence, Schema, Shape, TypeId};
+use super::{Field, Presence, Schema, Shape, TypeId, location::Location};
 use crate::{meta, quantity::Quantity};
 
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
@@ -34,184 +34,146 @@ impl Schema {
         type_id: TypeId,
         value: Value,
     ) -> Result<(Value, Vec<String>), UnmarshalError> {
-        let mut normalizer = Normalizer {
-            schema: self,
-            path: String::with_capacity(128),
-            fields: Vec::with_capacity(8),
-            unknown: Vec::new(),
+        let mut normalizer = Normalizer { schema: self, unknown: Vec::new() };
+        let Value::Object(mut object) = value else {
+            return Err(normalizer.type_error(&value, &Shape::Struct(type_id), &Location::Root));
         };
-        let Value::Object(map) = value else {
-            return Err(normalizer.type_error(&value, &Shape::Struct(type_id), None));
-        };
-        let mut object = normalizer.structure(map, type_id)?;
+        normalizer.structure(&mut object, type_id, &Location::Root)?;
         // `apiVersion`, `kind` and `metadata` come first.
         for key in ["metadata", "apiVersion", "kind"] {
-            if let Some((key, value)) = object.shift_remove_entry(key) {
-                object.shift_insert(0, key, value);
-            }
+            object.move_to_front(key);
         }
         Ok((Value::Object(object), normalizer.unknown))
     }
 }
 
+/// Changes a value in place.
 struct Normalizer<'a> {
     schema: &'a Schema,
-    /// The path with list indices, for messages about unknown fields.
-    path: String,
-    /// The types and fields on the path, for type errors.
-    fields: Vec<(TypeId, &'a str)>,
     unknown: Vec<String>,
 }
 
-impl<'a> Normalizer<'a> {
+impl Normalizer<'_> {
     fn structure(
         &mut self,
-        map: Map<String, Value>,
+        map: &mut Map,
         id: TypeId,
-    ) -> Result<Map<String, Value>, UnmarshalError> {
+        location: &Location<'_>,
+    ) -> Result<(), UnmarshalError> {
         let known = self.schema.get(id);
-        // Look up only the fields of the value, since most types have many more.
-        let mut fields = Vec::with_capacity(map.len() + known.always.len());
-        let mut unknown = Vec::new();
-        for (key, value) in map {
-            match known.index_of(&key) {
-                Some(at) => fields.push((at, key, value)),
-                None => unknown.push(key),
-            }
-        }
         for at in &known.always {
-            if !fields.iter().any(|(present, ..)| present == at) {
-                fields.push((*at, known.fields[*at].name.clone(), Value::Null));
-            }
+            map.entry(&known.fields[*at].name).or_insert(Value::Null);
         }
-        fields.sort_unstable_by_key(|(at, ..)| *at);
-        let mut normalized = Map::with_capacity(fields.len());
-        for (at, key, value) in fields {
-            let field = &known.fields[at];
-            if value.is_null() {
-                match field.presence {
-                    Presence::IfSet | Presence::OmitEmpty => {}
-                    Presence::Always => {
-                        let zero = self.zero(&field.shape)?;
-                        normalized.insert(key, zero);
-                    }
-                    Presence::Nullable => {
-                        normalized.insert(key, Value::Null);
-                    }
-                }
-                continue;
-            }
-            let length = self.descend(&key);
-            self.fields.push((id, &field.name));
-            let value = self.value(value, &field.shape, Some(id))?;
-            self.fields.pop();
-            self.path.truncate(length);
-            match field.presence {
-                Presence::OmitEmpty if is_zero(&value) => {}
-                // An empty list is encoded as null.
-                Presence::Nullable if is_zero(&value) && value.is_array() => {
-                    normalized.insert(key, Value::Null);
-                }
-                _ => {
-                    normalized.insert(key, value);
-                }
-            }
-        }
-        for key in unknown {
-            let length = self.descend(&key);
-            self.unknown.push(unknown_field(&self.path));
-            self.path.truncate(length);
-        }
-        Ok(normalized)
+        map.sort_keys();
+        // Members and fields are both sorted by name, so one pass over each matches them.
+        let mut fields = known.fields.as_slice();
+        let (mut outcome, mut unknown) = (Ok(()), Vec::new());
+        map.retain(|key, value| {
+            let Some(at) = fields.iter().position(|field| field.has_name(key)) else {
+                unknown.push(unknown_field(&Location::Key(location, key).path()));
+                return false;
+            };
+            let field = &fields[at];
+            fields = &fields[at + 1..];
+            let location = Location::Field(location, id, key);
+            outcome.is_ok()
+                && self.field(value, field, &location).unwrap_or_else(|error| {
+                    outcome = Err(error);
+                    false
+                })
+        });
+        self.unknown.append(&mut unknown);
+        outcome
     }
 
-    /// Appends a field to the path and returns the previous length.
-    fn descend(&mut self, name: &str) -> usize {
-        let length = self.path.len();
-        if length > 0 {
-            self.path.push('.');
+    /// Returns whether the field is encoded.
+    fn field(
+        &mut self,
+        value: &mut Value,
+        field: &Field,
+        location: &Location<'_>,
+    ) -> Result<bool, UnmarshalError> {
+        if value.is_null() && field.presence != Presence::Always {
+            return Ok(field.presence == Presence::Nullable);
         }
-        self.path.push_str(name);
-        length
+        self.value(value, &field.shape, location)?;
+        // An empty list is encoded as null.
+        if field.presence == Presence::Nullable && value.as_array().is_some_and(Vec::is_empty) {
+            *value = Value::Null;
+        }
+        Ok(field.presence != Presence::OmitEmpty || !is_zero(value))
     }
 
     fn value(
         &mut self,
-        value: Value,
-        shape: &'a Shape,
-        parent: Option<TypeId>,
-    ) -> Result<Value, UnmarshalError> {
-        match (shape, value) {
-            (Shape::Any, value) => Ok(value),
-            (shape, Value::Null) => self.zero(shape),
-            (Shape::Struct(id), Value::Object(map)) => self.structure(map, *id).map(Value::Object),
-            (Shape::StructOr(id), Value::Object(map)) => {
-                self.structure(map, *id).map(Value::Object)
+        value: &mut Value,
+        shape: &Shape,
+        location: &Location<'_>,
+    ) -> Result<(), UnmarshalError> {
+        match (shape, &mut *value) {
+            (Shape::Any, _)
+            | (Shape::Text | Shape::IntOrString | Shape::StructOr(_), Value::String(_))
+            | (Shape::Bool | Shape::StructOr(_), Value::Bool(_))
+            | (Shape::Float, Value::Number(_)) => {}
+            (shape, Value::Null) => *value = self.zero(shape)?,
+            (Shape::Struct(id) | Shape::StructOr(id), Value::Object(map)) => {
+                self.structure(map, *id, location)?;
             }
-            (Shape::StructOr(_), Value::Array(items)) => self.list(items, shape, parent),
-            (Shape::StructOr(_), value @ (Value::Bool(_) | Value::String(_))) => Ok(value),
-            (Shape::Map(inner), Value::Object(map)) => self.map(map, inner, parent),
-            (Shape::List(inner), Value::Array(items)) => self.list(items, inner, parent),
-            (Shape::Text, Value::String(text)) => Ok(Value::String(text)),
-            (Shape::Bool, Value::Bool(flag)) => Ok(Value::Bool(flag)),
-            (Shape::Float, Value::Number(number)) => Ok(Value::Number(number)),
-            (Shape::Bytes, Value::String(text)) => bytes(text),
-            (Shape::Time, Value::String(text)) => time(&text, meta::time),
-            (Shape::MicroTime, Value::String(text)) => micro_time(&text),
-            (Shape::Quantity, value @ (Value::String(_) | Value::Number(_))) => {
-                quantity(&value, |amount| amount)
+            (Shape::StructOr(_), Value::Array(items)) => self.list(items, shape, location)?,
+            (Shape::Map(inner), Value::Object(map)) => self.map(map, inner, location)?,
+            (Shape::List(inner), Value::Array(items)) => self.list(items, inner, location)?,
+            (Shape::Bytes, Value::String(text)) => *value = bytes(std::mem::take(text))?,
+            (Shape::Time, Value::String(text)) => *value = time(text, meta::time)?,
+            (Shape::MicroTime, Value::String(text)) => *value = micro_time(text)?,
+            (Shape::Quantity, Value::String(_) | Value::Number(_)) => {
+                *value = quantity(value, |amount| amount)?;
             }
-            (Shape::IntOrString, Value::String(text)) => Ok(Value::String(text)),
-            (Shape::Int64, value) if value.is_i64() => Ok(value),
-            (Shape::Int32 | Shape::IntOrString, value) if is_int32(&value) => Ok(value),
-            (shape, value) => Err(self.type_error(&value, shape, parent)),
+            (Shape::Int64, value) if value.is_i64() => {}
+            (Shape::Int32 | Shape::IntOrString, value) if is_int32(value) => {}
+            (shape, value) => return Err(self.type_error(value, shape, location)),
         }
+        Ok(())
     }
 
     fn map(
         &mut self,
-        map: Map<String, Value>,
-        inner: &'a Shape,
-        parent: Option<TypeId>,
-    ) -> Result<Value, UnmarshalError> {
-        let mut entries: Vec<(String, Value)> = map.into_iter().collect();
-        entries.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut normalized = Map::with_capacity(entries.len());
-        for (key, value) in entries {
-            let length = self.descend(&key);
-            let value = match (inner, value) {
+        map: &mut Map,
+        inner: &Shape,
+        location: &Location<'_>,
+    ) -> Result<(), UnmarshalError> {
+        map.sort_keys();
+        for (key, value) in map {
+            match (inner, &*value) {
                 // A resource list.
-                (Shape::Quantity, value @ (Value::String(_) | Value::Number(_))) => {
-                    quantity(&value, Quantity::in_millis)?
+                (Shape::Quantity, Value::String(_) | Value::Number(_)) => {
+                    *value = quantity(value, Quantity::in_millis)?;
                 }
-                (inner, value) => self.value(value, inner, parent)?,
-            };
-            normalized.insert(key, value);
-            self.path.truncate(length);
+                _ => self.value(value, inner, &Location::Key(location, key))?,
+            }
         }
-        Ok(Value::Object(normalized))
+        Ok(())
     }
 
     fn list(
         &mut self,
-        items: Vec<Value>,
-        inner: &'a Shape,
-        parent: Option<TypeId>,
-    ) -> Result<Value, UnmarshalError> {
-        let mut normalized = Vec::with_capacity(items.len());
-        for (index, item) in items.into_iter().enumerate() {
-            let length = self.path.len();
-            self.path.extend(["[", itoa::Buffer::new().format(index), "]"]);
-            normalized.push(self.value(item, inner, parent)?);
-            self.path.truncate(length);
+        items: &mut [Value],
+        inner: &Shape,
+        location: &Location<'_>,
+    ) -> Result<(), UnmarshalError> {
+        for (index, item) in items.iter_mut().enumerate() {
+            self.value(item, inner, &Location::Index(location, index))?;
         }
-        Ok(Value::Array(normalized))
+        Ok(())
     }
 
     /// The zero value, for nulls and for always encoded fields that were not set.
-    fn zero(&mut self, shape: &'a Shape) -> Result<Value, UnmarshalError> {
+    fn zero(&mut self, shape: &Shape) -> Result<Value, UnmarshalError> {
         Ok(match shape {
-            Shape::Struct(id) => Value::Object(self.structure(Map::new(), *id)?),
+            Shape::Struct(id) => {
+                let mut map = Map::new();
+                self.structure(&mut map, *id, &Location::Root)?;
+                Value::Object(map)
+            }
             Shape::Map(_) => Value::Object(Map::new()),
             Shape::List(_) => Value::Array(Vec::new()),
             Shape::Text | Shape::Bytes => "".into(),
@@ -222,7 +184,7 @@ impl<'a> Normalizer<'a> {
         })
     }
 
-    fn type_error(&self, value: &Value, shape: &Shape, parent: Option<TypeId>) -> UnmarshalError {
+    fn type_error(&self, value: &Value, shape: &Shape, location: &Location<'_>) -> UnmarshalError {
         let found = match value {
             Value::String(_) => "string".to_owned(),
             Value::Number(number) => {
@@ -233,21 +195,21 @@ impl<'a> Normalizer<'a> {
             Value::Array(_) => "array".to_owned(),
             Value::Object(_) | Value::Null => "object".to_owned(),
         };
-        let expected = self.go_type(shape);
-        UnmarshalError(match parent {
-            Some(id) => format!(
+        let (expected, fields) = (self.go_type(shape), location.fields());
+        UnmarshalError(match fields.last() {
+            Some((id, _)) => format!(
                 "json: cannot unmarshal {found} into Go struct field {}.{} of type {expected}",
-                self.schema.get(id).short_name(),
-                self.go_path()
+                self.schema.get(*id).short_name(),
+                self.go_path(&fields)
             ),
             None => format!("json: cannot unmarshal {found} into Go value of type {expected}"),
         })
     }
 
     /// The path as Go reports it, with the names of embedded structs.
-    fn go_path(&self) -> String {
-        let mut path = Vec::with_capacity(self.fields.len() + 1);
-        for (id, field) in &self.fields {
+    fn go_path(&self, fields: &[(TypeId, &str)]) -> String {
+        let mut path = Vec::with_capacity(fields.len() + 1);
+        for (id, field) in fields {
             path.extend(embedded(self.schema.get(*id).short_name(), field));
             path.push(*field);
         }
@@ -364,9 +326,10 @@ fn micro_time(text: &str) -> Result<Value, UnmarshalError> {
     )))
 }
 
-fn bytes(text: String) -> Result<Value, UnmarshalError> {
+fn bytes(text: CompactString) -> Result<Value, UnmarshalError> {
     // Line breaks are allowed and removed.
-    let text = if text.contains(['\r', '\n']) { text.replace(['\r', '\n'], "") } else { text };
+    let text =
+        if text.contains(['\r', '\n']) { text.replace(['\r', '\n'], "").into() } else { text };
     let invalid_byte =
         |at: usize| UnmarshalError(format!("illegal base64 data at input byte {at}"));
     match BASE64_STANDARD.decode(&text) {

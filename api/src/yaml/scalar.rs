@@ -1,7 +1,7 @@
 //! Resolves the types of scalars by YAML 1.1, like go-yaml 2.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Error, compose::Scalar};
 

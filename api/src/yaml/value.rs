@@ -1,6 +1,6 @@
 //! Converts the nodes of a document into a JSON value.
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     Document, DuplicateKeys, Error,
@@ -64,7 +64,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn entries(&mut self, entries: &[usize], map: &mut Map<String, Value>) -> Result<(), Error> {
+    fn entries(&mut self, entries: &[usize], map: &mut Map) -> Result<(), Error> {
         let nodes = self.nodes;
         for entry in entries.chunks_exact(2) {
             let (key, value) = (entry[0], entry[1]);
@@ -98,7 +98,7 @@ impl Reader<'_, '_> {
     }
 
     /// Merges the entries of one or several maps; the first has priority.
-    fn merge(&mut self, at: usize, map: &mut Map<String, Value>) -> Result<(), Error> {
+    fn merge(&mut self, at: usize, map: &mut Map) -> Result<(), Error> {
         let nodes = self.nodes;
         match &nodes[at].content {
             Content::List(items) => {
@@ -108,7 +108,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn merge_one(&mut self, at: usize, map: &mut Map<String, Value>) -> Result<(), Error> {
+    fn merge_one(&mut self, at: usize, map: &mut Map) -> Result<(), Error> {
         let nodes = self.nodes;
         self.count()?;
         match &nodes[at].content {

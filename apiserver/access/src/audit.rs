@@ -19,7 +19,7 @@ use http::request::Parts;
 use jiff::Timestamp;
 use kontiki_api::user::UserInfo;
 use kontiki_base::tls::peer::PeerAddress;
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub use file::Rotation;
 pub use policy::{Level, Policy, PolicyError, Stage};

@@ -37,8 +37,8 @@ use std::{
 use arc_swap::ArcSwap;
 use http::HeaderValue;
 use kontiki_api::user::UserInfo;
+use kontiki_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::request_info::RequestInfo;

@@ -1,7 +1,7 @@
 //! The API objects that authentication and authorization depend on.
 
 use bytes::Bytes;
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// Reads objects, of the core group unless it says otherwise. The watch caches of the API server implement it.
 pub trait ObjectReader {
@@ -32,5 +32,5 @@ pub(crate) fn read(
     name: &str,
 ) -> Value {
     let found = objects.get(resource, namespace, name);
-    found.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    found.and_then(|json| Value::parse(&json).ok()).unwrap_or_default()
 }

@@ -6,7 +6,7 @@
 mod autoscaler;
 mod event;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The apiVersion to convert from, the one to convert to, the kind, and the function.
 type Conversion = (&'static str, &'static str, &'static str, fn(&mut Value));
@@ -51,7 +51,7 @@ fn insert_field(object: &mut Value, field: &str, value: Option<Value>) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

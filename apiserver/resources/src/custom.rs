@@ -18,7 +18,7 @@ use kontiki_api::{
     },
     meta,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub use kind::CustomKind;
 use kind::Definition;

@@ -22,8 +22,8 @@ use kontiki_api::{
     Catalogue,
     catalogue::{ApiResource, GroupVersion, Scope},
 };
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::reviews;
@@ -57,7 +57,7 @@ pub struct Document {
 
 impl Document {
     fn new(value: &Value) -> Document {
-        let bytes = value.to_string().into_bytes();
+        let bytes = value.to_vec();
         let hash = hex(&Sha256::digest(&bytes));
         Document { media_type: JSON, bytes: bytes.into(), hash: Some(hash) }
     }
@@ -106,7 +106,7 @@ pub struct Merged {
 impl Merged {
     /// Merges their documents into that of this server, by the version of a group that each has.
     pub fn new(own: &Document, others: Vec<(GroupVersion, Value)>) -> Merged {
-        let mut document: Value = serde_json::from_slice(&own.bytes).unwrap_or_default();
+        let mut document = Value::parse(&own.bytes).unwrap_or_default();
         for (version, other) in others {
             merge::add(&mut document, other, &version);
         }
@@ -161,7 +161,7 @@ fn index(catalogue: &Catalogue) -> Value {
         let url = format!("/openapi/v3/{path}?hash={hash}");
         (path, json!({ "serverRelativeURL": url }))
     };
-    let paths: serde_json::Map<String, Value> = hashes.into_iter().map(url).collect();
+    let paths: kontiki_json::Map = hashes.into_iter().map(url).collect();
     json!({ "paths": paths })
 }
 
@@ -242,7 +242,7 @@ fn with_custom(catalogue: &Catalogue, group_version: &GroupVersion) -> Value {
 
 fn version_3(
     catalogue: &Catalogue,
-    components: &serde_json::Map<String, Value>,
+    components: &kontiki_json::Map,
     group_version: &GroupVersion,
 ) -> Value {
     let only = Some(group_version);

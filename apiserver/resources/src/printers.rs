@@ -45,7 +45,7 @@ use std::borrow::Borrow;
 
 use jiff::Timestamp;
 use kontiki_api::meta;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 pub use duration::age;
 
@@ -281,7 +281,7 @@ fn join_first<S: Borrow<str>>(items: &[S], max: usize, separator: &str) -> Strin
 fn text_or(value: &Value, absent: &str) -> String {
     match value {
         Value::Null => absent.to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         other => other.to_string(),
     }
 }

@@ -16,7 +16,7 @@ use std::{collections::HashMap, sync::LazyLock, time::Duration};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::{duration, meta};
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 /// The media type.
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
@@ -142,8 +142,8 @@ pub fn to_json(body: &[u8]) -> Result<Value, Error> {
         return Err(Error::Malformed);
     };
     let mut object = Map::new();
-    object.insert("kind".to_owned(), kind.into());
-    object.insert("apiVersion".to_owned(), api_version.into());
+    object.insert("kind", kind.into());
+    object.insert("apiVersion", api_version.into());
     object.extend(fields);
     Ok(Value::Object(object))
 }
@@ -238,7 +238,7 @@ fn decode_message(message: &str, bytes: &[u8], depth: usize) -> Result<Value, Er
                 push(list, value);
             }
             (name, _) => {
-                map.insert(name.to_owned(), value);
+                map.insert(name, value);
             }
         }
         Ok(())
@@ -253,7 +253,7 @@ fn push(list: &mut Value, value: Value) {
 }
 
 fn decode_map_entry(
-    map: &mut Map<String, Value>,
+    map: &mut Map,
     field: &Field,
     wire: WireValue<'_>,
     depth: usize,
@@ -271,7 +271,7 @@ fn decode_map_entry(
     })?;
     let entries = map.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
     if let Value::Object(entries) = entries {
-        entries.insert(key, found.unwrap_or_else(|| Value::String(String::new())));
+        entries.insert(key, found.unwrap_or_else(|| "".into()));
     }
     Ok(())
 }
@@ -379,7 +379,7 @@ fn decode_raw(bytes: &[u8]) -> Result<Option<Value>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     fn field(number: u64, data: &[u8]) -> Vec<u8> {
         let mut out = message::Message::default();

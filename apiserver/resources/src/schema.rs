@@ -15,7 +15,7 @@ use kontiki_api::{
     schema::{Schema, Shape, TypeId, UnmarshalError},
     yaml::DuplicateKeys,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The most unknown and duplicate fields that are reported.
 const FIELD_ERRORS_MAX: usize = 100;
@@ -154,8 +154,8 @@ pub fn decode_yaml<'a>(
     let written = |key: &str| map.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (kind, api_version) = (written("kind"), written("apiVersion"));
     validate_kind(expected, &kind, &api_version)?;
-    map.insert("kind".to_owned(), expected.kind.into());
-    map.insert("apiVersion".to_owned(), expected.api_version().into());
+    map.insert("kind", expected.kind.into());
+    map.insert("apiVersion", expected.api_version().into());
     let conformed = reader.normalize(object)?;
     let (object, unknown) = conformed.map_err(|mismatch| cannot_handle(expected, &mismatch.0))?;
     let mut field_errors: Vec<String> = parsed.duplicates.into_iter().chain(unknown).collect();

@@ -16,7 +16,7 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use kontiki_api::{field, managed_fields::FieldFilter, user::UserInfo};
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The part of a request that strategies may use.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,7 @@ use kontiki_api::{
     field::{Error, Errors, Path},
     user::{SERVICE_ACCOUNT_PREFIX, UserInfo},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -206,7 +206,7 @@ fn runs_on(user: &UserInfo, node: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -4,7 +4,7 @@ mod constraints;
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta, quantity::Quantity, quota::ComputeResources};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use self::constraints::check_limit;
 use super::{Attributes, Operation, Plugin};
@@ -82,7 +82,7 @@ fn quantities(list: &Value) -> impl Iterator<Item = (&str, &str)> {
 fn set_defaults(pod: &mut Value, range: &Value) {
     let (mut requests, mut wanted) = (Map::new(), Map::new());
     for limit in limits(range).filter(|limit| limit["type"] == "Container") {
-        let copy = |from: &Value, to: &mut Map<String, Value>| {
+        let copy = |from: &Value, to: &mut Map| {
             for (name, value) in from.as_object().into_iter().flatten() {
                 to.insert(name.clone(), value.clone());
             }
@@ -119,7 +119,7 @@ fn meta_name(container: &Value) -> String {
 }
 
 /// Sets missing values; returns their names in order.
-fn set_missing(container: &mut Value, list: &str, defaults: &Map<String, Value>) -> Vec<String> {
+fn set_missing(container: &mut Value, list: &str, defaults: &Map) -> Vec<String> {
     let Some(container) = container.as_object_mut() else { return Vec::new() };
     let mut set = Vec::new();
     if defaults.is_empty() {
@@ -132,7 +132,7 @@ fn set_missing(container: &mut Value, list: &str, defaults: &Map<String, Value>)
     for (name, value) in defaults {
         if !amounts.contains_key(name) {
             amounts.insert(name.clone(), value.clone());
-            set.push(name.clone());
+            set.push(name.to_string());
         }
     }
     set.sort_unstable();

@@ -7,7 +7,7 @@ use kontiki_api::{
     catalogue::ApiResource,
     selector::{Labels, Selector},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::Operation;
 
@@ -122,13 +122,13 @@ fn has(list: &Option<Vec<String>>, wanted: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Catalogue;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
     /// Whether `rule` matches an update of Deployment `n/web`, as text.
     fn seen(resources: &Value) -> String {
-        let typed: api::MatchResources = serde_json::from_value(resources.clone()).unwrap();
+        let typed: api::MatchResources = kontiki_json::from_value(resources.clone()).unwrap();
         let catalogue = Catalogue::builtin();
         let names = ["deployments", "statefulsets", "daemonsets"];
         let rows = names.map(|name| catalogue.find(name).unwrap().clone());

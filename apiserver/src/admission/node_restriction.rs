@@ -5,7 +5,7 @@ mod volumes;
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta, user::NODE_PREFIX};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -95,8 +95,8 @@ fn forbidden_labels(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut changed: Vec<String> = new
         .keys()
         .chain(old.keys())
-        .filter(|label| new.get(*label) != old.get(*label) && !is_allowed_label(label))
-        .cloned()
+        .filter(|label| new.get(label) != old.get(label) && !is_allowed_label(label))
+        .map(ToString::to_string)
         .collect();
     changed.sort();
     changed.dedup();
@@ -196,7 +196,7 @@ async fn check_pod(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

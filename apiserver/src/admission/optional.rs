@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use kontiki_api::Status;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;

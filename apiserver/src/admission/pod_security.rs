@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use self::{
     checks::{Pod, detail, evaluate, reason},

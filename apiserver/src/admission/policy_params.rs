@@ -6,7 +6,7 @@ use kontiki_api::{
     Status,
     field::{Error, Path},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Attributes, Operation, Plugin, policies::GROUP};
 use crate::cluster_reader::ClusterReader;

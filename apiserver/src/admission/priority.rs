@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta};
+use kontiki_json::{Value, json};
 use memchr::memmem;
-use serde_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kontiki_access::authz::{self, rbac::rule_allows};
 use kontiki_api::{Status, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -100,7 +100,7 @@ fn is_allowed(
 fn rules_of(role: &Value) -> Vec<PolicyRule> {
     use kontiki_api::Object as _;
     // ClusterRoles have the same rules as Roles, so one type is enough.
-    let value = serde_json::json!({
+    let value = kontiki_json::json!({
         "metadata": {"name": meta::name(role)}, "rules": role["rules"],
     });
     let role = k8s_openapi::api::rbac::v1::Role::from_value(value);
@@ -181,7 +181,7 @@ fn rule_text(rule: &PolicyRule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     fn rule(verbs: &[&str], groups: &[&str], resources: &[&str], names: &[&str]) -> PolicyRule {
         let role = json!({"metadata": {"name": "r"}, "rules": [{

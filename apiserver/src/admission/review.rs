@@ -8,8 +8,8 @@ use kontiki_api::{
     schema::Schema,
     selector::Labels,
 };
+use kontiki_json::{Value, json};
 use kontiki_resources::conversion;
-use serde_json::{Value, json};
 
 use super::{Attributes, Operation, match_resources::Request, policies::GROUP};
 use crate::{

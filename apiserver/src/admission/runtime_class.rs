@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use kontiki_api::Status;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -49,7 +49,7 @@ impl Plugin for RuntimeClass {
 }
 
 fn is_empty(list: &Value) -> bool {
-    list.as_object().is_none_or(serde_json::Map::is_empty)
+    list.as_object().is_none_or(kontiki_json::Map::is_empty)
 }
 
 fn class_of(

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin};
 use crate::{cache::object::Object, cluster_reader::ClusterReader, storage::object_key};

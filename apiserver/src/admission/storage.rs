@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use kontiki_api::{Status, meta, quantity::Quantity};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin, newest_default};
 use crate::cluster_reader::ClusterReader;
@@ -39,7 +39,7 @@ impl Plugin for DefaultStorageClass {
         if let Some(class) = default_class(cluster)
             && let Some(spec) = attributes.object["spec"].as_object_mut()
         {
-            spec.insert("storageClassName".to_owned(), class.into());
+            spec.insert("storageClassName", class.into());
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub(super) use self::mutating::Calls;
 use self::{compiled::Webhook, matching::may_match};

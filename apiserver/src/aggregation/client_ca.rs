@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use kontiki_base::tls;
+use kontiki_json::{Map, Value, json};
 use rustls::pki_types::CertificateDer;
-use serde_json::{Map, Value, json};
 
 use crate::options::{FrontProxy, Options};
 

@@ -2,7 +2,7 @@
 //!
 //! All aggregated servers have the plain format. The other one is made of it, because some lack it.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// What an aggregated server last said of itself.
 #[derive(Clone, Default)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use kontiki_api::{catalogue::GroupVersion, meta};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// Marks APIServices that are kept in line with the groups.
 const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";

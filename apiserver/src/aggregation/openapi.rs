@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use kontiki_api::catalogue::GroupVersion;
+use kontiki_json::{Value, json};
 use kontiki_resources::openapi::{Document, Merged};
-use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{

@@ -7,7 +7,7 @@ use futures::{FutureExt, future::select_ok};
 use http::{HeaderMap, HeaderValue, Request, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use kontiki_api::user::{MASTERS, UserInfo};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Aggregated, discovered::Discovered, endpoint, identity};
 use crate::{cache::Caches, dial::Dialer, options::Options};
@@ -39,13 +39,13 @@ pub(crate) async fn run(network: Network<'_>, server: &Aggregated) -> Result<Dis
             select_ok(attempts).await?.0
         }
     };
-    let mut list: Value = serde_json::from_slice(&list).unwrap_or_default();
+    let mut list = Value::parse(&list).unwrap_or_default();
     let Value::Array(resources) = list["resources"].take() else {
         // It is available all the same, and has no resources that clients could find.
         return Ok(Discovered { is_stale: true, ..Discovered::default() });
     };
     let index = get(network, server, "/openapi/v3").await.unwrap_or_default();
-    let index: Value = serde_json::from_slice(&index).unwrap_or_default();
+    let index = Value::parse(&index).unwrap_or_default();
     let url = index["paths"][&path[1..]]["serverRelativeURL"].as_str().map(str::to_owned);
     Ok(Discovered { resources, openapi: url, is_stale: false })
 }

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use kontiki_api::{catalogue::GroupVersion, meta};
+use kontiki_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::{GROUP, Network, RESOURCE, discovered::Discovered, openapi};
@@ -186,7 +186,7 @@ fn ca_bundle(spec: &Value) -> Result<Vec<u8>, String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 
 use kontiki_access::flowcontrol::defaults;
 use kontiki_api::{ingress, local_volumes};
+use kontiki_json::{Value, json};
 use kontiki_resources::kinds::priority_class::SYSTEM_PRIORITY_CLASSES;
-use serde_json::{Value, json};
 
 use crate::options::Options;
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_api::{catalogue::ApiResource, meta};
+use kontiki_json::Value;
 use kontiki_raft::types::Revision;
 use kontiki_resources::custom::Version;
-use serde_json::Value;
 
 use super::{Resource, ResourceStrategy, object::Object};
 use crate::storage::{envelope, upgrade};

@@ -11,9 +11,9 @@ use std::{
 
 use arc_swap::ArcSwap;
 use kontiki_api::{Catalogue, catalogue, meta};
+use kontiki_json::Value;
 use kontiki_raft::types::Revision;
 use kontiki_resources::custom::{self, CachedDefinition, Version};
-use serde_json::Value;
 use tokio::sync::watch;
 
 use super::{

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kontiki_api::catalogue;
+use kontiki_json::Value;
 use kontiki_raft::types::Revision;
-use serde_json::Value;
 
 use crate::storage::{envelope, upgrade};
 use json::Json;
@@ -110,7 +110,7 @@ impl Object {
 
     /// Parses the JSON.
     pub fn value(&self) -> Value {
-        serde_json::from_slice(&self.json()).expect("cached bytes are JSON")
+        self.with_json(Value::parse).expect("cached bytes are JSON")
     }
 
     /// Its namespace; empty if it has none.

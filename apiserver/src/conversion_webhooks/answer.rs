@@ -4,8 +4,8 @@ use kontiki_api::{
     field::{Errors, Path},
     names,
 };
+use kontiki_json::{Map, Value};
 use serde::Deserialize;
-use serde_json::{Map, Value};
 
 /// Why objects are not converted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,7 +178,7 @@ fn metadata(original: &Value, given: &Value) -> Result<Value, String> {
     Ok(Value::Object(metadata))
 }
 
-fn validate(name: &str, entries: &Map<String, Value>) -> Result<(), String> {
+fn validate(name: &str, entries: &Map) -> Result<(), String> {
     // Errors name the field as upstream does.
     let path = Path::new("metadata").child(if name == "labels" { name } else { "annotation" });
     let mut errors = Errors::new();

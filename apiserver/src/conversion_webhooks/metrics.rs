@@ -2,11 +2,11 @@
 
 use std::{sync::LazyLock, time::Duration};
 
+use kontiki_json::Value;
 use prometheus::{
     HistogramVec, IntCounterVec, exponential_buckets, register_histogram_vec,
     register_int_counter_vec,
 };
-use serde_json::Value;
 
 use super::answer::Failure;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::timeout;
 
 use super::Converters;

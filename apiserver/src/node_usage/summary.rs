@@ -158,7 +158,7 @@ impl NodeUsage {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

@@ -8,7 +8,11 @@ use http_body_util::BodyDataStream;
 use kontiki_access::audit::{Record, ResponseInfo, Stage};
 
 use super::{Flow, StageFuture};
-use crate::{request_context::RequestContext, response::Body, server_state::ServerState};
+use crate::{
+    request_context::RequestContext,
+    response::{Body, unindexed},
+    server_state::ServerState,
+};
 
 /// Starts the audit event if the policy has a rule for the request.
 pub(super) fn received<'a>(
@@ -34,7 +38,7 @@ pub(super) fn on_response(
     record.request_object = context.annotations.request_object();
     let mut response = response;
     if let Ok(id) = HeaderValue::from_str(record.id()) {
-        response.headers_mut().insert("audit-id", id);
+        response.headers_mut().insert("audit-id", unindexed(id));
     }
     let answer =
         ResponseInfo { code: response.status().as_u16(), body: response.body().as_full().cloned() };

@@ -10,8 +10,8 @@ use flate2::{Compression, write::GzEncoder};
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderValue, Response, header};
 use http_body_util::BodyDataStream;
+use kontiki_json::Value;
 use kontiki_resources::protobuf::{self, encode};
-use serde_json::Value;
 
 use crate::{
     metrics::scrapes,
@@ -48,7 +48,7 @@ fn transcode(response: &mut Response<Body>) {
         return;
     }
     let Some(json) = response.body().as_full() else { return };
-    let value = serde_json::from_slice::<Value>(json).ok();
+    let value = Value::parse(json).ok();
     let Some(bytes) = value.and_then(|value| encode::from_json(&value).ok()) else { return };
     *response.body_mut() = Body::full(bytes);
     let value = HeaderValue::from_static(protobuf::MEDIA_TYPE);

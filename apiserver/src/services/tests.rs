@@ -9,8 +9,8 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Identity, Roots},
 };
+use kontiki_json::json;
 use kontiki_raft::types::Revision;
-use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

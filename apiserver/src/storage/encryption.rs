@@ -67,7 +67,7 @@ pub fn key_id(value: &[u8]) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

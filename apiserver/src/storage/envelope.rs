@@ -13,8 +13,8 @@
 //! [`Envelope::with_revision`] inserts it without parsing. Integers are big-endian.
 
 use bytes::Bytes;
+use kontiki_json::{Map, Value};
 use kontiki_raft::types::Revision;
-use serde_json::{Map, Value};
 
 use super::compressed::Compressed;
 
@@ -125,9 +125,9 @@ pub(super) fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 fn write_member(out: &mut Vec<u8>, field: &str, value: &Value) {
-    serde_json::to_writer(&mut *out, field).expect("writing to memory");
+    kontiki_json::write_string(field, out);
     out.push(b':');
-    serde_json::to_writer(out, value).expect("writing to memory");
+    value.write(out);
 }
 
 /// Decodes a stored value. The JSON shares its memory, unless it is compressed.
@@ -167,7 +167,7 @@ impl Envelope {
     pub fn api_version(&self) -> Option<String> {
         let mut head = self.json.get(..self.slot)?.to_vec();
         head.extend_from_slice(b"}}");
-        let head: Value = serde_json::from_slice(&head).ok()?;
+        let head = Value::parse(&head).ok()?;
         head["apiVersion"].as_str().map(str::to_owned)
     }
 
@@ -187,7 +187,7 @@ pub fn splice(json: &[u8], slot: usize, revision: Revision) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     fn pod() -> Value {
         json!({

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use kontiki_api::catalogue::{self, CustomSchema};
+use kontiki_json::Value;
 use kontiki_resources::{
     conversion, kinds,
     schema::{self, GroupVersionKind},
 };
-use serde_json::Value;
 
 use super::envelope::{self, Envelope, SCHEMA_EPOCH};
 
@@ -52,7 +52,7 @@ pub fn open(value: &Bytes, row: &catalogue::ApiResource) -> Result<Envelope, Err
     if sealed.epoch == SCHEMA_EPOCH && sealed.form == row.api_version() {
         return Ok(sealed);
     }
-    let mut object: Value = serde_json::from_slice(&sealed.json)?;
+    let mut object = Value::parse(&sealed.json)?;
     conversion::convert(&sealed.form, &row.api_version(), &mut object);
     object["apiVersion"] = row.api_version().into();
     let expected = GroupVersionKind { group: &row.group, version: &row.version, kind: &row.kind };
@@ -96,7 +96,7 @@ fn open_custom(
     if sealed.epoch == SCHEMA_EPOCH && sealed.form == schema.fingerprint() {
         return Ok(sealed);
     }
-    let mut object: Value = serde_json::from_slice(&sealed.json)?;
+    let mut object = Value::parse(&sealed.json)?;
     object["apiVersion"] = row.api_version().into();
     let object =
         schema::conform_stored(row, object).map_err(|mismatch| Error::Misfit(mismatch.0))?;
@@ -107,7 +107,7 @@ fn open_custom(
 mod tests {
     use super::*;
     use kontiki_api::Catalogue;
-    use serde_json::json;
+    use kontiki_json::json;
 
     #[test]
     fn object_of_older_epoch_gets_current_defaults() {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use kontiki_api::{Status, field, meta, status::ConflictReason};
+use kontiki_json::{Value, json};
 use kontiki_resources::schema::GroupVersionKind;
-use serde_json::{Value, json};
 
 use super::{ServeFuture, policies};
 use crate::{

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use http::{Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_api::{Status, meta};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::ServeFuture;
 use crate::{

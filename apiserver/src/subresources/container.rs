@@ -1,7 +1,7 @@
 //! Finds the container of a request.
 
 use kontiki_api::{Status, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 fn names<'a>(pod: &'a Value, field: &str) -> Vec<&'a str> {
     let list = pod["spec"][field].as_array().map_or(&[][..], Vec::as_slice);
@@ -36,7 +36,7 @@ pub(super) fn container_of(pod: &Value, asked: &str) -> Result<String, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     #[test]
     fn single_container_is_the_default() {

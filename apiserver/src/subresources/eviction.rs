@@ -12,9 +12,9 @@ use kontiki_api::{
     status::{Cause, Details},
     typed,
 };
+use kontiki_json::{Value, json};
 use kontiki_raft::mutations::Mutation;
 use kontiki_resources::schema::GroupVersionKind;
-use serde_json::{Value, json};
 
 use super::{ServeFuture, policies};
 use crate::{
@@ -93,7 +93,7 @@ async fn run(
 /// Reads an Eviction; older clients send the equal one of `policy/v1beta1`.
 async fn read(context: &mut RequestContext) -> Result<Value, Status> {
     let body = request_body::read_json(context).await?;
-    match serde_json::from_slice::<Value>(&body) {
+    match Value::parse(&body) {
         Ok(mut older) if older["apiVersion"] == "policy/v1beta1" => {
             older["apiVersion"] = "policy/v1".into();
             request_body::decode(context, EVICTION, older.to_string().as_bytes())

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use kontiki_access::query::{Query, decode_path};
 use kontiki_api::{Status, meta};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     admission::{Attributes, Operation},
@@ -86,7 +86,7 @@ fn query_of(options: &Value) -> Query {
     let fields = options.as_object().into_iter().flatten();
     let pairs = fields.flat_map(|(name, value)| {
         let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        values.iter().map(move |value| (name.clone(), text(value)))
+        values.iter().map(move |value| (name.to_string(), text(value)))
     });
     pairs.collect()
 }

@@ -24,7 +24,7 @@ use std::{
 use futures::future::join_all;
 use http::{Response, StatusCode, header};
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::ServeFuture;
 use crate::{

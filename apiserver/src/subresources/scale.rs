@@ -10,8 +10,8 @@ use kontiki_api::{
     meta,
     schema::Schema,
 };
+use kontiki_json::Value;
 use kontiki_resources::schema::{Decoded, FieldValidation, GroupVersionKind};
-use serde_json::Value;
 
 use super::ServeFuture;
 use crate::{
@@ -96,7 +96,7 @@ async fn run(
     })
     .await?;
     context.warnings.extend(warnings);
-    let object: Value = serde_json::from_slice(&stored.json)
+    let object = Value::parse(&stored.json)
         .map_err(|error| Status::internal_error(&format!("cannot read back: {error}")))?;
     let scale = without_zero_replicas(scale_of(&object, paths));
     let response = response_body::scale(&scale, format, &context.query)?;
@@ -192,7 +192,7 @@ fn with_replicas(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

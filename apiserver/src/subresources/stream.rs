@@ -11,7 +11,7 @@ use std::sync::Arc;
 use http::Response;
 use kontiki_access::{authz::Attributes, query::Query};
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{ServeFuture, container::container_of, policies};
 use crate::{
@@ -129,7 +129,7 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     fn check(uri: &str, expected: &str) {
         let pod = json!({

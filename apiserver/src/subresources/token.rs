@@ -8,8 +8,8 @@ use http::{Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_access::authn::service_account::{Bound, Claims, Reference};
 use kontiki_api::{Status, field, meta, status::ConflictReason, user::SERVICE_ACCOUNT_PREFIX};
+use kontiki_json::{Value, json};
 use kontiki_resources::schema::GroupVersionKind;
-use serde_json::{Value, json};
 
 use super::{ServeFuture, policies};
 use crate::{

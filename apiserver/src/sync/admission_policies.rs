@@ -9,8 +9,8 @@ use futures::future::select_all;
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicySpec;
 use kontiki_api::{Status, meta};
 use kontiki_base::CancellationToken;
+use kontiki_json::{Value, json};
 use kontiki_resources::expressions;
-use serde_json::{Value, json};
 
 use crate::{
     cache::ObjectRef,
@@ -94,9 +94,8 @@ async fn write_status(state: &ServerState, policy: &Value) -> Result<(), Status>
     let target = ObjectRef { resource, namespace: "", name: meta::name(policy) };
     let writer = Writer { manager: MANAGER.into(), ..Writer::server() };
     let modified = update::modify(state, &writer, target, Subresource::Status, |current| {
-        let spec: ValidatingAdmissionPolicySpec =
-            serde_json::from_value(current["spec"].clone())
-                .map_err(|error| Status::internal_error(&error.to_string()))?;
+        let spec: ValidatingAdmissionPolicySpec = kontiki_json::from_value(current["spec"].clone())
+            .map_err(|error| Status::internal_error(&error.to_string()))?;
         let warnings = expressions::type_check(&spec, &state.catalogue);
         let mut checked = json!({});
         if !warnings.is_empty() {

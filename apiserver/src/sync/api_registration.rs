@@ -9,7 +9,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use kontiki_api::{Status, catalogue::GroupVersion};
 use kontiki_base::CancellationToken;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     aggregation::{GROUP, RESOURCE, client_ca, local},

@@ -11,9 +11,9 @@ use std::{
 use jiff::Timestamp;
 use kontiki_api::{Status, meta};
 use kontiki_base::CancellationToken;
+use kontiki_json::Value;
 use kontiki_raft::types::Revision;
 use kontiki_resources::custom::status::{self, AcceptedNames};
-use serde_json::Value;
 
 use crate::{
     cache::{ObjectRef, Resource, object::Object},

@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use kontiki_access::flowcontrol::{FlowControl, config::DanglingCondition};
 use kontiki_api::{Status, meta};
 use kontiki_base::CancellationToken;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::{

@@ -12,8 +12,8 @@ use kontiki_api::{
     quota::{self, Evaluator},
 };
 use kontiki_base::CancellationToken;
+use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
-use serde_json::{Value, json};
 
 use crate::{
     cache::{Caches, ObjectRef, Resource, object::Object},

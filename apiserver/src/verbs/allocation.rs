@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use ipnet::IpNet;
 use kontiki_api::{Status, meta, status::ConflictReason};
+use kontiki_json::Value;
 use kontiki_resources::strategy::Allocator;
-use serde_json::Value;
 
 use crate::{cache::Resource, server_state::ServerState};
 
@@ -146,7 +146,7 @@ fn usable_ranges(object: &Value) -> Vec<IpNet> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -10,8 +10,8 @@ use kontiki_api::{
     status::ConflictReason,
     yaml::{self, DuplicateKeys},
 };
+use kontiki_json::Value;
 use kontiki_resources::schema::{self, FieldValidation};
-use serde_json::Value;
 
 use super::{
     PATCH_TYPES, create, field_manager, metadata, request_body,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::Response;
 use kontiki_api::{Status, meta, names};
+use kontiki_json::Value;
 use kontiki_resources::{schema, strategy::Context};
-use serde_json::Value;
 
 use super::{
     allocation::Allocation,
@@ -54,7 +54,7 @@ pub async fn create(
         && resource.strategy.generates_missing_name()
     {
         let name = uuid::Uuid::new_v4().to_string();
-        meta::metadata_mut(&mut object).insert("name".to_owned(), name.into());
+        meta::metadata_mut(&mut object).insert("name", name.into());
     }
     let managed = mutate(state, writer, resource, &mut object).await?;
     let generate = meta::text(&object, "generateName").to_owned();
@@ -63,7 +63,7 @@ pub async fn create(
     }
     for _ in 0..NAMES_MAX {
         let name = names::generate(&generate, |bound| rand::random_range(0..bound));
-        meta::metadata_mut(&mut object).insert("name".to_owned(), name.into());
+        meta::metadata_mut(&mut object).insert("name", name.into());
         match create_named(state, writer, resource, object.clone(), managed.clone()).await {
             Err(status) if status.reason == "AlreadyExists" => {}
             other => return other,
@@ -112,7 +112,8 @@ async fn create_named(
     let (namespace, name) = (meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
     let strategy = &*resource.strategy;
     let context = Context { now: writer.now, user: &writer.user };
-    let uid = uuid::Uuid::new_v4().to_string();
+    // The thread's generator saves a system call.
+    let uid = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
     metadata::fill_system_fields(&mut object, &uid, writer.now, strategy.has_generation());
     for warning in strategy.prepare_for_create_warnings(&object) {
         writer.annotations.warn(warning);
@@ -145,15 +146,16 @@ async fn write_new(
     let row = &target.resource.row;
     validate(state, writer, target, &mut object).await?;
     meta::set(&mut object, "managedFields", managed);
-    let new = Change::Put(object);
+    // A write fails only if the name is taken, so the object is not needed for a second one.
+    let mut new = Some(Change::Put(object));
     // The cache is enough to assume that the name is free: the transaction checks it.
     let mut current = stored::from_cache(target);
     for _ in 0..stored::ATTEMPTS_MAX {
         let change = match current.object {
             Some(_) => Err(Status::already_exists(&row.group, &row.resource, target.name)),
-            None => Ok(&new),
+            None => Ok(new.take().ok_or_else(|| stored::retries_exhausted(target))?),
         };
-        match stored::try_update(state, writer, target, &current, change).await? {
+        match stored::try_update(state, writer, target, current, change).await? {
             TryUpdate::Done(stored) => return Ok(stored),
             TryUpdate::Again(next) => current = next,
         }

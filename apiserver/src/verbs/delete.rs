@@ -11,9 +11,9 @@ use std::{sync::Arc, time::Duration};
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_api::{Status, meta, status::ConflictReason};
+use kontiki_json::Value;
 use kontiki_raft::mutations::Mutation;
 use kontiki_resources::strategy::{Context, GracefulDeletion};
-use serde_json::Value;
 
 use super::{
     negotiation,
@@ -60,7 +60,7 @@ pub(super) async fn serve(
     let deleted = delete(state, &writer, target, &options).await?;
     let revision = deleted.stored.revision;
     let response = if deleted.removed && !resource.strategy.returns_deleted_object() {
-        let object: Value = serde_json::from_slice(&deleted.stored.json).unwrap_or_default();
+        let object = Value::parse(&deleted.stored.json).unwrap_or_default();
         let row = &resource.row;
         response::status(&Status::success(
             &row.group,
@@ -228,8 +228,8 @@ fn shortened_deletion_timestamp(
 
 fn set_deletion_timestamp(object: &mut Value, grace: i64, at: Timestamp) {
     let metadata = meta::metadata_mut(object);
-    metadata.insert("deletionTimestamp".to_owned(), meta::time(at).into());
-    metadata.insert("deletionGracePeriodSeconds".to_owned(), grace.into());
+    metadata.insert("deletionTimestamp", meta::time(at).into());
+    metadata.insert("deletionGracePeriodSeconds", grace.into());
 }
 
 fn apply_propagation(object: &mut Value, propagation: Option<Propagation>) {
@@ -248,6 +248,6 @@ fn apply_propagation(object: &mut Value, propagation: Option<Propagation>) {
     if finalizers.is_empty() {
         metadata.shift_remove("finalizers");
     } else {
-        metadata.insert("finalizers".to_owned(), finalizers.into());
+        metadata.insert("finalizers", finalizers.into());
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use kontiki_api::Status;
+use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
-use serde_json::{Value, json};
 
 use super::{delete, get, list, negotiation, options, response_body, selection::Selection};
 use crate::{

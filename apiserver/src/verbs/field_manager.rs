@@ -9,8 +9,8 @@ use kontiki_api::{
     managed_fields::{self, Convert, RequestScope},
     meta,
 };
+use kontiki_json::Value;
 use kontiki_resources::conversion;
-use serde_json::Value;
 
 use crate::{
     cache::{Resource, ResourceStrategy},

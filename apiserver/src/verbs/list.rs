@@ -13,10 +13,10 @@ use bytes::{Bytes, BytesMut};
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_api::{Status, field};
+use kontiki_json::{Value, json};
 use kontiki_raft::types::{KeyRange, KeyValue, Revision};
 use kontiki_resources::protobuf;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::{
     get,

@@ -8,7 +8,7 @@ use kontiki_api::{
     meta, names,
     status::{ConflictReason, OPTIMISTIC_LOCK_ERROR},
 };
-use serde_json::{Map, Value};
+use kontiki_json::{CompactString, Map, Value};
 
 use crate::{
     cache::{ObjectRef, Resource},
@@ -32,7 +32,7 @@ pub fn match_request(
     }
     let name = meta::name(object);
     if name.is_empty() {
-        meta::metadata_mut(object).insert("name".to_owned(), info.name.as_str().into());
+        meta::metadata_mut(object).insert("name", info.name.as_str().into());
     } else if name != info.name {
         return Err(Status::bad_request(format!(
             "the name of the object ({name}) does not match the name on the URL ({})",
@@ -80,10 +80,10 @@ pub fn fill_system_fields(object: &mut Value, uid: &str, now: Timestamp, has_gen
     {
         metadata.shift_remove(field);
     }
-    metadata.insert("uid".to_owned(), uid.into());
-    metadata.insert("creationTimestamp".to_owned(), meta::time(now).into());
+    metadata.insert("uid", uid.into());
+    metadata.insert("creationTimestamp", meta::time(now).into());
     if has_generation {
-        metadata.insert("generation".to_owned(), 1.into());
+        metadata.insert("generation", 1.into());
     }
 }
 
@@ -134,7 +134,7 @@ pub fn keep_system_fields(
         "deletionGracePeriodSeconds",
     ] {
         match kept.get(field) {
-            Some(value) => metadata.insert(field.to_owned(), value.clone()),
+            Some(value) => metadata.insert(field, value.clone()),
             None => metadata.shift_remove(field),
         };
     }
@@ -144,7 +144,7 @@ pub fn keep_system_fields(
 /// Increments `metadata.generation`: the spec has changed.
 pub fn increment_generation(object: &mut Value) {
     let next = meta::generation(object) + 1;
-    meta::metadata_mut(object).insert("generation".to_owned(), next.into());
+    meta::metadata_mut(object).insert("generation", next.into());
 }
 
 /// Checks the metadata of an object that is about to be written.
@@ -200,7 +200,10 @@ finalizers []string{{{}}}",
     errors
 }
 
-fn entries<'a>(metadata: &'a Value, field: &str) -> impl Iterator<Item = (&'a String, &'a Value)> {
+fn entries<'a>(
+    metadata: &'a Value,
+    field: &str,
+) -> impl Iterator<Item = (&'a CompactString, &'a Value)> {
     metadata.get(field).and_then(Value::as_object).into_iter().flat_map(Map::iter)
 }
 
@@ -259,7 +262,7 @@ fn validate_finalizer_domains(
 fn ordered_owner_reference(owner: &Value) -> Value {
     let fields = ["apiVersion", "kind", "name", "uid", "controller", "blockOwnerDeletion"];
     let present = fields.into_iter().filter_map(|field| Some((field, owner.get(field)?.clone())));
-    present.map(|(field, value)| (field.to_owned(), value)).collect::<Map<_, _>>().into()
+    present.map(|(field, value)| (field.to_owned(), value)).collect::<Map>().into()
 }
 
 /// Removes duplicate owner references; returns the UIDs of those removed.

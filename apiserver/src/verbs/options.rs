@@ -1,7 +1,7 @@
 //! `dryRun` and `DeleteOptions`.
 
 use kontiki_api::{Status, field};
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use crate::request_context::RequestContext;
 
@@ -46,18 +46,18 @@ impl DeleteOptions {
     pub(crate) fn to_value(&self) -> Value {
         let mut options = Map::new();
         if let Some(seconds) = self.grace_period {
-            options.insert("gracePeriodSeconds".to_owned(), seconds.into());
+            options.insert("gracePeriodSeconds", seconds.into());
         }
         let preconditions = [("uid", &self.uid), ("resourceVersion", &self.resource_version)];
-        let preconditions: Map<String, Value> = preconditions
+        let preconditions: Map = preconditions
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_owned(), value.as_deref()?.into())))
             .collect();
         if !preconditions.is_empty() {
-            options.insert("preconditions".to_owned(), preconditions.into());
+            options.insert("preconditions", preconditions.into());
         }
         if let Some(propagation) = self.propagation {
-            options.insert("propagationPolicy".to_owned(), format!("{propagation:?}").into());
+            options.insert("propagationPolicy", format!("{propagation:?}").into());
         }
         Value::Object(options)
     }
@@ -87,7 +87,7 @@ pub async fn delete_options(context: &mut RequestContext) -> Result<DeleteOption
     options.propagation = propagation(query.non_empty("propagationPolicy"), orphans)?;
     let body = super::request_body::read_json(context).await?;
     if !body.iter().all(u8::is_ascii_whitespace) {
-        let value: Value = serde_json::from_slice(&body).map_err(|error| {
+        let value = Value::parse(&body).map_err(|error| {
             Status::bad_request(format!("couldn't decode DeleteOptions: {error}"))
         })?;
         merge_body(&mut options, &value)?;

@@ -9,8 +9,8 @@ use kontiki_api::{
     patch::{self, JsonPatch},
     schema::Schema,
 };
+use kontiki_json::Value;
 use kontiki_resources::schema::{self, Decoded, ExpectedKind, FieldValidation, GroupVersionKind};
-use serde_json::Value;
 
 use super::{
     PATCH_TYPES, apply, request_body,

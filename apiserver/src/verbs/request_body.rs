@@ -7,11 +7,11 @@ use kontiki_api::{
     Status,
     yaml::{self, DuplicateKeys},
 };
+use kontiki_json::Value;
 use kontiki_resources::{
     protobuf,
     schema::{self, ExpectedKind, FieldValidation, GroupVersionKind},
 };
-use serde_json::Value;
 
 use crate::{cache::Resource, request_context::RequestContext};
 

@@ -1,14 +1,15 @@
 //! Response bodies in the negotiated format.
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode};
+use http::{Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
 use kontiki_resources::printers::{self, TableConvertor};
 use serde::Deserialize;
-use serde_json::{Value, json, value::RawValue};
+use serde_json::value::RawValue;
 
 use super::negotiation::{Encoding, Form, NegotiatedFormat};
 use crate::{
@@ -29,7 +30,7 @@ pub fn object(
         Form::Metadata => return encode(code, partial_json(&json, format.meta), format),
         Form::Table => {}
     }
-    let value: Value = serde_json::from_slice(&json).map_err(|error| {
+    let value = Value::parse(&json).map_err(|error| {
         Status::internal_error(&format!("cannot read back the object: {error}"))
     })?;
     let metadata = json!({"resourceVersion": value["metadata"]["resourceVersion"]});
@@ -81,7 +82,7 @@ pub fn encode(
     if format.encoding != Encoding::Yaml {
         return Ok(response::json(code, json));
     }
-    let value: Value = serde_json::from_slice(&json).map_err(|error| {
+    let value = Value::parse(&json).map_err(|error| {
         Status::internal_error(&format!("cannot read back the object: {error}"))
     })?;
     let text = serde_saphyr::to_string(&value)
@@ -156,6 +157,6 @@ pub fn metadata_only(object: &Value, meta: &str) -> Value {
 
 /// Adds the revision of the write as a header.
 pub fn with_revision(mut response: Response<Body>, revision: Revision) -> Response<Body> {
-    response.headers_mut().insert(REVISION_HEADER, HeaderValue::from(revision.0));
+    response.headers_mut().insert(REVISION_HEADER, response::unindexed(revision.0.into()));
     response
 }

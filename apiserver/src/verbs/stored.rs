@@ -14,9 +14,9 @@ use kontiki_api::{
     Status, meta,
     status::{ConflictReason, OPTIMISTIC_LOCK_ERROR},
 };
+use kontiki_json::{Value, json};
 use kontiki_raft::types::{KeyValue, Revision};
 use kontiki_resources::strategy::{Reservation, Strategy};
-use serde_json::{Value, json};
 
 use crate::{
     cache::ObjectRef,
@@ -97,8 +97,7 @@ where
 {
     for _ in 0..ATTEMPTS_MAX {
         let change = update(current.object.as_ref());
-        let change = change.as_ref().map_err(Clone::clone);
-        match try_update(state, writer, target, &current, change).await? {
+        match try_update(state, writer, target, current, change).await? {
             TryUpdate::Done(stored) => return Ok(stored),
             TryUpdate::Again(next) => current = next,
         }
@@ -155,8 +154,8 @@ pub async fn try_update(
     state: &ServerState,
     writer: &Writer,
     target: ObjectRef<'_>,
-    current: &Current,
-    change: Result<&Change, Status>,
+    current: Current,
+    change: Result<Change, Status>,
 ) -> Result<TryUpdate, Status> {
     let changes_nothing = match &change {
         Err(_) | Ok(Change::Keep) => true,
@@ -172,8 +171,8 @@ pub async fn try_update(
         outdated = latest.outdated;
     }
     let change = change?;
-    if changes_nothing && !moves(state, writer, target, change, outdated).await? {
-        return Ok(TryUpdate::Done(unchanged(current)));
+    if changes_nothing && !moves(state, writer, target, &change, outdated).await? {
+        return Ok(TryUpdate::Done(unchanged(&current)));
     }
     write(state, writer, target, current, change).await
 }
@@ -189,7 +188,7 @@ async fn moves(
     let (Change::Put(object), Some(stored)) = (change, stored) else { return Ok(false) };
     let sealed = state.converters.seal(target.resource, object, &writer.seat).await?;
     let sealed = envelope::open(&sealed.into()).map_err(|error| unreadable(target, &error))?;
-    let value = |json: &Bytes| serde_json::from_slice::<Value>(json).ok();
+    let value = |json: &Bytes| Value::parse(json).ok();
     Ok(value(&sealed.json) != value(&stored))
 }
 
@@ -197,33 +196,30 @@ async fn write(
     state: &ServerState,
     writer: &Writer,
     target: ObjectRef<'_>,
-    current: &Current,
-    change: &Change,
+    current: Current,
+    change: Change,
 ) -> Result<TryUpdate, Status> {
     let strategy = &*target.resource.strategy;
-    let new = match change {
-        Change::Put(new) => Some(new),
-        _ => None,
+    let (new, last) = match &change {
+        Change::Put(new) => (Some(new), None),
+        Change::Remove(last) => (None, Some(last.clone())),
+        Change::Keep => (None, None),
     };
-    let old = current.object.as_ref();
+    let (old, created) = (current.object.as_ref(), current.object.is_none());
     let (reserve, release) = changed_reservations(strategy, old, new);
     let value = match new {
         Some(new) => Some(state.converters.seal(target.resource, new, &writer.seat).await?),
         None => None,
     };
-    let stored = match &value {
-        Some(value) if strategy.is_compressed() && state.storage.reads_compressed() => {
-            Some(envelope::compress(value))
-        }
-        other => other.clone(),
-    };
+    let compresses = strategy.is_compressed() && state.storage.reads_compressed();
+    let stored = if compresses { value.as_deref().map(envelope::compress) } else { value.clone() };
     let charge = QuotaCharge { quotas: &state.quotas, writer, target, new, old };
     let is_exempt = charge.is_exempt();
     if writer.dry_run {
         if !is_exempt {
             charge.check().await?;
         }
-        return Ok(TryUpdate::Done(dry_run_result(current, change)));
+        return Ok(TryUpdate::Done(dry_run_result(&current, &change)));
     }
     let write = Write {
         key: target.resource.key(target.namespace, target.name),
@@ -238,16 +234,20 @@ async fn write(
         fence: writer.fence,
         quota: None,
     };
-    let outcome =
-        if is_exempt { state.storage.write(write).await? } else { charge.write(write).await? };
+    let outcome = if is_exempt {
+        // The next request reuses this memory while it is still in the CPU's cache.
+        drop((current, change));
+        state.storage.write(write).await?
+    } else {
+        charge.write(write).await?
+    };
     match outcome {
         WriteOutcome::Written(revision) => {
-            let json = match (value, change) {
+            let json = match (value, last) {
                 (Some(value), _) => json(state, writer, target, &value.into(), revision).await?,
-                (None, Change::Remove(last)) => at_revision(last, revision),
-                (None, _) => Bytes::new(),
+                (None, Some(last)) => at_revision(last, revision),
+                (None, None) => Bytes::new(),
             };
-            let created = current.object.is_none();
             Ok(TryUpdate::Done(StoredObject { json, revision, created }))
         }
         WriteOutcome::Changed(found) => {
@@ -309,10 +309,8 @@ fn unreadable(target: ObjectRef<'_>, error: &dyn std::fmt::Display) -> Status {
 }
 
 /// The object with another resourceVersion.
-fn at_revision(object: &Value, revision: Revision) -> Bytes {
-    let mut object = object.clone();
-    meta::metadata_mut(&mut object)
-        .insert("resourceVersion".to_owned(), revision.to_string().into());
+fn at_revision(mut object: Value, revision: Revision) -> Bytes {
+    meta::metadata_mut(&mut object).insert("resourceVersion", revision.to_string().into());
     object.to_string().into()
 }
 
@@ -369,7 +367,7 @@ async fn decode(
 ) -> Result<Current, Status> {
     let Some(kv) = found else { return Ok(Current::absent(true)) };
     let json = json(state, writer, target, &kv.value, kv.mod_revision).await?;
-    let object = serde_json::from_slice(&json).map_err(|error| unreadable(target, &error))?;
+    let object = Value::parse(&json).map_err(|error| unreadable(target, &error))?;
     Ok(Current {
         object: Some(object),
         revision: kv.mod_revision,

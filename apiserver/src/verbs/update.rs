@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::Response;
 use kontiki_api::{Status, meta};
+use kontiki_json::Value;
 use kontiki_resources::{schema, strategy::Context};
-use serde_json::Value;
 
 use super::{
     allocation::Allocation,
@@ -122,7 +122,7 @@ where
         let new = match prepared {
             Ok(new) => new,
             Err(status) => {
-                match stored::try_update(state, writer, target, &current, Err(status)).await? {
+                match stored::try_update(state, writer, target, current, Err(status)).await? {
                     TryUpdate::Done(stored) => return Ok(stored),
                     TryUpdate::Again(next) => current = next,
                 }
@@ -135,8 +135,7 @@ where
             Err(status) => Err(status),
         };
         let change_result = validated.map(|object| put_or_remove(target.resource, object, &old));
-        let change_result = change_result.as_ref().map_err(Clone::clone);
-        match stored::try_update(state, writer, target, &current, change_result).await {
+        match stored::try_update(state, writer, target, current, change_result).await {
             Ok(TryUpdate::Done(stored)) => return Ok(stored),
             Ok(TryUpdate::Again(next)) => current = next,
             Err(status) => {

@@ -4,23 +4,30 @@
 //! it, sends what its selection sees, and in between sends bookmarks: the revision up to which it
 //! has seen everything.
 
+mod bookmarks;
 mod encoder;
 mod pacing;
+mod start;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::Stream;
 use http::{Response, StatusCode};
-use kontiki_access::{flowcontrol::SendingSeat, query::Query};
-use kontiki_api::{Status, field};
-use kontiki_base::{CancellationToken, fence::PromptBookmarks};
+use kontiki_access::flowcontrol::SendingSeat;
+use kontiki_api::Status;
+use kontiki_base::CancellationToken;
 use kontiki_raft::types::Revision;
 use tokio::{sync::watch, time::Instant};
 
-use self::{encoder::Encoder, pacing::Pacing};
+use self::{
+    bookmarks::{Bookmarks, bookmarks, next_bookmark},
+    encoder::Encoder,
+    pacing::Pacing,
+    start::start,
+};
 use super::{
-    get, list,
+    list,
     negotiation::{self, Encoding},
     selection::Selection,
 };
@@ -29,7 +36,7 @@ use crate::{
         Resource,
         event::{Event, EventType},
         object::Object,
-        watch_cache::{CacheWatcher, Cursor, Expired},
+        watch_cache::{CacheWatcher, Expired},
     },
     conversion_webhooks::Converters,
     metrics,
@@ -42,8 +49,6 @@ use crate::{
 
 /// Events read at a time.
 const BATCH: usize = 256;
-/// A watch sends a last bookmark this long before its end, as upstream.
-const LAST_BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Bytes sent at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Delay of the bookmarks for caches in this process, so that several revisions share one.
@@ -143,103 +148,6 @@ fn duration(state: &ServerState, context: &RequestContext) -> Duration {
         Some(seconds) if seconds > 0 => Duration::from_secs(seconds),
         _ => state.options.min_request_timeout.mul_f64(1.0 + rand::random::<f64>()),
     }
-}
-
-/// When to send bookmarks; `None` is never.
-fn bookmarks(
-    state: &ServerState,
-    context: &RequestContext,
-    initial: bool,
-    deadline: Instant,
-) -> Option<Bookmarks> {
-    let prompt = context.prompt_bookmarks();
-    if prompt.is_none() && !initial && !context.query.flag("allowWatchBookmarks") {
-        return None;
-    }
-    let interval = state.options.bookmark_interval;
-    let now = Instant::now();
-    Some(Bookmarks { prompt, interval, next: next_bookmark(now, interval, deadline), last: now })
-}
-
-/// The time of the next bookmark: after the interval, or shortly before the watch ends, so that its
-/// client can resume from a recent revision.
-fn next_bookmark(now: Instant, interval: Duration, deadline: Instant) -> Instant {
-    let last = deadline.checked_sub(LAST_BOOKMARK_BEFORE_END).filter(|last| *last > now);
-    last.map_or(deadline, |last| last.min(now + interval))
-}
-
-struct Bookmarks {
-    prompt: Option<PromptBookmarks>,
-    interval: Duration,
-    next: Instant,
-    last: Instant,
-}
-
-impl Bookmarks {
-    /// When the next prompt bookmark may be sent.
-    fn prompt_at(&self) -> Option<Instant> {
-        Some(self.last + self.prompt?.every)
-    }
-}
-
-/// The start of a watch.
-struct Start {
-    cursor: Cursor,
-    revision: Revision,
-    /// Objects that are sent as `ADDED` first.
-    initial: Box<dyn Iterator<Item = Arc<Object>> + Send>,
-    /// Set if a bookmark has to mark the end of the initial objects.
-    initial_end: Option<Revision>,
-    expired: Option<Expired>,
-}
-
-async fn start(
-    state: &ServerState,
-    context: &RequestContext,
-    resource: &Resource,
-    selection: &Selection,
-) -> Result<Start, Status> {
-    let query = &context.query;
-    let version = query.get("resourceVersion").unwrap_or_default();
-    let send_initial = query.get("sendInitialEvents").map(|_| query.flag("sendInitialEvents"));
-    check_initial(query, send_initial)?;
-    if send_initial != Some(true) && !matches!(version, "" | "0") {
-        let revision = get::parse_revision(version)?;
-        // The client may come from a server that is ahead of this one; starting below its revision
-        // would repeat events.
-        get::wait_for_revision(state, revision).await?;
-        let empty = Box::new(std::iter::empty());
-        let found = resource.cache.cursor_after(revision);
-        let (cursor, expired) = match found {
-            Ok(cursor) => (cursor, None),
-            Err(expired) => (resource.cache.snapshot(revision).cursor, Some(expired)),
-        };
-        return Ok(Start { cursor, revision, initial: empty, initial_end: None, expired });
-    }
-    get::wait_for_resource_version(state, version).await?;
-    let snapshot = resource.cache.snapshot(state.caches.revision());
-    let (revision, cursor) = (snapshot.revision, snapshot.cursor);
-    let wanted = selection.clone();
-    let initial: Box<dyn Iterator<Item = Arc<Object>> + Send> = if send_initial == Some(false) {
-        Box::new(std::iter::empty())
-    } else {
-        let walk = snapshot.index.walk(&selection.narrowest_prefix(), "");
-        let is_later = list::converts(context, resource);
-        Box::new(walk.filter(move |object| is_later || wanted.selects(object)))
-    };
-    let initial_end = (send_initial == Some(true)).then_some(revision);
-    Ok(Start { cursor, revision, initial, initial_end, expired: None })
-}
-
-fn check_initial(query: &Query, send_initial: Option<bool>) -> Result<(), Status> {
-    if send_initial.is_none() || query.get("resourceVersionMatch") == Some("NotOlderThan") {
-        return Ok(());
-    }
-    let error = field::Error::forbidden(
-        &field::Path::new("resourceVersionMatch"),
-        "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-    );
-    Err(Status::invalid("meta.k8s.io", "ListOptions", "", &error.into()))
 }
 
 struct Watcher {
@@ -463,23 +371,5 @@ impl Watcher {
     fn last_event(&mut self, status: &Status) -> Bytes {
         self.done = true;
         self.encoder.error(status)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn last_bookmark_is_sent_shortly_before_the_end() {
-        let now = Instant::now();
-        let at = |seconds: u64| now + Duration::from_secs(seconds);
-        for (interval, end, next) in [(60, 1800, 60), (60, 30, 28), (60, 61, 59), (60, 2, 2)] {
-            assert_eq!(
-                next_bookmark(now, Duration::from_secs(interval), at(end)),
-                at(next),
-                "{end} s"
-            );
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! Nulls and defaults.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::schema::{Additional, Schema};
 
@@ -33,7 +33,7 @@ pub fn set_defaults(value: &mut Value, schema: &Schema) {
         Value::Object(map) => {
             for (name, property) in &schema.properties {
                 let Some(default) = &property.default else { continue };
-                match map.get_mut(&**name) {
+                match map.get_mut(name) {
                     Some(value) if value.is_null() && !property.nullable => {
                         *value = (**default).clone();
                     }

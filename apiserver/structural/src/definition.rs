@@ -14,7 +14,7 @@ mod keywords;
 mod structure;
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::schema::{Format, entries, value_type};
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use crate::{
     at::At,
@@ -53,7 +53,7 @@ fn validate_keys(items: &[Value], keys: &[Box<str>], at: &At<'_>, errors: &mut E
     }
     let keys_of = |item: &Value| {
         let present = keys.iter().filter_map(|key| Some((key.to_string(), item.get(&**key)?)));
-        Value::Object(present.map(|(key, value)| (key, value.clone())).collect::<Map<_, _>>())
+        Value::Object(present.map(|(key, value)| (key, value.clone())).collect::<Map>())
     };
     report_repeated(items.iter().map(keys_of), items.len(), at, errors);
 }

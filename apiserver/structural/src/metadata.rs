@@ -5,7 +5,7 @@ use kontiki_api::{
     names,
     schema::{Schema as Types, TypeId},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     at::At,
@@ -78,7 +78,7 @@ fn normalize_metadata(
     let Some(metadata) = object.get_mut("metadata") else { return Ok(()) };
     let at = at.field("metadata");
     if metadata.is_null() {
-        *metadata = Value::Object(serde_json::Map::new());
+        *metadata = Value::Object(kontiki_json::Map::new());
         return Ok(());
     }
     let (types, id) = object_meta();

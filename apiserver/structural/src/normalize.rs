@@ -1,7 +1,7 @@
 //! From JSON to an object that fits its schema, in upstream's order.
 
 use kontiki_api::field::Error;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     defaults::{drop_nulls, set_defaults},

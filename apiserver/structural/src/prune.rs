@@ -1,6 +1,6 @@
 //! Removing the fields that a schema does not have.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     at::At,

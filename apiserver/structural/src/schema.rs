@@ -3,7 +3,7 @@
 mod formats;
 mod rules;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub(crate) use formats::Format;
 pub(crate) use rules::{Bound, Range, Rules};
@@ -83,7 +83,7 @@ impl Schema {
     pub fn new(source: &Value) -> Schema {
         let is = |extension: &str| source[extension] == true;
         let mut properties: Vec<(Box<str>, Schema)> = entries(&source["properties"])
-            .map(|(name, property)| (name.as_str().into(), Schema::new(property)))
+            .map(|(name, property)| (name.into(), Schema::new(property)))
             .collect();
         properties.sort_by(|one, other| one.0.cmp(&other.0));
         let value_type = value_type(source);
@@ -122,8 +122,8 @@ impl Schema {
 }
 
 /// The entries of an object; none if it is not one.
-pub(crate) fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
+pub(crate) fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    value.as_object().into_iter().flatten().map(|(name, value)| (name.as_str(), value))
 }
 
 /// The type that a schema names.

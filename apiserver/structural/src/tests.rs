@@ -8,7 +8,7 @@ mod validations;
 use std::collections::BTreeSet;
 
 use kontiki_api::field::{Errors, Path};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     Schema, Source, definition::validate_schema, normalize, validate, validate_embedded,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::schema::{ListType, Schema};
 

@@ -11,7 +11,7 @@ mod rules;
 use std::sync::LazyLock;
 
 use kontiki_api::field::{Errors, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     at::At,
@@ -137,7 +137,7 @@ impl Validator {
 
     fn fields(
         &self,
-        map: &serde_json::Map<String, Value>,
+        map: &kontiki_json::Map,
         schema: &Schema,
         old: Option<Old<'_>>,
         at: &At<'_>,

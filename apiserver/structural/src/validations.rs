@@ -16,7 +16,7 @@ use kontiki_cel::{
     Declared,
     declared::{Shape, escape::escape},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     at::At,
@@ -137,7 +137,7 @@ fn compile(schema: &Value, declaring: &Value, declared: &Declared) -> Option<Val
             .filter_map(|(name, own)| {
                 let declaring = declaring["properties"].get(name)?;
                 let validations = compile(own, declaring, &field(declared, name, declaring)?)?;
-                Some((name.as_str().into(), validations))
+                Some((name.into(), validations))
             })
             .collect(),
         additional: inner("additionalProperties"),

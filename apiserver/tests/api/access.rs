@@ -2,7 +2,7 @@
 
 use http::Request;
 use kontiki_base::Fence;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 

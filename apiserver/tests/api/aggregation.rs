@@ -9,7 +9,7 @@ use kontiki_base::{
     pki::CertificateRequest,
     tls::{self, Roots},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{

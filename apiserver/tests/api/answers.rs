@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use kontiki_api::patch;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{Caller, Cluster};
 
@@ -95,9 +95,9 @@ fn warning(header: &str) -> String {
 /// Normalizes random values and times.
 fn normalize(value: &mut Value, uid: &str) {
     match value {
-        Value::String(text) if !uid.is_empty() && text == uid => *text = "UID".to_owned(),
+        Value::String(text) if !uid.is_empty() && text == uid => *text = "UID".into(),
         Value::String(text) if text.starts_with("kube-api-access-") => {
-            *text = "kube-api-access-XXXXX".to_owned();
+            *text = "kube-api-access-XXXXX".into();
         }
         Value::Array(items) => {
             // One distribution of Kubernetes adds a certificate of its own.
@@ -124,7 +124,7 @@ fn differences(at: &str, expected: &Value, found: &Value, partly: bool, out: &mu
                 let found = found.get(key).unwrap_or(&Value::Null);
                 differences(&format!("{at}.{key}"), value, found, partly, out);
             }
-            let more = found.iter().filter(|(key, _)| !partly && !expected.contains_key(*key));
+            let more = found.iter().filter(|(key, _)| !partly && !expected.contains_key(key));
             out.extend(more.map(|(key, value)| format!("{at}.{key}: not expected: {value}")));
         }
         (Value::Array(expected), Value::Array(found)) if expected.len() == found.len() => {

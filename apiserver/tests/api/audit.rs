@@ -1,7 +1,7 @@
 //! The audit log.
 
 use kontiki_access::audit::{self, Policy, Rotation};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Cluster, config_map};
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::Full;
 use kontiki_base::Fence;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::{
     faulty_store::FaultyStore,

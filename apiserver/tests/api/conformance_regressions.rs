@@ -2,7 +2,7 @@
 
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster};
 
@@ -162,7 +162,7 @@ async fn published_keys_verify_service_account_tokens() {
     let token = admin.create(&format!("{accounts}/web/token"), &json!({})).await.ok();
     let token = token["status"]["token"].as_str().unwrap();
     let kid = jsonwebtoken::decode_header(token).unwrap().kid.unwrap();
-    let keys: jsonwebtoken::jwk::JwkSet = serde_json::from_value(keys).unwrap();
+    let keys: jsonwebtoken::jwk::JwkSet = kontiki_json::from_value(keys).unwrap();
     let key = jsonwebtoken::DecodingKey::from_jwk(keys.find(&kid).unwrap()).unwrap();
     let mut validation = jsonwebtoken::Validation::new(jsonwebtoken::Algorithm::ES256);
     validation.set_audience(&[&cluster.options.service_account_issuer]);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::Method;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     custom_resources::{DEFINITIONS, establish_definition},

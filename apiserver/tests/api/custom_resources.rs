@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use kontiki_json::{Value, json};
 use kontiki_raft::types::{KeyRange, RangeRequest};
-use serde_json::{Value, json};
 
 use crate::support::{Caller, Cluster};
 

@@ -1,8 +1,8 @@
 //! Delete: grace periods, finalizers, preconditions, namespaces.
 
 use http::Method;
+use kontiki_json::{Value, json};
 use kontiki_raft::types::{Op, Put, Txn};
-use serde_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 

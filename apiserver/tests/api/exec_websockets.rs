@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::io::AsyncWriteExt;
 
 use crate::streams::{Connection, ExecFixture, KubeletRequest, read_exactly, read_head, read_rest};

@@ -16,7 +16,7 @@ use kontiki_base::{
     tasks::TaskKind,
     tls::{self, ClientCertificates},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,

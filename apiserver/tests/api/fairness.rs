@@ -10,7 +10,7 @@ use std::{
 
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 
@@ -90,12 +90,12 @@ async fn responses_name_flow_schema_and_dangling_condition_is_set() {
     let (code, schema, level) = classified(&admin, CONFIG_MAPS).await;
     let uid = async |uri: String| admin.get(&uri).await.ok()["metadata"]["uid"].clone();
     assert_eq!(code, 200);
-    assert_eq!(schema, uid(format!("{SCHEMAS}/exempt")).await);
-    assert_eq!(level, uid(format!("{LEVELS}/exempt")).await);
+    assert_eq!(uid(format!("{SCHEMAS}/exempt")).await, schema);
+    assert_eq!(uid(format!("{LEVELS}/exempt")).await, level);
     let scheduler = cluster.user("system:kube-scheduler", &[]);
     let (_, schema, level) = classified(&scheduler, "/api/v1/pods").await;
-    assert_eq!(schema, uid(format!("{SCHEMAS}/kube-scheduler")).await);
-    assert_eq!(level, uid(format!("{LEVELS}/workload-high")).await);
+    assert_eq!(uid(format!("{SCHEMAS}/kube-scheduler")).await, schema);
+    assert_eq!(uid(format!("{LEVELS}/workload-high")).await, level);
     let lost = json!({"metadata": {"name": "lost"}, "spec": {
         "priorityLevelConfiguration": {"name": "nowhere"},
         "rules": [{

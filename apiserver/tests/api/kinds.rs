@@ -1,7 +1,7 @@
 //! Kinds that are more than their rows: served in two versions, decided through endpoints of their
 //! own, guarded by others.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::Cluster;
 

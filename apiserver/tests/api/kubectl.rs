@@ -111,7 +111,7 @@ async fn installed_kubectl_versions_work() {
         let namespace = format!("kubectl-{number}");
         let (admin, folder) = (cluster.admin(), folder.path());
         async move {
-            let object = serde_json::json!({"metadata": {"name": namespace}});
+            let object = kontiki_json::json!({"metadata": {"name": namespace}});
             admin.create("/api/v1/namespaces", &object).await.ok();
             let kubectl = Kubectl { program, folder, namespace };
             drive(&kubectl).await;

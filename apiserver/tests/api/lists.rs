@@ -5,8 +5,8 @@ use std::io::Read;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};
+use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
-use serde_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 

@@ -1,6 +1,6 @@
 //! What nodes may do with the objects of CSI drivers.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::Cluster;
 

@@ -17,8 +17,8 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Roots},
 };
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use crate::{sockets::ask, support::Cluster};
 

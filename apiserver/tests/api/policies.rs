@@ -2,7 +2,7 @@
 
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{Caller, Cluster};
 

@@ -7,7 +7,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use kontiki_base::tasks::TaskKind;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::support::{Caller, Cluster};
 

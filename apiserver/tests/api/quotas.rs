@@ -1,7 +1,7 @@
 //! Resource quotas with concurrent writers.
 
 use http::StatusCode;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 

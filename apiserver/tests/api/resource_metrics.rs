@@ -8,7 +8,7 @@ use std::sync::{
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     support::{Caller, Cluster},

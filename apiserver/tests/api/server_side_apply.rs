@@ -1,7 +1,7 @@
 //! Server-side apply and `managedFields` of all writes.
 
 use http::Method;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{Answer, CONFIG_MAPS, Caller, Cluster};
 

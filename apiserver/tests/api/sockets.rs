@@ -8,8 +8,8 @@ use kontiki_base::{
     pki::CertificateRequest,
     tls::{self, Identity, Roots},
 };
+use kontiki_json::{Value, json};
 use kube::api::{Api, ListParams, PostParams};
-use serde_json::{Value, json};
 
 use crate::support::Cluster;
 

@@ -7,10 +7,10 @@ use kontiki_apiserver::{
     ApiServer, Options,
     storage::backend::{Backend, BackendError, WatchStream},
 };
+use kontiki_json::json;
 use kontiki_raft::types::{
     LeaseId, RangeReply, RangeRequest, Revision, Txn, TxnReply, WatchRequest,
 };
-use serde_json::json;
 
 use crate::{sockets::ask, support::Cluster};
 

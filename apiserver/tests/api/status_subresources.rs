@@ -1,6 +1,6 @@
 //! Writes through the `status` subresource of every kind.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{Caller, Cluster};
 

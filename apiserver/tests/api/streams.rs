@@ -7,7 +7,7 @@ use kontiki_base::{
     tasks::TaskKind,
     tls::{self, ClientCertificates, Roots},
 };
-use serde_json::json;
+use kontiki_json::json;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},

@@ -17,8 +17,8 @@ use kontiki_base::{
     tasks::Tasks,
     tls::{self, ClientCertificates, Roots},
 };
+use kontiki_json::{Value, json};
 use kontiki_raft::{PeerTls, Start, Store, Timing};
-use serde_json::{Value, json};
 use tower::{Service, ServiceExt};
 
 /// A running server.
@@ -180,7 +180,7 @@ impl Caller {
             .map_or(0, |value| value.to_str().unwrap().parse().unwrap());
         let bytes = response.into_body().collect().await.unwrap().to_bytes();
         let value = serde_json::from_slice(&bytes)
-            .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&bytes).into_owned()));
+            .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
         Answer { code, value, revision }
     }
 

@@ -15,7 +15,7 @@ use kontiki_base::{
     tasks::TaskKind,
     tls::{self, ClientCertificates, Roots},
 };
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::support::{Caller, Cluster};
 

@@ -21,8 +21,8 @@ use kontiki_base::{
     tasks::TaskKind,
     tls::{self, ClientCertificates, Roots},
 };
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use crate::support::Cluster;
 

@@ -14,7 +14,7 @@ use kontiki_base::{
         agent::{Options, Service},
     },
 };
-use serde_json::json;
+use kontiki_json::json;
 use tokio::sync::watch;
 
 use crate::{

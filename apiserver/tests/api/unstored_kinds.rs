@@ -1,7 +1,7 @@
 //! Kinds that are created and not stored: reviews, bindings, evictions, token requests. Their
 //! bodies are checked like others.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::Cluster;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::Full;
 use kontiki_base::fence::PromptBookmarks;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::support::{CONFIG_MAPS, Cluster, config_map};
 

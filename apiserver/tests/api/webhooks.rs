@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use kontiki_api::meta;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     custom_resources::{SHIRTS, establish, shirt},

@@ -1,6 +1,6 @@
 //! Logs and watches as WebSocket messages.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     exec_websockets::{hear, say, websocket},

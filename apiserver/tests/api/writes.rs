@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::Full;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::support::{CONFIG_MAPS, Cluster, config_map};
 

@@ -102,7 +102,7 @@ impl Bench<'_> {
         format!("pod-{}", number % self.args.pods)
     }
 
-    fn pod(&self, number: usize) -> serde_json::Value {
+    fn pod(&self, number: usize) -> kontiki_json::Value {
         objects::pod(self.namespace, &self.name(number), objects::LABEL, "100m", "128Mi")
     }
 

@@ -13,7 +13,7 @@ use kontiki_chaos::{
     cluster::Cluster,
     lab::{Lab, Options, SHARED_DISK},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::NodeArgs;
 use crate::{

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Result;
 use kontiki_base::tasks::Tasks;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{
     compare::ProductArgs,

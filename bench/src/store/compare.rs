@@ -4,7 +4,7 @@ use std::{io::Write, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result};
 use kontiki_base::tasks::Tasks;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{
     host,

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use kontiki_base::tasks::Tasks;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{
     compare::ProductArgs,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use kontiki_base::tasks::Tasks;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     contention::Contention,

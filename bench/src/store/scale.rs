@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::Tasks;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     compare::ProductArgs,

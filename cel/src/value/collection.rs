@@ -10,7 +10,7 @@ use indexmap::IndexMap;
 use super::{Text, Value};
 use crate::types::declared::{Declared, escape};
 
-type Json = serde_json::Value;
+type Json = kontiki_json::Value;
 
 /// A list.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub enum List<'a> {
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Map<'a> {
     Json {
-        fields: &'a serde_json::Map<String, Json>,
+        fields: &'a kontiki_json::Map,
         declared: Option<&'a Declared>,
     },
     Owned(Arc<IndexMap<Key<'a>, Value<'a>>>),

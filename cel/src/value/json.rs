@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde_json::Value as Json;
+use kontiki_json::Value as Json;
 
 use super::{
     Key, List, Map, Object, Value,

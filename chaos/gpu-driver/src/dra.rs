@@ -10,6 +10,7 @@ use std::{
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use kontiki_api::Object;
 use kontiki_client::Client;
+use kontiki_json::json;
 use kontiki_plugins::{
     dra::{
         Claim, Device, NodePrepareResourceResponse, NodePrepareResourcesRequest,
@@ -25,7 +26,6 @@ use kontiki_plugins::{
     },
     registration::registration_server::RegistrationServer,
 };
-use serde_json::json;
 use tokio_stream::{Stream, StreamExt, wrappers::WatchStream};
 use tonic::{Request, Response, Status, transport::Server};
 

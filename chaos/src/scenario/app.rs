@@ -95,12 +95,12 @@ pub(super) fn pod_counts(stage: &Stage) -> anyhow::Result<PodCounts> {
     let address = SocketAddr::new(address.parse()?, 8080);
     let network = stage.cluster.lab().host(node_of(pod))?.network()?;
     let body = prober::get(&network, address, "/", Duration::from_secs(2))?;
-    let counts: serde_json::Value = serde_json::from_str(&body).context("the client's counts")?;
+    let counts: kontiki_json::Value = serde_json::from_str(&body).context("the client's counts")?;
     Ok(PodCounts {
         sent: counts["sent"].as_u64().unwrap_or_default(),
         failed: counts["failed"].as_u64().unwrap_or_default(),
         last_error: counts["last_error"].as_str().unwrap_or_default().to_owned(),
-        answers: counts["answers"].as_object().map_or(0, serde_json::Map::len),
+        answers: counts["answers"].as_object().map_or(0, kontiki_json::Map::len),
     })
 }
 

@@ -107,7 +107,7 @@ pub(super) fn voters(cluster: &Cluster) -> anyhow::Result<usize> {
     Ok(entries.iter().filter(|member| member["voter"] == true).count())
 }
 
-fn members(cluster: &Cluster) -> anyhow::Result<serde_json::Value> {
+fn members(cluster: &Cluster) -> anyhow::Result<kontiki_json::Value> {
     let text = cluster.kontiki(&["member", "list", "-o", "json"])?;
     serde_json::from_str(&text).context("kontiki member list -o json")
 }

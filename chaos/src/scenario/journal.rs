@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use anyhow::Context;
 use kontiki_api::typed::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{NAMESPACE, STEP_MAX, Stage, app};

@@ -9,7 +9,7 @@ use kontiki_api::{
     typed::Object,
 };
 use kontiki_client::{Client, DeleteOptions, ObjectKey};
-use serde_json::json;
+use kontiki_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{NAMESPACE, Stage, boot};

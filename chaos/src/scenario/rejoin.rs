@@ -40,7 +40,7 @@ async fn compare_states(stage: &Stage) -> anyhow::Result<bool> {
         let client = stage.cluster.client(&[server])?;
         let path = format!("/kontiki/v1/hash{query}");
         let answer = client.call(http::Method::GET, &path, None).await?;
-        let value: serde_json::Value = serde_json::from_slice(&answer.body)?;
+        let value: kontiki_json::Value = serde_json::from_slice(&answer.body)?;
         let revision = value["revision"].as_u64().context("a revision")?;
         Ok((revision, value["hash"].as_str().context("a hash")?.to_owned()))
     };

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use etcd_client::GetOptions;
 use http::Method;
 use kontiki_api::k8s_openapi::jiff::Timestamp;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::{
     testbed::{NODE_PORTS, Testbed, bounded},

@@ -19,8 +19,8 @@ use std::{sync::Arc, time::Duration};
 use anyhow::Result;
 use futures::{FutureExt, future::BoxFuture};
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_json::Value;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use serde_json::Value;
 
 use crate::{
     history::{Api, Generation, generation},
@@ -130,7 +130,7 @@ pub(crate) fn start(
 async fn list(testbed: &Testbed, server: &str, path: &str) -> Result<(Generation, Vec<Value>)> {
     let mut list = testbed.get_json(server, path).await?;
     let revision = text(&list["metadata"]["resourceVersion"]).parse()?;
-    Ok((generation(revision), serde_json::from_value(list["items"].take())?))
+    Ok((generation(revision), kontiki_json::from_value(list["items"].take())?))
 }
 
 fn text(value: &Value) -> String {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Result;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// Runs the suite in a folder; returns its exit code and all that it printed.
 fn chaos(folder: &Path, arguments: &str) -> Result<(i32, String)> {

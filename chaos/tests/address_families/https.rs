@@ -4,7 +4,7 @@ use std::{fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Result, ensure};
 use kontiki_base::pki::{Authority, CertificateRequest, Usage};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::Bed;
 

@@ -16,7 +16,7 @@ use kontiki_chaos::{
     cluster::{Cluster, product},
     lab::{Lab, Options, SHARED_DISK},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 const STEP_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -21,7 +21,7 @@ use kontiki_chaos::{
     view::{View, is_node_ready, is_ready},
 };
 use kontiki_client::{Change, Client, DeleteOptions, ObjectKey};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},

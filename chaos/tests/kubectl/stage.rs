@@ -80,7 +80,7 @@ pub(crate) fn kubectls() -> Option<Vec<Kubectl>> {
 fn kubectl_at(program: PathBuf) -> Option<Kubectl> {
     let output =
         Command::new(&program).args(["version", "--client", "-o", "json"]).output().ok()?;
-    let text: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+    let text: kontiki_json::Value = serde_json::from_slice(&output.stdout).ok()?;
     let version = text["clientVersion"]["gitVersion"].as_str()?.strip_prefix('v')?;
     let version = version.split('.').take(2).collect::<Vec<_>>().join(".");
     Some(Kubectl { program, version })

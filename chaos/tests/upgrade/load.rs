@@ -14,7 +14,7 @@ use kontiki_chaos::{
     progress::Progress,
 };
 use kontiki_client::{Client, Error};
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::stage::{NODES, SERVERS, Stage, until};
 
@@ -82,9 +82,9 @@ async fn write_and_read(client: &Client, number: u32) -> Result<(), Error> {
 
 /// Each pod with its container, which gets another id when it is restarted.
 fn containers(stage: &Stage) -> Result<Vec<String>> {
-    let pods: serde_json::Value =
+    let pods: kontiki_json::Value =
         serde_json::from_str(&stage.cluster.kontiki(&["get", "pods", "-o", "json"])?)?;
-    let container = |pod: &serde_json::Value| {
+    let container = |pod: &kontiki_json::Value| {
         let status = &pod["status"]["containerStatuses"][0];
         format!("{} {} {}", pod["metadata"]["name"], status["containerID"], status["restartCount"])
     };

@@ -17,7 +17,7 @@ use kontiki_chaos::{
     lab::{Daemon, Host, Lab, SHARED_DISK},
     progress::Progress,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::{Instant, sleep};
 
 pub(crate) const HOSTS: [&str; 5] = ["s1", "s2", "s3", "w1", "w2"];

@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Node;
 use kontiki_base::{backoff::Backoff, tls::Roots};
 use kontiki_client::{Client, ObjectKey, Patch};
+use kontiki_json::json;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::sync::watch;
 
 use crate::{

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use http::Method;
 use kontiki_api::schema::Schema;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::get::{qualified_name, yaml};
 use crate::session::{Catalogue, ConnectionArguments, Manifest, Resource, Session, read_manifests};
@@ -224,7 +224,7 @@ async fn write(
     let schema = Schema::builtin();
     let kind = schema.kind(&resource.group, &resource.version, &resource.kind);
     let patch = patch::three_way(schema, kind, &original, modified, &live);
-    if patch.as_object().is_none_or(serde_json::Map::is_empty) {
+    if patch.as_object().is_none_or(kontiki_json::Map::is_empty) {
         return Ok(Written { object: live.clone(), live: Some(live) });
     }
     let content_type = match kind {
@@ -253,7 +253,7 @@ fn report(session: &Session, arguments: &Arguments, object: &Value, change: Chan
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use http::Method;
 use kontiki_client::client::escape;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::get::Selection;
 use crate::{

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
 use kontiki_client::client::escape;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::get::Selection;
 use crate::{
@@ -105,7 +105,7 @@ fn describe(object: &Value, events: Option<&[Value]>, now: Timestamp) -> String 
     }
     let mut description = columns(&lines);
     let hidden = ["apiVersion", "kind", "metadata"];
-    let rest: serde_json::Map<String, Value> = object
+    let rest: kontiki_json::Map = object
         .as_object()
         .into_iter()
         .flatten()
@@ -191,13 +191,13 @@ mod tests {
 
     #[test]
     fn description_has_metadata_fields_and_events() {
-        let object = serde_json::json!({
+        let object = kontiki_json::json!({
             "apiVersion": "v1", "kind": "Secret",
             "metadata": {"name": "s", "namespace": "shop", "labels": {"app": "web"},
                          "creationTimestamp": "2026-01-01T00:00:00Z"},
             "type": "Opaque", "data": {"password": "c2VjcmV0"},
         });
-        let events = [serde_json::json!({
+        let events = [kontiki_json::json!({
             "type": "Normal", "reason": "Seen", "message": "it was seen", "count": 2,
             "firstTimestamp": "2026-01-01T00:00:00Z", "lastTimestamp": "2026-01-01T00:01:00Z",
             "source": {"component": "test"},

@@ -74,7 +74,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     let report =
         super::block_on(async { Ok(subject.find(timeout).await.examine(only, timeout).await) })?;
     match output {
-        Some(Format::Json) => Output.line(&format!("{:#}", serde_json::to_value(&report)?))?,
+        Some(Format::Json) => Output.line(&format!("{:#}", kontiki_json::to_value(&report)?))?,
         None => Output.data(&printable(&report.render(verbose)))?,
     }
     Ok(if report.has_errors() { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use kontiki_client::client::escape;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     render::{ServerTable, TableOptions, columns},
@@ -138,7 +138,7 @@ async fn tables(session: &Session, arguments: &Arguments, targets: &[Target]) ->
         let prefix = prefix(target, kinds.len() > 1);
         let fetched = session.get(&uri(session, arguments, target), Accept::Table).await;
         let Some(value) = present(session, arguments, fetched, &mut code)? else { continue };
-        let table: ServerTable = serde_json::from_value(value).context("the server's table")?;
+        let table: ServerTable = kontiki_json::from_value(value).context("the server's table")?;
         if table.rows.is_empty() {
             continue;
         }
@@ -243,11 +243,11 @@ async fn objects(session: &Session, arguments: &Arguments, targets: &[Target]) -
 fn complete(target: &Target, mut object: Value) -> Value {
     if let Value::Object(fields) = &mut object {
         fields.remove("items");
-        let mut whole = serde_json::Map::new();
+        let mut whole = kontiki_json::Map::new();
         whole.insert("apiVersion".to_owned(), target.resource.api_version().into());
         whole.insert("kind".to_owned(), target.resource.kind.clone().into());
         fields.retain(|name, _| name != "apiVersion" && name != "kind");
-        whole.append(fields);
+        whole.extend(std::mem::take(fields));
         return Value::Object(whole);
     }
     object
@@ -342,7 +342,7 @@ impl WatchPrinter<'_> {
             }
             return Ok(());
         }
-        let table: ServerTable = serde_json::from_value(value).context("the server's table")?;
+        let table: ServerTable = kontiki_json::from_value(value).context("the server's table")?;
         if table.rows.is_empty() {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use kontiki_client::client::{escape, segment};
-use serde_json::Value;
+use kontiki_json::{CompactString, Value};
 
 use crate::{
     config::parse_duration,
@@ -111,8 +111,9 @@ async fn pods(session: &Session, arguments: &Arguments) -> Result<Vec<String>> {
         .as_object()
         .or(object["spec"]["selector"].as_object())
         .with_context(|| format!("{what} selects no pods"))?;
-    let pair =
-        |(key, value): (&String, &Value)| format!("{key}={}", value.as_str().unwrap_or_default());
+    let pair = |(key, value): (&CompactString, &Value)| {
+        format!("{key}={}", value.as_str().unwrap_or_default())
+    };
     let selector = labels.iter().map(pair).collect::<Vec<_>>().join(",");
     let pods = list(session, &selector).await?;
     let Some(first) = pods.first() else { bail!("{what} has no pods") };

@@ -72,7 +72,7 @@ impl ListArguments {
     ) -> Result<()> {
         let session = self.connection.open()?;
         let value = session.get(path, Accept::Json).await?;
-        let parse = |value| serde_json::from_value(value).context("the server's list of members");
+        let parse = |value| kontiki_json::from_value(value).context("the server's list of members");
         let text = match self.output {
             Some(Format::Json) => format!("{value:#}\n"),
             Some(Format::Yaml) => yaml(&value)?,
@@ -117,7 +117,7 @@ fn role(leads: bool, votes: bool) -> String {
 /// Fetches the members.
 async fn members(session: &Session) -> Result<MemberList> {
     let value = session.get(MEMBERS_PATH, Accept::Json).await?;
-    serde_json::from_value(value).context("the server's list of members")
+    kontiki_json::from_value(value).context("the server's list of members")
 }
 
 /// The one member with that id or name.

@@ -70,7 +70,7 @@ async fn plan(arguments: Arguments) -> Result<ExitCode> {
     pods::add(&session, &catalogue, &planned, &mut entries).await;
     match arguments.output {
         Some(Format::Json) => {
-            let plan = serde_json::json!({"objects": entries, "errors": errors});
+            let plan = kontiki_json::json!({"objects": entries, "errors": errors});
             session.output.line(&format!("{plan:#}"))?;
         }
         None => session.output.data(&printable(&report::render(&entries, errors.len())))?,

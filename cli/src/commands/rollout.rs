@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use http::Method;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::session::{Accept, ConnectionArguments, Session, targets};
 
@@ -98,7 +98,7 @@ async fn pause(arguments: &DeploymentArguments, paused: bool) -> Result<()> {
         let state = if paused { "already paused" } else { "not paused" };
         bail!("deployments.apps \"{}\" is {state}", deployment.name);
     }
-    deployment.patch("merge", &serde_json::json!({ "spec": { "paused": paused } })).await?;
+    deployment.patch("merge", &kontiki_json::json!({ "spec": { "paused": paused } })).await?;
     deployment.print(if paused { "paused" } else { "resumed" })
 }
 

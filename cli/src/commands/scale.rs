@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use clap::Args;
 use http::Method;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::session::{Accept, ConnectionArguments, targets};
 

@@ -53,7 +53,7 @@ async fn pack(arguments: Arguments) -> Result<()> {
     archive.add("version.txt", Ok(format!("{}\n", kontiki_api::GIT_VERSION)))?;
     let report = site.examine(None, archive.step_timeout()).await;
     archive.add("doctor.txt", Ok(report.render(true)))?;
-    archive.add_json("doctor.json", Ok(serde_json::to_value(&report)?))?;
+    archive.add_json("doctor.json", Ok(kontiki_json::to_value(&report)?))?;
     if site.host.is_some() {
         Box::pin(host::collect(&mut archive, installation.map(|host| &**host), arguments.since))
             .await?;

@@ -24,7 +24,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use self::{
     facts::Facts,
@@ -75,10 +75,10 @@ async fn why(arguments: Arguments) -> Result<()> {
     let object = session.get(&path, Accept::Json).await?;
     let (json, text) = if arguments.history || arguments.field.is_some() {
         let changes = changes::read(&session, &path, &object, arguments.field).await;
-        (serde_json::to_value(&changes)?, changes.render(Timestamp::now()))
+        (kontiki_json::to_value(&changes)?, changes.render(Timestamp::now()))
     } else {
         let report = investigate(&session, &arguments.connection, &object).await;
-        (serde_json::to_value(&report)?, report.render())
+        (kontiki_json::to_value(&report)?, report.render())
     };
     match arguments.output {
         Some(Format::Json) => session.output.line(&format!("{json:#}")),

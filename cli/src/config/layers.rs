@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use kontiki_json::{Map, Value};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Map, Value};
 
 use crate::files::read_if_exists;
 
@@ -25,27 +25,22 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(file: Option<&Path>, given: 
         let text = read_if_exists(&path)?.unwrap_or_default();
         overlay::<T>(&mut merged, &text, &path)?;
     }
-    let flags = serde_json::to_value(given).context("cannot serialize the flags")?;
+    let flags = kontiki_json::to_value(given).context("cannot serialize the flags")?;
     if let Value::Object(flags) = flags {
         merged.extend(flags);
     }
-    serde_json::from_value(Value::Object(merged)).context("cannot read the configuration")
+    kontiki_json::from_value(Value::Object(merged)).context("cannot read the configuration")
 }
 
 /// Validates one file, so that errors have its name, and merges it over the earlier ones.
-fn overlay<T: DeserializeOwned>(
-    merged: &mut Map<String, Value>,
-    text: &str,
-    path: &Path,
-) -> Result<()> {
+fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Result<()> {
     if text.trim().is_empty() {
         return Ok(());
     }
     let wrong = || format!("in configuration {}", path.display());
-    let value: Option<Map<String, Value>> =
-        crate::files::parse_secret_yaml(text).with_context(wrong)?;
+    let value: Option<Map> = crate::files::parse_secret_yaml(text).with_context(wrong)?;
     let value = value.unwrap_or_default();
-    serde_json::from_value::<T>(Value::Object(value.clone())).with_context(wrong)?;
+    kontiki_json::from_value::<T>(Value::Object(value.clone())).with_context(wrong)?;
     merged.extend(value);
     Ok(())
 }
@@ -82,8 +77,11 @@ mod tests {
         std::fs::write(drop_in.join("10.yaml"), "peer-port: 20\nstore-port: 30\n").unwrap();
         std::fs::write(drop_in.join("20.yaml"), "# nothing here\n").unwrap();
         let merged = read(Some(&main), &settings("store-port: 300")).unwrap();
-        let merged = serde_json::to_value(merged).unwrap();
-        assert_eq!(merged, serde_json::json!({"api-port": 1, "peer-port": 20, "store-port": 300}));
+        let merged = kontiki_json::to_value(merged).unwrap();
+        assert_eq!(
+            merged,
+            kontiki_json::json!({"api-port": 1, "peer-port": 20, "store-port": 300})
+        );
     }
 
     #[test]
@@ -105,7 +103,7 @@ mod tests {
         assert!(packaged.lines().all(|line| line.is_empty() || line.starts_with('#')));
         let examples = packaged.lines().filter_map(|line| line.strip_prefix('#'));
         let examples: Vec<&str> = examples.filter(|line| !line.starts_with(' ')).collect();
-        let keys = serde_json::to_value(settings(&examples.join("\n"))).unwrap();
+        let keys = kontiki_json::to_value(settings(&examples.join("\n"))).unwrap();
         assert!(keys.as_object().is_some_and(|keys| keys.contains_key("cluster-cidr")), "{keys}");
     }
 }

@@ -227,8 +227,8 @@ mod tests {
                     shutdown-grace-period-by-pod-priority: [-10=1m, 1000=5s]";
         let worker = worker(yaml, None).unwrap();
         assert_eq!(
-            serde_json::json!([worker.labels, worker.taints]),
-            serde_json::json!([
+            kontiki_json::json!([worker.labels, worker.taints]),
+            kontiki_json::json!([
                 { "ssd": "", "topology.kubernetes.io/zone": "a" },
                 [
                     { "key": "gpu", "value": "yes", "effect": "NoSchedule" },

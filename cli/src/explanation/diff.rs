@@ -4,8 +4,8 @@ mod render;
 
 use std::collections::HashMap;
 
+use kontiki_json::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::field_path::{FieldPath, Step, item_step, key_text, list_key};
 
@@ -86,8 +86,8 @@ fn compare(path: &FieldPath, old: Option<&Value>, new: Option<&Value>, found: &m
     match (old, new) {
         _ if old == new => {}
         (Some(Value::Object(old)), Some(Value::Object(new))) => {
-            for name in old.keys().chain(new.keys().filter(|name| !old.contains_key(*name))) {
-                let path = path.then(Step::Field(name.clone()));
+            for name in old.keys().chain(new.keys().filter(|name| !old.contains_key(name))) {
+                let path = path.then(Step::Field(name.to_string()));
                 compare(&path, old.get(name), new.get(name), found);
             }
         }

@@ -3,8 +3,8 @@
 
 use std::{fmt, str::FromStr};
 
+use kontiki_json::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::{items, text};
 

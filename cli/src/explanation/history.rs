@@ -2,8 +2,8 @@
 //!
 //! The store keeps neither the time nor the author of a write. Both are read from `managedFields`.
 
+use kontiki_json::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::{
     diff::{self, Change},
@@ -126,7 +126,7 @@ fn shorten(value: &mut Value) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -8,9 +8,9 @@ use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use kontiki_base::backoff::Backoff;
+use kontiki_json::Value;
 use rustls::pki_types::ServerName;
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
 use tokio::{net::TcpStream, time::Instant};
 use tokio_rustls::TlsConnector;
 

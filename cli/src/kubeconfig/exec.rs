@@ -7,8 +7,8 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_base::tls::Identity;
+use kontiki_json::{Value, json};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::file::Exec;
 

@@ -6,8 +6,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use kontiki_json::Value;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 
 use crate::text;
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
+use kontiki_json::{CompactString, Value};
 use serde::Deserialize;
-use serde_json::Value;
 
 /// Space between columns.
 const GAP: usize = 3;
@@ -93,7 +93,7 @@ impl ServerTable {
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "<none>".to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         other => other.to_string(),
     }
 }
@@ -101,7 +101,7 @@ fn cell(value: &Value) -> String {
 fn labels(metadata: &Value) -> String {
     let labels = metadata["labels"].as_object().filter(|labels| !labels.is_empty());
     labels.map_or("<none>".to_owned(), |labels| {
-        let pair = |(name, value): (&String, &Value)| {
+        let pair = |(name, value): (&CompactString, &Value)| {
             format!("{name}={}", value.as_str().unwrap_or_default())
         };
         labels.iter().map(pair).collect::<Vec<_>>().join(",")
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     fn sample() -> ServerTable {
-        serde_json::from_value(serde_json::json!({
+        kontiki_json::from_value(kontiki_json::json!({
             "columnDefinitions": [
                 {"name": "Name", "type": "string"},
                 {"name": "Ready", "type": "string"},

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// Maps whose keys are not names of fields.
 const FREE_MAPS: &[&str] = &[
@@ -30,7 +30,7 @@ fn render(value: &Value, indent: usize, free: bool) -> String {
         Value::Object(fields) => {
             for (name, value) in fields.iter().filter(|(_, value)| !is_empty(value)) {
                 let is_free = FREE_MAPS.contains(&name.as_str());
-                let name = if free { name.clone() } else { words(name) };
+                let name = if free { name.clone() } else { words(name).into() };
                 field(&mut text, &name, value, indent, is_free);
             }
         }
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn tree_is_indented_without_empty_fields() {
-        let value = serde_json::json!({
+        let value = kontiki_json::json!({
             "restartPolicy": "Always",
             "podIP": "10.42.0.2",
             "nodeSelector": {},

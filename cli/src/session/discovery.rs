@@ -94,7 +94,7 @@ impl Catalogue {
     /// API server that is not available is left out with a warning.
     pub(super) async fn discover(session: &Session) -> Result<Catalogue> {
         let groups: GroupList =
-            serde_json::from_value(session.get("/apis", Accept::Json).await?).context("/apis")?;
+            kontiki_json::from_value(session.get("/apis", Accept::Json).await?).context("/apis")?;
         let versions: Vec<String> = groups.preferred_versions().collect();
         let paths: Vec<String> = versions.iter().map(|version| discovery::path(version)).collect();
         let lists = paths.iter().map(|path| session.get(path, Accept::Json));
@@ -107,7 +107,7 @@ impl Catalogue {
                 }
                 other => other?,
             };
-            let list: ResourceList = serde_json::from_value(list).context("a resource list")?;
+            let list: ResourceList = kontiki_json::from_value(list).context("a resource list")?;
             resources.extend(of_list(version, list));
         }
         Ok(Catalogue { resources })

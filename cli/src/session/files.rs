@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::yaml;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::text;
 

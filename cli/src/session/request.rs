@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
 use kontiki_client::{Body, Error};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::Session;
 

@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::Node};
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, Error, ObjectKey, Patch, Store};
+use kontiki_json::json;
 use rustix::process::{WaitOptions, waitpid};
-use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

@@ -11,7 +11,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Roots},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 struct Adapter;
 

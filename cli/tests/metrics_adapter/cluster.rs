@@ -14,8 +14,8 @@ use kontiki_base::{
 };
 use kontiki_client::Client;
 use kontiki_controllers::AutoscalerOptions;
+use kontiki_json::{Value, json};
 use kontiki_raft::{PeerTls, Start, Store, Timing, Tuning};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{REGISTRATIONS, adapter};

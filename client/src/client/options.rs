@@ -1,6 +1,6 @@
 //! Options of requests.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::paths::escape;
 

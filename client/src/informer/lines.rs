@@ -1,9 +1,9 @@
 //! Splits a watch into lines and events, and removes `managedFields`.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::LazyLock};
 
 use bytes::{Buf, Bytes, BytesMut};
-use memchr::{memchr, memmem};
+use memchr::{memchr, memchr_iter, memchr2, memmem};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -79,7 +79,8 @@ impl<'a> Event<'a> {
 pub(super) fn without_managers(json: &[u8]) -> Cow<'_, [u8]> {
     // Quotation marks within a string would be escaped.
     const FIELD: &[u8] = b"\"managedFields\":[";
-    let Some(start) = memmem::find(json, FIELD) else { return Cow::Borrowed(json) };
+    static FINDER: LazyLock<memmem::Finder<'_>> = LazyLock::new(|| memmem::Finder::new(FIELD));
+    let Some(start) = FINDER.find(json) else { return Cow::Borrowed(json) };
     let Some(length) = end_of_list(&json[start + FIELD.len()..]) else {
         return Cow::Borrowed(json);
     };
@@ -94,6 +95,22 @@ pub(super) fn without_managers(json: &[u8]) -> Cow<'_, [u8]> {
 
 /// The position after the bracket that closes a list, whose opening bracket was read.
 fn end_of_list(json: &[u8]) -> Option<usize> {
+    end_of_flat_list(json).or_else(|| end_of_any_list(json))
+}
+
+/// The same, if the first bracket closes the list. Counting is many times faster than parsing.
+fn end_of_flat_list(json: &[u8]) -> Option<usize> {
+    let end = memchr2(b'[', b']', json).filter(|at| json[*at] == b']')?;
+    let mut quotes = memchr_iter(b'"', &json[..end]).count();
+    for backslash in memchr_iter(b'\\', &json[..end]) {
+        // Other escapes are rare, and one of a backslash would be counted twice.
+        (json[backslash + 1] == b'"').then(|| quotes -= 1)?;
+    }
+    // Otherwise the bracket is within a string.
+    quotes.is_multiple_of(2).then_some(end + 1)
+}
+
+fn end_of_any_list(json: &[u8]) -> Option<usize> {
     let (mut depth, mut at) = (1_usize, 0);
     while depth > 0 {
         match json.get(at)? {
@@ -154,6 +171,9 @@ mod tests {
                 r#"{"metadata":{"name":"x","managedFields":[{"f":{"k:{\"a\":\"]\"}":{}}},{}]},"s":1}"#,
                 r#"{"metadata":{"name":"x"},"s":1}"#,
             ),
+            (r#"{"managedFields":[{"k:{\"a\":1}":{}}],"s":[]}"#, r#"{"s":[]}"#),
+            (r#"{"managedFields":[{"a":"\"]"}],"s":[]}"#, r#"{"s":[]}"#),
+            (r#"{"managedFields":[{"a":"\\","b":"]","c":[]}],"s":[]}"#, r#"{"s":[]}"#),
             (r#"{"metadata":{"managedFields":[{"a":"\\"}]}}"#, r#"{"metadata":{}}"#),
             (
                 r#"{"metadata":{"annotations":{"last":"{\"managedFields\":[1]}"},"name":"x"}}"#,

@@ -1,6 +1,6 @@
 //! The JSON merge patch between two versions of an object.
 
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 /// The patch for everything but the status.
 pub(super) fn object(old: &Value, new: &Value) -> Option<Value> {
@@ -27,7 +27,7 @@ pub(super) fn status_and_annotations(old: &Value, new: &Value) -> Option<Value> 
         Value::Object(fields) => Some(fields),
         _ => None,
     });
-    let patch: Map<String, Value> = parts.flatten().collect();
+    let patch: Map = parts.flatten().collect();
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
@@ -42,7 +42,7 @@ fn merge_patch(old: &Value, new: &Value) -> Option<Value> {
     }
     let (Value::Object(old), Value::Object(new)) = (old, new) else { return Some(new.clone()) };
     let mut patch = Map::new();
-    for key in old.keys().filter(|key| !new.contains_key(*key)) {
+    for key in old.keys().filter(|key| !new.contains_key(key)) {
         patch.insert(key.clone(), Value::Null);
     }
     for (key, value) in new {

@@ -7,7 +7,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kontiki_api::Object;
-use serde_json::json;
+use kontiki_json::json;
 use sha2::{Digest, Sha256};
 
 use super::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kontiki_api::{Object, time::elapsed};
 use kontiki_base::pki::requested;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{KUBELET_CLIENT, has, is_issued, kubelet, pem, usages};
 use crate::{

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kontiki_api::{Object, time::elapsed};
 use kontiki_base::pki::requested;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{conditions, is_issued, pem};
 use crate::{

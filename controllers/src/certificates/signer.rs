@@ -8,7 +8,7 @@ use kontiki_base::pki::{
     Authority,
     requested::{self, Requested, Validity},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{

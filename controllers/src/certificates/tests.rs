@@ -3,7 +3,7 @@ use std::time::Duration;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use expect_test::{Expect, expect};
 use kontiki_base::pki::{Authority, requested};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{approver, cleaner, signer};
 use crate::{

@@ -6,8 +6,8 @@ use std::{
 };
 
 use kontiki_api::Object;
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use super::{CustomResourceDefinition, Kind, Resource};
 

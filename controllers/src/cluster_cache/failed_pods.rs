@@ -87,7 +87,7 @@ impl FailedPods {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::ConfigMap};
 use kontiki_api::{Object, account_token};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{ResourceSlice, Secret};
 

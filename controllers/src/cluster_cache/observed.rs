@@ -7,7 +7,7 @@ use kontiki_api::{
     Object,
     typed::{self, DecodeError},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Cached, Change, Delta};
 
@@ -63,7 +63,7 @@ impl<T: Cached> Object for Observed<T> {
         T::decode(json).map(Observed::new)
     }
     fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
     fn read(value: &Value) -> Result<Self, DecodeError> {
         T::read(value).map(Observed::new)
@@ -103,7 +103,7 @@ impl Object for PartialObjectMetadata {
         typed::decode_metadata(json).map(|all| PartialObjectMetadata(ownership_metadata(&all)))
     }
     fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
     fn read(value: &Value) -> Result<Self, DecodeError> {
         typed::metadata(value).map(|all| PartialObjectMetadata(ownership_metadata(&all)))

@@ -9,7 +9,7 @@ use kontiki_api::{
     Object,
     typed::{self, DecodeError},
 };
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 /// The address of a kind, and the fields that are kept of its objects.
 pub trait PartialKind: Clone + Debug + Send + Sync + 'static {
@@ -112,12 +112,12 @@ impl<K: PartialKind> Object for PartialObject<K> {
     const NAMESPACED: bool = K::NAMESPACED;
 
     fn decode(json: &[u8]) -> Result<Self, DecodeError> {
-        let value: Value = serde_json::from_slice(json)
+        let value = Value::parse(json)
             .map_err(|error| DecodeError { kind: K::KIND, reason: error.to_string() })?;
         PartialObject::parse(&value)
     }
     fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
     fn read(value: &Value) -> Result<Self, DecodeError> {
         PartialObject::parse(value)

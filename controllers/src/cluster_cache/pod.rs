@@ -16,7 +16,7 @@ use kontiki_api::{
     typed::{self, DecodeError},
 };
 use kontiki_client::Interner;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{PodOfJob, PodRequests};
 
@@ -206,14 +206,14 @@ impl Object for CachedPod {
         let mut pod = CachedPod { job, ..CachedPod::from(&pod) };
         // Few pods have such volumes, so the others are not decoded twice.
         if pod.claims.iter().any(|claim| claim.ephemeral) {
-            let value: Value = serde_json::from_slice(json)
+            let value = Value::parse(json)
                 .map_err(|error| DecodeError { kind: Self::KIND, reason: error.to_string() })?;
             pod.ephemeral_volumes = ephemeral_volumes(&value);
         }
         Ok(pod)
     }
     fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
     fn read(value: &Value) -> Result<Self, DecodeError> {
         let pod = slim::Pod::read(value)?;

@@ -103,7 +103,7 @@ fn finished_at(
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use crate::cluster_cache::{CachedPod, ExitCode};
 

@@ -82,7 +82,7 @@ fn of_container(container: &Container) -> ContainerRequests {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use crate::cluster_cache::{Amounts, CachedPod};
 

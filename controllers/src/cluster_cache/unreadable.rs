@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_api::typed;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Key, Kind};
 

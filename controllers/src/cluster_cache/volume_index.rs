@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, quantity::Quantity};
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::Instant;
 
 use super::{
@@ -235,7 +235,7 @@ impl<K: Ord, V: Ord> Sets<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
     use crate::{cluster_cache::Kind, testing::Fake};

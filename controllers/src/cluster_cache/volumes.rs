@@ -1,7 +1,7 @@
 //! What controllers read of claims, volumes and their classes.
 
 use kontiki_api::{Object, quantity::Quantity};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Key, PersistentVolume, PersistentVolumeClaim, StorageClass};
 

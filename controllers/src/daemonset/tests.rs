@@ -5,7 +5,7 @@ mod updates;
 use std::{fmt::Write, time::Duration};
 
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{DaemonSetController, plan};
 use crate::{

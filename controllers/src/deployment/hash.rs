@@ -6,7 +6,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use kontiki_api::{Object, schema::Schema};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::revisions;
 

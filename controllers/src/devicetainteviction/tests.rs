@@ -1,5 +1,5 @@
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::DeviceTaintEviction;
 use crate::{

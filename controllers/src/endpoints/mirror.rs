@@ -9,7 +9,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kontiki_api::Object;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::is_leader_election;
 use crate::{

@@ -1,5 +1,5 @@
 use expect_test::{Expect, expect};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{EndpointsController, mirror, plan};
 use crate::{

@@ -1,6 +1,6 @@
 use expect_test::{Expect, expect};
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use serde_json::{Value, json};
 
 use super::{ENDPOINTS_MAX, EndpointSliceController, plan};
 use crate::{
@@ -211,7 +211,7 @@ fn named_ports_resolve_per_pod_and_split_slices() {
         ",
     );
     for mut pod in fake.list(Kind::Pod) {
-        pod["metadata"]["labels"] = serde_json::json!({"tier": "front"});
+        pod["metadata"]["labels"] = kontiki_json::json!({"tier": "front"});
         fake.put(Kind::Pod, pod);
     }
     let plan = plan(&fake.cache, &key("web"), context());

@@ -3,7 +3,7 @@ use rand::{SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::Object;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{GarbageCollector, plan};
 use crate::{
@@ -253,7 +253,7 @@ fn dependents_of_an_undecodable_owner_are_kept() {
     let mut fake = Fake::new("pod p owner=web-a");
     fake.put_undecodable(
         Kind::ReplicaSet,
-        serde_json::json!({
+        kontiki_json::json!({
             "metadata": {"namespace": "default", "name": "web-a", "uid": "ReplicaSet/web-a"},
             "spec": {"replicas": "many"},
         }),

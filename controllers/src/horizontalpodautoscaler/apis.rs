@@ -11,7 +11,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use kontiki_api::{meta, quantity::Quantity, selector::Selector};
-use serde_json::Value;
+use kontiki_json::Value;
 use url::form_urlencoded;
 
 use super::scale::group_resource;

@@ -10,7 +10,7 @@ use kontiki_api::{
     Object,
     selector::{Labels, Selector, labels},
 };
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::{
     action::{Action, Target, Write},

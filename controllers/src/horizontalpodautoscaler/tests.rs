@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use kontiki_api::meta;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::HorizontalPodAutoscalerController;
 use crate::{

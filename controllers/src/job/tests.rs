@@ -472,7 +472,7 @@ fn pod_has_template_and_owner_of_the_job() {
 }
 
 /// The first pod that a plan creates.
-fn created(cache: &crate::cluster_cache::ClusterCache) -> serde_json::Value {
+fn created(cache: &crate::cluster_cache::ClusterCache) -> kontiki_json::Value {
     let plan = plan(cache, &key("j"), context());
     let mut objects = plan.actions().filter_map(|action| match &action.write {
         crate::action::Write::Create { object, .. } => Some(object.clone()),
@@ -484,9 +484,9 @@ fn created(cache: &crate::cluster_cache::ClusterCache) -> serde_json::Value {
 #[test]
 fn undecodable_pod_is_not_replaced_repeatedly() {
     let mut fake = Fake::new(&text(r#""completions": 1"#, "", ""));
-    let owner = serde_json::json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j",
+    let owner = kontiki_json::json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j",
         "controller": true, "uid": "Job/j"});
-    fake.put_undecodable(crate::cluster_cache::Kind::Pod, serde_json::json!({
+    fake.put_undecodable(crate::cluster_cache::Kind::Pod, kontiki_json::json!({
         "metadata": {"namespace": "default", "name": "j-1", "uid": "1", "ownerReferences": [owner]},
         "spec": 5,
     }));

@@ -52,7 +52,7 @@ fn settle(controller: &LoadBalancerController, fake: &mut Fake) {
 
 /// Each Service with its addresses, or with the reason for having none.
 fn status(fake: &Fake) -> String {
-    let line = |service: &serde_json::Value| {
+    let line = |service: &kontiki_json::Value| {
         let ingress = service["status"]["loadBalancer"]["ingress"].as_array().cloned();
         let addresses = ingress.unwrap_or_default();
         let addresses: Vec<&str> = addresses.iter().filter_map(|one| one["ip"].as_str()).collect();

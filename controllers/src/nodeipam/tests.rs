@@ -109,10 +109,10 @@ fn no_range_is_assigned_twice() {
 #[test]
 fn range_of_an_undecodable_node_is_not_reused() {
     let mut fake = Fake::new("node b");
-    let spec = serde_json::json!({"podCIDR": "10.42.0.0/24", "podCIDRs": ["10.42.0.0/24"]});
+    let spec = kontiki_json::json!({"podCIDR": "10.42.0.0/24", "podCIDRs": ["10.42.0.0/24"]});
     fake.put_undecodable(
         Kind::Node,
-        serde_json::json!({"metadata": {"name": "a"}, "spec": spec, "status": 5}),
+        kontiki_json::json!({"metadata": {"name": "a"}, "spec": spec, "status": 5}),
     );
     testing::check(
         &plan(&Options::default(), &fake.cache, context()),

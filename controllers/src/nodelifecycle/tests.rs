@@ -251,7 +251,7 @@ fn taint_without_time_added_counts_from_when_it_was_seen() {
         ",
     );
     let mut node = fake.get(Kind::Node, &Key::new("", "n1")).expect("a node").clone();
-    node["spec"]["taints"] = serde_json::json!([{"key": "mine", "effect": "NoExecute"}]);
+    node["spec"]["taints"] = kontiki_json::json!([{"key": "mine", "effect": "NoExecute"}]);
     fake.put(Kind::Node, node);
     testing::check(
         &eviction::plan(&fake.cache, &key("web"), context()),

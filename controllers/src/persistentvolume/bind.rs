@@ -1,7 +1,7 @@
 //! The writes that give a volume to a claim.
 
 use kontiki_api::{Object, quantity::Quantity};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::BOUND_BY_CONTROLLER;
 use crate::{

@@ -1,7 +1,7 @@
 //! What a claim needs next.
 
 use kontiki_api::{Object, local_volumes::SELECTED_NODE};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{REMINDER, bind, matching, may_exist, provision};
 use crate::{

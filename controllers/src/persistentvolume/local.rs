@@ -10,7 +10,7 @@ use kontiki_api::{
         volume_name, volume_path,
     },
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{bind, may_exist, provision};
 use crate::{

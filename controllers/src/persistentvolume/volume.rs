@@ -1,7 +1,7 @@
 //! What a volume needs next, given the claim that it belongs to.
 
 use kontiki_api::{Object, local_volumes::PROVISIONED_BY, meta};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{bind, local, may_exist, reclaim};
 use crate::{

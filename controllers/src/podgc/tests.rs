@@ -132,7 +132,10 @@ fn only_orphaned_pods_are_deleted() {
 #[test]
 fn pods_of_an_undecodable_node_are_kept() {
     let mut fake = Fake::new("pod web node=n1 ready");
-    fake.put_undecodable(Kind::Node, serde_json::json!({"metadata": {"name": "n1", "labels": 5}}));
+    fake.put_undecodable(
+        Kind::Node,
+        kontiki_json::json!({"metadata": {"name": "n1", "labels": 5}}),
+    );
     let late = context_at(testing::moment(testing::now() + Duration::from_secs(900)));
     let plan = plan(&Options::default(), &fake.cache, &key("web"), late);
     testing::check(&plan, &expect!["because its node cannot be decoded"]);

@@ -107,7 +107,7 @@ fn matching_pods_are_adopted_and_others_released() {
     pod["metadata"]["labels"]["app"] = "other".into();
     fake.put(kind, pod);
     let mut pod = fake.get(kind, &key("stray")).unwrap().clone();
-    pod["metadata"]["labels"] = serde_json::json!({"app": "web", "pod-template-hash": "a"});
+    pod["metadata"]["labels"] = kontiki_json::json!({"app": "web", "pod-template-hash": "a"});
     fake.put(kind, pod);
     testing::check(
         &plan(&fake.cache, &key("web-a"), context()),
@@ -216,11 +216,11 @@ fn undecodable_pod_is_not_replaced_repeatedly() {
         ",
     );
     let rs = fake.get(Kind::ReplicaSet, &key("web-a")).unwrap().clone();
-    let owner = serde_json::json!({
+    let owner = kontiki_json::json!({
         "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-a", "controller": true,
         "uid": rs["metadata"]["uid"],
     });
-    fake.put_undecodable(Kind::Pod, serde_json::json!({
+    fake.put_undecodable(Kind::Pod, kontiki_json::json!({
         "metadata": {"namespace": "default", "name": "web-a-2", "uid": "2", "ownerReferences": [owner]},
         "spec": 5,
     }));

@@ -5,7 +5,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
 };
 use kontiki_api::{Object, typed};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{NAME, POD_CLAIM_NAME, QUEUE, consumers, key_in, wants_admin_access};
 use crate::{

@@ -1,7 +1,7 @@
 //! Releases claims whose pods have ended, and deletes those that were made for such pods.
 
 use kontiki_api::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{FINALIZER, NAME, QUEUE, consumers, is_done, key_in};
 use crate::{

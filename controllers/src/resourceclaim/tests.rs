@@ -1,5 +1,5 @@
 use expect_test::{Expect, expect};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{ClaimReservations, PodClaims};
 use crate::{
@@ -25,11 +25,11 @@ fn check_claim(claim: &str, others: &str, expected: &Expect) {
 
 fn reserved(attributes: &str, pods: &[&str]) -> String {
     let consumers = pods.iter().map(
-        |pod| serde_json::json!({"resource": "pods", "name": pod, "uid": format!("Pod/{pod}")}),
+        |pod| kontiki_json::json!({"resource": "pods", "name": pod, "uid": format!("Pod/{pod}")}),
     );
     let consumers: Vec<Value> = consumers.collect();
-    let status = serde_json::json!({"allocation": {"devices": {}}, "reservedFor": consumers});
-    format!("ResourceClaim gpu {attributes} {}", serde_json::json!({ "status": status }))
+    let status = kontiki_json::json!({"allocation": {"devices": {}}, "reservedFor": consumers});
+    format!("ResourceClaim gpu {attributes} {}", kontiki_json::json!({ "status": status }))
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn claim_is_made_from_its_template_and_named_in_the_pods_status() {
     expect![[r#"{"annotations":{"resource.kubernetes.io/pod-claim-name":"gpu"},"labels":{"a":"b"},"ownerReferences":[{"apiVersion":"v1","controller":true,"kind":"Pod","name":"web","uid":"Pod/web"}]} {"devices":{"requests":[{"name":"r"}]}}"#]]
     .assert_eq(&format!(
         "{} {}",
-        serde_json::json!({
+        kontiki_json::json!({
             "annotations": claim["metadata"]["annotations"],
             "labels": claim["metadata"]["labels"],
             "ownerReferences": claim["metadata"]["ownerReferences"],
@@ -111,7 +111,7 @@ fn devices_are_free_after_the_last_pod() {
     let mut fake = Fake::new(&reserved(PROTECTION, &["a"]));
     fake.apply(ClaimReservations.plan(&fake.cache, &key("gpu"), context()), |_| {});
     let claim = fake.get(Kind::ResourceClaim, &key("gpu")).unwrap();
-    assert_eq!(claim["metadata"]["finalizers"], serde_json::json!([]));
+    assert_eq!(claim["metadata"]["finalizers"], kontiki_json::json!([]));
     assert!(claim["status"]["allocation"].is_null(), "{claim}");
 }
 

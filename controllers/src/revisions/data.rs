@@ -1,7 +1,7 @@
 //! The data of a ControllerRevision, and its hash.
 
 use kontiki_api::schema::Schema;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 

@@ -1,7 +1,7 @@
 use expect_test::{Expect, expect};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodTemplateSpec};
 use kontiki_api::Object;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{HASH_LABEL, Revisions, pod_template};
 use crate::{

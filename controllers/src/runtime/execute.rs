@@ -9,7 +9,7 @@ use futures::StreamExt;
 use http::Method;
 use kontiki_api::names;
 use kontiki_client::{Client, Error, EventRecorder, EventType};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::metrics;
 use crate::{
@@ -145,7 +145,7 @@ async fn write(
     let uid = action.write.target().map(|target| target.uid.clone());
     let request = Request::of(action.write);
     let content_type = request.content_type;
-    let body = request.body.to_string().into_bytes();
+    let body = request.body.to_vec();
     let response = client.call(request.method, &request.uri, Some((content_type, body))).await;
     let name = request.name;
     match response {

@@ -282,7 +282,7 @@ mod tests {
             let requeue_after = delay.map(Duration::from_secs);
             let attempt = Attempt { error, requeue_after, ..Attempt::start() };
             history.record("a", "a_queue", &Key::new("", "x"), attempt);
-            serde_json::to_value(&history.report(&HistoryFilter::default())[0]).unwrap()
+            kontiki_json::to_value(&history.report(&HistoryFilter::default())[0]).unwrap()
         };
         assert_eq!(outcome(None, None)["outcome"], "done");
         let requeued = outcome(None, Some(7));

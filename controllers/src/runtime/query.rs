@@ -2,7 +2,7 @@
 
 use http::Method;
 use kontiki_client::{Client, Error};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     controller::{Query, QueryResults},
@@ -35,9 +35,9 @@ async fn is_allowed(client: &Client, spec: &Value) -> Result<bool, Error> {
     let review = json!({
         "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec,
     });
-    let body = ("application/json", review.to_string().into_bytes());
+    let body = ("application/json", review.to_vec());
     let response = client.call(Method::POST, PATH, Some(body)).await?;
-    let review: Value = serde_json::from_slice(&response.body)
+    let review = Value::parse(&response.body)
         .map_err(|error| Error::InvalidRequest(format!("{PATH}: {error}")))?;
     Ok(review["status"]["allowed"] == true)
 }

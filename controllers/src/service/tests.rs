@@ -9,7 +9,7 @@ use kontiki_base::{
     Fence,
     tasks::{TaskKind, Tasks},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::sync::watch;
 
 use super::Service;

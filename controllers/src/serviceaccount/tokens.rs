@@ -6,7 +6,6 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use kontiki_api::{Object, account_token};
-use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::{
@@ -133,7 +132,7 @@ pub(super) fn plan(
     }
     let mut filled = (**secret).clone();
     for (field, value) in missing {
-        filled.field_mut("data")[field] = Value::String(value);
+        filled.field_mut("data")[field] = value.into();
     }
     let annotations = filled.metadata_mut().annotations.get_or_insert_default();
     annotations.insert(account_token::ACCOUNT_UID.to_owned(), account.uid.clone());

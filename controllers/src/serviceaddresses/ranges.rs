@@ -6,7 +6,7 @@ use std::{net::IpAddr, time::Duration};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use kontiki_api::{Object, time::elapsed};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::is_managed;
 use crate::{

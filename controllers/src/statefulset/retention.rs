@@ -77,7 +77,7 @@ pub(super) fn owners(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

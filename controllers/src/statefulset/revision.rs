@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodTemplateSpec};
 use kontiki_api::Object;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{Observed, is_running_and_ready};
 use crate::{

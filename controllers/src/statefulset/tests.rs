@@ -3,7 +3,7 @@ mod convergence;
 mod updates;
 
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::plan;
 use crate::{

@@ -10,8 +10,8 @@ use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use jiff::Timestamp;
 use kontiki_base::Fence;
 use kontiki_client::{Body, Client};
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::objects::{Objects, WriteError, key_of};
@@ -163,7 +163,7 @@ impl FakeApi {
         let fence = request.extensions().get::<Fence>().copied();
         let (parts, body) = request.into_parts();
         let body = body.collect().await.expect("a body").to_bytes();
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let body = Value::parse(&body).unwrap_or_default();
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
         if let Some(discovery) = discovery(path) {
             return ok(0, &discovery);

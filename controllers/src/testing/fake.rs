@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use kontiki_api::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     moment, now,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::cluster_cache::{Key, Kind};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{now, volumes};
 use crate::cluster_cache::Kind;

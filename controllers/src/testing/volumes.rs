@@ -9,7 +9,7 @@
 //!
 //! `reserved=data` instead of `claim=data` reserves a volume by the claim's name alone.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::parse::Attributes;
 

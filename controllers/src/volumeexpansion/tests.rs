@@ -1,5 +1,5 @@
 use expect_test::{Expect, expect};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{PRE_RESIZE_CAPACITY, VolumeExpander};
 use crate::{

@@ -8,7 +8,7 @@ use k8s_openapi::api::{
 };
 use kontiki_api::Object;
 use kontiki_base::tasks::error_chain;
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{policy::Policy, volume::CsiVolume};
 use crate::{node::context::Context, pod::spec::PodExt, tokens::PodTokenRequest};

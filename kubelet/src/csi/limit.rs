@@ -52,7 +52,7 @@ fn is_exhausted(attachment: &VolumeAttachment) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

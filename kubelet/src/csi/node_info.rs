@@ -13,8 +13,8 @@ use k8s_openapi::{
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, tasks::error_chain};
 use kontiki_client::{DeleteOptions, Error, ObjectKey, Patch};
+use kontiki_json::{Map, Value, json};
 use kontiki_plugins::csi::NodeGetInfoResponse;
-use serde_json::{Map, Value, json};
 use tokio::{sync::Notify, time::sleep};
 
 use crate::node::context::Context;
@@ -235,7 +235,7 @@ fn add_driver(drivers: &mut Vec<CSINodeDriver>, name: &str, info: &DriverNode) -
 }
 
 /// The ids that drivers have for a node.
-fn node_ids(node: &Node) -> Result<Map<String, Value>, String> {
+fn node_ids(node: &Node) -> Result<Map, String> {
     let annotation = node.metadata.annotations.as_ref().and_then(|all| all.get(NODE_IDS));
     let Some(text) = annotation.filter(|text| !text.is_empty()) else { return Ok(Map::new()) };
     serde_json::from_str(text)

@@ -82,7 +82,7 @@ impl Policy {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -70,7 +70,7 @@ fn file_label() -> String {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

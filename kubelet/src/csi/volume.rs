@@ -227,7 +227,7 @@ impl Places<'_> {
 mod tests {
     use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
     use kontiki_api::Object;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

@@ -90,7 +90,7 @@ impl Allocations {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

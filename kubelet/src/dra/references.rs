@@ -125,7 +125,7 @@ pub(super) fn of_container(pod: &Pod, container: &Container) -> Result<Vec<Use>,
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

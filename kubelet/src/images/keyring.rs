@@ -10,7 +10,7 @@ use base64::{
 use k8s_cri::v1::AuthConfig;
 use k8s_openapi::api::core::v1::Secret;
 use kontiki_api::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     policy,

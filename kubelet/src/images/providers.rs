@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
 use kontiki_api::Object;
 use kontiki_base::tasks::error_chain;
+use kontiki_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
@@ -148,7 +148,7 @@ async fn account_of(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
@@ -163,7 +163,7 @@ mod tests {
                 "requireServiceAccount": true,
             },
         });
-        let config = serde_json::from_value(config).unwrap();
+        let config = kontiki_json::from_value(config).unwrap();
         let config = ProviderConfig { program: "/bin/sh".into(), ..config };
         Provider { config, cache: Mutex::default() }
     }

@@ -114,7 +114,7 @@ pub async fn remove_unused(context: &Context, wanted: u64) -> Result<u64, Error>
 /// The sandbox image of the runtime, from its configuration.
 async fn sandbox_image(context: &Context) -> Option<String> {
     let reply = context.runtime.status(cri::StatusRequest { verbose: true }).await.ok()?;
-    let config: serde_json::Value = serde_json::from_str(reply.info.get("config")?).ok()?;
+    let config: kontiki_json::Value = serde_json::from_str(reply.info.get("config")?).ok()?;
     config["sandboxImage"].as_str().map(str::to_owned)
 }
 

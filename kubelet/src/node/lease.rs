@@ -13,7 +13,7 @@ use k8s_openapi::{
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, tasks::error_chain};
 use kontiki_client::{Error, ObjectKey, Patch, Store};
-use serde_json::json;
+use kontiki_json::json;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::node::context::Context;

@@ -218,7 +218,7 @@ fn unexpected(problem: &str) -> Rejection {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

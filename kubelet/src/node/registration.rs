@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, tasks::error_chain};
 use kontiki_client::{Error, EventType, ObjectKey, Patch, Regarding, Store};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -295,8 +295,7 @@ fn changed_fields(old: &NodeStatus, new: NodeStatus) -> Value {
     let changed = new.as_object().unwrap_or(&empty).iter().filter(|(field, value)| {
         field.as_str() == "conditions" || old.get(field.as_str()) != Some(value)
     });
-    let mut changed: Map<String, Value> =
-        changed.map(|(field, value)| (field.clone(), value.clone())).collect();
+    let mut changed: Map = changed.map(|(field, value)| (field.clone(), value.clone())).collect();
     // The API merges the list by type, and would keep one of two internal addresses.
     if let Some(Value::Array(addresses)) = changed.get_mut("addresses") {
         addresses.push(json!({ "$patch": "replace" }));

@@ -349,7 +349,7 @@ pub fn needs_update(old: &NodeStatus, new: &NodeStatus, now: Timestamp) -> bool 
 }
 
 /// A status without heartbeats, and without conditions that the kubelet does not own.
-fn comparable(status: &NodeStatus, ours: &NodeStatus) -> serde_json::Value {
+fn comparable(status: &NodeStatus, ours: &NodeStatus) -> kontiki_json::Value {
     let mut status = status.clone();
     let is_owned = |condition: &NodeCondition| {
         ours.conditions.iter().flatten().any(|own| own.type_ == condition.type_)

@@ -300,7 +300,7 @@ pub fn details(pod: &Pod, generation: Option<i64>, error: Option<&str>) -> Strin
 mod tests {
     use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
     use kontiki_api::Object;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

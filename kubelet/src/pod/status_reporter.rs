@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, tasks::error_chain};
 use kontiki_client::{DeleteOptions, Error, ObjectKey, Patch, Written};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{

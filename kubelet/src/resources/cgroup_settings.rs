@@ -146,7 +146,7 @@ fn cpu_weight(shares: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

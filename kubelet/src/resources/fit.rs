@@ -115,7 +115,7 @@ fn distance(missing: &Amounts, freed: &Amounts) -> i128 {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

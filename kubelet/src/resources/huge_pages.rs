@@ -141,8 +141,8 @@ mod tests {
     #[test]
     fn pods_and_their_volumes_get_the_pages_of_their_limits() {
         let container =
-            serde_json::json!({ "resources": { "limits": { "hugepages-2Mi": "2Mi" } } });
-        let pod = serde_json::json!({ "spec": { "containers": [container, container] } });
+            kontiki_json::json!({ "resources": { "limits": { "hugepages-2Mi": "2Mi" } } });
+        let pod = kontiki_json::json!({ "spec": { "containers": [container, container] } });
         let pod: Pod = kontiki_api::Object::from_value(pod).unwrap();
         let written = |version| -> Vec<String> {
             let files = files(version, "/p", &pod, &[(2 << 20, 0), (1 << 30, 0)].into());

@@ -67,7 +67,7 @@ pub fn set_limit(version: Version, bytes: i64, resources: &mut LinuxContainerRes
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::{SwapBehavior::*, *};
     use crate::pod::spec::PodExt;

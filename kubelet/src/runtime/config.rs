@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path};
 
 use ipnet::IpNet;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::runtime::{
     builtin::PAUSE_IMAGE,

@@ -65,7 +65,7 @@ fn layer(image: &BuiltinImage) -> std::io::Result<Vec<u8>> {
 
 fn blobs(image: &BuiltinImage) -> std::io::Result<Blobs> {
     let layer = layer(image)?;
-    let config = serde_json::json!({
+    let config = kontiki_json::json!({
         "architecture": architecture(),
         "os": "linux",
         "config": {
@@ -76,7 +76,7 @@ fn blobs(image: &BuiltinImage) -> std::io::Result<Blobs> {
     })
     .to_string()
     .into_bytes();
-    let manifest = serde_json::json!({
+    let manifest = kontiki_json::json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST_TYPE,
         "config": {

@@ -4,7 +4,7 @@ use containerd_client::services::v1::{
     self as services, content_client::ContentClient, leases_client::LeasesClient,
 };
 use jiff::Timestamp;
-use serde_json::Value;
+use kontiki_json::Value;
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use super::{NAMESPACE, Runtime, client::CALL_TIMEOUT};

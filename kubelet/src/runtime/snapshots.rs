@@ -10,7 +10,7 @@ use containerd_client::{
     types::{Descriptor, Mount},
 };
 use k8s_cri::v1 as cri;
-use serde_json::Value;
+use kontiki_json::Value;
 use tonic::{Code, Status};
 
 use super::{

@@ -5,7 +5,7 @@
 //! subresource follows from the path, and the verb from the method. `nodes/proxy` allows all paths.
 
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::node::context::Context;

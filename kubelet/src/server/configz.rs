@@ -1,7 +1,7 @@
 //! `/configz`: the options in effect, as a `KubeletConfiguration`. It has no credentials. Pure.
 
 use kontiki_api::{duration::format, quantity::Quantity};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use crate::{
     images::records::Verification,
@@ -21,7 +21,7 @@ pub(super) fn configz(options: &Options) -> Value {
     let fields = parts.iter().filter_map(Value::as_object).flatten();
     let is_set = |value: &Value| ![json!(null), json!([]), json!({})].contains(value);
     let set = fields.filter(|(_, value)| is_set(value));
-    let config: Map<String, Value> = set.map(|(key, value)| (key.clone(), value.clone())).collect();
+    let config: Map = set.map(|(key, value)| (key.clone(), value.clone())).collect();
     json!({ "kubeletconfig": config })
 }
 

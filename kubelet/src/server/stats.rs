@@ -3,7 +3,7 @@
 use http::{HeaderValue, Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_api::{Object, duration, meta, resource_usage::CPU_WINDOW_HEADER};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{
     Body, ServerState, json_text, query, text,
@@ -128,7 +128,7 @@ fn fields(at: Timestamp, values: &[(&str, Option<u64>)]) -> Value {
     let known =
         values.iter().filter_map(|(name, value)| Some(((*name).to_owned(), (*value)?.into())));
     let time = ("time".to_owned(), Value::from(meta::time(at)));
-    Value::Object(std::iter::once(time).chain(known).collect::<Map<String, Value>>())
+    Value::Object(std::iter::once(time).chain(known).collect::<Map>())
 }
 
 fn network(at: Timestamp, interfaces: &[Interface]) -> Value {

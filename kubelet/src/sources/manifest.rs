@@ -12,7 +12,7 @@ const UID_LENGTH: usize = 32;
 /// Parses a manifest in YAML or JSON. The pod's uid is a hash of node and contents: an unchanged
 /// file is the same pod after a restart, a changed file is a new pod.
 pub fn read(text: &str, node: &str) -> Result<Pod, String> {
-    let value: serde_json::Value =
+    let value: kontiki_json::Value =
         serde_saphyr::from_str(text).map_err(|error| format!("not valid YAML: {error}"))?;
     if value["apiVersion"] != "v1" || value["kind"] != "Pod" {
         return Err("not a Pod of apiVersion v1".to_owned());

@@ -83,7 +83,7 @@ fn mount_arguments(volume: &StorageVolume, target: &Path) -> Option<Vec<OsString
 mod tests {
     use k8s_openapi::api::core::v1::PersistentVolume;
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

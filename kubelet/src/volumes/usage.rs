@@ -17,8 +17,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_json::{Map, Value, json};
 use parking_lot::Mutex;
-use serde_json::{Map, Value, json};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{

@@ -8,7 +8,7 @@ use std::{
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_csi_driver::{Driver, Fault, Options};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::{

@@ -3,10 +3,10 @@
 use hyper_util::rt::TokioIo;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_gpu_driver::{Driver, Options};
+use kontiki_json::{Value, json};
 use kontiki_plugins::pod_resources::{
     ListPodResourcesRequest, PodResources, pod_resources_lister_client::PodResourcesListerClient,
 };
-use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tonic::transport::{Endpoint, Uri};
 

@@ -15,8 +15,8 @@ use http::{Method, Request, Response};
 use http_body_util::{BodyExt, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::Frame;
 use kontiki_client::Client;
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::{broadcast, watch};
 
 /// An API server in memory.

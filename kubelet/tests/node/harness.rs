@@ -11,12 +11,12 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, Identity, Roots},
 };
+use kontiki_json::{Value, json};
 use kontiki_kubelet::{
     Options, Service,
     probes::{http, target::HttpTarget},
     runtime::{Runtime, containerd::Containerd},
 };
-use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

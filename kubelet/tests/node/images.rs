@@ -3,8 +3,8 @@
 use std::{fs, os::unix::fs::MetadataExt};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use kontiki_json::{Value, json};
 use kontiki_kubelet::images::providers;
-use serde_json::{Value, json};
 
 use crate::{
     harness::{TestNode, phase, pod, pod_ip, ready, restarts},

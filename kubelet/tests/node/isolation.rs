@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use kontiki_json::{Value, json};
 use kontiki_kubelet::{
     pod::admission::sysctl::Allowlist,
     runtime::{
@@ -10,7 +11,6 @@ use kontiki_kubelet::{
         programs,
     },
 };
-use serde_json::{Value, json};
 
 use crate::{
     harness::TestNode,

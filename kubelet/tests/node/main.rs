@@ -22,7 +22,7 @@ mod volumes;
 use std::time::Duration;
 
 use harness::{TestNode, phase, pod, pod_ip, ready, restarts};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// A pod that uses most features of the kubelet.
 fn everything() -> Value {

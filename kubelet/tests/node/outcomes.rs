@@ -2,7 +2,7 @@
 
 use std::{os::unix::fs::PermissionsExt, path::Path};
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     harness::{TestNode, phase, pod},

@@ -18,11 +18,11 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Roots},
 };
+use kontiki_json::{Value, json};
 use kontiki_kubelet::runtime::{
     builtin::BUILTIN_IMAGES, import::architecture, registries::Registries,
 };
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 

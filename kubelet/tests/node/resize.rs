@@ -1,6 +1,6 @@
 //! Running containers get other resources, by an update or a restart.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     fake_api::FakeApi,

@@ -2,6 +2,7 @@
 
 use std::{fs, time::Duration};
 
+use kontiki_json::{Value, json};
 use kontiki_kubelet::node::{
     eviction::thresholds::SoftThreshold,
     machine::Machine,
@@ -15,7 +16,6 @@ use kontiki_plugins::pod_resources::{
     AllocatableResourcesRequest, ListPodResourcesRequest,
     pod_resources_lister_client::PodResourcesListerClient,
 };
-use serde_json::{Value, json};
 
 use crate::harness::{TestNode, phase, pod, ready};
 

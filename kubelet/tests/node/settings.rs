@@ -1,8 +1,8 @@
 //! Settings of users, volumes and names are applied by a real runtime, or rejected.
 
 use kontiki_api::quantity::Quantity;
+use kontiki_json::{Value, json};
 use kontiki_kubelet::resources::reserved::Reserved;
-use serde_json::{Value, json};
 
 use crate::harness::{TestNode, phase, pod};
 

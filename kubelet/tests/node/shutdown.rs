@@ -8,8 +8,8 @@ use std::{
 };
 
 use futures::StreamExt;
+use kontiki_json::{Value, json};
 use kontiki_kubelet::node::shutdown::plan::Periods;
-use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     net::UnixStream,

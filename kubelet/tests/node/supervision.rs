@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use kontiki_json::{Value, json};
 use kontiki_kubelet::resources::reserved::Reserved;
-use serde_json::{Value, json};
 
 use crate::{
     harness::{TestNode, pod, pod_ip, ready},

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::harness::{TestNode, phase, pod, pod_ip, ready, restarts};
 

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
+use kontiki_json::{Value, json};
 use kontiki_kubelet::volumes::{file_access, filesystem, sub_path};
 use rustix::mount::{MountFlags, mount, mount_bind};
-use serde_json::{Value, json};
 
 use crate::{
     fake_api::FakeApi,

@@ -53,7 +53,7 @@ fn select(
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -181,7 +181,7 @@ mod tests {
 
     fn node(name: &str, ready: bool, ranges: &[&str]) -> Node {
         let status = if ready { "True" } else { "False" };
-        Node::from_value(serde_json::json!({
+        Node::from_value(kontiki_json::json!({
             "apiVersion": "v1", "kind": "Node", "metadata": {"name": name},
             "spec": {"podCIDRs": ranges},
             "status": {"conditions": [{"type": "Ready", "status": status}]},

@@ -8,13 +8,13 @@ use super::*;
 
 /// A service in one line of words: `ip=… port=… target=… nodeport=… etp=Local itp=Local sticky=…`.
 fn service(words: &str) -> Service {
-    let mut value = serde_json::json!({
+    let mut value = kontiki_json::json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "web"},
         "spec": {"clusterIPs": [], "ports": [{"port": 80}]}, "status": {"loadBalancer": {}},
     });
     for (name, text) in words.split_whitespace().filter_map(|word| word.split_once('=')) {
         let spec = &mut value["spec"];
-        let number = || serde_json::json!(text.parse::<i32>().expect("a number"));
+        let number = || kontiki_json::json!(text.parse::<i32>().expect("a number"));
         match name {
             "ip" => spec["clusterIPs"] = text.split(',').collect(),
             "proto" => spec["ports"][0]["protocol"] = text.into(),
@@ -27,19 +27,19 @@ fn service(words: &str) -> Service {
             "ranges" => spec["loadBalancerSourceRanges"] = text.split(',').collect(),
             "check" => spec["healthCheckNodePort"] = number(),
             "lb" => {
-                value["status"]["loadBalancer"]["ingress"] = serde_json::json!([{ "ip": text }]);
+                value["status"]["loadBalancer"]["ingress"] = kontiki_json::json!([{ "ip": text }]);
             }
             "type" => spec["type"] = text.into(),
             "from" => {
                 value["metadata"]["annotations"] =
-                    serde_json::json!({ "kontiki.dev/load-balancer": text });
+                    kontiki_json::json!({ "kontiki.dev/load-balancer": text });
             }
             "sticky" => {
                 spec["sessionAffinity"] = "ClientIP".into();
                 spec["sessionAffinityConfig"] =
-                    serde_json::json!({"clientIP": {"timeoutSeconds": number()}});
+                    kontiki_json::json!({"clientIP": {"timeoutSeconds": number()}});
             }
-            "label" => value["metadata"]["labels"] = serde_json::json!({ text: "other" }),
+            "label" => value["metadata"]["labels"] = kontiki_json::json!({ text: "other" }),
             other => panic!("{other}?"),
         }
     }
@@ -54,19 +54,21 @@ fn slices(words: &str) -> Vec<Arc<EndpointSlice>> {
         let (plain, for_node) = plain.split_once('#').map_or((plain, None), |(p, n)| (p, Some(n)));
         let (plain, for_zone) = plain.split_once('/').map_or((plain, None), |(p, z)| (p, Some(z)));
         let (address, node) = plain.split_once('@').expect("address@node");
-        let named = |name: Option<&str>| name.map(|name| serde_json::json!([{ "name": name }]));
-        let hints = serde_json::json!({"forZones": named(for_zone), "forNodes": named(for_node)});
+        let named = |name: Option<&str>| name.map(|name| kontiki_json::json!([{ "name": name }]));
+        let hints = kontiki_json::json!({"forZones": named(for_zone), "forNodes": named(for_node)});
         let conditions = match word.chars().last() {
-            Some('!') => serde_json::json!({"ready": false, "serving": false}),
-            Some('~') => serde_json::json!({"ready": false, "serving": true, "terminating": true}),
-            _ => serde_json::json!({"ready": true}),
+            Some('!') => kontiki_json::json!({"ready": false, "serving": false}),
+            Some('~') => {
+                kontiki_json::json!({"ready": false, "serving": true, "terminating": true})
+            }
+            _ => kontiki_json::json!({"ready": true}),
         };
-        serde_json::json!({
+        kontiki_json::json!({
             "addresses": [address], "nodeName": node, "conditions": conditions, "hints": hints,
         })
     };
     let slice = |family: &str, words: Vec<&str>| {
-        let value = serde_json::json!({
+        let value = kontiki_json::json!({
             "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {},
             "addressType": family, "ports": [{"name": "", "port": 8080}],
             "endpoints": words.into_iter().map(endpoint).collect::<Vec<_>>(),

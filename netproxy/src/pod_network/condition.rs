@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::Time};
 use kontiki_client::{Client, Error, ObjectKey, Patch};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 const TYPE: &str = "NetworkUnavailable";
 

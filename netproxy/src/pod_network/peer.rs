@@ -66,7 +66,7 @@ fn is_key(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use kontiki_api::typed::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -48,7 +48,7 @@ struct Route {
     dst: String,
     dev: Option<String>,
     gateway: Option<IpAddr>,
-    via: Option<serde_json::Value>,
+    via: Option<kontiki_json::Value>,
 }
 
 impl Route {

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_api::{Object, selector::Labels, typed::DecodeError};
+use kontiki_json::{Value, json};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::plan::Protocol;
 

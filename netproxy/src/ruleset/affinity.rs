@@ -9,7 +9,7 @@ use std::{
     net::IpAddr,
 };
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     names::{Group, Key, Map},

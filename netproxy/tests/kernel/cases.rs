@@ -1,6 +1,6 @@
 //! Reads `policies.txt`.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// A case: a title and its steps.
 pub(crate) struct Case {

@@ -38,7 +38,7 @@ ip -n outside route add 10.42.0.0/24 via 10.99.0.11; ip -n outside route add fd4
 fn write_rules(place: &str, node: &str) {
     let nodes = [("n1", "10.42.0.0/24", "fd42::/64"), ("n2", "10.42.1.0/24", "fd42:0:0:1::/64")];
     let nodes = nodes.map(|(name, v4, v6)| {
-        Node::from_value(serde_json::json!({
+        Node::from_value(kontiki_json::json!({
             "apiVersion": "v1", "kind": "Node", "metadata": {"name": name},
             "spec": {"podCIDRs": [v4, v6]},
             "status": {"conditions": [{"type": "Ready", "status": "True"}]},

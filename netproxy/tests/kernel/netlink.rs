@@ -1,10 +1,10 @@
 //! Transactions over netlink, compared with those of `nft`.
 
+use kontiki_json::json;
 use kontiki_netproxy::{
     nftables::{Batch, Data, Netlink},
     ruleset::TABLE,
 };
-use serde_json::json;
 
 use crate::world::{World, inside, nft};
 

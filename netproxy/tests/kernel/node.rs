@@ -19,8 +19,8 @@ use http_body_util::StreamBody;
 use hyper::body::{Bytes, Frame};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::Client;
+use kontiki_json::{Value, json};
 use kontiki_netproxy::{Options, Service};
-use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use crate::world::{World, inside, tell, within};

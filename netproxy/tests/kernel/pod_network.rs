@@ -4,8 +4,8 @@ use std::{collections::HashMap, net::TcpStream, process::Command};
 
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Informer, ListOptions, Store};
+use kontiki_json::{Value, json};
 use kontiki_netproxy::pod_network::{Mode, Options, Service};
-use serde_json::{Value, json};
 use socket2::SockRef;
 use tokio::sync::watch;
 

@@ -9,8 +9,8 @@ use std::{
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_json::json;
 use kontiki_netproxy::{Options, Service, policy::Table};
-use serde_json::json;
 
 use crate::{
     cases::{self, Check, Step},

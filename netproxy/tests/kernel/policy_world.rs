@@ -12,11 +12,11 @@ use std::{
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_json::{Value, json};
 use kontiki_netproxy::{
     command,
     policy::{Cluster, PodInfo, Table},
 };
-use serde_json::{Value, json};
 
 use crate::world::{serve, within};
 

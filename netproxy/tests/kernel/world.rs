@@ -275,13 +275,13 @@ fn key(name: &str) -> ObjectKey {
 }
 
 fn routes(name: &str, spec: &str, endpoints: &[String]) -> Vec<plan::Route> {
-    let spec: serde_json::Value = serde_json::from_str(spec).expect("a spec in JSON");
+    let spec: kontiki_json::Value = serde_json::from_str(spec).expect("a spec in JSON");
     let port = &spec["ports"][0];
     let protocol = port["protocol"].as_str().unwrap_or("TCP").to_owned();
     // With the address of a node, the load balancer is that of the nodes.
     let from = if spec["loadBalancerIP"] == "10.99.0.11" { "nodes" } else { "pool" };
-    let annotations = serde_json::json!({ "kontiki.dev/load-balancer": from });
-    let service = Service::from_value(serde_json::json!({
+    let annotations = kontiki_json::json!({ "kontiki.dev/load-balancer": from });
+    let service = Service::from_value(kontiki_json::json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {"namespace": "default", "name": name, "annotations": annotations},
         "spec": spec,
@@ -291,9 +291,9 @@ fn routes(name: &str, spec: &str, endpoints: &[String]) -> Vec<plan::Route> {
     let is_v6 = endpoints.iter().any(|endpoint| endpoint.contains(':'));
     let endpoint = |text: &String| {
         let (address, node) = text.split_once('@').unwrap_or((text, "n1"));
-        serde_json::json!({"addresses": [address], "nodeName": node, "conditions": {"ready": true}})
+        kontiki_json::json!({"addresses": [address], "nodeName": node, "conditions": {"ready": true}})
     };
-    let slice = EndpointSlice::from_value(serde_json::json!({
+    let slice = EndpointSlice::from_value(kontiki_json::json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {},
         "addressType": if is_v6 { "IPv6" } else { "IPv4" },
         "ports": [{"name": "", "port": PORT, "protocol": protocol}],

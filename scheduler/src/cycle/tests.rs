@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use kontiki_api::{Object, k8s_openapi::api::core::v1::Node, slim::Pod};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::*;
 use crate::node::NodeAttributes;
@@ -30,7 +30,7 @@ fn answer(world: &str) -> String {
                 cluster.set_node(name, node(name, &spec));
             }
             ["namespace", name] => {
-                let labels = serde_json::from_value(spec).expect("labels");
+                let labels = kontiki_json::from_value(spec).expect("labels");
                 cluster.set_namespace(name, Some(labels));
             }
             ["pod", name, "on", node] => cluster.add_pod(Arc::new(pod(name, spec)), node),

@@ -13,7 +13,7 @@ use kontiki_api::{
     quantity::Quantity,
     selector::NodeTerm,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     requests::{Config, Toleration},

@@ -8,7 +8,7 @@ use kontiki_api::{
         AllocatedDeviceStatus, ResourceClaim, ResourceClaimConsumerReference,
     },
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     allocation::{AllocatedDevice, Allocation},

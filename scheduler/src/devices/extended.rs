@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     claims::{Claim, EXTENDED_RESOURCE_CLAIM},

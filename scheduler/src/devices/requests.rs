@@ -10,7 +10,7 @@ use kontiki_api::{
     },
     quantity::Quantity,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     selectors::{Selector, compile},

@@ -61,7 +61,7 @@ fn count(
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use crate::pod::PodInfo;
 

@@ -2,7 +2,7 @@
 
 use expect_test::{Expect, expect};
 use kontiki_api::{Object, k8s_openapi::api::core::v1::Node, slim::Pod};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 use crate::{

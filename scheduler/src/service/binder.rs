@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kontiki_api::slim::Pod;
 use kontiki_base::tasks::error_chain;
 use kontiki_client::{Client, Error, ObjectKey, Store};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::feed::Projected;
 use crate::pod::{PodInfo, PodKey};

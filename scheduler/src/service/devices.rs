@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use kontiki_base::tasks::error_chain;
 use kontiki_client::{Client, Error, EventType, ObjectKey, Patch, Store};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use kontiki_api::slim::Pod;
 use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
 use kontiki_client::{Client, DeleteOptions, EventType, Patch};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{LeaderContext, binder::object_key, reporter};
 use crate::pod::PodInfo;

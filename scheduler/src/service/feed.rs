@@ -18,8 +18,8 @@ use kontiki_api::{
 };
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store, store::Progress};
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::{device_feed::DeviceFeed, volume_feed::VolumeFeed};
@@ -95,7 +95,7 @@ impl<P: Projection> Object for Projected<P> {
         P::Of::read(value).map(|object| Projected::new(&object))
     }
     fn encode(&self) -> Vec<u8> {
-        self.to_value().to_string().into_bytes()
+        self.to_value().to_vec()
     }
     /// Only the identity, because the object itself is not kept.
     fn to_value(&self) -> Value {

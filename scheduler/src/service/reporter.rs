@@ -12,8 +12,8 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks, error_chain},
 };
 use kontiki_client::{Client, EventRecorder, EventType, Patch, Regarding};
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::binder::object_key;

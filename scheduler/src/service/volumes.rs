@@ -12,7 +12,7 @@ use kontiki_api::{
 };
 use kontiki_base::tasks::error_chain;
 use kontiki_client::{Client, Error, ObjectKey, Patch};
-use serde_json::json;
+use kontiki_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Finished, LeaderContext, Placement, Scheduler, binder::BindingOutcome};
@@ -108,7 +108,7 @@ async fn write(client: &Client, plan: &mut VolumePlan, node: &str) -> Result<(),
 }
 
 /// It fails if the volume has changed, because another claim may have taken it.
-fn reservation(binding: &Binding) -> serde_json::Value {
+fn reservation(binding: &Binding) -> kontiki_json::Value {
     let claim = &binding.claim;
     let mut patch = json!({
         "metadata": { "resourceVersion": binding.revision.to_string() },
@@ -129,6 +129,6 @@ fn reservation(binding: &Binding) -> serde_json::Value {
     patch
 }
 
-fn selection(claim: &UnboundClaim, node: &str) -> serde_json::Value {
+fn selection(claim: &UnboundClaim, node: &str) -> kontiki_json::Value {
     json!({ "metadata": { "uid": &*claim.uid, "annotations": { SELECTED_NODE: node } } })
 }

@@ -16,7 +16,7 @@ use kontiki_api::{
     typed::DecodeError,
 };
 use kontiki_client::{Client, Error, ListOptions, ObjectKey};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::Simulation;
 use crate::{

@@ -5,7 +5,7 @@ use kontiki_api::{
     cron::{self, Schedule},
     meta,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     family::{

@@ -1,6 +1,6 @@
 //! Nodes, namespaces with their limits, leases, certificates and webhooks.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     family::{

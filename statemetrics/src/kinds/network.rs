@@ -1,7 +1,7 @@
 //! Services, their endpoints, Ingresses and network policies.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     family::{

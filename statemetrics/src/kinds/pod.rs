@@ -1,7 +1,7 @@
 //! Pods and their containers.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     family::{

@@ -1,7 +1,7 @@
 //! Volumes, claims, ConfigMaps and Secrets. Of the last two only metadata and the type are read.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     family::{

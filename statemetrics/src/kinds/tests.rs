@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use kontiki_api::catalogue::Catalogue;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::*;
 use crate::Exposition;

@@ -1,7 +1,7 @@
 //! What keeps pods running, scales them and protects them.
 
 use kontiki_api::int_or_string::{self, Rounding};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     family::{

@@ -8,12 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use kontiki_json::Value;
 use kontiki_tests::{
     command::{run, run_kontiki},
     eventually,
     server::{Server, mode},
 };
-use serde_json::Value;
 
 use crate::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
 

@@ -12,8 +12,8 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Method;
+use kontiki_json::json;
 use kontiki_tests::{eventually, server::Server};
-use serde_json::json;
 
 const LAST_SUCCESS: &str = "kontiki_backup_last_success_timestamp_seconds";
 const FAILURES: &str = "kontiki_backup_failures_total";

@@ -1,8 +1,8 @@
 //! Every verb of the real etcdctl against three members of a store.
 
 use anyhow::{Context, Result, ensure};
+use kontiki_json::Value;
 use kontiki_tests::{cluster::Cluster, etcdctl::Etcdctl, eventually};
-use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_of_etcdctl_work() -> Result<()> {

@@ -3,8 +3,8 @@
 use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt};
 
 use anyhow::{Context, Result};
+use kontiki_json::{Value, json};
 use kontiki_tests::{cluster::Cluster, command::run_kontiki};
-use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, VIEWER, has, says, workload};
 

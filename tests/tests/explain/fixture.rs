@@ -4,8 +4,8 @@ use std::{fs, path::PathBuf};
 
 use anyhow::{Result, ensure};
 use http::Method;
+use kontiki_json::{Value, json};
 use kontiki_tests::{command::Finished, eventually, server::Server};
-use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// May edit the namespace `shop`.

@@ -1,8 +1,8 @@
 //! `kontiki plan`.
 
 use anyhow::Result;
+use kontiki_json::json;
 use kontiki_tests::command::Finished;
-use serde_json::json;
 
 use crate::fixture::{EDITOR, Fixture, VIEWER, has, workload};
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use http::Method;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::fixture::{EDITOR, Fixture, VIEWER, has, workload};
 

@@ -4,12 +4,12 @@ use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_base::pki;
 use kontiki_client::Client;
+use kontiki_json::{Value, json};
 use kontiki_tests::{
     command::{kubectl, run},
     eventually,
     server::Server,
 };
-use serde_json::{Value, json};
 
 /// A server and its administrator.
 pub(crate) struct Lab {

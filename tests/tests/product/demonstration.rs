@@ -20,7 +20,7 @@ fn demonstration_has_no_failures() -> Result<()> {
     let account = String::from_utf8_lossy(&output.stderr);
     let line = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{}\n{account}\n{line}", output.status);
-    let figures: serde_json::Value = serde_json::from_str(line.trim())
+    let figures: kontiki_json::Value = serde_json::from_str(line.trim())
         .with_context(|| format!("the last line is not JSON: {line}"))?;
     let expected = [
         ("control_nodes", 3.into()),
@@ -28,7 +28,7 @@ fn demonstration_has_no_failures() -> Result<()> {
         ("requests_failed_leader_kill", 0.into()),
         ("requests_failed_rollout", 0.into()),
         ("rejoin_hash_equal", true.into()),
-        ("failures", serde_json::json!([])),
+        ("failures", kontiki_json::json!([])),
     ];
     for (name, value) in expected {
         ensure!(figures[name] == value, "{name} is {} in {line}", figures[name]);

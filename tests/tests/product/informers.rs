@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use futures::{AsyncBufReadExt, Stream, StreamExt, io::Lines, pin_mut};
 use kontiki_api::k8s_openapi::api::core::v1::ConfigMap;
+use kontiki_json::{Value, json};
 use kontiki_tests::{TIMEOUT, cluster::Cluster, eventually, server::Server};
 use kube::{Api, Client};
 use kube_runtime::{WatchStreamExt, watcher};
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

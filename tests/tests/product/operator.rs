@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Result, bail, ensure};
 use futures::StreamExt;
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use kontiki_json::json;
 use kontiki_tests::{cluster::Cluster, eventually};
 use kube::{
     Api, Client, CustomResource, CustomResourceExt, Resource, ResourceExt,
@@ -14,7 +15,6 @@ use kube::{
 use kube_runtime::{Controller, controller::Action, watcher};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::informers::kube_client;
 

@@ -14,8 +14,8 @@ use kontiki_api::{
     local_volumes::DIRECTORY_ANNOTATION,
 };
 use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
+use kontiki_json::json;
 use kontiki_tests::{cluster::Cluster, eventually, server::Server};
-use serde_json::json;
 
 /// Adds a ready node or changes its capacity. Each call is a heartbeat.
 async fn node(client: &Client, name: &str, cpu: &str) -> Result<()> {
@@ -101,7 +101,7 @@ async fn pod_with_a_claim_is_bound_where_its_volume_is_made() -> Result<()> {
     let claim = json!({ "claimName": "data" });
     let volume = json!({ "name": "data", "persistentVolumeClaim": claim });
     let spec = db.spec.get_or_insert_default();
-    spec.volumes = Some(vec![serde_json::from_value(volume)?]);
+    spec.volumes = Some(vec![kontiki_json::from_value(volume)?]);
     eventually("the account that pods run as", || async { Ok(client.create(&db).await?) }).await?;
     eventually("the reason why it waits", || async {
         let text = server.kontiki(&["describe", "pod", "db"])?.success()?;

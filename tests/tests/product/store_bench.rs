@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use kontiki_tests::command::{kontiki_binary, run};
 
 /// A figure of a result.
-fn figure(line: &serde_json::Value, name: &str) -> f64 {
+fn figure(line: &kontiki_json::Value, name: &str) -> f64 {
     line[name].as_f64().unwrap_or_default()
 }
 
@@ -20,7 +20,7 @@ fn store_bench_measures_all_rows() -> Result<()> {
     command.args(["store", "compare", "--turns=1", "--seconds=0.2", "--kontiki"]);
     command.arg(&kontiki).arg("--dir").arg(folder.path()).args(rows);
     let finished = run(command, None)?;
-    let turns: Vec<serde_json::Value> =
+    let turns: Vec<kontiki_json::Value> =
         finished.stderr.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let table = finished.success()?;
     for row in rows {

@@ -37,7 +37,7 @@ async fn leader_shows_what_its_controllers_did() -> Result<()> {
     })
     .await?;
     let other = cluster.servers[(leader + 1) % 3].get(PATH).await?;
-    assert_eq!(other["attempts"], serde_json::json!([]));
+    assert_eq!(other["attempts"], kontiki_json::json!([]));
     assert_eq!(other["leader"], cluster.servers[leader].address());
     Ok(())
 }

@@ -36,7 +36,7 @@ async fn flow(
     let scaled = command(&["scale", "deployment/web", "-n", "shop", "--replicas=1"], None)?;
     ensure!(scaled.success()?.contains("deployment.apps/web scaled"), "scale");
     let json = command(&["get", "deploy", "web", "-n", "shop", "-o", "json"], None)?.success()?;
-    let object: serde_json::Value = serde_json::from_str(&json)?;
+    let object: kontiki_json::Value = serde_json::from_str(&json)?;
     ensure!(object["spec"]["replicas"] == 1 && object["kind"] == "Deployment", "{json}");
 
     let described = command(&["describe", "service", "web", "-n", "shop"], None)?.success()?;

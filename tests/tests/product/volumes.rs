@@ -2,7 +2,7 @@
 //! kubelet and CSI driver would.
 
 use anyhow::{Result, ensure};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::controllers::Lab;
 

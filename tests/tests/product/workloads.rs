@@ -3,8 +3,8 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use kontiki_json::Value;
 use kontiki_tests::{cluster::Cluster, command::kontiki_binary, eventually};
-use serde_json::Value;
 
 const PODS: u64 = 500;
 

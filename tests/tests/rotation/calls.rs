@@ -4,8 +4,8 @@ use anyhow::{Context, Result};
 use http::{Method, header};
 use kontiki_base::tls::Roots;
 use kontiki_client::{Client, ConnectOptions, Route, ServerList};
+use kontiki_json::{Value, json};
 use kontiki_tests::server::Server;
-use serde_json::{Value, json};
 
 pub(crate) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 

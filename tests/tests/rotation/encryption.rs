@@ -1,11 +1,11 @@
 //! Encryption of Secrets: what the store and its backups hold, and what clients read.
 
 use anyhow::{Context, Result, ensure};
+use kontiki_json::json;
 use kontiki_tests::{
     etcd::proto::etcdserverpb::{RangeRequest, kv_client::KvClient},
     server::Server,
 };
-use serde_json::json;
 
 use crate::{
     calls::{SECRETS, post, rotate, status},

@@ -16,8 +16,8 @@ use kontiki_base::{
     tls::Roots,
 };
 use kontiki_client::{Error, Informer, ListOptions};
+use kontiki_json::{Value, json};
 use kontiki_tests::{TIMEOUT, eventually, server::Server};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::calls::{SECRETS, account_token, file, post, with_token};

@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use kontiki_json::json;
 use kontiki_tests::{command, eventually, server::Server};
-use serde_json::json;
 
 use crate::{
     calls::{SECRETS, account_token, code, post, rotate, with_token},

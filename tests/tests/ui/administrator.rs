@@ -1,7 +1,7 @@
 //! An administrator with the kubeconfig's certificate in the browser.
 
 use anyhow::Result;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     browser::{BACKSPACE, ENTER, ESCAPE, Imported},

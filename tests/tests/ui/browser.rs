@@ -3,8 +3,8 @@
 use std::{ffi::OsStr, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
+use kontiki_json::{Value, json};
 use kontiki_tests::{command, eventually, server::Server};
-use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::webdriver::Session;
@@ -59,7 +59,7 @@ impl Browser {
     pub(crate) fn texts(&self, selector: &str) -> Result<Vec<String>> {
         let all = format!("[...document.querySelectorAll({})]", json!(selector));
         let texts = format!(r"return {all}.map((e) => e.innerText.replace(/\s+/g, ' ').trim())");
-        Ok(serde_json::from_value(self.run(&texts)?)?)
+        Ok(kontiki_json::from_value(self.run(&texts)?)?)
     }
 
     /// Waits until a match contains the text.
@@ -137,7 +137,7 @@ impl Browser {
 
     /// The new entries of the console (`browser`) or of the network (`performance`).
     pub(crate) fn log(&self, kind: &str) -> Result<Vec<Value>> {
-        Ok(serde_json::from_value(self.command("/se/log", &json!({"type": kind}))?)?)
+        Ok(kontiki_json::from_value(self.command("/se/log", &json!({"type": kind}))?)?)
     }
 
     /// The paths that pages have requested since the last call. Fails if one was not the server's.

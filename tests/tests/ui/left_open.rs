@@ -58,7 +58,7 @@ async fn log_keeps_its_newest_lines(Site { browser, kubelet, .. }: &Site) -> Res
     let facts = "const log = document.getElementById('log');
         const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 5;
         return [log.childElementCount, log.lastChild.innerText.length <= 2001, atEnd]";
-    assert_eq!(browser.run(facts)?, serde_json::json!([5000, true, true]));
+    assert_eq!(browser.run(facts)?, kontiki_json::json!([5000, true, true]));
     browser.click("//label[.='Previous run']").await?;
     browser.lists(LINES, &["the run before"]).await?;
     browser.sees("main", "End of the log").await

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::{
     browser::{BACKSPACE, Imported},

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Method;
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::site::{DEPLOYMENTS, MARKUP, SHOP, Site};
 
@@ -58,7 +58,7 @@ async fn yaml_reads_back_as_the_object(site: &Site) -> Result<()> {
         "größe 😀",
         "image:1.2/a=b",
     ];
-    let data: serde_json::Map<_, _> =
+    let data: kontiki_json::Map =
         values.iter().enumerate().map(|(index, value)| (index.to_string(), json!(value))).collect();
     let maps = format!("{SHOP}/configmaps");
     site.create(&maps, &json!({"metadata": {"name": "odd"}, "data": data})).await?;

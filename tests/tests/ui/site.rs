@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_client::Client;
+use kontiki_json::{Value, json};
 use kontiki_tests::{eventually, server::Server};
-use serde_json::{Value, json};
 
 use crate::{
     browser::{Browser, Imported},

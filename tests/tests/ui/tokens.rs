@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::{
     browser::{Browser, ENTER, Imported},

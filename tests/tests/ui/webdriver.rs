@@ -8,8 +8,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use kontiki_json::{Value, json};
 use kontiki_tests::TIMEOUT;
-use serde_json::{Value, json};
 
 pub(crate) struct Session {
     driver: Child,

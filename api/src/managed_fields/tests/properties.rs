@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::*;
 use crate::fieldpath::{Path, Set, TypeRef, merge, to_field_set, validate};
@@ -43,13 +43,13 @@ fn pod(random: &mut Random) -> Value {
         random.some(&["a", "b", "c"]).into_iter().map(|name| container(random, name)).collect();
     let mut spec = Map::new();
     if !containers.is_empty() {
-        spec.insert("containers".to_owned(), containers.into());
+        spec.insert("containers", containers.into());
     }
     if random.chance() {
-        spec.insert("nodeName".to_owned(), (*random.one(&["m", "n"])).into());
+        spec.insert("nodeName", (*random.one(&["m", "n"])).into());
     }
     if random.chance() {
-        spec.insert("securityContext".to_owned(), json!({"runAsUser": random.below(3)}));
+        spec.insert("securityContext", json!({"runAsUser": random.below(3)}));
     }
     if random.chance() {
         let term =
@@ -59,7 +59,7 @@ fn pod(random: &mut Random) -> Value {
             json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}),
         );
     }
-    let labels: Map<String, Value> = random
+    let labels: Map = random
         .some(&["l1", "l2", "l3"])
         .into_iter()
         .map(|key| (key.to_owned(), (*random.one(&["v", "w"])).into()))
@@ -223,7 +223,7 @@ fn insert_invalid_values(random: &mut Random, object: &mut Value) {
     for path in random.some(&paths) {
         let (parent, key) = path.rsplit_once('/').expect("a path");
         if let Some(map) = object.pointer_mut(parent).and_then(Value::as_object_mut) {
-            map.insert(key.to_owned(), random.one(&invalid).clone());
+            map.insert(key, random.one(&invalid).clone());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Managed fields after sequences of creates, updates and applies.
 
 use expect_test::expect;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{Scenario, config_map};
 
@@ -198,7 +198,7 @@ fn empty_and_invalid_managed_fields_of_clients_are_ignored() {
 #[test]
 fn associative_lists_merge_by_key_in_the_order_of_the_configuration() {
     let mut scenario = Scenario::of("v1", "Pod");
-    let containers = |names: &[&str]| -> serde_json::Value {
+    let containers = |names: &[&str]| -> kontiki_json::Value {
         names.iter().map(|name| json!({"name": name, "image": "i"})).collect()
     };
     scenario.apply("me", json!({"spec": {"containers": containers(&["a", "b"])}}));
@@ -232,7 +232,7 @@ fn atomic_values_are_one_field() {
     expect!["me Apply @1: .spec.selector"].assert_eq(&scenario.managers());
     let mut scenario = Scenario::of("v1", "Pod");
     let with =
-        |args: serde_json::Value| json!({"spec": {"containers": [{"name": "a", "args": args}]}});
+        |args: kontiki_json::Value| json!({"spec": {"containers": [{"name": "a", "args": args}]}});
     scenario.update("one", with(json!(["x", "y"])));
     expect![[r#"Apply failed with 1 conflict: conflict with "one" using v1: .spec.containers[name="a"].args"#]]
         .assert_eq(&scenario.apply_error("me", with(json!(["x"]))));
@@ -274,7 +274,7 @@ fn schema_errors_name_the_path() {
 #[test]
 fn the_oldest_update_managers_are_merged() {
     let mut scenario = Scenario::of("v1", "ConfigMap");
-    let mut data = serde_json::Map::new();
+    let mut data = kontiki_json::Map::new();
     for number in 0..13 {
         data.insert(format!("k{number:02}"), "v".into());
         scenario.update(&format!("m{number:02}"), config_map(data.clone()));
@@ -293,7 +293,7 @@ fn the_oldest_update_managers_are_merged() {
 fn kubectl_can_change_fields_from_client_side_apply_without_conflict() {
     let mut scenario = Scenario::of("v1", "ConfigMap");
     let annotation = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"a"},"data":{"a":"1","b":"1"}}"#;
-    let with = |data: serde_json::Value| {
+    let with = |data: kontiki_json::Value| {
         json!({
             "metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": annotation}},
             "data": data,

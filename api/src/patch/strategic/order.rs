@@ -3,7 +3,7 @@
 //! Items of the patch are in the order of the patch, and items that only the server has keep their
 //! order. An item of the server stays before the items that it preceded, and comes after new ones.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{DIRECTIVE, Error, SET_ORDER};
 

@@ -1,4 +1,4 @@
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::*;
 use crate::schema::Schema;

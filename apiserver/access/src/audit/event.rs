@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use jiff::Timestamp;
 use kontiki_api::user::UserInfo;
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{Level, Record, Request, ResponseInfo, Stage, source_ips};
 
@@ -52,7 +52,7 @@ pub(super) fn build(
         // Patches of webhooks show parts of the object.
         let shows = |key: &str| record.config.level >= Level::Request || !key.starts_with(PATCH);
         let shown = request.annotations.iter().filter(|(key, _)| shows(key));
-        let shown: Map<String, Value> =
+        let shown: Map =
             shown.map(|(key, value)| (key.to_string(), value.as_str().into())).collect();
         if !shown.is_empty() {
             event["annotations"] = shown.into();
@@ -79,7 +79,7 @@ fn add_response(event: &mut Value, record: &Record, response: &ResponseInfo, is_
 }
 
 fn parsed(bytes: &Bytes) -> Option<Value> {
-    serde_json::from_slice::<Value>(bytes).ok().filter(Value::is_object)
+    Value::parse(bytes).ok().filter(Value::is_object)
 }
 
 /// An object as the policy wants it redacted.
@@ -113,13 +113,13 @@ fn reference(request: &Request<'_>) -> Value {
 
 fn user(user: &UserInfo) -> Value {
     let mut redacted = Map::new();
-    redacted.insert("username".to_owned(), user.name.as_str().into());
+    redacted.insert("username", user.name.as_str().into());
     if !user.uid.is_empty() {
-        redacted.insert("uid".to_owned(), user.uid.as_str().into());
+        redacted.insert("uid", user.uid.as_str().into());
     }
-    redacted.insert("groups".to_owned(), user.groups.clone().into());
+    redacted.insert("groups", user.groups.clone().into());
     if !user.extra.is_empty() {
-        redacted.insert("extra".to_owned(), json!(user.extra));
+        redacted.insert("extra", json!(user.extra));
     }
     Value::Object(redacted)
 }

@@ -4,7 +4,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::{meta, user::UserInfo};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::object_reader::{ObjectReader, read};
 
@@ -63,7 +63,7 @@ fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     fn secret(changes: &[(&str, &str)]) -> Value {
         let mut data = json!({});

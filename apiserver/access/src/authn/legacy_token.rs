@@ -3,7 +3,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kontiki_api::{account_token, meta, user::UserInfo};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::service_account::{TokenKeys, service_account_user};
 use crate::object_reader::{ObjectReader, read};

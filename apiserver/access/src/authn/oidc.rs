@@ -12,8 +12,8 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use jsonwebtoken::{Algorithm, Validation};
 use kontiki_api::user::UserInfo;
+use kontiki_json::{Map, Value};
 use serde::Deserialize;
-use serde_json::{Map, Value};
 
 use super::token_cache::TokenCache;
 use keys::Keys;
@@ -113,7 +113,7 @@ impl Flags {
     }
 }
 
-type Claims = Map<String, Value>;
+type Claims = Map;
 
 impl Settings {
     /// The user that the claims of a verified token describe.
@@ -244,7 +244,7 @@ impl Oidc {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

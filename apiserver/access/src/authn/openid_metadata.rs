@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::{KeyError, service_account::TokenKeys};

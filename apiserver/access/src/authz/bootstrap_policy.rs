@@ -5,7 +5,7 @@
 //! share the user `system:kube-controller-manager`, which has their combined permissions.
 
 use k8s_openapi::api::rbac::v1::PolicyRule;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// `allow VERBS GROUPS RESOURCES [NAMES]` (`core` is the group without name), `url VERBS PATHS`,
 /// `to KIND NAME`.

@@ -268,7 +268,7 @@ fn resource_matches(rule: &PolicyRule, attributes: &Attributes<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     fn policy() -> Policy {
         let roles = [

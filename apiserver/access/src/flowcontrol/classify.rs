@@ -1,7 +1,7 @@
 //! Which FlowSchema and flow a request belongs to. Pure.
 
 use kontiki_api::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::request_info::RequestInfo;
 

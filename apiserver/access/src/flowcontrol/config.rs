@@ -2,7 +2,7 @@
 //! levels with their limits, and which FlowSchemas refer to a missing level. Pure.
 
 use kontiki_api::meta;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     classify::Matcher,

@@ -1,6 +1,6 @@
 //! The default FlowSchemas and priority levels of Kubernetes.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// The API group of both.
 const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io";

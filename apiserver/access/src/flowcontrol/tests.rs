@@ -1,6 +1,6 @@
 //! Requests that wait for seats and hold them.
 
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 use crate::query::Query;

@@ -1,7 +1,7 @@
 //! HorizontalPodAutoscalers. `autoscaling/v1` has fields for CPU utilization only. The others are
 //! kept as JSON in annotations, with the field names of v1.
 
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{insert_field, rename_field, take_field};
 

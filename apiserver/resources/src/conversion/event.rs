@@ -1,6 +1,6 @@
 //! Events: core and `events.k8s.io` have different names for the same fields.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::rename_field;
 

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kontiki_api::{jsonpath::JsonPath, meta};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::printers::age;
 
@@ -107,7 +107,7 @@ fn whole(value: &Value) -> Option<i64> {
 fn shown(value: &Value) -> String {
     match value {
         Value::Null => "<no value>".to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         Value::Object(_) | Value::Array(_) => {
             let mut sorted = value.clone();
             sorted.sort_all_objects();

@@ -13,8 +13,8 @@ use kontiki_api::{
     meta, names,
     schema::{Schema as Types, TypeId, UnmarshalError, unknown_field},
 };
+use kontiki_json::{Map, Value};
 use kontiki_structural::{self as structural, Schema, Source, Validations};
-use serde_json::{Map, Value};
 
 use super::{CachedDefinition, columns::Columns, types};
 use crate::printers::TableConvertor;

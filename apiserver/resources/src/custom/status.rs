@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use kontiki_api::meta;
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 /// Whether a condition of a definition is true.
 pub fn is_true(definition: &Value, condition: &str) -> bool {

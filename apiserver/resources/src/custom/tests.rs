@@ -2,7 +2,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
 use kontiki_api::catalogue::ObjectSchema;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{status::AcceptedNames, *};
 use crate::strategy::{Context, Strategy};

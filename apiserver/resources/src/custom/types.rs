@@ -99,7 +99,7 @@ fn semantics(schema: &Schema) -> Semantics {
 #[cfg(test)]
 mod tests {
     use kontiki_api::managed_fields::{self, FieldFilter, RequestScope, no_conversion};
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

@@ -118,7 +118,7 @@ fn rule_kinds(rule: &NamedRuleWithOperations, catalogue: &Catalogue) -> Vec<Kind
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
@@ -137,7 +137,7 @@ mod tests {
                 {"expression": "variables.replicas <= 5", "messageExpression": "object.x"},
             ],
         });
-        let spec = serde_json::from_value(spec).expect("a spec");
+        let spec = kontiki_json::from_value(spec).expect("a spec");
         let warnings = type_check(&spec, &Catalogue::builtin());
         let fields: Vec<&str> = warnings.iter().map(|warning| warning.field.as_str()).collect();
         assert_eq!(fields, ["spec.validations[1].messageExpression"]);

@@ -8,7 +8,7 @@ use kontiki_api::{
     field::{Errors, Path},
     meta, names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     field::Field,

@@ -4,7 +4,7 @@ use kontiki_api::{
     field::{Errors, Path},
     meta, names,
 };
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{
     field::Field,
@@ -116,7 +116,7 @@ fn decoded_length(text: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use kontiki_json::Value;
 
     use super::*;
     use crate::{kinds::strategy, strategy::Strategy};

@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kontiki_api::{field::Errors, meta, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

@@ -85,7 +85,7 @@ pub(super) fn cidr_warning(field: &Field<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

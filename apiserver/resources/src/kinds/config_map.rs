@@ -5,7 +5,7 @@ use kontiki_api::{
     k8s_openapi::api::core::v1::ConfigMap,
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::validation::{self, Validate};
 use crate::strategy::Strategy;

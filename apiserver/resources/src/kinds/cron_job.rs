@@ -4,7 +4,7 @@ use kontiki_api::{
     cron::{self, Schedule},
     field::Errors,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     field::Field,

@@ -7,8 +7,8 @@ use kontiki_api::{
     field::{Error, Errors, Path},
     names,
 };
+use kontiki_json::{Value, json};
 use kontiki_structural::definition;
-use serde_json::{Value, json};
 
 use super::{
     field::Field,

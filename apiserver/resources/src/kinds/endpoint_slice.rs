@@ -7,7 +7,7 @@ use kontiki_api::{
     k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     common_warnings,

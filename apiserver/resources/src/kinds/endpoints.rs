@@ -6,7 +6,7 @@ use kontiki_api::{
     field::{Errors, Path},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     common_warnings,

@@ -4,11 +4,7 @@
 //! The schema has checked the types of all values before.
 
 use kontiki_api::field::Path;
-use serde_json::Value;
-
-static NULL: Value = Value::Null;
-/// Up to this many fields, comparing their names is faster than hashing one.
-const SCANNED_FIELDS_MAX: usize = 24;
+use kontiki_json::Value;
 
 /// A value and its path.
 #[derive(Clone, Debug)]
@@ -27,13 +23,7 @@ impl<'a> Field<'a> {
 
     /// A field of this object.
     pub(super) fn child(&self, name: &str) -> Field<'a> {
-        let value = match self.value {
-            Value::Object(map) if map.len() <= SCANNED_FIELDS_MAX => {
-                map.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
-            }
-            other => other.get(name),
-        };
-        Field { path: self.path.child(name), value: value.unwrap_or(&NULL) }
+        Field { path: self.path.child(name), value: &self.value[name] }
     }
 
     /// The items of a list; none if this is not a list.

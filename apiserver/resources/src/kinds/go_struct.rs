@@ -3,7 +3,7 @@
 //! Upstream validates internal types, whose fields have other names than the API's. The error about
 //! `{"type": "Rolling"}` shows `{"Type":"Rolling","RollingUpdate":null}`.
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 /// The type of a Go field, which says how it is printed when it is not set.
 pub(super) enum GoType {
@@ -25,7 +25,7 @@ pub(super) fn go_value(value: &Value, fields: &[GoField]) -> Value {
     match value {
         Value::Array(items) => items.iter().map(|item| go_value(item, fields)).collect(),
         Value::Object(_) => {
-            fields.iter().map(|field| field_value(value, field)).collect::<Map<_, _>>().into()
+            fields.iter().map(|field| field_value(value, field)).collect::<Map>().into()
         }
         other => other.clone(),
     }
@@ -45,7 +45,7 @@ fn field_value(value: &Value, (name, field, go_type): &GoField) -> (String, Valu
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kontiki_api::{field::Errors, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

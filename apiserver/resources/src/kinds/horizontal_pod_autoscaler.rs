@@ -8,7 +8,7 @@ mod metrics;
 use std::borrow::Cow;
 
 use kontiki_api::{field::Errors, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

@@ -1,7 +1,7 @@
 //! IngressClasses.
 
 use kontiki_api::{field::Errors, names};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     field::Field,

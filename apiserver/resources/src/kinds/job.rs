@@ -8,7 +8,7 @@ use kontiki_api::{
     field::{Error, Errors},
     meta, names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub(super) use policies::set_pod_failure_policy_defaults as policy_defaults;
 
@@ -174,7 +174,7 @@ fn validate(errors: &mut Errors, job: &Field<'_>) {
 fn validate_generated_selector(errors: &mut Errors, job: &Field<'_>) {
     let labels = job.child("spec").child("template").child("metadata").child("labels");
     let (uid, name) = (meta::uid(job.value), meta::name(job.value));
-    let mut expected = serde_json::Map::new();
+    let mut expected = kontiki_json::Map::new();
     for (uid_label, name_label) in UID_LABELS.into_iter().zip(NAME_LABELS) {
         for (key, value) in [(uid_label, uid), (name_label, name)] {
             expected.insert(key.to_owned(), value.into());

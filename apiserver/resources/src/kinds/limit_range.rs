@@ -7,7 +7,7 @@ use kontiki_api::{
     names,
     quantity::Quantity,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     field::Field,

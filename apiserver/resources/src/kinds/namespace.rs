@@ -5,7 +5,7 @@ use kontiki_api::{
     k8s_openapi::api::core::v1::Namespace,
     meta, names,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     validation::{self, Validate},

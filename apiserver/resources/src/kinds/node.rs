@@ -8,7 +8,7 @@ use kontiki_api::{
     names,
     user::UserInfo,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     common_warnings,

@@ -6,7 +6,7 @@ use kontiki_api::{
     field::{Error, Errors, Path},
     names,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     common_warnings,

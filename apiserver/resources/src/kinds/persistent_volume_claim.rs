@@ -5,7 +5,7 @@ use kontiki_api::{
     names,
     quantity::Quantity,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

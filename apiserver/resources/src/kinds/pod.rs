@@ -8,7 +8,7 @@ mod subresources;
 mod update;
 
 use kontiki_api::{field::Errors, k8s_openapi::api::core::v1::Pod, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{field::Field, pod_spec, validation, value};
 use crate::strategy::{self, Context, GracefulDeletion, Strategy};

@@ -1,7 +1,7 @@
 //! PodDisruptionBudgets.
 
 use kontiki_api::field::Errors;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{
     field::Field,

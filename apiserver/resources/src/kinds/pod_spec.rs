@@ -23,7 +23,7 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 pub(super) use annotations::{
     app_armor_warnings, apply_app_armor_version_skew, drop_init_container_annotations,

@@ -7,7 +7,7 @@ use kontiki_api::{
     selector::Selector,
     typed,
 };
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     field::Field,
@@ -77,7 +77,7 @@ pub(super) fn selector_value(selector: &Field<'_>) -> Value {
     }
     let fields = ["matchLabels", "matchExpressions"].map(|field| (field, selector.child(field)));
     let given = fields.into_iter().filter(|(_, value)| value.is_set());
-    given.map(|(name, value)| (name.to_owned(), value.value.clone())).collect::<Map<_, _>>().into()
+    given.map(|(name, value)| (name.to_owned(), value.value.clone())).collect::<Map>().into()
 }
 
 /// The selector must not change.

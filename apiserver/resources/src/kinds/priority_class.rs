@@ -1,7 +1,7 @@
 //! PriorityClasses.
 
 use kontiki_api::{field::Errors, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     field::Field,

@@ -27,13 +27,13 @@ pub(super) fn validate(errors: &mut Errors, status: &Field<'_>, counts: &[&str],
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
     #[test]
     fn parts_are_not_greater_than_the_whole() {
-        let check = |status: serde_json::Value| {
+        let check = |status: kontiki_json::Value| {
             let mut errors = Errors::new();
             let counts = ["replicas", "readyReplicas"];
             let object = json!({ "status": status });

@@ -1,7 +1,7 @@
 //! ReplicationControllers.
 
 use kontiki_api::{field::Errors, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

@@ -1,7 +1,7 @@
 //! ResourceQuotas.
 
 use kontiki_api::{field::Errors, quantity::Quantity};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

@@ -1,7 +1,7 @@
 //! RuntimeClasses.
 
 use kontiki_api::{field::Error, names};
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{
     common_warnings,

@@ -9,7 +9,7 @@ use kontiki_api::{
     k8s_openapi::{ByteString, api::core::v1::Secret},
     names,
 };
-use serde_json::{Map, Value};
+use kontiki_json::Value;
 
 use super::{
     config_map::{BYTES_MAX, IMMUTABLE_WHEN_SET},
@@ -36,9 +36,7 @@ impl Strategy for SecretStrategy {
             let encoded = BASE64_STANDARD.encode(text.as_str().unwrap_or_default());
             data.insert(key, encoded.into());
         }
-        let mut sorted: Vec<(String, Value)> = std::mem::take(data).into_iter().collect();
-        sorted.sort_by(|a, b| a.0.cmp(&b.0));
-        *data = sorted.into_iter().collect::<Map<String, Value>>();
+        data.sort_keys();
     }
 
     fn prepare_for_update(

@@ -12,7 +12,7 @@ use kontiki_api::{
     k8s_openapi::api::core::v1::Service,
     names,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 pub(super) use self::allocate::cluster_ip_key;
 use super::{field::Field, validation, value};

@@ -1,7 +1,7 @@
 //! ServiceAccounts.
 
 use kontiki_api::names;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{validation, value};
 use crate::strategy::{Context, Strategy};

@@ -7,7 +7,7 @@ use kontiki_api::{
     field::{Error, Errors, Path},
     meta, names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     field::Field,
@@ -108,7 +108,7 @@ fn reservations(address: &Value) -> Vec<Reservation> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
     use crate::strategy::Strategy;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kontiki_api::{field::Errors, names};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     field::Field,

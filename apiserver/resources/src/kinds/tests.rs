@@ -1,5 +1,5 @@
 use kontiki_api::{Catalogue, schema::Schema};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::*;
 

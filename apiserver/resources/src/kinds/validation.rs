@@ -11,7 +11,7 @@ use kontiki_api::{
     quantity::Quantity,
     typed,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::field::Field;
 
@@ -349,5 +349,5 @@ pub(super) fn or_default<T: Clone + Default>(field: Option<&T>) -> Cow<'_, T> {
 
 /// A field of a struct as JSON, for error messages.
 pub(super) fn to_value(field: &impl serde::Serialize) -> Value {
-    serde_json::to_value(field).unwrap_or_default()
+    kontiki_json::to_value(field).unwrap_or_default()
 }

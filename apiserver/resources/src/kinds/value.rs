@@ -1,6 +1,6 @@
 //! Reading and changing JSON objects, for defaults and `prepare_for_*` hooks.
 
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 /// The object in a field; `None` if there is none.
 pub(super) fn child_mut<'a>(value: &'a mut Value, key: &str) -> Option<&'a mut Value> {
@@ -55,7 +55,7 @@ pub(super) fn is_unset(value: &Value, key: &str) -> bool {
 /// Sets a field.
 pub(super) fn set(value: &mut Value, key: &str, to: impl Into<Value>) {
     if let Value::Object(map) = value {
-        map.insert(key.to_owned(), to.into());
+        map.insert(key, to.into());
     }
 }
 

@@ -4,7 +4,7 @@ use kontiki_api::{
     field::{Error, Errors, Path},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{field::Field, paths, validation::Validate, value};
 

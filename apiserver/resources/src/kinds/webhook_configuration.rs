@@ -4,7 +4,7 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     admission_policy,

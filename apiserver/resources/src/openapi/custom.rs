@@ -1,7 +1,7 @@
 //! Components of custom resources.
 
 use kontiki_api::catalogue::{ApiResource, CustomSchema};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{Spec, schemas};
 
@@ -41,7 +41,7 @@ pub(super) fn component(row: &ApiResource, schema: &CustomSchema, spec: Spec) ->
 }
 
 /// Calls a function for a schema and those of all values in it, outer ones first.
-fn visit(schema: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
+fn visit(schema: &mut Value, change: &impl Fn(&mut Map)) {
     let Some(map) = schema.as_object_mut() else { return };
     change(map);
     let properties = map.get_mut("properties").and_then(Value::as_object_mut);
@@ -54,7 +54,7 @@ fn visit(schema: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
 }
 
 /// Leaves out what version 2 cannot say, and what clients of it misread.
-fn convert_to_v2(schema: &mut Map<String, Value>) {
+fn convert_to_v2(schema: &mut Map) {
     let nullable = schema.get("nullable") == Some(&Value::Bool(true));
     let open = schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true));
     schema.retain(|keyword, _| !ONLY_V3.contains(&keyword.as_str()));
@@ -75,7 +75,7 @@ fn convert_to_v2(schema: &mut Map<String, Value>) {
     }
 }
 
-fn add_object_fields(schema: &mut Map<String, Value>) {
+fn add_object_fields(schema: &mut Map) {
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     properties["apiVersion"] = json!({
         "description": "The version of the schema that the object has.",
@@ -88,7 +88,7 @@ fn add_object_fields(schema: &mut Map<String, Value>) {
     });
 }
 
-fn require(schema: &mut Map<String, Value>, names: &[&str]) {
+fn require(schema: &mut Map, names: &[&str]) {
     let required = schema.entry("required").or_insert_with(|| json!([]));
     let Some(required) = required.as_array_mut() else { return };
     for name in names {

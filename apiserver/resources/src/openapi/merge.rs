@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kontiki_api::catalogue::GroupVersion;
-use serde_json::{Map, Value};
+use kontiki_json::{CompactString, Map, Value};
 
 const DEFINITION: &str = "#/definitions/";
 const PARAMETER: &str = "#/parameters/";
@@ -19,16 +19,16 @@ pub(super) fn add(document: &mut Value, mut other: Value, version: &GroupVersion
     let mut added = reachable(&mut paths, &take(&mut other, "definitions"));
     let mut merged = take(document, "definitions");
     let names = free_names(&merged, &added);
-    let mut rename = |reference: &mut String| {
+    let mut rename = |reference: &mut CompactString| {
         let name = reference.strip_prefix(DEFINITION).and_then(|name| names.get(name));
         if let Some(name) = name {
-            *reference = format!("{DEFINITION}{name}");
+            *reference = format!("{DEFINITION}{name}").into();
         }
     };
     added.values_mut().for_each(|definition| references(definition, &mut rename));
     paths.values_mut().for_each(|path| references(path, &mut rename));
     merged.extend(added.into_iter().map(|(name, definition)| match names.get(&name) {
-        Some(other) => (other.clone(), definition),
+        Some(other) => (other.into(), definition),
         None => (name, definition),
     }));
     document["definitions"] = merged.into();
@@ -38,7 +38,7 @@ pub(super) fn add(document: &mut Value, mut other: Value, version: &GroupVersion
     document["paths"] = all.into();
 }
 
-fn take(document: &mut Value, field: &str) -> Map<String, Value> {
+fn take(document: &mut Value, field: &str) -> Map {
     match document.get_mut(field).map(Value::take) {
         Some(Value::Object(map)) => map,
         _ => Map::new(),
@@ -46,7 +46,7 @@ fn take(document: &mut Value, field: &str) -> Map<String, Value> {
 }
 
 /// Replaces references to shared parameters with the parameters.
-fn insert_shared(path: &mut Value, shared: &Map<String, Value>) {
+fn insert_shared(path: &mut Value, shared: &Map) {
     let Some(path) = path.as_object_mut() else { return };
     for (field, value) in path {
         let list = if field == "parameters" { Some(value) } else { value.get_mut("parameters") };
@@ -60,10 +60,7 @@ fn insert_shared(path: &mut Value, shared: &Map<String, Value>) {
 }
 
 /// The definitions that paths refer to, directly or through others.
-fn reachable(
-    paths: &mut Map<String, Value>,
-    definitions: &Map<String, Value>,
-) -> Map<String, Value> {
+fn reachable(paths: &mut Map, definitions: &Map) -> Map {
     let mut found = Map::new();
     let mut pending = Vec::new();
     let collect = |value: &mut Value, pending: &mut Vec<String>| {
@@ -85,14 +82,11 @@ fn reachable(
 }
 
 /// New names for definitions that exist with other contents, as upstream: `NAME_v2` and so on.
-fn free_names(
-    existing: &Map<String, Value>,
-    added: &Map<String, Value>,
-) -> BTreeMap<String, String> {
-    let differs = |(name, definition): &(&String, &Value)| {
-        existing.get(*name).is_some_and(|known| known != *definition)
+fn free_names(existing: &Map, added: &Map) -> BTreeMap<CompactString, String> {
+    let differs = |(name, definition): &(&CompactString, &Value)| {
+        existing.get(name).is_some_and(|known| known != *definition)
     };
-    let rename = |(name, definition): (&String, &Value)| {
+    let rename = |(name, definition): (&CompactString, &Value)| {
         let mut names = (2_u64..).map(|number| format!("{name}_v{number}"));
         let is_free = |name: &String| match existing.get(name) {
             Some(known) => known == definition,
@@ -104,7 +98,7 @@ fn free_names(
 }
 
 /// Calls `visit` for all references.
-fn references(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
+fn references(value: &mut Value, visit: &mut impl FnMut(&mut CompactString)) {
     match value {
         Value::Object(map) => {
             for (key, value) in map {
@@ -121,7 +115,7 @@ fn references(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use kontiki_api::{
     Catalogue,
     catalogue::{ApiResource, GroupVersion, Subresource},
 };
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{Spec, base_path, schemas};
 
@@ -75,7 +75,7 @@ pub(super) fn build(catalogue: &Catalogue, only: Option<&GroupVersion>, spec: Sp
     Value::Object(paths)
 }
 
-fn insert_paths(row: &ApiResource, spec: Spec, paths: &mut Map<String, Value>) {
+fn insert_paths(row: &ApiResource, spec: Spec, paths: &mut Map) {
     let base = format!("/{}", base_path(&row.group_version()));
     let own = Endpoint::of_row(row, spec);
     let all = format!("{base}/{}", row.resource);
@@ -142,7 +142,7 @@ impl<'a> Endpoint<'a> {
         let mut parameters: Vec<Value> =
             in_path.iter().map(|name| self.path_parameter(name)).collect();
         parameters.push(self.query_parameter("pretty"));
-        item.insert("parameters".to_owned(), parameters.into());
+        item.insert("parameters", parameters.into());
         Value::Object(item)
     }
 
@@ -209,7 +209,7 @@ impl<'a> Endpoint<'a> {
             }
             Spec::V3 => {
                 let types: &[&str] = if patch { patch_types } else { &["application/json"] };
-                let content: Map<String, Value> = types
+                let content: Map = types
                     .iter()
                     .map(|media| ((*media).to_owned(), json!({"schema": schema})))
                     .collect();

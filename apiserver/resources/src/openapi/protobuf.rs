@@ -4,7 +4,7 @@
 //! supported. Field numbers are those of gnostic's `openapi.v2.Document`. What no client reads
 //! (responses, bodies, tags) is left out.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::protobuf::message::Message;
 

@@ -7,7 +7,7 @@ use kontiki_api::{
     catalogue::{ApiResource, GroupVersion},
     schema::{Field, ListType, Presence, Schema, Shape, Type},
 };
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use super::{Spec, custom, enums};
 
@@ -49,8 +49,8 @@ pub(super) fn list_name_of(row: &ApiResource) -> Option<String> {
 }
 
 /// The components that custom resources refer to.
-pub(super) fn shared() -> &'static Map<String, Value> {
-    static SHARED: OnceLock<Map<String, Value>> = OnceLock::new();
+pub(super) fn shared() -> &'static Map {
+    static SHARED: OnceLock<Map> = OnceLock::new();
     SHARED.get_or_init(|| {
         let mut all = kontiki_api::schema::components();
         let mut shared = Map::new();
@@ -68,12 +68,12 @@ pub(super) fn shared() -> &'static Map<String, Value> {
 
 /// The components that the resources of a group and version (or all) need, by name.
 pub(super) fn reachable(
-    components: &Map<String, Value>,
+    components: &Map,
     catalogue: &Catalogue,
     only: Option<&GroupVersion>,
     spec: Spec,
-) -> Map<String, Value> {
-    let mut found: Map<String, Value> = Map::new();
+) -> Map {
+    let mut found: Map = Map::new();
     let mut pending: Vec<String> =
         [STATUS, DELETE_OPTIONS, PATCH, LIST_META].map(str::to_owned).to_vec();
     let rows = catalogue
@@ -217,7 +217,7 @@ pub(super) fn group_version_kind(group: &str, version: &str, kind: &str) -> Valu
 fn add_extensions(property: &mut Value, field: &Field, default: bool) {
     let Some(map) = property.as_object_mut() else { return };
     if let Some(reference) = map.shift_remove("$ref") {
-        map.insert("allOf".to_owned(), json!([{ "$ref": reference }]));
+        map.insert("allOf", json!([{ "$ref": reference }]));
     }
     let zero = match field.shape {
         Shape::Struct(_) => Some(json!({})),
@@ -227,7 +227,7 @@ fn add_extensions(property: &mut Value, field: &Field, default: bool) {
         _ => None,
     };
     if let Some(zero) = zero.filter(|_| default) {
-        map.insert("default".to_owned(), zero);
+        map.insert("default", zero);
     }
     let semantics = &field.semantics;
     if let Some(list_type) = semantics.list_type {
@@ -236,14 +236,14 @@ fn add_extensions(property: &mut Value, field: &Field, default: bool) {
             ListType::Set => "set",
             ListType::Map => "map",
         };
-        map.insert("x-kubernetes-list-type".to_owned(), word.into());
+        map.insert("x-kubernetes-list-type", word.into());
     }
     if !semantics.map_keys.is_empty() {
-        map.insert("x-kubernetes-list-map-keys".to_owned(), semantics.map_keys.clone().into());
+        map.insert("x-kubernetes-list-map-keys", semantics.map_keys.clone().into());
     }
     if semantics.atomic_map || semantics.granular_map {
         let word = if semantics.atomic_map { "atomic" } else { "granular" };
-        map.insert("x-kubernetes-map-type".to_owned(), word.into());
+        map.insert("x-kubernetes-map-type", word.into());
     }
     let mut strategy = Vec::new();
     if semantics.replace {
@@ -256,10 +256,10 @@ fn add_extensions(property: &mut Value, field: &Field, default: bool) {
         strategy.push("retainKeys");
     }
     if !strategy.is_empty() {
-        map.insert("x-kubernetes-patch-strategy".to_owned(), strategy.join(",").into());
+        map.insert("x-kubernetes-patch-strategy", strategy.join(",").into());
     }
     if let Some(key) = &semantics.merge_key {
-        map.insert("x-kubernetes-patch-merge-key".to_owned(), key.as_str().into());
+        map.insert("x-kubernetes-patch-merge-key", key.as_str().into());
     }
 }
 
@@ -283,17 +283,17 @@ pub(super) fn convert_to_v2(value: &mut Value) {
     match value {
         Value::Object(map) => {
             if let Some(inner) = map.shift_remove("allOf") {
-                map.insert("$ref".to_owned(), inner[0]["$ref"].clone());
+                map.insert("$ref", inner[0]["$ref"].clone());
                 map.shift_remove("default");
             }
             if map.get("oneOf").is_some_and(Value::is_array) {
                 map.shift_remove("oneOf");
-                map.insert("type".to_owned(), "string".into());
+                map.insert("type", "string".into());
             }
             if let Some(Value::String(reference)) = map.get_mut("$ref")
                 && let Some(name) = reference.strip_prefix(REFERENCE)
             {
-                *reference = format!("#/definitions/{name}");
+                *reference = format!("#/definitions/{name}").into();
             }
             for (key, value) in map {
                 match value {

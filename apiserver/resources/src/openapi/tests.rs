@@ -1,4 +1,4 @@
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 
@@ -125,7 +125,7 @@ fn every_resource_has_a_schema_and_paths() {
             let schema = &schemas[&name];
             let kinds = schema["x-kubernetes-group-version-kind"].as_array().expect(&name);
             let own =
-                serde_json::json!({"group": row.group, "version": row.version, "kind": row.kind});
+                kontiki_json::json!({"group": row.group, "version": row.version, "kind": row.kind});
             assert!(kinds.contains(&own), "{name} does not say that it is {own}");
             let required = schema["required"].as_array().into_iter().flatten();
             assert!(!required.into_iter().any(|field| field == "metadata"), "{name}");

@@ -1,7 +1,7 @@
 //! Endpoints.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Printer, age_of, column, join_first};
 

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Printer, age, column, wide};
 use crate::conversion;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Printer, age_of, column, join_first};
 use crate::conversion;
@@ -73,7 +73,7 @@ fn metric_text(metric: &Value, current: &Value) -> String {
     let (target, now) = (&metric[field]["target"], &current[field]["current"]);
     let quantity = |value: &Value| match value {
         Value::Null => None,
-        Value::String(text) => Some(text.clone()),
+        Value::String(text) => Some(text.to_string()),
         other => Some(other.to_string()),
     };
     let unknown = || "<unknown>".to_owned();

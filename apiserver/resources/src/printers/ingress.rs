@@ -1,7 +1,7 @@
 //! Ingresses and their classes.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Printer, age_of, column, join_first};
 

@@ -9,7 +9,7 @@ pub(super) const RESOURCE_QUOTA: Printer = Printer {
     cells: |quota, now| {
         let status = &quota["status"];
         let (mut requests, mut limits) = (Vec::new(), Vec::new());
-        let mut names: Vec<&String> =
+        let mut names: Vec<_> =
             status["hard"].as_object().into_iter().flatten().map(|(k, _)| k).collect();
         names.sort();
         for name in names {

@@ -1,7 +1,7 @@
 //! Resource usage of nodes and pods, with metrics-server's columns.
 
 use kontiki_api::{meta, quantity::Quantity};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Column, Printer, column, text_or};
 

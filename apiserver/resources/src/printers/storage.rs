@@ -1,7 +1,7 @@
 //! StorageClasses, VolumeAttributesClasses, VolumeAttachments and CSI kinds.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Column, Printer, age_of, column, number, text_or};
 

@@ -4,7 +4,7 @@ use kontiki_api::{
     k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
     selector::Selector,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The names and images of the containers.
 pub(super) fn containers(spec: &Value) -> [Value; 2] {
@@ -23,7 +23,7 @@ pub(super) fn selector(selector: &Value) -> Value {
     let typed: LabelSelector = LabelSelector {
         match_labels: selector["matchLabels"].as_object().map(|labels| {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            labels.iter().map(|(key, value)| (key.clone(), text(value))).collect()
+            labels.iter().map(|(key, value)| (key.to_string(), text(value))).collect()
         }),
         match_expressions: selector["matchExpressions"]
             .as_array()

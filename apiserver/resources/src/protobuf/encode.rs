@@ -6,7 +6,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::duration;
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{Error, Field, MAGIC, MESSAGES, Shape, Type, message::Message, message_name};
 
@@ -135,7 +135,7 @@ fn encode_field(out: &mut Message, field: &Field, value: &Value) -> Result<(), E
     }
 }
 
-fn encode_map(out: &mut Message, field: &Field, entries: &Map<String, Value>) -> Result<(), Error> {
+fn encode_map(out: &mut Message, field: &Field, entries: &Map) -> Result<(), Error> {
     for (key, value) in entries {
         let mut entry = Message::default();
         entry.bytes(1, key.as_bytes());
@@ -220,7 +220,7 @@ fn encode_int_or_string(value: &Value) -> Message {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::{super::to_json, *};
 

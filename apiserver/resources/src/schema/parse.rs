@@ -6,8 +6,8 @@ use std::{
 };
 
 use kontiki_api::schema::unknown_field;
+use kontiki_json::{Map, Value};
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value};
 
 /// A value, and errors about its duplicate fields.
 pub(super) struct Parsed {
@@ -17,6 +17,9 @@ pub(super) struct Parsed {
 
 /// Parses a JSON document.
 pub(super) fn parse(body: &[u8]) -> Result<Parsed, String> {
+    if let Some(value) = Value::parse_regular(body) {
+        return Ok(Parsed { value, duplicates: Vec::new() });
+    }
     let (mut path, mut duplicates) = (String::with_capacity(128), Vec::new());
     let mut deserializer = serde_json::Deserializer::from_slice(body);
     let seed = ValueVisitor { path: &mut path, duplicates: &mut duplicates };

@@ -5,7 +5,7 @@
 //! and ReplicaSets literally, and may lead while both releases run. A template that they wrote
 //! therefore keeps its form until its meaning changes; otherwise a rollout would start.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{GroupVersionKind, conform_stored};
 

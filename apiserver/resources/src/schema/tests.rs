@@ -249,11 +249,11 @@ unmarshal errors:\n  line 3: key \"a\" already set in map, unknown field \
 
 #[test]
 fn patched_values_are_validated() {
-    let patch = serde_json::json!({"spec": {"foo": 1}});
+    let patch = kontiki_json::json!({"spec": {"foo": 1}});
     let strict = conform_patched(POD, patch.clone(), &patch, &[], FieldValidation::Strict);
     let message = strict.expect_err("unknown field").message;
     assert_eq!(message, r#"strict decoding error: unknown field "spec.foo""#);
-    let patch = serde_json::json!({"spec": {"nodeName": 1}});
+    let patch = kontiki_json::json!({"spec": {"nodeName": 1}});
     let wrong = conform_patched(POD, patch.clone(), &patch, &[], FieldValidation::Warn);
     assert_eq!(wrong.expect_err("wrong type").code, 422);
 }

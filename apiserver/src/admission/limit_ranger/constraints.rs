@@ -4,7 +4,7 @@ use kontiki_api::{
     quantity::Quantity,
     quota::{ComputeResources, ResourceList},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{parsed, quantities};
 

@@ -4,7 +4,7 @@ use kontiki_api::{
     Status,
     local_volumes::{FINALIZER, NODE_LABEL, READY_ANNOTATION},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Attributes, Operation};
 
@@ -61,7 +61,7 @@ fn rest_of_volume(volume: &Value) -> Value {
     for list in ["annotations", "finalizers"] {
         let list = &mut volume["metadata"][list];
         if list.as_array().is_some_and(Vec::is_empty)
-            || list.as_object().is_some_and(serde_json::Map::is_empty)
+            || list.as_object().is_some_and(kontiki_json::Map::is_empty)
         {
             *list = Value::Null;
         }
@@ -80,7 +80,7 @@ fn without_bookkeeping(object: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

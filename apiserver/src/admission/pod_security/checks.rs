@@ -1,7 +1,7 @@
 //! The checks of the levels: one row for each check and range of versions, in upstream's order, so
 //! that messages are the same.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     baseline,

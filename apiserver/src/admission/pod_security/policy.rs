@@ -3,7 +3,7 @@
 use std::{cmp::Ordering, fmt};
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// A level, from the least to the most restricted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

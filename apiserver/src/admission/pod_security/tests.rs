@@ -3,7 +3,7 @@
     reason = "tables of literals read better without borrows"
 )]
 
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 

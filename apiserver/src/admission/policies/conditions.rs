@@ -3,7 +3,7 @@
 use k8s_openapi::api::admissionregistration::v1::{
     MatchCondition, MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{evaluation, expressions::Expressions};
 use crate::admission::review::Review;

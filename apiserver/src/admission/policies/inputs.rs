@@ -6,8 +6,8 @@ use std::{
 };
 
 use kontiki_cel::{Access, Authorizer, CALL_COST_MAX, Error, Outcome, Resource, Value, Variables};
+use kontiki_json::Value as Json;
 use kontiki_resources::expressions::VARIABLES;
-use serde_json::Value as Json;
 
 use super::expressions::Expression;
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     access::Access,

@@ -8,7 +8,7 @@ use kontiki_api::{
     schema::Schema,
     status::Cause,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     compiled::{Binding, Policy},

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef};
 use kontiki_api::{managed_fields::Convert, selector::Selector};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::cache::{Caches, Resource, object::Object};
 

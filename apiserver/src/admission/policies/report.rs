@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use kontiki_api::{Status, status::Cause};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     compiled::{Binding, Definition, Policy},

@@ -8,8 +8,8 @@ use kontiki_api::{
     patch::JsonPatch,
     status::{Cause, Details},
 };
+use kontiki_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::metrics::Phase;
 
@@ -137,7 +137,7 @@ fn read_patch(text: &str) -> Result<Option<(JsonPatch, Value)>, String> {
         format!("received undecodable patch in webhook response: {error}")
     };
     let bytes = STANDARD.decode(text).map_err(|error| undecodable(&error))?;
-    let operations: Value = serde_json::from_slice(&bytes).map_err(|error| undecodable(&error))?;
+    let operations = Value::parse(&bytes).map_err(|error| undecodable(&error))?;
     if operations.as_array().is_some_and(Vec::is_empty) || operations.is_null() {
         return Ok(None);
     }
@@ -181,7 +181,7 @@ fn read_details(details: OutcomeDetails) -> Details {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

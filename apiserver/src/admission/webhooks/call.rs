@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kontiki_api::names;
+use kontiki_json::Value;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::{
     answer::{self, Answer},

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{compiled::Webhook, metrics::Phase};
 use crate::admission::{match_resources::Request, review::Review};

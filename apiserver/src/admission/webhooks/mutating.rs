@@ -6,7 +6,7 @@
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
 use kontiki_api::Status;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     answer::Answer,

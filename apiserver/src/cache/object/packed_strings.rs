@@ -12,7 +12,7 @@ pub struct PackedStrings(Box<str>);
 impl PackedStrings {
     /// Packs strings.
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>) -> PackedStrings {
-        let mut packed = String::new();
+        let mut packed = String::with_capacity(128);
         for text in texts {
             match text.contains(SEPARATOR) {
                 true => packed.push_str(&text.replace(SEPARATOR, "")),
@@ -20,7 +20,7 @@ impl PackedStrings {
             }
             packed.push(SEPARATOR);
         }
-        PackedStrings(packed.into())
+        PackedStrings(packed.as_str().into())
     }
 
     /// All strings.

@@ -1,7 +1,7 @@
 //! The errors are those of a real kube-apiserver for the same answers.
 
 use kontiki_api::patch;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 

@@ -1,6 +1,6 @@
+use kontiki_json::json;
 use kontiki_raft::types::{Put, WatchEvent, WatchEventKind};
 use parking_lot::Mutex;
-use serde_json::json;
 
 use super::*;
 use crate::storage::envelope;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use kontiki_access::request_info::RequestInfo;
 use kontiki_api::Status;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     dial::{DialTarget, Location, Security},
@@ -141,7 +141,7 @@ fn port_name(asked: ProxyName<'_>, service: &Value) -> Result<String, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use kontiki_json::json;
 
     fn shown(target: Result<DialTarget, Status>) -> String {
         match target {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
 use kontiki_api::{Status, duration, resource_usage::CPU_WINDOW_HEADER};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     kubelets,
@@ -65,7 +65,7 @@ async fn summary(state: &ServerState, node: &str) -> Result<(Option<Duration>, S
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

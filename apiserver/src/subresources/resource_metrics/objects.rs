@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use kontiki_api::{duration, meta, quantity::Quantity};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 use crate::{
     cache::object::Object,
@@ -64,7 +64,7 @@ fn metadata(object: &Object, now: Timestamp) -> Value {
     }
     if !object.labels.is_empty() {
         let labels = object.labels.iter().map(|(key, value)| (key.to_owned(), value.into()));
-        metadata["labels"] = Value::Object(labels.collect::<Map<String, Value>>());
+        metadata["labels"] = Value::Object(labels.collect::<Map>());
     }
     metadata
 }

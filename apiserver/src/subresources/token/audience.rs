@@ -2,7 +2,7 @@
 
 use kontiki_access::authz::Attributes;
 use kontiki_api::{Status, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{request_context::RequestContext, server_state::ServerState};
 
@@ -96,7 +96,7 @@ async fn driver(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{Stream, stream};
 use kontiki_api::catalogue::ApiResource;
+use kontiki_json::Value;
 use kontiki_resources::protobuf::{Error, encode, message::Message};
-use serde_json::Value;
 
 use super::{CHUNK_BYTES, Form, Objects};
 use crate::{

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
 use kontiki_resources::protobuf::encode;
-use serde_json::{Value, json};
 
 use crate::{
     cache::{
@@ -103,7 +103,7 @@ impl Encoder {
         if self.format.encoding != Encoding::Protobuf {
             return event::write_line(out, kind, object);
         }
-        let value: Option<Value> = serde_json::from_slice(object).ok();
+        let value = Value::parse(object).ok();
         let frame = value.and_then(|value| encode::watch_frame(kind, &value).ok());
         // Kinds without a protobuf message were refused with 406 before.
         out.extend_from_slice(&frame.unwrap_or_default());

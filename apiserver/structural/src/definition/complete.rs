@@ -1,7 +1,7 @@
 //! Every field that an alternative restricts is also declared outside of alternatives.
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::list;
 use crate::schema::entries;

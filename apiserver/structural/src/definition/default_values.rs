@@ -1,7 +1,7 @@
 //! Defaults are valid values of their schemas, without unknown fields.
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     metadata::{normalize_embedded, validate_embedded, validate_object},

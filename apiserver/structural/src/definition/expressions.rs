@@ -4,7 +4,7 @@
 
 use kontiki_api::field::{Error, Errors, Path};
 use kontiki_cel::Declared;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{list, text};
 use crate::{

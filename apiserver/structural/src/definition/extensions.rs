@@ -1,7 +1,7 @@
 //! Kubernetes' extensions of a schema: list types, map types and rules.
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{list, text};
 use crate::validations::{RULES, field_path};

@@ -1,7 +1,7 @@
 //! The keywords of a schema and of all schemas in it.
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{extensions, is_set, list, text};
 use crate::schema::entries;
@@ -35,7 +35,7 @@ fn visit(schema: &Value, context: &Context, is_root: bool, path: &Path, errors: 
     let is_object = is_root || schema["x-kubernetes-embedded-resource"] == true;
     for (name, property) in entries(&schema["properties"]) {
         let mut inner = context.clone();
-        if is_object && matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
+        if is_object && matches!(name, "apiVersion" | "kind" | "metadata") {
             inner.is_meta = true;
             if is_root {
                 inner.forbids_defaults = Some(format!("in top-level {name}"));

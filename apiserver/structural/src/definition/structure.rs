@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{is_set, list, text};
 use crate::schema::entries;
@@ -161,9 +161,9 @@ fn validate_meta_fields(schema: &Value, level: Level, path: &Path, errors: &mut 
 
 /// Whether the schema of the metadata restricts nothing but names.
 fn names_only(metadata: &Value) -> bool {
-    let is_name = |(name, _): (&String, _)| matches!(name.as_str(), "name" | "generateName");
+    let is_name = |(name, _): (&str, _)| matches!(name, "name" | "generateName");
     entries(metadata).all(|(field, _)| {
-        matches!(field.as_str(), "type" | "properties" | "default") || !is_set(metadata, field)
+        matches!(field, "type" | "properties" | "default") || !is_set(metadata, field)
     }) && entries(&metadata["properties"]).all(is_name)
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::OnceLock;
 
+use kontiki_json::Value;
 use regex::Regex;
-use serde_json::Value;
 
 use super::{Format, Schema, Type};
 

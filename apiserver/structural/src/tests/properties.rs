@@ -1,8 +1,8 @@
 //! Properties of pruning, defaulting and validation, for schemas and objects from a fixed seed.
 
 use kontiki_api::field::Path;
+use kontiki_json::{Map, Value, json};
 use proptest::{prelude::*, test_runner::TestRunner};
-use serde_json::{Map, Value, json};
 
 use crate::{Schema, Source, normalize, validate, validate_update};
 
@@ -10,7 +10,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 fn object(entries: Vec<(usize, Value)>) -> Value {
     let named = entries.into_iter().map(|(name, value)| (NAMES[name].to_owned(), value));
-    Value::Object(named.collect::<Map<_, _>>())
+    Value::Object(named.collect::<Map>())
 }
 
 fn schemas() -> impl Strategy<Value = Value> {

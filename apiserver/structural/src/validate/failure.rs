@@ -1,7 +1,7 @@
 //! What is wrong with a value, in upstream's words.
 
 use kontiki_api::field::{Error, Path};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::at::At;
 
@@ -98,7 +98,7 @@ impl Failure {
     pub(super) fn not_supported(at: &At<'_>, value: &Value, supported: &[Value]) -> Failure {
         let field = at.to_string();
         let names = supported.iter().map(|value| match value {
-            Value::String(text) => text.clone(),
+            Value::String(text) => text.to_string(),
             other => other.to_string(),
         });
         let message = format!("{field} in body should be one of {supported:?}");

@@ -11,7 +11,7 @@ pub(super) enum Number {
     Float(f64),
 }
 
-pub(super) fn read(number: &serde_json::Number) -> Number {
+pub(super) fn read(number: &kontiki_json::Number) -> Number {
     match number.as_i64() {
         Some(integer) => Number::Integer(integer),
         None => Number::Float(number.as_f64().unwrap_or_default()),

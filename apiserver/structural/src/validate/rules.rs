@@ -1,6 +1,6 @@
 //! Checks of single rules.
 
-use serde_json::{Map, Number, Value};
+use kontiki_json::{Map, Number, Value};
 
 use super::{
     failure::{Failure, Outcome},
@@ -116,13 +116,8 @@ impl Rules {
         }
     }
 
-    pub(super) fn check_required(
-        &self,
-        map: &Map<String, Value>,
-        at: &At<'_>,
-        outcome: &mut Outcome,
-    ) {
-        for name in self.required.iter().filter(|name| !map.contains_key(&***name)) {
+    pub(super) fn check_required(&self, map: &Map, at: &At<'_>, outcome: &mut Outcome) {
+        for name in self.required.iter().filter(|name| !map.contains_key(name)) {
             outcome.fail(|| Failure::required(&at.field(name)));
         }
     }

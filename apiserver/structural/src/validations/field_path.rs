@@ -1,6 +1,6 @@
 //! Paths such as `.spec.labels['a.b']`, by which a rule names the field that its errors are about.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 /// The path as errors show it, if it leads to a field of the schema; `None` if it is empty.
 pub(crate) fn field_path(path: &str, schema: &Value) -> Result<Option<String>, &'static str> {
@@ -71,7 +71,7 @@ fn unescape(character: char) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::unchanged::Old;
 

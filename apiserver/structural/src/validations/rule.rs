@@ -2,7 +2,7 @@
 
 use kontiki_api::field::{Error, Path};
 use kontiki_cel::{Declared, Environment, Expression, Program, Type};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::field_path;
 

@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use kontiki_api::field::{Error, Errors, Path};
 use kontiki_cel::{self as cel, CALL_COST_MAX};
-use serde_json::{Map, Value};
+use kontiki_json::{Map, Value};
 
 use super::{
     Validations,
@@ -62,7 +62,7 @@ impl<'a> Run<'a> {
     fn fields(
         &mut self,
         own: &Validations,
-        map: &Map<String, Value>,
+        map: &Map,
         old: Option<Old<'_>>,
         ratchet: Ratchet<'_>,
         at: &At<'_>,

@@ -19,13 +19,13 @@ use kontiki_apiserver::{
     streams::{spdy, websocket},
     verbs::negotiation,
 };
+use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
 use kontiki_resources::{
     kinds, protobuf,
     schema::{self, FieldValidation, GroupVersionKind},
     strategy::Context,
 };
-use serde_json::{Value, json};
 
 use super::{Target, generator::Generator};
 

@@ -5,8 +5,8 @@
 
 use kontiki_api::field::Path;
 use kontiki_cel::{CALL_COST_MAX, Declared, Environment, Error, Expression, Value as Read};
+use kontiki_json::{Map, Value, json};
 use kontiki_structural::{self as structural, Schema, Source, Validations, definition};
-use serde_json::{Map, Value, json};
 
 use super::{Target, generator::Generator};
 
@@ -95,8 +95,7 @@ fn known_object(generator: &mut Generator) -> Value {
     let size = if generator.once_in(4) { 3_000 } else { generator.below(12) };
     let text = generator.word().repeat(size);
     let list: Vec<String> = (0..size).map(|_| generator.word()).collect();
-    let map: Map<_, _> =
-        list.iter().map(|word| (word.clone(), generator.below(9).into())).collect();
+    let map: Map = list.iter().map(|word| (word.clone(), generator.below(9).into())).collect();
     json!({"text": text, "number": generator.number(), "list": list, "map": map, "in": "80%"})
 }
 

@@ -1,7 +1,7 @@
 //! Generates input from a seed.
 
 use kontiki_api::schema::{Schema, Shape, TypeId};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 /// Deterministic generator.
 pub(crate) struct Generator(u64);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use kontiki_base::tls::{self, Roots};
-use serde_json::json;
+use kontiki_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -140,7 +140,7 @@ async fn oversized_and_deep_bodies_are_refused() {
     let one = format!("{CONFIG_MAPS}/a");
     let applied = format!("{one}?fieldManager=x");
     let json_patch = "application/json-patch+json";
-    let text = |value: &[serde_json::Value]| serde_json::to_string(value).unwrap();
+    let text = |value: &[kontiki_json::Value]| serde_json::to_string(value).unwrap();
     let table: Vec<(Method, &str, &str, String, &str)> = vec![
         (Method::POST, CONFIG_MAPS, "application/json", deep.clone(), "400 BadRequest"),
         (Method::POST, CONFIG_MAPS, "application/json", lists, "400 BadRequest"),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Declared, Shape, escape::escape};
 use crate::types::{Object, Type};
@@ -93,7 +93,7 @@ fn object(
 }
 
 /// Adds the fields that every resource has to a schema that does not mention them.
-fn complete(properties: &mut serde_json::Map<String, Value>) {
+fn complete(properties: &mut kontiki_json::Map) {
     let metadata = properties.get("metadata").filter(|metadata| kind(metadata) == "object");
     let names = |metadata: &Value| {
         ["name", "generateName"].iter().all(|name| kind(&metadata["properties"][name]) == "string")

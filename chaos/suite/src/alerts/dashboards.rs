@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, time::UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use kontiki_chaos::prometheus::Prometheus;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::rules::with_short_ranges;
 use crate::history::Seconds;
@@ -101,7 +101,7 @@ pub(super) fn check(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use kontiki_base::{
 };
 use kontiki_chaos::cluster::API_PORT;
 use kontiki_client::{Client, ConnectOptions, ServerList};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::trial::{Fault, Trial, with_manifest};
 use crate::testbed::{DATA_DIR, Testbed, bounded};

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use anyhow::{Context, Result};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// Seconds between scrapes, evaluations, and the steps of subqueries.
 pub(super) const INTERVAL_SECONDS: u32 = 5;
@@ -27,7 +27,7 @@ impl Rules {
                 let mut content: Value = serde_saphyr::from_str(&fs::read_to_string(file)?)?;
                 let path = if content["spec"].is_object() { "/spec/groups" } else { "/groups" };
                 let groups = content.pointer_mut(path).context("it has no `groups`")?;
-                Ok(serde_json::from_value(groups.take())?)
+                Ok(kontiki_json::from_value(groups.take())?)
             };
             groups.extend(read().with_context(|| format!("read the rules in {}", file.display()))?);
         }

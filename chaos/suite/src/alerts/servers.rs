@@ -7,8 +7,8 @@ use anyhow::Result;
 use futures::future::join_all;
 use http::Method;
 use kontiki_chaos::lab::{Cut, Signal};
+use kontiki_json::json;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fstatvfs, openat};
-use serde_json::json;
 
 use super::trial::{Fault, Trial};
 use crate::testbed::{

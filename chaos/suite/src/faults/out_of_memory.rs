@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use http::Method;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{Fault, Injection, Scope, Target};
 use crate::testbed::bounded;

@@ -35,7 +35,7 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
 
 pub(super) fn revision(testbed: &Testbed, server: &str, backup: &str) -> Result<u64> {
     let status = testbed.kontiki(server, &["snapshot", "status", backup, "-o", "json"])?;
-    serde_json::from_str::<serde_json::Value>(&status)?["revision"]
+    serde_json::from_str::<kontiki_json::Value>(&status)?["revision"]
         .as_u64()
         .context("a backup without a revision")
 }

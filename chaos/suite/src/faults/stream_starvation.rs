@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use http::Method;
-use serde_json::json;
+use kontiki_json::json;
 use tokio::time::timeout;
 
 use super::{Fault, Injection, Scope, Target, compaction};

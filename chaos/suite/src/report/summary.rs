@@ -102,7 +102,7 @@ impl fmt::Display for Summary {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
     use crate::{
@@ -133,7 +133,7 @@ mod tests {
              2 of 3 runs passed\n"
         );
         assert_eq!(
-            serde_json::to_value(&summary).unwrap()["faults"]["kill"],
+            kontiki_json::to_value(&summary).unwrap()["faults"]["kill"],
             json!({ "injected": 3, "recovery": { "count": 2, "p50": 1.0, "p99": 3.0, "max": 3.0 } })
         );
     }

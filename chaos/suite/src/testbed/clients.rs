@@ -8,8 +8,8 @@ use http::Method;
 use kontiki_base::tls::{Identity, Roots};
 use kontiki_chaos::cluster::API_PORT;
 use kontiki_client::{Client, ConnectOptions, ServerList, client::Reply};
+use kontiki_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 
 use super::{DATA_DIR, Testbed};
 
@@ -90,7 +90,7 @@ impl Testbed {
     }
 
     pub(crate) async fn list(&self, server: &str, path: &str) -> Result<Vec<Value>> {
-        Ok(serde_json::from_value(self.get_json(server, path).await?["items"].take())?)
+        Ok(kontiki_json::from_value(self.get_json(server, path).await?["items"].take())?)
     }
 
     pub(crate) async fn send(

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use http::Method;
+use kontiki_json::{Value, json};
 use rand::Rng;
-use serde_json::{Value, json};
 
 use super::{NAMESPACE, Workload, observers::is_ready};
 use crate::testbed::Testbed;

@@ -6,7 +6,7 @@
 use anyhow::Result;
 use futures::future::join_all;
 use http::Method;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{NAMESPACE, Workload, list, observers::is_ready, text};
 use crate::{history::Budget, testbed::Testbed};

@@ -4,7 +4,7 @@ use anyhow::Result;
 use http::Method;
 use http_body_util::BodyExt;
 use kontiki_client::{Error, client::escape};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::watchers::{End, Session};
 use crate::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use kontiki_api::quantity::Quantity;
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::time::timeout;
 
 use super::{NAMESPACE, Workload, text};

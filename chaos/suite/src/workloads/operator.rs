@@ -3,8 +3,8 @@
 
 use anyhow::{Result, ensure};
 use http::Method;
+use kontiki_json::{Value, json};
 use rand::seq::IndexedRandom;
-use serde_json::{Value, json};
 
 use super::{NAMESPACE, Workload, list, text};
 use crate::{history::Owners, testbed::Testbed};

@@ -3,8 +3,8 @@
 //! The clients of all servers send at the same moments, so that they ask for the same free ports.
 
 use http::Method;
+use kontiki_json::{Value, json};
 use rand::Rng;
-use serde_json::{Value, json};
 
 use super::{NAMESPACE, Workload};
 

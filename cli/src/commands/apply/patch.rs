@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 
 use kontiki_api::schema::{Field, Schema, Semantics, Shape, TypeId};
-use serde_json::{Map, Value, json};
+use kontiki_json::{Map, Value, json};
 
 const DIRECTIVE: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
@@ -48,13 +48,7 @@ struct Differ<'a> {
 
 impl Differ<'_> {
     /// The patch between two maps; with `retain`, it lists the remaining keys.
-    fn map(
-        &self,
-        shape: Option<&Shape>,
-        retain: bool,
-        from: &Map<String, Value>,
-        to: &Map<String, Value>,
-    ) -> Map<String, Value> {
+    fn map(&self, shape: Option<&Shape>, retain: bool, from: &Map, to: &Map) -> Map {
         let mut patch = Map::new();
         for (name, modified) in to {
             let (shape, semantics) = field(self.schema, shape, name);
@@ -80,12 +74,12 @@ impl Differ<'_> {
                 _ => {}
             }
         }
-        let gone = || from.iter().filter(|(name, _)| !to.contains_key(*name));
+        let gone = || from.iter().filter(|(name, _)| !to.contains_key(name));
         if self.part == Part::Deletions {
             patch.extend(gone().map(|(name, _)| (name.clone(), Value::Null)));
         }
         if retain && (!patch.is_empty() || gone().any(|(_, value)| !value.is_null())) {
-            let mut kept: Vec<&String> =
+            let mut kept: Vec<_> =
                 to.iter().filter(|(_, value)| !value.is_null()).map(|(name, _)| name).collect();
             kept.sort();
             if !kept.is_empty() {
@@ -98,7 +92,7 @@ impl Differ<'_> {
     /// Adds the patch of a list with the merge strategy.
     fn list(
         &self,
-        patch: &mut Map<String, Value>,
+        patch: &mut Map,
         name: &str,
         (shape, semantics): (Option<&Shape>, Option<&Semantics>),
         from: &[Value],
@@ -175,7 +169,7 @@ impl Differ<'_> {
     }
 
     /// Adds the patch of a list of scalars with the merge strategy, such as finalizers.
-    fn primitives(&self, patch: &mut Map<String, Value>, name: &str, from: &[Value], to: &[Value]) {
+    fn primitives(&self, patch: &mut Map, name: &str, from: &[Value], to: &[Value]) {
         let without = |list: &[Value], other: &[Value]| -> Vec<Value> {
             list.iter().filter(|value| !other.contains(value)).cloned().collect()
         };
@@ -205,7 +199,7 @@ fn field<'a>(
 /// The items sorted by their keys; of equal ones the last comes first.
 fn sorted<'a>(key: &str, items: &'a [Value]) -> Vec<(String, &'a Value)> {
     let text = |item: &Value| match &item[key] {
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         other => other.to_string(),
     };
     let mut sorted: Vec<_> =
@@ -224,12 +218,7 @@ fn same_order(key: &str, from: &[Value], to: &[Value]) -> bool {
 }
 
 /// Adds the changes to the deletions.
-fn merge(
-    schema: &Schema,
-    shape: Option<&Shape>,
-    patch: &mut Map<String, Value>,
-    changes: Map<String, Value>,
-) {
+fn merge(schema: &Schema, shape: Option<&Shape>, patch: &mut Map, changes: Map) {
     for (name, change) in changes {
         let (shape, semantics) = field(schema, shape, &name);
         let key =

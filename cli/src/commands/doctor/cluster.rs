@@ -14,7 +14,7 @@ use kontiki_client::{
     Body, Client, ConnectOptions, Error, ServerList,
     client::{escape, segment},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     Site, members, objects,
@@ -175,7 +175,7 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     async fn statuses(&self) -> Result<MemberStatusList> {
-        Ok(serde_json::from_value(self.session.get(MEMBER_STATUS_PATH, Accept::Json).await?)?)
+        Ok(kontiki_json::from_value(self.session.get(MEMBER_STATUS_PATH, Accept::Json).await?)?)
     }
 
     async fn members(&self) -> Result<Vec<Finding>> {

@@ -8,8 +8,8 @@ use std::{
 
 use anyhow::{Context, Result};
 use clap::{Args, Command, FromArgMatches, ValueEnum};
+use kontiki_json::Value;
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
 
 use crate::{
     config::{self, AgentSettings, Common, DATA_DIR, Server, ServerSettings},
@@ -125,7 +125,7 @@ where
     let given = given.map_err(|error| anyhow::anyhow!("{}", error.kind()));
     let settings: T =
         config::read_layers(file, &given.context("cannot read the flags or variables")?)?;
-    Ok((serde_json::to_value(&settings)?, settings))
+    Ok((kontiki_json::to_value(&settings)?, settings))
 }
 
 impl Process {

@@ -121,7 +121,7 @@ pub(super) fn clock(server: &str, skew: i64) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::{super::report::lines, *};
 
@@ -140,7 +140,7 @@ mod tests {
             status
         };
         let members: Vec<_> = ('a'..).zip(roles.split(' ')).map(member).collect();
-        serde_json::from_value(json!({"clusterVersion": 1, "members": members})).unwrap()
+        kontiki_json::from_value(json!({"clusterVersion": 1, "members": members})).unwrap()
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use kontiki_api::{local_volumes::SELECTED_NODE, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{members::SKEW_MAX, report::Finding};
 use crate::explanation::{condition, count, is_true, items, some_of, text};

@@ -40,7 +40,7 @@ fn line(status: &MemberStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
@@ -61,7 +61,7 @@ mod tests {
         down["reachable"] = json!(false);
         down["problem"] = json!("no answer within 2s");
         let list = json!({"clusterVersion": 1, "members": [up, down]});
-        let lines = table(&serde_json::from_value(list).unwrap());
+        let lines = table(&kontiki_json::from_value(list).unwrap());
         assert_eq!(lines[1].join(" "), "a 1 leader yes 0 8 2 1.5 MB 0.1.0");
         assert_eq!(lines[2].join(" "), "b 1 voter no - - - - -");
     }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_api::meta;
 use kontiki_client::Error;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     commands::apply::{self, Written},

@@ -6,8 +6,8 @@ use kontiki_client::{
     Error,
     client::{escape, segment},
 };
+use kontiki_json::{Value, json};
 use kontiki_scheduler::{pod::DEFAULT_SCHEDULER, simulation::Simulation};
-use serde_json::{Value, json};
 
 use super::{
     dry_run::{self, Earlier, Planned},
@@ -151,9 +151,9 @@ impl Cluster<'_> {
     }
 
     async fn place(&self, request: &Request) -> anyhow::Result<Vec<Placement>> {
-        let body = serde_json::to_value(request)?;
+        let body = kontiki_json::to_value(request)?;
         match self.session.send(Method::POST, placement::PATH, "application/json", &body).await {
-            Ok(placements) => Ok(serde_json::from_value(placements)?),
+            Ok(placements) => Ok(kontiki_json::from_value(placements)?),
             Err(Error::Api { code: 404 | 405, .. }) => {
                 anyhow::bail!("the server is of an earlier release")
             }

@@ -7,7 +7,7 @@ use kontiki_api::{
     meta,
     quota::{self, Evaluator},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::explanation::count;
 

@@ -1,8 +1,8 @@
 //! A plan as it is printed: an entry for each object, and a summary.
 
 use kontiki_api::meta;
+use kontiki_json::Value;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::dry_run::Planned;
 use crate::{

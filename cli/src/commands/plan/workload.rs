@@ -4,7 +4,7 @@ use kontiki_api::{
     int_or_string::{self, Rounding},
     meta,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::explanation::{
     items,

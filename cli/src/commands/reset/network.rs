@@ -4,11 +4,11 @@ use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result};
 use ipnet::IpNet;
+use kontiki_json::Value;
 use kontiki_netproxy::{
     command::{self, Error},
     routes::{self, Device, Routes},
 };
-use serde_json::Value;
 
 use super::{
     iptables,

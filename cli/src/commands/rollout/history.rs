@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{DeploymentArguments, replica_sets, template};
 use crate::render::{columns, tree};

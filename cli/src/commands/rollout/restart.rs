@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use jiff::Timestamp;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::DeploymentArguments;
 

@@ -4,7 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{Deployment, DeploymentArguments};
 use crate::{config::parse_duration, session::Accept};
@@ -130,7 +130,7 @@ fn progress(object: &Value) -> Progress {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{DeploymentArguments, replica_sets, revision, template};
 

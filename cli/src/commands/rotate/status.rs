@@ -34,8 +34,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
     let session = arguments.connection.open()?;
     let overview = overview(&session).await?;
     let text = match arguments.output {
-        Some(Format::Json) => format!("{:#}\n", serde_json::to_value(&overview)?),
-        Some(Format::Yaml) => yaml(&serde_json::to_value(&overview)?)?,
+        Some(Format::Json) => format!("{:#}\n", kontiki_json::to_value(&overview)?),
+        Some(Format::Yaml) => yaml(&kontiki_json::to_value(&overview)?)?,
         None => format!("{}\n{}", columns(&keys(&overview)), columns(&hosts(&overview))),
     };
     session.output.data(&text)
@@ -98,7 +98,7 @@ fn hosts(overview: &Overview) -> Vec<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 
@@ -116,7 +116,7 @@ mod tests {
                 {"name": "w1", "server": false, "state": "behind", "reason": "its Node is not ready"},
             ],
         });
-        let overview: Overview = serde_json::from_value(overview).unwrap();
+        let overview: Overview = kontiki_json::from_value(overview).unwrap();
         expect![[r#"
             KEY                ID             EXPIRES                STATE
             cluster CA         0b0b0b0b0b0b   2036-07-18T13:20:00Z   in use

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use kontiki_grpc::BACKUPS_PATH;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::{
     commands::get::yaml,

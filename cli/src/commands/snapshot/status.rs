@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use kontiki_json::{Value, json};
 use kontiki_raft::backup::{self, Inspection};
-use serde_json::{Value, json};
 
 use super::SECRETS;
 use crate::{commands::get::yaml, output::Output, render::columns};

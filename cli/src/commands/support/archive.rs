@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow};
 use flate2::{Compression, write::GzEncoder};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::redact::Redactor;
 

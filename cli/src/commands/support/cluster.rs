@@ -4,7 +4,7 @@ use anyhow::Result;
 use http::Method;
 use kontiki_api::meta;
 use kontiki_client::client::{escape, segment};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     archive::{Archive, FILE_BYTES_MAX},

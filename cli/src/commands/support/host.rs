@@ -75,7 +75,7 @@ pub(super) async fn collect(
     redact::settings(&mut settings);
     archive.add_json("host/settings.json", Ok(settings))?;
     if let Some(state) = &host.state {
-        archive.add_json("host/cluster.json", Ok(serde_json::to_value(state)?))?;
+        archive.add_json("host/cluster.json", Ok(kontiki_json::to_value(state)?))?;
     }
     if let Some(process) = &host.process {
         let folder = Path::new("/proc").join(process.id.to_string());

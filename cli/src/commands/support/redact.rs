@@ -1,6 +1,6 @@
 //! Removes secrets: from objects and settings by their fields, from text by known values and by form.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::explanation::{diff::MASK, text};
 
@@ -89,7 +89,7 @@ fn fields(value: &mut Value) {
 /// Masks all strings. Items with a name, such as variables, keep it and their references.
 fn mask(value: &mut Value) {
     match value {
-        Value::String(text) => MASK.clone_into(text),
+        Value::String(text) => *text = MASK.into(),
         Value::Object(map) => map.values_mut().for_each(mask),
         Value::Array(items) => {
             for item in items {

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Secret};
 use kontiki_api::Object;
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, Error, Informer, ListOptions, ObjectKey, Patch, Store};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},

@@ -51,7 +51,7 @@ fn restarts(pod: &Pod) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::{super::plan::tests::members, *};
 

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kontiki_api::Object;
 use kontiki_client::{Client, DeleteOptions, Error, Patch};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{

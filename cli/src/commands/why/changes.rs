@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use kontiki_api::meta;
+use kontiki_json::Value;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::report::name;
 use crate::{
@@ -47,7 +47,7 @@ pub(super) async fn read(
 ) -> Changes {
     let uri = format!("{}{path}?limit={VERSIONS_MAX}", history::PATH);
     let history = match session.get(&uri, Accept::Json).await {
-        Ok(reply) => serde_json::from_value(reply).map_err(|error| error.to_string()),
+        Ok(reply) => kontiki_json::from_value(reply).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
     Changes::new(object, field.as_ref(), history)
@@ -186,7 +186,7 @@ mod tests {
         }
         let field = "spec.c[0].image".parse().unwrap();
         let changes =
-            Changes::new(&object, Some(&field), Ok(serde_json::from_value(history).unwrap()));
+            Changes::new(&object, Some(&field), Ok(kontiki_json::from_value(history).unwrap()));
         expect![[r#"
             spec.c[name=a].image of pod/web is "two".
             Its manager is ci (Apply), which last wrote the object at 2026-01-01T00:02:00Z (60s ago).

@@ -1,7 +1,7 @@
 //! Why a PersistentVolumeClaim is not bound.
 
 use kontiki_api::{local_volumes::SELECTED_NODE, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     facts::{CLASSES, Facts, Lookup, PODS, VOLUMES},

@@ -1,6 +1,6 @@
 //! Why the containers of a pod on a node are not ready.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     facts::Facts,

@@ -1,7 +1,7 @@
 //! Why an object that was deleted still exists.
 
 use kontiki_api::{local_volumes, meta};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     claim,

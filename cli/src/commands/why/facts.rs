@@ -13,7 +13,7 @@ use kontiki_client::{
     Error,
     client::{escape, segment},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::report::reason_and_message;
 use crate::{
@@ -186,7 +186,7 @@ impl Facts {
         let pods = PODS.collection(meta::namespace(pod));
         let uri = format!("{}{pods}/{}", placement::PATH, segment(meta::name(pod)));
         let Lookup::Found(reply) = self.lookup(uri, WHAT) else { return None };
-        let placement: Placement = serde_json::from_value(reply.clone()).ok()?;
+        let placement: Placement = kontiki_json::from_value(reply.clone()).ok()?;
         if placement.rejections.is_none() && placement.unschedulable > 0 {
             self.not_seen(format!("{WHAT}: forbidden"));
         }

@@ -1,7 +1,7 @@
 //! Why a node is not ready, or gets no pods.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     facts::{Facts, LEASES, Lookup, NODES},

@@ -1,6 +1,6 @@
 //! Kinds without rules of their own, custom resources among them: their conditions and events.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     facts::Facts,

@@ -1,8 +1,8 @@
 //! Why a pod has no node, does not start, or is not ready.
 
 use kontiki_api::meta;
+use kontiki_json::Value;
 use kontiki_scheduler::pod::DEFAULT_SCHEDULER;
-use serde_json::Value;
 
 use super::{
     claim, container,

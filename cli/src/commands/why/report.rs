@@ -1,8 +1,8 @@
 //! The result of the rules: a state, and causes with their remedies.
 
 use kontiki_api::meta;
+use kontiki_json::Value;
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::explanation::text;
 

@@ -1,7 +1,7 @@
 //! Why a Service has no endpoints, or no address of a load balancer.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::{CompactString, Value};
 
 use super::{
     facts::{Facts, PODS, SLICES},
@@ -93,7 +93,7 @@ fn of_pods(facts: &Facts, service: &Value, selector: &str, ready: Option<usize>)
 fn most_similar(facts: &Facts, service: &Value) -> Option<String> {
     let selector = service["spec"]["selector"].as_object()?;
     let score = |pod: &Value| -> usize {
-        let of_label = |(key, value): (&String, &Value)| match meta::label(pod, key) {
+        let of_label = |(key, value): (&CompactString, &Value)| match meta::label(pod, key) {
             Some(own) => {
                 1 + own.bytes().zip(text(value).bytes()).take_while(|(a, b)| a == b).count()
             }
@@ -103,7 +103,7 @@ fn most_similar(facts: &Facts, service: &Value) -> Option<String> {
     };
     let pods = facts.list(PODS, meta::namespace(service), "")?;
     let best = pods.iter().filter(|pod| score(pod) > 0).max_by_key(|pod| score(pod))?;
-    let label = |key: &String| match meta::label(best, key) {
+    let label = |key: &CompactString| match meta::label(best, key) {
         Some(value) => format!("{key}={value}"),
         None => format!("no {key}"),
     };

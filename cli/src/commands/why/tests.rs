@@ -57,7 +57,7 @@ fn answer(objects: &[Value], forbidden: &[&str], uri: &str) -> Answer {
     if uri.contains("?limit") {
         let items: Vec<&Value> =
             objects.iter().filter(|object| path.ends_with(&resource(object))).collect();
-        return Answer::Found(serde_json::json!({"items": items}));
+        return Answer::Found(kontiki_json::json!({"items": items}));
     }
     let is_named =
         |object: &&Value| path.ends_with(&format!("{}/{}", resource(object), meta::name(object)));

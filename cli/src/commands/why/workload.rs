@@ -1,7 +1,7 @@
 //! Why a workload lacks pods, or its rollout does not advance: down the chain of owners to the pods.
 
 use kontiki_api::meta;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     facts::{Facts, JOBS, Kind, PODS, REPLICA_SETS},

@@ -1,6 +1,6 @@
 //! Changes as text: in one line if the values are short, otherwise line by line.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::Change;
 
@@ -40,7 +40,7 @@ fn inline(value: &Value) -> Option<String> {
             let is_plain = !text.is_empty()
                 && !text.contains(char::is_whitespace)
                 && serde_json::from_str::<Value>(text).is_err();
-            Some(if is_plain { text.clone() } else { value.to_string() })
+            Some(if is_plain { text.to_string() } else { value.to_string() })
         }
         other => Some(other.to_string()).filter(|json| json.len() <= INLINE_MAX),
     }
@@ -48,7 +48,7 @@ fn inline(value: &Value) -> Option<String> {
 
 fn block(value: &Value) -> String {
     match value {
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         other => serde_saphyr::to_string(other).unwrap_or_else(|_| format!("{other:#}")),
     }
 }

@@ -11,8 +11,8 @@ use kontiki_access::authn::service_account::TokenKeys;
 use kontiki_api::{Object, Status, user::UserInfo};
 use kontiki_apiserver::{Body, Extension, storage::backend::Backend};
 use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
+use kontiki_json::json;
 use kontiki_raft::Revision;
-use serde_json::json;
 
 use super::{
     keys::ServerKeys,

@@ -5,8 +5,8 @@ use anyhow::{Result, anyhow};
 use k8s_openapi::api::{core::v1::ConfigMap, discovery::v1::EndpointSlice};
 use kontiki_base::tls::Roots;
 use kontiki_client::{Client, ObjectKey, Patch};
+use kontiki_json::json;
 use kontiki_raft::Revision;
-use serde_json::json;
 
 use super::{
     keys::{Loaded, ServerKeys},

@@ -161,7 +161,7 @@ fn agent(node: &Node, wanted: u64) -> Host {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

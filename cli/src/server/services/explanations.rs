@@ -12,7 +12,7 @@ use http::{Method, Request};
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::ApiServer;
 use kontiki_client::{Client, Error};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::Parts;
 use crate::explanation;

@@ -16,8 +16,8 @@ use kontiki_apiserver::{
     Body, Extension, cache::object::Object, metrics::scrapes, response, server_state::ServerState,
 };
 use kontiki_base::tasks::TaskKind;
+use kontiki_json::Value;
 use kontiki_statemetrics::{Cache, Kind, Stored};
-use serde_json::Value;
 use tokio::{
     sync::{Mutex, Notify},
     time::timeout,

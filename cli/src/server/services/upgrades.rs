@@ -12,8 +12,8 @@ use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, Extension};
 use kontiki_base::tasks::TaskKind;
 use kontiki_client::{Client, Error, Informer, ListOptions, Patch};
+use kontiki_json::json;
 use kontiki_raft::Store;
-use serde_json::json;
 use tokio::sync::watch;
 
 use super::Parts;

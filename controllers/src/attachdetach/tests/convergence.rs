@@ -4,8 +4,8 @@
 //! - The volume is attached to one node at a time.
 //! - It is attached wherever it is mounted.
 
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use serde_json::{Value, json};
 
 use super::{VOLUME, plan};
 use crate::{

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use jiff::SignedDuration;
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use serde_json::{Value, json};
 
 use super::*;
 

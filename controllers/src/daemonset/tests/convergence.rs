@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use serde_json::{Value, json};
 
 use crate::{
     action::Plan,

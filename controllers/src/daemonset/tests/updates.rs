@@ -1,7 +1,7 @@
 //! Updates of the template and its history.
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{check, start, surge, unavailable};
 use crate::{

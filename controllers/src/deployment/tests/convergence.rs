@@ -1,8 +1,8 @@
 //! Rollouts complete from any state and in any order of events, and never exceed `maxSurge` or
 //! `maxUnavailable`.
 
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use serde_json::{Value, json};
 
 use crate::{
     cluster_cache::{Key, Kind},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     action::{Context, Plan},

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use kontiki_api::Object;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::Instant;
 
 use super::super::behavior::Limits;
@@ -52,7 +52,7 @@ impl Past<'_> {
 /// The allowed size and the reason of `ScalingLimited`, between 2 and 100 replicas.
 fn allowed(behavior: &Value, past: &Past<'_>, current: i32, desired: i32) -> (i32, &'static str) {
     let now = testing::moment(testing::now()).instant;
-    let behavior = serde_json::from_value(behavior.clone()).unwrap();
+    let behavior = kontiki_json::from_value(behavior.clone()).unwrap();
     let limits = Limits {
         min: 2,
         max: 100,

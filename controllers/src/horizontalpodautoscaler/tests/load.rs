@@ -1,6 +1,6 @@
 //! A workload under changing load: its size follows, and does not swing when the load is steady.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{half_cpu, plan, pod, pods, scaler, usage, web};
 use crate::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use expect_test::expect;
 use k8s_openapi::api::autoscaling::v2::MetricIdentifier;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::super::apis;
 use super::{check, controller, half_cpu, plan, pods, scaler, usage, web};

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use kontiki_api::Object;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::super::{
     apis::{Sample, Samples},

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use serde_json::{Value, json};
 
 use super::text;
 use crate::{

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use serde_json::{Value, json};
 
 use crate::{
     cluster_cache::{Key, Kind},

@@ -1,7 +1,7 @@
 //! Volumes on the nodes' own disks.
 
 use expect_test::expect;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::check_claim;
 use crate::{

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use http::Request;
 use kontiki_client::{Body, Client};
-use serde_json::json;
+use kontiki_json::json;
 use tokio::sync::watch;
 
 use super::{Cluster, TIMEOUT};

@@ -1,6 +1,6 @@
 //! Volumes from a claim to their deletion.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::Cluster;
 use crate::{

@@ -1,7 +1,7 @@
 //! Claims from `volumeClaimTemplates`.
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::Cluster;
 use crate::{

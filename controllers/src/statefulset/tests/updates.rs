@@ -1,7 +1,7 @@
 //! Updates of the template.
 
 use expect_test::expect;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::{Cluster, template};
 use crate::cluster_cache::Kind;

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, io, process::Stdio, time::Duration};
 
+use kontiki_json::{Value, json};
 use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::Command,

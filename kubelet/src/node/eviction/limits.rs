@@ -80,7 +80,7 @@ fn exceeded_limit(pod: &Pod, usage: &Usage) -> Option<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

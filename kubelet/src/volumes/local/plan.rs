@@ -126,7 +126,7 @@ pub fn image_size(volume: &PersistentVolume) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

@@ -15,8 +15,8 @@ use kontiki_api::{
 };
 use kontiki_base::{backoff::Backoff, tasks::error_chain};
 use kontiki_client::{Informer, ListOptions, ObjectKey, Patch, Store};
+use kontiki_json::json;
 use parking_lot::Mutex;
-use serde_json::json;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout, timeout_at},

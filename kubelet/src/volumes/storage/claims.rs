@@ -191,7 +191,7 @@ pub fn check_node_affinity(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

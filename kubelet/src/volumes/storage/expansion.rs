@@ -12,7 +12,7 @@ use k8s_openapi::{
 use kontiki_api::Object;
 use kontiki_base::tasks::error_chain;
 use kontiki_client::{EventType, ObjectKey, Patch, Regarding};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{ExpandError, Ready, StoragePlugin, StorageVolume, in_use::Use};

@@ -204,7 +204,7 @@ pub fn is_attached(node: &Node, unique_name: &str) -> bool {
 mod tests {
     use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
     use kontiki_api::Object;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
     use crate::volumes::storage::Source;

@@ -4,8 +4,8 @@ use std::{fs, io, path::Path};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kontiki_api::Object;
+use kontiki_json::{Value, json};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::{Ready, Source, StorageVolume};
 use crate::{options::Paths, state_file::write_durably};

@@ -8,7 +8,7 @@ use kontiki_api::{Object, k8s_openapi::api::discovery::v1::EndpointSlice};
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Body, Client};
 use kontiki_ingress::{Objects, Options, Service};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 /// As in `kontiki`.
 #[global_allocator]

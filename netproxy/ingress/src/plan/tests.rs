@@ -25,7 +25,7 @@ fn planned(ingresses: &str) -> Plan {
     ingresses.reverse();
     let class = |name: &str, controller: &str| {
         let value =
-            serde_json::json!({"metadata": {"name": name}, "spec": {"controller": controller}});
+            kontiki_json::json!({"metadata": {"name": name}, "spec": {"controller": controller}});
         Arc::new(IngressClass::from_value(value).unwrap())
     };
     let classes = [class("kontiki", "kontiki.dev/ingress"), class("nginx", "k8s.io/ingress-nginx")];
@@ -33,7 +33,7 @@ fn planned(ingresses: &str) -> Plan {
     plan(ingresses, &classes, |key| (key.name == "web").then(|| service.clone()))
 }
 
-fn yaml(text: &str) -> serde_json::Value {
+fn yaml(text: &str) -> kontiki_json::Value {
     yaml::first(text).unwrap().value
 }
 

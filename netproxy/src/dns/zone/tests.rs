@@ -9,8 +9,8 @@ use crate::observed::Observed;
 
 fn cluster() -> Observed {
     let observed = Observed::default();
-    let service = |name: &str, spec: serde_json::Value| {
-        let service = Service::from_value(serde_json::json!({
+    let service = |name: &str, spec: kontiki_json::Value| {
+        let service = Service::from_value(kontiki_json::json!({
             "apiVersion": "v1", "kind": "Service",
             "metadata": {"namespace": "shop", "name": name}, "spec": spec,
         }))
@@ -19,18 +19,18 @@ fn cluster() -> Observed {
     };
     service(
         "web",
-        serde_json::json!({
+        kontiki_json::json!({
             "clusterIPs": ["10.43.0.7", "fd43::7"],
             "ports": [{"name": "http", "port": 80}, {"name": "dns", "port": 53, "protocol": "UDP"}],
         }),
     );
     let headless =
-        serde_json::json!({"clusterIP": "None", "ports": [{"name": "db", "port": 5432}]});
+        kontiki_json::json!({"clusterIP": "None", "ports": [{"name": "db", "port": 5432}]});
     service("db", headless.clone());
     service("empty", headless);
-    service("far", serde_json::json!({"type": "ExternalName", "externalName": "example.org"}));
-    let slice = |service: &str, port: u16, endpoints: serde_json::Value| {
-        let slice = EndpointSlice::from_value(serde_json::json!({
+    service("far", kontiki_json::json!({"type": "ExternalName", "externalName": "example.org"}));
+    let slice = |service: &str, port: u16, endpoints: kontiki_json::Value| {
+        let slice = EndpointSlice::from_value(kontiki_json::json!({
             "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
             "metadata": {
                 "namespace": "shop", "name": format!("{service}-1"),
@@ -42,13 +42,14 @@ fn cluster() -> Observed {
         let key = ObjectKey::new("shop", format!("{service}-1"));
         observed.set_slice(&key, None, Some(&Arc::new(slice)));
     };
-    let endpoints = serde_json::json!([
+    let endpoints = kontiki_json::json!([
         {"addresses": ["10.42.1.2"], "hostname": "db-0", "conditions": {"ready": true}},
         {"addresses": ["10.42.1.3"], "conditions": {"ready": true}},
         {"addresses": ["10.42.1.4"], "hostname": "db-2", "conditions": {"ready": false}},
     ]);
     slice("db", 15432, endpoints);
-    let endpoints = serde_json::json!([{"addresses": ["10.42.1.2"]}, {"addresses": ["10.42.1.9"]}]);
+    let endpoints =
+        kontiki_json::json!([{"addresses": ["10.42.1.2"]}, {"addresses": ["10.42.1.9"]}]);
     slice("web", 8080, endpoints);
     observed
 }

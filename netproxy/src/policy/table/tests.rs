@@ -9,8 +9,8 @@ use expect_test::expect;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use serde_json::{Value, json};
 
 use super::*;
 use crate::policy::PodInfo;

@@ -23,7 +23,7 @@ use kontiki_api::{
     },
     slim::Pod,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::{
     devices::{Unusable, allocation::NewAllocation, claims::Claim, requests::Class, slices::Slice},

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kontiki_api::{Object, k8s_openapi::api::resource::v1::ResourceClaim, slim::Pod};
 use kontiki_base::tasks::error_chain;
 use kontiki_client::{Client, DeleteOptions, Error, Patch, Store};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{FINALIZER, WriteFailure, WrittenClaims, object_key, reserve};
 use crate::{

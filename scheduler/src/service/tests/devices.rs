@@ -1,6 +1,6 @@
 //! Pods with ResourceClaims. The tests act as drivers and as the controller of claims.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::*;
 

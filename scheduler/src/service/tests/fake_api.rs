@@ -10,8 +10,8 @@ use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use kontiki_api::patch;
 use kontiki_base::Fence;
 use kontiki_client::{Body, Client};
+use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
 /// The collections that the scheduler lists.

@@ -1,6 +1,6 @@
 //! Pods with PersistentVolumeClaims. The tests act as the volume controller.
 
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::*;
 

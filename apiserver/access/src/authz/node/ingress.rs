@@ -56,7 +56,7 @@ fn serves(node: &str, objects: &dyn ObjectReader) -> bool {
 mod tests {
     use bytes::Bytes;
     use kontiki_api::user::UserInfo;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
     use crate::authz::node::allows;

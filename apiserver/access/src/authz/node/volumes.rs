@@ -2,7 +2,7 @@
 //! volumes that it makes itself.
 
 use kontiki_api::{Object, PodReferences, local_volumes::NODE_LABEL};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{pods, references};
 use crate::{ObjectReader, authz::attributes::Attributes, object_reader::read};
@@ -88,7 +88,7 @@ mod tests {
 
     use bytes::Bytes;
     use kontiki_api::user::UserInfo;
-    use serde_json::json;
+    use kontiki_json::json;
 
     use crate::{ObjectReader, authz::attributes::Attributes, authz::node::allows};
 

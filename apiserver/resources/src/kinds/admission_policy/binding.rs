@@ -4,7 +4,7 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     super::{

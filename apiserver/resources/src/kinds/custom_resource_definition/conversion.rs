@@ -5,8 +5,8 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
+use kontiki_json::{Value, json};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
-use serde_json::{Value, json};
 
 use super::super::{field::Field, validation::Validate, value, webhook_client};
 

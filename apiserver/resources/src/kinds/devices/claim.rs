@@ -1,7 +1,7 @@
 //! ResourceClaims and ResourceClaimTemplates, whose specs cannot change.
 
 use kontiki_api::field::Errors;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{claim_status, request};
 use crate::kinds::{

@@ -7,7 +7,7 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     configuration::{CONFIGURATIONS_MAX, validate_configuration, validate_raw_object},

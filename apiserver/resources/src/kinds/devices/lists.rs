@@ -1,7 +1,7 @@
 //! Lists and maps with limits. One that exceeds its limit is not read further.
 
 use kontiki_api::field::{Error, Errors};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::kinds::field::Field;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kontiki_api::{field::Errors, names};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{
     configuration::{CONFIGURATIONS_MAX, validate_configuration, validate_selectors},

@@ -1,7 +1,7 @@
 //! Metrics of HorizontalPodAutoscalers.
 
 use kontiki_api::{field::Errors, names};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::validate_object_reference;
 use crate::kinds::{

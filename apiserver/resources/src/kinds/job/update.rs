@@ -1,7 +1,7 @@
 //! Validation of Job updates: which fields are mutable.
 
 use kontiki_api::field::{Error, Errors};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::kinds::{
     field::Field,

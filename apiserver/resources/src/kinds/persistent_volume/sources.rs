@@ -158,7 +158,7 @@ fn validate_csi(errors: &mut Errors, source: &Field<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use kontiki_json::{Value, json};
 
     use super::*;
 

@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use kontiki_api::meta;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::kinds::value;
 

@@ -1,7 +1,7 @@
 //! The quality-of-service class of pods.
 
 use kontiki_api::quantity::Quantity;
-use serde_json::Value;
+use kontiki_json::Value;
 
 const QOS_RESOURCES: [&str; 2] = ["cpu", "memory"];
 
@@ -41,14 +41,14 @@ pub(super) fn qos_class(spec: &Value) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::qos_class;
 
     #[test]
     fn qos_class_follows_requests_and_limits() {
         let spec = |resources: Value| json!({"containers": [{"resources": resources}]});
-        use serde_json::Value;
+        use kontiki_json::Value;
         assert_eq!(qos_class(&spec(json!({}))), "BestEffort");
         assert_eq!(qos_class(&spec(json!({"requests": {"cpu": "0"}}))), "BestEffort");
         assert_eq!(qos_class(&spec(json!({"requests": {"cpu": "1"}}))), "Burstable");

@@ -1,7 +1,7 @@
 //! Status fields that older kubelets leave out of their updates: the QoS class and observed
 //! generations.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::kinds::value;
 
@@ -35,7 +35,7 @@ fn restore_observed_generation(new: &mut Value, old: &Value) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

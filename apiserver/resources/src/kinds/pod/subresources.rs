@@ -1,7 +1,7 @@
 //! Updates of `/ephemeralcontainers` and `/resize`.
 
 use kontiki_api::field::Errors;
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::qos;
 use crate::{

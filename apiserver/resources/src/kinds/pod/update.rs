@@ -9,7 +9,7 @@ use kontiki_api::{
     k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus, Toleration},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::claim_statuses;
 use crate::kinds::validation::{self, Validate};
@@ -127,12 +127,10 @@ fn diff(new: &Value, old: &Value) -> Vec<String> {
     fn walk(at: &str, new: &Value, old: &Value, found: &mut Vec<String>) {
         match (new, old) {
             (Value::Object(new), Value::Object(old)) => {
-                let keys: BTreeSet<&String> = new.keys().chain(old.keys()).collect();
+                let keys: BTreeSet<_> = new.keys().chain(old.keys()).collect();
                 for key in keys {
-                    let at = if at.is_empty() { key.clone() } else { format!("{at}.{key}") };
-                    let side = |map: &serde_json::Map<String, Value>| {
-                        map.get(key).cloned().unwrap_or_default()
-                    };
+                    let at = if at.is_empty() { key.to_string() } else { format!("{at}.{key}") };
+                    let side = |map: &kontiki_json::Map| map.get(key).cloned().unwrap_or_default();
                     walk(&at, &side(new), &side(old), found);
                 }
             }

@@ -1,7 +1,7 @@
 //! Pod annotations that the API server interprets.
 
 use kontiki_api::field::{Errors, Path};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::all_containers;
 use crate::kinds::{field::Field, paths, validation::Validate, value};
@@ -31,7 +31,7 @@ pub(in crate::kinds) fn drop_init_container_annotations(metadata: &mut Value) {
         return;
     }
     INIT_CONTAINER_KEYS.iter().for_each(|key| value::remove(annotations, key));
-    if annotations.as_object().is_some_and(serde_json::Map::is_empty) {
+    if annotations.as_object().is_some_and(kontiki_json::Map::is_empty) {
         value::remove(metadata, "annotations");
     }
 }

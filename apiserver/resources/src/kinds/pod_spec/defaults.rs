@@ -1,7 +1,7 @@
 //! Defaults of pod specs.
 
 use kontiki_api::quantity::Quantity;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use crate::kinds::{
     value::{
@@ -49,7 +49,7 @@ fn round_resource_requirements(resources: &mut Value) {
 }
 
 fn round_up_to_milli(quantities: &mut Value) {
-    for amount in quantities.as_object_mut().into_iter().flat_map(serde_json::Map::values_mut) {
+    for amount in quantities.as_object_mut().into_iter().flat_map(kontiki_json::Map::values_mut) {
         let quantity = amount.as_str().and_then(|text| Quantity::parse(text).ok());
         if let Some(quantity) = quantity.filter(|quantity| !quantity.is_whole_millis()) {
             *amount = quantity.in_millis().to_string().into();

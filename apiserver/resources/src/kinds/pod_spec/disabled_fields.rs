@@ -1,7 +1,7 @@
 //! Fields of feature gates that are off in this version of Kubernetes. They are dropped unless the
 //! old object has them.
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::kinds::value::{child_mut, is_unset, items_mut, remove};
 
@@ -59,7 +59,7 @@ fn has_stop_signals(spec: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use kontiki_json::json;
 
     use super::*;
 

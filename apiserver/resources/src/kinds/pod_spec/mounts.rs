@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kontiki_api::field::{Error, Errors};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::kinds::{field::Field, paths, validation::Validate};
 

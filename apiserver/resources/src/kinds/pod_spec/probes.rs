@@ -1,7 +1,7 @@
 //! Probes and lifecycle hooks.
 
 use kontiki_api::{field::Errors, names};
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::PodSpecContext;
 use crate::kinds::{field::Field, validation::Validate};

@@ -8,7 +8,7 @@ use kontiki_api::{
     quota::ComputeResources,
 };
 
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{PodSpecContext, resource_claims};
 use crate::kinds::{
@@ -31,14 +31,14 @@ fn is_pod_level_resource(name: &str) -> bool {
 
 /// Sets pod-level requests from the pod-level limits and the containers' requests.
 pub(in crate::kinds) fn set_pod_level_request_defaults(spec: &mut Value) {
-    let sum = ComputeResources::of_containers(spec);
-    let Some(resources) = value::child_mut(spec, "resources") else { return };
     let is_empty = |resources: &Value, list: &str| {
-        resources[list].as_object().is_none_or(serde_json::Map::is_empty)
+        resources[list].as_object().is_none_or(kontiki_json::Map::is_empty)
     };
-    if is_empty(resources, "limits") && is_empty(resources, "requests") {
+    if is_empty(&spec["resources"], "limits") && is_empty(&spec["resources"], "requests") {
         return;
     }
+    let sum = ComputeResources::of_containers(spec);
+    let resources = &mut spec["resources"];
     for (name, limit) in sum.limits.iter().filter(|(name, _)| name.starts_with(HUGEPAGES_PREFIX)) {
         if resources["requests"].get(name).is_none() {
             value::set_default(

@@ -6,7 +6,7 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{all_containers, windows};
 use crate::kinds::{

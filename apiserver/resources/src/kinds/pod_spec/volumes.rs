@@ -10,7 +10,7 @@ use kontiki_api::{
     names,
     quantity::Quantity,
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use super::{containers, environment};
 use crate::kinds::{

@@ -4,7 +4,7 @@ use std::{net::IpAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
 use kontiki_api::field::{Error, Errors, Path};
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::pool::{free_address, offset, pick_free};
 use crate::{
@@ -139,7 +139,7 @@ fn family(address: IpAddr) -> &'static str {
 }
 
 fn has_no_selector(spec: &Value) -> bool {
-    spec["selector"].as_object().is_none_or(serde_json::Map::is_empty)
+    spec["selector"].as_object().is_none_or(kontiki_json::Map::is_empty)
 }
 
 /// A headless Service without selector has endpoints of any IP family, even in a single-stack

@@ -4,7 +4,7 @@ use kontiki_api::{
     field::{Errors, Path},
     k8s_openapi::api::core::v1::{Service, ServiceSpec},
 };
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{
     allocate::{

@@ -10,7 +10,7 @@ use kontiki_api::{
     },
     names,
 };
-use serde_json::json;
+use kontiki_json::json;
 
 use crate::kinds::{
     endpoints::validate_endpoint_ip,

@@ -2,7 +2,7 @@
 //! and paths.
 
 use kontiki_api::Catalogue;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::{super::strategy, kinds};
 use crate::schema::{self, FieldValidation, GroupVersionKind};

@@ -2,7 +2,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec,
 };
 use kontiki_cel::{Authorizer, Decision as Access, Question, Resource, Target};
-use serde_json::{Value as Json, json};
+use kontiki_json::{Value as Json, json};
 
 use super::*;
 use crate::admission::policies::inputs::Lazy;
@@ -18,7 +18,7 @@ impl Authorizer for Reader {
 }
 
 fn verdict(spec: Json) -> Verdict {
-    let spec: ValidatingAdmissionPolicySpec = serde_json::from_value(spec).unwrap();
+    let spec: ValidatingAdmissionPolicySpec = kontiki_json::from_value(spec).unwrap();
     let inputs = Inputs {
         object: &json!({"metadata": {"name": "web"}, "spec": {"replicas": 7}}),
         old: &Json::Null,

@@ -1,7 +1,7 @@
 //! Patches of changed files, and their result on the server.
 
 use kontiki_api::schema::Schema;
-use serde_json::{Value, json};
+use kontiki_json::{Value, json};
 
 use super::three_way;
 

@@ -1,5 +1,5 @@
 use expect_test::expect;
-use serde_json::json;
+use kontiki_json::json;
 
 use super::*;
 use crate::render::columns;
@@ -11,7 +11,7 @@ pub(in crate::commands::upgrade) fn members(names: &[&str]) -> MemberStatusList 
             "leader": *name == names[0], "reachable": true})
     };
     let members: Vec<_> = names.iter().map(member).collect();
-    serde_json::from_value(json!({"clusterVersion": 3, "members": members})).unwrap()
+    kontiki_json::from_value(json!({"clusterVersion": 3, "members": members})).unwrap()
 }
 
 /// A host in each line: its name, and what it reports. Names of servers begin with `s`.

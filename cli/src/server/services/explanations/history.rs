@@ -11,7 +11,7 @@ use http::{Method, Request, Response};
 use kontiki_api::{Status, meta, user::UserInfo};
 use kontiki_apiserver::{ApiServer, Body, Extension};
 use kontiki_client::{Client, Error, client::escape};
-use serde_json::Value;
+use kontiki_json::Value;
 use tokio::sync::Semaphore;
 
 use super::{client_of, get, object_path, status};

@@ -11,8 +11,8 @@ use http::{Method, Request, Response};
 use kontiki_api::{Status, meta, user::UserInfo};
 use kontiki_apiserver::{ApiServer, Body, Extension};
 use kontiki_client::Client;
+use kontiki_json::{Value, json};
 use kontiki_scheduler::simulation::Simulation;
-use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::{client_of, get, object_path, status, workloads::Simulator};

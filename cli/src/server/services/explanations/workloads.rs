@@ -9,13 +9,13 @@ use std::{
 };
 
 use kontiki_api::{Object, Status, meta, quantity::Quantity, selector::Selector, slim::Pod};
+use kontiki_json::{Value, json};
 use kontiki_scheduler::{
     node::NodeInfo,
     pod::PodInfo,
     resources::Resources,
     simulation::{Decision, Simulation},
 };
-use serde_json::{Value, json};
 
 use crate::explanation::{
     count,

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use kontiki_api::{meta, user::UserInfo};
 use kontiki_apiserver::{Body, Extension, response};
+use kontiki_json::{Value, json};
 use kontiki_raft::Store;
-use serde_json::{Value, json};
 
 use super::authorize;
 

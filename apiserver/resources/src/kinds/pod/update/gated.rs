@@ -4,7 +4,7 @@ use kontiki_api::{
     field::{Errors, Path},
     k8s_openapi::api::core::v1::{Affinity, NodeAffinity, PodSpec},
 };
-use serde_json::Value;
+use kontiki_json::Value;
 
 use crate::kinds::{field::Field, validation::Validate};
 
