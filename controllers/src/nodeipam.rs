@@ -4,7 +4,11 @@
 //! that no two plans assign the same range. The next plan starts after the cache shows the writes,
 //! and the writes of a former leader are refused by its fence.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::Peekable,
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -119,9 +123,11 @@ pub(crate) fn plan(options: &Options, cache: &ClusterCache, _context: Context<'_
     used.extend(cache.unreadable.of_kind(Kind::Node).flat_map(|(_, node)| ranges_in(node)));
     let waiting = cache.nodes.iter().filter(|node| !node.is_deleting());
     let waiting = waiting.map(|node| (node, missing(options, node)));
+    let ranges = options.cluster_cidrs.iter();
+    let mut free: BTreeMap<_, _> = ranges.map(|range| (range, subnets(options, range))).collect();
     let mut actions = Vec::new();
     for (node, missing) in waiting.filter(|(_, missing)| !missing.is_empty()).take(BATCH_MAX) {
-        let chosen = missing.into_iter().map(|range| next_free(options, range, &used));
+        let chosen = missing.into_iter().map(|range| next_free(free.get_mut(range)?, &used));
         let chosen: Option<Vec<IpNet>> = chosen.collect();
         let Some(chosen) = chosen else {
             let message = format!("Node {} status is now: CIDRNotAvailable", node.name());
@@ -142,18 +148,30 @@ pub(crate) fn plan(options: &Options, cache: &ClusterCache, _context: Context<'_
     plan
 }
 
-/// The lowest free range of the configured size.
-fn next_free(options: &Options, range: &IpNet, used: &BTreeSet<IpNet>) -> Option<IpNet> {
+/// The ranges of the configured size that a node may get, lowest first.
+fn subnets(options: &Options, range: &IpNet) -> Peekable<impl Iterator<Item = IpNet>> {
     let size = match range {
         IpNet::V4(_) => options.node_cidr_mask_size_ipv4,
         IpNet::V6(_) => options.node_cidr_mask_size_ipv6,
     };
-    let overlaps = |a: &IpNet, b: &IpNet| a.contains(b) || b.contains(a);
-    range.subnets(size).ok()?.find(|candidate| {
-        !used.contains(candidate)
-            && !options.service_cluster_ip_ranges.iter().any(|service| overlaps(service, candidate))
-            && !used.iter().any(|other| overlaps(other, candidate))
-    })
+    let services = &options.service_cluster_ip_ranges;
+    let all = range.subnets(size).into_iter().flatten();
+    all.filter(|subnet| !services.iter().any(|service| overlaps(service, subnet))).peekable()
+}
+
+/// The lowest free range. Those before it are dropped, so that a plan looks at each only once.
+fn next_free(
+    subnets: &mut Peekable<impl Iterator<Item = IpNet>>,
+    used: &BTreeSet<IpNet>,
+) -> Option<IpNet> {
+    let is_used =
+        |subnet: &IpNet| used.contains(subnet) || used.iter().any(|other| overlaps(other, subnet));
+    while subnets.next_if(is_used).is_some() {}
+    subnets.peek().copied()
+}
+
+fn overlaps(a: &IpNet, b: &IpNet) -> bool {
+    a.contains(b) || b.contains(a)
 }
 
 #[cfg(test)]

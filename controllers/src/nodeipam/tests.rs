@@ -33,6 +33,21 @@ fn lowest_free_ranges_are_assigned() {
 }
 
 #[test]
+fn range_stays_free_if_the_node_cannot_get_its_other_family() {
+    let mut options = Options::default();
+    options.cluster_cidrs.push("fd42::/64".parse().unwrap());
+    let cache = testing::cache(
+        "
+        node a cidr=10.42.0.0/24,fd42::/64
+        node b ip=10.99.0.12,fd99::12
+        node c ip=10.99.0.13
+        ",
+    );
+    let plan = testing::render(&plan(&options, &cache, context()));
+    assert!(plan.contains("patch Node c {spec:{podCIDR:10.42.1.0/24 "), "{plan}");
+}
+
+#[test]
 fn dual_stack_node_gets_both_families() {
     let mut options = Options::default();
     options.cluster_cidrs.push("fd42::/56".parse().unwrap());
