@@ -81,6 +81,18 @@ impl NodeAttributes {
     }
 }
 
+/// The attributes that every cycle reads. Nodes lie next to each other in memory and their attributes
+/// do not: in a large cluster, reaching those would take most of a cycle.
+#[derive(Clone, Debug, Default)]
+pub struct NodeSummary {
+    /// Its allocatable resources.
+    pub allocatable: Resources,
+    /// `spec.unschedulable`.
+    pub unschedulable: bool,
+    /// Whether it has any taint.
+    pub is_tainted: bool,
+}
+
 /// A node with its pods.
 #[derive(Clone, Debug)]
 pub struct NodeInfo {
@@ -90,6 +102,8 @@ pub struct NodeInfo {
     pub name: Arc<str>,
     /// Its attributes; `None` if pods are bound to a node that does not exist.
     pub attributes: Option<Arc<NodeAttributes>>,
+    /// A copy of what every cycle reads of the attributes.
+    pub summary: NodeSummary,
     /// The sum of its pods' requests.
     pub requested: Resources,
     /// The same for scores, with defaults for pods without requests.
@@ -109,6 +123,7 @@ impl NodeInfo {
             slot,
             name,
             attributes: None,
+            summary: NodeSummary::default(),
             requested: Resources::default(),
             non_zero_requested: CpuAndMemory::default(),
             pods: Vec::new(),
@@ -120,6 +135,24 @@ impl NodeInfo {
     /// The node's attributes. Candidates always have them.
     pub fn attributes(&self) -> &NodeAttributes {
         self.attributes.as_ref().expect("candidates are nodes that are present")
+    }
+
+    /// Its taints.
+    pub fn taints(&self) -> &[Taint] {
+        if self.summary.is_tainted { &self.attributes().taints } else { &[] }
+    }
+
+    /// Sets the attributes and returns the former ones.
+    pub(crate) fn set_attributes(
+        &mut self,
+        new: Arc<NodeAttributes>,
+    ) -> Option<Arc<NodeAttributes>> {
+        self.summary = NodeSummary {
+            allocatable: new.allocatable.clone(),
+            unschedulable: new.unschedulable,
+            is_tainted: !new.taints.is_empty(),
+        };
+        self.attributes.replace(new)
     }
 
     pub(crate) fn add(&mut self, pod: Arc<PodInfo>) {

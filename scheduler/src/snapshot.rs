@@ -145,7 +145,7 @@ impl Snapshot {
             return NodeChange::None;
         }
         self.count_images(&attributes.images, true);
-        let former = self.nodes[slot].attributes.replace(attributes);
+        let former = self.nodes[slot].set_attributes(attributes);
         match &former {
             Some(former) => self.count_images(&former.images, false),
             None => self.present += 1,

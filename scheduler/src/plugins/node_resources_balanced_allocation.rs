@@ -37,7 +37,7 @@ fn balance(pod: &PodInfo, node: &NodeInfo) -> i64 {
 
 /// Standard deviation of the two used fractions: half their distance.
 fn deviation(node: &NodeInfo, cpu: i64, memory: i64) -> i128 {
-    let offered = &node.attributes().allocatable;
+    let offered = &node.summary.allocatable;
     let fraction = |used: i64, offered: i64| {
         (offered > 0).then(|| (i128::from(used) * WHOLE / i128::from(offered)).min(WHOLE))
     };

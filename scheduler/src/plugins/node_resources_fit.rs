@@ -24,7 +24,7 @@ impl FilterPlugin for NodeResourcesFit {
         // Devices of DRA drivers are left to DynamicResources.
         let has_class = |name: &str| snapshot.devices().class_of_resource(name).is_some();
         PreFilter::Check(Box::new(move |node| {
-            fits(pod.requested(), &node.attributes().allocatable, &node.requested, &has_class)
+            fits(pod.requested(), &node.summary.allocatable, &node.requested, &has_class)
         }))
     }
 }
@@ -83,7 +83,7 @@ impl ScorePlugin for NodeResourcesFit {
 
 /// The mean of the free percentages of CPU and memory.
 fn least_allocated(pod: &PodInfo, node: &NodeInfo) -> i64 {
-    let allocatable = &node.attributes().allocatable;
+    let allocatable = &node.summary.allocatable;
     let requested = pod.requests.non_zero;
     let pairs = [
         (allocatable.milli_cpu, node.non_zero_requested.milli_cpu + requested.milli_cpu),

@@ -29,7 +29,7 @@ impl FilterPlugin for NodeUnschedulable {
             return PreFilter::Skip;
         }
         PreFilter::Check(Box::new(|node| {
-            if node.attributes().unschedulable {
+            if node.summary.unschedulable {
                 FilterStatus::unresolvable(Reason::new("node(s) were unschedulable"))
             } else {
                 FilterStatus::Fits

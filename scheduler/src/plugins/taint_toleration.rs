@@ -41,12 +41,12 @@ impl ScorePlugin for TaintToleration {
         let discouraging = |taint: &&Taint| taint.effect == "PreferNoSchedule";
         let any = feasible
             .iter()
-            .any(|slot| snapshot.node(*slot).attributes().taints.iter().any(|t| discouraging(&t)));
+            .any(|slot| snapshot.node(*slot).taints().iter().any(|t| discouraging(&t)));
         if !any {
             return PreScore::Skip;
         }
         let count = move |node: &NodeInfo| {
-            let taints = node.attributes().taints.iter().filter(discouraging);
+            let taints = node.taints().iter().filter(discouraging);
             let borne = |t: &&Taint| !tolerates(&pod.tolerations, t);
             i64::try_from(taints.filter(borne).count()).unwrap_or(i64::MAX)
         };
@@ -57,7 +57,7 @@ impl ScorePlugin for TaintToleration {
 /// The first taint of a node that these tolerations do not tolerate.
 pub(crate) fn untolerated<'a>(tolerations: &[Toleration], node: &'a NodeInfo) -> Option<&'a Taint> {
     let hard = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
-    node.attributes().taints.iter().filter(hard).find(|taint| !tolerates(tolerations, taint))
+    node.taints().iter().filter(hard).find(|taint| !tolerates(tolerations, taint))
 }
 
 /// Whether one of the tolerations tolerates a taint.
