@@ -5,8 +5,8 @@
 //!
 //! - Names and strings of up to 24 bytes are stored inline.
 //! - A small [`Map`] is a list that is scanned; only a large one has a hash table.
-//! - Clones share their maps until one of them is changed. An update costs as much as its change:
-//!   what is still shared is neither copied nor compared.
+//! - Clones share a map until one of them borrows it mutably. Shared maps are equal without a
+//!   comparison.
 //!
 //! [`Value::parse`] and [`Value::write`] are faster than going through serde.
 
