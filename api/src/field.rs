@@ -2,66 +2,13 @@
 //!
 //! A validator collects all errors of an object in [`Errors`].
 
+mod path;
+
 use std::fmt;
 
 use kontiki_json::Value;
 
-/// The path of a field, e.g. `spec.containers[0].ports[1].name`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Path(String);
-
-impl Path {
-    /// A path of one name.
-    pub fn new(name: &str) -> Path {
-        Path(name.to_owned())
-    }
-
-    /// The path of the whole object.
-    pub fn root() -> Path {
-        Path::default()
-    }
-
-    /// The path of a field in this one.
-    #[must_use]
-    pub fn child(&self, name: &str) -> Path {
-        if self.0.is_empty() { Path::new(name) } else { self.followed_by([".", name, ""]) }
-    }
-
-    /// The path of a list item in this one.
-    #[must_use]
-    pub fn index(&self, index: usize) -> Path {
-        self.key(itoa::Buffer::new().format(index))
-    }
-
-    /// The path of a map entry in this one.
-    #[must_use]
-    pub fn key(&self, key: &str) -> Path {
-        self.followed_by(["[", key, "]"])
-    }
-
-    /// Validation makes a path for every field that it reads, so this allocates only once.
-    #[inline]
-    fn followed_by(&self, [before, name, after]: [&str; 3]) -> Path {
-        let mut path = String::with_capacity(self.0.len() + name.len() + 2);
-        path.push_str(&self.0);
-        path.push_str(before);
-        path.push_str(name);
-        path.push_str(after);
-        Path(path)
-    }
-
-    /// The path as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Display for Path {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // As Go formats a nil path.
-        f.write_str(if self.0.is_empty() { "<nil>" } else { &self.0 })
-    }
-}
+pub use self::path::Path;
 
 /// The type of a field error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -113,12 +113,12 @@ fn set_entry(object: &mut Value, field: &str, key: &str, value: &str) {
 
 /// A time as `metav1.Time` writes it: UTC, whole seconds.
 pub fn time(at: Timestamp) -> String {
-    at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    format!("{at:.0}")
 }
 
 /// A time as `metav1.MicroTime` writes it.
 pub fn micro_time(at: Timestamp) -> String {
-    at.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
+    format!("{at:.6}")
 }
 
 /// Parses either form; `None` if it is not a time.
@@ -131,6 +131,17 @@ mod tests {
     use kontiki_json::json;
 
     use super::*;
+
+    #[test]
+    fn times_are_cut_and_padded() {
+        for (given, seconds, micros) in [
+            ("2026-01-02T03:04:05Z", "2026-01-02T03:04:05Z", "2026-01-02T03:04:05.000000Z"),
+            ("0001-01-02T03:04:59.9999999Z", "0001-01-02T03:04:59Z", "0001-01-02T03:04:59.999999Z"),
+        ] {
+            let at = parse_time(given).unwrap();
+            assert_eq!([time(at), micro_time(at)], [seconds, micros]);
+        }
+    }
 
     #[test]
     fn metadata_is_read_and_written_in_place() {
