@@ -1,5 +1,5 @@
-//! Parses the JSON that programs write. Whatever is unusual, such as an error, a float, an escape or
-//! a repeated name, is left to `serde_json`, so both give the same values and the same messages.
+//! Parses the JSON that programs write. Whatever is unusual, such as an error, a float, a rare escape
+//! or a repeated name, is left to `serde_json`, so both give the same values and the same messages.
 
 mod select;
 
@@ -149,13 +149,20 @@ impl Parser<'_> {
 
     /// The string that begins at the position, and has something special at `end`.
     fn escaped_string(&mut self, mut end: usize) -> Option<CompactString> {
-        let bytes = self.text.as_bytes();
+        let (bytes, start) = (self.text.as_bytes(), self.at);
+        // Keys of `managedFields` have escaped quotation marks, and no other escapes.
+        let mut unescaped = Some(CompactString::new(self.text.get(start + 1..end)?));
         while *bytes.get(end)? == b'\\' {
+            let escaped = end + 1;
             end += 2 + plain_length(bytes.get(end + 2..)?);
+            match &mut unescaped {
+                Some(text) if bytes[escaped] == b'"' => text.push_str(self.text.get(escaped..end)?),
+                _ => unescaped = None,
+            }
         }
-        let literal = self.text.get(self.at..=end)?;
         self.at = end + 1;
-        serde_json::from_str(literal).ok()
+        let unescaped = unescaped.filter(|_| bytes[end] == b'"');
+        unescaped.or_else(|| serde_json::from_str(self.text.get(start..=end)?).ok())
     }
 
     fn number(&mut self) -> Option<Value> {
