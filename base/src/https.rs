@@ -12,6 +12,7 @@
 //! reconnects with a renewed one.
 
 mod body;
+mod coalescing;
 mod connection;
 mod listener;
 mod stream;

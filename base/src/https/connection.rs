@@ -20,7 +20,7 @@ use rustls::pki_types::UnixTime;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Handler, Options, Peer, RequestBody, Serve, Stream};
+use super::{Handler, Options, Peer, RequestBody, Serve, Stream, coalescing::Flushing};
 use crate::tls::{Trust, peer::PeerCertificates};
 
 /// Size of a request's headers, as in Kubernetes: impersonation sends one header for each group.
@@ -58,8 +58,9 @@ impl<S: Serve> Handler for Connections<S> {
                 let answer = serve.clone().handle(connection.clone(), request);
                 async move { Ok::<_, Infallible>(answer.await) }
             });
-            let served = self.http2().serve_connection(TokioIo::new(stream), service);
-            closing.drive(served, |connection| connection.graceful_shutdown()).await;
+            let serve = |stream| self.http2().serve_connection(TokioIo::new(stream), service);
+            let served = Flushing::new(stream, serve);
+            closing.drive(served, |mut served| served.connection().graceful_shutdown()).await;
         } else {
             let service = service_fn(move |request: Request<Incoming>| {
                 let expects_continue = request.headers().contains_key(header::EXPECT);

@@ -2,7 +2,7 @@
 
 use std::{
     future::Future,
-    io::{self, IoSlice},
+    io::{self, IoSlice, Write},
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -51,6 +51,11 @@ impl Stream {
     /// The TLS connection, with what the handshake negotiated.
     pub fn tls(&self) -> &ServerConnection {
         self.inner.get_ref().1
+    }
+
+    /// Encrypts as much as fits into the buffer of 64 KiB that the next write or flush sends.
+    pub(super) fn buffer(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.inner.get_mut().1.writer().write_vectored(parts)
     }
 
     /// Whether ALPN negotiated HTTP/2.

@@ -50,6 +50,7 @@ impl Serve for Paths {
                 self.release.notified().await;
                 "released".to_owned()
             }
+            "/numbers" => numbers(),
             "/peer" => {
                 let address = request.extensions().get::<PeerAddress>().map(|peer| peer.0.ip());
                 let shown = request.extensions().get::<PeerCertificates>();
@@ -60,6 +61,11 @@ impl Serve for Paths {
         };
         Response::new(Full::new(text.into()))
     }
+}
+
+/// More than a socket's buffers hold.
+fn numbers() -> String {
+    (0..1_000_000).map(|number| number.to_string() + " ").collect()
 }
 
 struct Port {
@@ -278,4 +284,15 @@ async fn connections_above_the_limit_wait() {
     assert!(timeout(Duration::from_millis(100), waiting.as_mut()).await.is_err());
     drop(first);
     assert_eq!(waiting.await, "not read");
+}
+
+#[tokio::test]
+async fn large_responses_of_one_connection_are_whole_despite_a_shutdown() {
+    let port = serve(|options| options.drain_max = 6 * SOON).await;
+    let mut sender = port.http2(None).await;
+    let requests = [(); 3].map(|()| sender.send_request(get("/numbers")));
+    let responses = futures::future::try_join_all(requests).await.unwrap();
+    let texts = futures::future::join_all(responses.into_iter().map(text));
+    let ((), texts) = tokio::join!(port.tasks.stop(), texts);
+    assert!(texts == [(); 3].map(|()| numbers()));
 }
