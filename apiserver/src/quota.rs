@@ -278,7 +278,7 @@ impl<'a> QuotaCharge<'a> {
         let written = self.quotas.storage.write(Write {
             key: charge.key,
             precondition: Precondition::Revision(charge.revision),
-            value: Some(charge.value),
+            value: Some(charge.value.into()),
             reserve: &[],
             release: Vec::new(),
             time_to_live: None,

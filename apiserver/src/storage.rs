@@ -72,7 +72,7 @@ pub struct Write<'a> {
     /// The expected current object.
     pub precondition: Precondition,
     /// The encoded object; `None` deletes it.
-    pub value: Option<Vec<u8>>,
+    pub value: Option<Bytes>,
     /// Reservations to take.
     pub reserve: &'a [Reservation],
     /// Reservations to release.

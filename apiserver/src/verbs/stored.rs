@@ -207,12 +207,13 @@ async fn write(
     };
     let (old, created) = (current.object.as_ref(), current.object.is_none());
     let (reserve, release) = changed_reservations(strategy, old, new);
-    let value = match new {
-        Some(new) => Some(state.converters.seal(target.resource, new, &writer.seat).await?),
+    let value: Option<Bytes> = match new {
+        Some(new) => Some(state.converters.seal(target.resource, new, &writer.seat).await?.into()),
         None => None,
     };
     let compresses = strategy.is_compressed() && state.storage.reads_compressed();
-    let stored = if compresses { value.as_deref().map(envelope::compress) } else { value.clone() };
+    let compress = |value: &Bytes| envelope::compress(value).into();
+    let stored = if compresses { value.as_ref().map(compress) } else { value.clone() };
     let charge = QuotaCharge { quotas: &state.quotas, writer, target, new, old };
     let is_exempt = charge.is_exempt();
     if writer.dry_run {
@@ -244,7 +245,7 @@ async fn write(
     match outcome {
         WriteOutcome::Written(revision) => {
             let json = match (value, last) {
-                (Some(value), _) => json(state, writer, target, &value.into(), revision).await?,
+                (Some(value), _) => json(state, writer, target, &value, revision).await?,
                 (None, Some(last)) => at_revision(last, revision),
                 (None, None) => Bytes::new(),
             };
