@@ -19,7 +19,12 @@ fn with_exact_capacity<T: Serialize>(header: usize, value: &T) -> Vec<u8> {
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = with_exact_capacity(1, value);
     bytes.push(FORMAT);
-    postcard::to_extend(value, bytes).expect("encoding into memory cannot fail")
+    append(value, bytes)
+}
+
+/// `to_extend` would copy long values byte by byte.
+fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
+    postcard::to_io(value, bytes).expect("encoding into memory cannot fail")
 }
 
 /// The encoded size of a value.
@@ -45,7 +50,7 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> R
 pub(crate) fn seal<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = with_exact_capacity(5, value);
     bytes.extend([FORMAT, 0, 0, 0, 0]);
-    let mut bytes = postcard::to_extend(value, bytes).expect("encoding into memory cannot fail");
+    let mut bytes = append(value, bytes);
     let checksum = crc32fast::hash(&bytes[5..]).to_be_bytes();
     bytes[1..5].copy_from_slice(&checksum);
     bytes

@@ -75,6 +75,8 @@ pub(crate) struct LogStore {
 struct Shared {
     disk: Arc<dyn LogDisk>,
     tail: Mutex<Tail>,
+    /// The committed index, until the next write takes it along.
+    unwritten_committed: Mutex<Option<LogId>>,
     log_size: Mutex<LogSize>,
     durable: Durable,
     flusher: Flusher,
@@ -92,9 +94,9 @@ impl LogStore {
         let durable = Durable::default();
         let latencies = Arc::new(FsyncLatencies::default());
         let flusher = flusher::start(disk.clone(), durable.clone(), latencies.clone())?;
-        let tail = Mutex::new(Tail::default());
-        let volume = Mutex::default();
-        let shared = Shared { disk, tail, log_size: volume, durable, flusher, latencies };
+        let (tail, log_size, unwritten_committed) = Default::default();
+        let shared =
+            Shared { disk, tail, unwritten_committed, log_size, durable, flusher, latencies };
         let log = LogStore { shared: Arc::new(shared) };
         if Mutation::LoseLogTail.is_on()
             && let Some(first_lost) =
@@ -135,6 +137,9 @@ impl LogStore {
 
     /// Stops the flusher once its queue is empty. Later appends fail.
     pub(crate) fn close(&self) {
+        if let Err(error) = self.write(Vec::new()) {
+            tracing::warn!("failed to write the committed index: {error}");
+        }
         self.shared.flusher.stop();
     }
 
@@ -157,7 +162,15 @@ impl LogStore {
     }
 
     fn write_meta<T: Serialize>(&self, key: MetaKey<T>, value: &T) -> io::Result<()> {
-        self.shared.disk.write(vec![LogWrite::Meta(key.name().to_owned(), codec::seal(value))])
+        self.write(vec![key.write(value)])
+    }
+
+    /// Writes without a sync, together with the committed index.
+    fn write(&self, mut writes: Vec<LogWrite>) -> io::Result<()> {
+        // Held during the write, so that an older index cannot overwrite a newer one.
+        let mut committed = self.shared.unwritten_committed.lock();
+        writes.extend(committed.take().map(|id| COMMITTED.write(&Some(id))));
+        if writes.is_empty() { Ok(()) } else { self.shared.disk.write(writes) }
     }
 
     fn state(&self) -> io::Result<LogState<TypeConfig>> {
@@ -249,16 +262,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         pass(Step::VoteWritten)
     }
 
-    // Not synced: the next append's sync covers it. With an older value, a restarted member waits
-    // for the leader to confirm later entries.
+    // Written and synced with the next append. With an older value, a restarted member waits for
+    // the leader to confirm later entries.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let index = committed.map_or(0, |id| i64::try_from(id.index).unwrap_or(i64::MAX));
         metrics::store().proposals_committed.set(index);
-        self.write_meta(COMMITTED, &committed)?;
+        *self.shared.unwritten_committed.lock() = committed;
+        if committed.is_none() {
+            self.write_meta(COMMITTED, &None)?;
+        }
         pass(Step::CommittedWritten)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        self.write(Vec::new())?;
         Ok(self.read_meta(COMMITTED)?.flatten())
     }
 
@@ -270,7 +287,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let appended: Vec<Entry> = entries.into_iter().collect();
         let sealed = |entry: &Entry| LogWrite::Entry(entry.index(), codec::seal(entry));
         pass(Step::LogAppend)?;
-        self.shared.disk.write(appended.iter().map(sealed).collect())?;
+        self.write(appended.iter().map(sealed).collect())?;
         pass(Step::LogAppended)?;
         let last = appended.last().map(|entry| entry.index());
         if let Some(last) = last {
@@ -289,7 +306,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.tail.lock().truncate(first_gone);
         self.shared.log_size.lock().truncate(first_gone);
         // Not synced: entries that are appended in their place use the same write-ahead log.
-        self.shared.disk.write(vec![LogWrite::Remove(first_gone..u64::MAX)])?;
+        self.write(vec![LogWrite::Remove(first_gone..u64::MAX)])?;
         pass(Step::LogTruncated)
     }
 
@@ -298,13 +315,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let first_kept = last.index + 1;
         // The purged index and the deletion are one write. The deletion begins where the last one
         // ended, so that range tombstones do not pile up.
-        let mut writes = vec![LogWrite::Meta(PURGED.name().to_owned(), codec::seal(&last))];
+        let mut writes = vec![PURGED.write(&last)];
         let from = before.map_or(0, |id| id.index + 1);
         if from < first_kept {
             writes.push(LogWrite::Remove(from..first_kept));
         }
         pass(Step::LogPurge)?;
-        self.shared.disk.write(writes)?;
+        self.write(writes)?;
         pass(Step::LogPurged)?;
         self.shared.tail.lock().purge(first_kept);
         self.shared.log_size.lock().purge(first_kept);
@@ -318,58 +335,4 @@ fn decode_entry(bytes: &[u8]) -> io::Result<Entry> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::ops::Range;
-
-    use openraft::testing::log_id;
-
-    use super::*;
-
-    /// A disk that records syncs, and reclaimed entries with the number of syncs before.
-    struct RecordingDisk {
-        disk: RocksLog,
-        syncs: Mutex<usize>,
-        reclaimed: Mutex<Vec<(Range<u64>, usize)>>,
-    }
-
-    impl LogDisk for RecordingDisk {
-        fn meta(&self, key: &str) -> io::Result<Option<Vec<u8>>> {
-            self.disk.meta(key)
-        }
-
-        fn write(&self, writes: Vec<LogWrite>) -> io::Result<()> {
-            self.disk.write(writes)
-        }
-
-        fn sync(&self) -> io::Result<()> {
-            self.disk.sync()?;
-            *self.syncs.lock() += 1;
-            Ok(())
-        }
-
-        fn last(&self) -> io::Result<Option<Vec<u8>>> {
-            self.disk.last()
-        }
-
-        fn walk(&self, from: u64, visit: &mut VisitEntry<'_>) -> io::Result<()> {
-            self.disk.walk(from, visit)
-        }
-
-        fn reclaim(&self, removed: Range<u64>) -> io::Result<()> {
-            self.reclaimed.lock().push((removed.clone(), *self.syncs.lock()));
-            self.disk.reclaim(removed)
-        }
-    }
-
-    #[tokio::test]
-    async fn files_are_deleted_only_after_the_purge_is_durable() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RocksLog::open(folder.path()).unwrap();
-        let (syncs, reclaimed) = (Mutex::default(), Mutex::default());
-        let disk = Arc::new(RecordingDisk { disk, syncs, reclaimed });
-        let mut log = LogStore::on(disk.clone()).unwrap();
-        log.purge(log_id::<TypeConfig>(1, 1, 9)).await.unwrap();
-        log.close();
-        assert_eq!(*disk.reclaimed.lock(), [(0..10, 1)]);
-    }
-}
+mod tests;

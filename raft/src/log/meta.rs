@@ -2,6 +2,11 @@
 
 use std::marker::PhantomData;
 
+use serde::Serialize;
+
+use super::disk::LogWrite;
+use crate::codec;
+
 /// The key of a value, with the type of that value. Keys of values that are not Raft's begin with
 /// `own/`.
 pub(crate) struct MetaKey<T> {
@@ -25,5 +30,12 @@ impl<T> MetaKey<T> {
 
     pub(super) fn name(self) -> &'static str {
         self.name
+    }
+}
+
+impl<T: Serialize> MetaKey<T> {
+    /// The write that sets the value.
+    pub(super) fn write(self, value: &T) -> LogWrite {
+        LogWrite::Meta(self.name.to_owned(), codec::seal(value))
     }
 }

@@ -79,25 +79,27 @@ impl RecentKeys {
 pub(super) struct CachedView<'a, V: View> {
     below: V,
     recent: RefCell<&'a mut RecentKeys>,
-    /// The last key that was not cached, and its record: a transaction compares a key, then writes it.
-    last_read: RefCell<Option<(Vec<u8>, Option<Bytes>)>>,
+    /// For each space: a transaction compares a key, then writes it, and puts share their lease.
+    last_read: [RefCell<Option<LastRead>>; Space::ALL.len()],
 }
+
+/// The last key that was not cached, and its record.
+type LastRead = (Vec<u8>, Option<Bytes>);
 
 impl<'a, V: View> CachedView<'a, V> {
     pub(super) fn new(below: V, recent: &'a mut RecentKeys) -> CachedView<'a, V> {
-        CachedView { below, recent: RefCell::new(recent), last_read: RefCell::default() }
+        CachedView { below, recent: RefCell::new(recent), last_read: Default::default() }
     }
 }
 
 impl<V: View> View for CachedView<'_, V> {
     fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Bytes>> {
-        if space != Space::Current {
-            return self.below.get(space, key);
-        }
-        if let Some(record) = self.recent.borrow_mut().get(key) {
+        if space == Space::Current
+            && let Some(record) = self.recent.borrow_mut().get(key)
+        {
             return Ok(Some(record));
         }
-        let mut last_read = self.last_read.borrow_mut();
+        let mut last_read = self.last_read[space as usize].borrow_mut();
         if let Some((_, record)) = last_read.as_ref().filter(|(last, _)| last == key) {
             return Ok(record.clone());
         }

@@ -1,0 +1,69 @@
+use std::ops::Range;
+
+use openraft::testing::log_id;
+
+use super::*;
+
+/// A disk that records syncs, and reclaimed entries with the number of syncs before.
+struct RecordingDisk {
+    disk: RocksLog,
+    syncs: Mutex<usize>,
+    reclaimed: Mutex<Vec<(Range<u64>, usize)>>,
+}
+
+impl LogDisk for RecordingDisk {
+    fn meta(&self, key: &str) -> io::Result<Option<Vec<u8>>> {
+        self.disk.meta(key)
+    }
+
+    fn write(&self, writes: Vec<LogWrite>) -> io::Result<()> {
+        self.disk.write(writes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.disk.sync()?;
+        *self.syncs.lock() += 1;
+        Ok(())
+    }
+
+    fn last(&self) -> io::Result<Option<Vec<u8>>> {
+        self.disk.last()
+    }
+
+    fn walk(&self, from: u64, visit: &mut VisitEntry<'_>) -> io::Result<()> {
+        self.disk.walk(from, visit)
+    }
+
+    fn reclaim(&self, removed: Range<u64>) -> io::Result<()> {
+        self.reclaimed.lock().push((removed.clone(), *self.syncs.lock()));
+        self.disk.reclaim(removed)
+    }
+}
+
+#[tokio::test]
+async fn files_are_deleted_only_after_the_purge_is_durable() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = RocksLog::open(folder.path()).unwrap();
+    let (syncs, reclaimed) = (Mutex::default(), Mutex::default());
+    let disk = Arc::new(RecordingDisk { disk, syncs, reclaimed });
+    let mut log = LogStore::on(disk.clone()).unwrap();
+    log.purge(log_id::<TypeConfig>(1, 1, 9)).await.unwrap();
+    log.close();
+    assert_eq!(*disk.reclaimed.lock(), [(0..10, 1)]);
+}
+
+#[tokio::test]
+async fn committed_index_is_written_with_the_next_write_or_at_the_end() {
+    let folder = tempfile::tempdir().unwrap();
+    let [first, second] = [3, 4].map(|index| Some(log_id::<TypeConfig>(1, 1, index)));
+    let mut log = LogStore::open(folder.path()).unwrap();
+    log.save_committed(first).await.unwrap();
+    assert_eq!(log.read_meta(COMMITTED).unwrap(), None);
+    log.purge(log_id::<TypeConfig>(1, 1, 2)).await.unwrap();
+    assert_eq!(log.read_meta(COMMITTED).unwrap(), Some(first));
+    log.save_committed(second).await.unwrap();
+    log.close();
+    drop(log);
+    let mut log = LogStore::open(folder.path()).unwrap();
+    assert_eq!(log.read_committed().await.unwrap(), second);
+}
