@@ -8,6 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     iter::Peekable,
     net::IpAddr,
+    time::Duration,
 };
 
 use ipnet::IpNet;
@@ -55,8 +56,9 @@ impl Controller for NodeIpamController {
 
     fn wake(&self, _cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::Node(delta) = change {
-            let lacks = |node| !missing(&self.options, node).is_empty();
-            if delta.new.is_none_or(lacks) {
+            // A plan reads all nodes. One that still lacks the same waits for a free range.
+            let [old, new] = [delta.old, delta.new].map(|node| Some(missing(&self.options, node?)));
+            if new.as_ref().is_none_or(|ranges| !ranges.is_empty() && new != old) {
                 keys.insert(all_nodes());
             }
         }
@@ -126,7 +128,8 @@ pub(crate) fn plan(options: &Options, cache: &ClusterCache, _context: Context<'_
     let ranges = options.cluster_cidrs.iter();
     let mut free: BTreeMap<_, _> = ranges.map(|range| (range, subnets(options, range))).collect();
     let mut actions = Vec::new();
-    for (node, missing) in waiting.filter(|(_, missing)| !missing.is_empty()).take(BATCH_MAX) {
+    let mut waiting = waiting.filter(|(_, missing)| !missing.is_empty());
+    for (node, missing) in waiting.by_ref().take(BATCH_MAX) {
         let chosen = missing.into_iter().map(|range| next_free(free.get_mut(range)?, &used));
         let chosen: Option<Vec<IpNet>> = chosen.collect();
         let Some(chosen) = chosen else {
@@ -143,6 +146,9 @@ pub(crate) fn plan(options: &Options, cache: &ClusterCache, _context: Context<'_
         spec.pod_cidr = texts.first().cloned();
         spec.pod_cidrs = Some(texts);
         actions.extend(Action::update(&**node, &updated));
+    }
+    if !actions.is_empty() && waiting.next().is_some() {
+        plan.recheck_after = Some(Duration::ZERO);
     }
     plan.step(actions, Concurrency::Together);
     plan

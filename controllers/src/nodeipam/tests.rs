@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use expect_test::{Expect, expect};
 
-use super::plan;
+use super::{NodeIpamController, plan};
 use crate::{
     Options,
-    cluster_cache::Kind,
+    cluster_cache::{Change, Delta, Kind},
+    controller::{Controller, Keys},
     testing::{self, Fake, context},
 };
 
@@ -106,9 +107,8 @@ fn no_range_is_assigned_twice() {
     let mut fake = Fake::new(&text);
     loop {
         let plan = plan(&Options::default(), &fake.cache, context());
-        if plan.is_idle() {
-            break;
-        }
+        // Its own writes do not wake the controller.
+        let continues = plan.recheck_after.is_some();
         fake.apply(plan, |fake| {
             let given: Vec<String> = fake
                 .list(Kind::Node)
@@ -117,6 +117,9 @@ fn no_range_is_assigned_twice() {
                 .collect();
             assert_eq!(given.iter().collect::<BTreeSet<_>>().len(), given.len());
         });
+        if !continues {
+            break;
+        }
     }
     assert!(fake.list(Kind::Node).iter().all(|node| node["spec"]["podCIDR"].is_string()));
 }
@@ -133,4 +136,23 @@ fn range_of_an_undecodable_node_is_not_reused() {
         &plan(&Options::default(), &fake.cache, context()),
         &expect!["patch Node b {spec:{podCIDR:10.42.1.0/24 podCIDRs:[10.42.1.0/24]}}"],
     );
+}
+
+#[test]
+fn node_wakes_when_it_begins_to_need_a_range_or_frees_one() {
+    let (waiting, served) = ("node n", "node n cidr=10.42.0.0/24");
+    for (old, new, wakes) in [
+        ("", waiting, true),
+        (served, waiting, true),
+        (served, "", true),
+        (waiting, "node n labels=a:b", false),
+        (waiting, served, false),
+    ] {
+        let [before, after] =
+            [old, new].map(|line| testing::cache(line).nodes.iter().next().cloned());
+        let change = Change::Node(Delta { old: before.as_deref(), new: after.as_deref() });
+        let mut keys = Keys::new();
+        NodeIpamController::new(&Options::default()).wake(&testing::cache(""), &change, &mut keys);
+        assert_eq!(!keys.is_empty(), wakes, "{old:?} to {new:?}");
+    }
 }
