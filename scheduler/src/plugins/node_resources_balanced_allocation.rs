@@ -4,7 +4,7 @@ use super::{Normalize, Plugin, PreScore, SCORE_MAX, ScorePlugin};
 use crate::{node::NodeInfo, pod::PodInfo, snapshot::Snapshot};
 
 /// The unit of fractions, which are computed as integers.
-const WHOLE: i128 = 1_000_000;
+const WHOLE: i64 = 1_000_000;
 
 /// The plugin.
 pub(super) struct NodeResourcesBalancedAllocation;
@@ -32,19 +32,44 @@ fn balance(pod: &PodInfo, node: &NodeInfo) -> i64 {
     let without = deviation(node, 0, 0);
     let half = WHOLE / 2;
     let score = half + (without - with);
-    i64::try_from(score * i128::from(SCORE_MAX) / WHOLE).unwrap_or_default().clamp(0, SCORE_MAX)
+    (score * SCORE_MAX / WHOLE).clamp(0, SCORE_MAX)
 }
 
 /// Standard deviation of the two used fractions: half their distance.
-fn deviation(node: &NodeInfo, cpu: i64, memory: i64) -> i128 {
+fn deviation(node: &NodeInfo, cpu: i64, memory: i64) -> i64 {
     let offered = &node.summary.allocatable;
-    let fraction = |used: i64, offered: i64| {
-        (offered > 0).then(|| (i128::from(used) * WHOLE / i128::from(offered)).min(WHOLE))
-    };
     let cpu = fraction(node.requested.milli_cpu + cpu, offered.milli_cpu);
     let memory = fraction(node.requested.memory + memory, offered.memory);
     match (cpu, memory) {
         (Some(cpu), Some(memory)) => (cpu - memory).abs() / 2,
         _ => 0,
+    }
+}
+
+/// The used fraction, if anything is offered.
+fn fraction(used: i64, offered: i64) -> Option<i64> {
+    (offered > 0).then(|| {
+        let used = used.clamp(0, offered);
+        // Dividing 128 bits is several times slower, and only needed beyond 9 TB.
+        let wide = || i128::from(used) * i128::from(WHOLE) / i128::from(offered);
+        let narrow = used.checked_mul(WHOLE).map(|scaled| scaled / offered);
+        narrow.unwrap_or_else(|| i64::try_from(wide()).unwrap_or(WHOLE))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fractions_of_any_size() {
+        for (used, offered, expected) in [
+            (1, 0, None),
+            (1, 4, Some(250_000)),
+            (5, 4, Some(WHOLE)),
+            (1 << 60, 1 << 62, Some(250_000)),
+        ] {
+            assert_eq!(fraction(used, offered), expected, "{used} of {offered}");
+        }
     }
 }
