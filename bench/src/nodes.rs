@@ -1,8 +1,8 @@
 //! Nodes that exist only as objects: a Node and a Lease each, renewed like kubelets do.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use kontiki_api::{
     Object,
@@ -21,6 +21,9 @@ use crate::objects;
 /// Requests at once.
 const REQUESTS_MAX: usize = 32;
 const LEASE_NAMESPACE: &str = "kube-node-lease";
+/// How long new nodes may keep their taint.
+const UNTAINTED_MAX: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The nodes of a run.
 #[derive(Clone)]
@@ -52,6 +55,25 @@ impl Nodes {
         });
         let created = stream::iter(requests).buffer_unordered(REQUESTS_MAX).try_collect::<()>();
         created.await.context("cannot create a node")
+    }
+
+    /// Waits until the control plane has removed the taint that new nodes get.
+    pub async fn until_untainted(&self) -> Result<()> {
+        let deadline = Instant::now() + UNTAINTED_MAX;
+        for name in &self.names {
+            loop {
+                let node: Node = self.client.get("", name).await?;
+                if node.spec.and_then(|spec| spec.taints).is_none_or(|taints| taints.is_empty()) {
+                    break;
+                }
+                ensure!(
+                    Instant::now() < deadline,
+                    "{name} is still tainted after {UNTAINTED_MAX:?}"
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
     }
 
     /// Renews their Leases until the tasks are stopped, and reports a node as ready again that was

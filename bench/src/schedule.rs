@@ -116,6 +116,9 @@ async fn measure(
         nodes.add().await?;
     }
     nodes.renew_leases(args.heartbeat, tasks);
+    if !args.backlog {
+        nodes.until_untainted().await?;
+    }
 
     let (start, meter) = (Instant::now(), Meter::start(&args.pids)?);
     let created: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
