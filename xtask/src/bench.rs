@@ -2,65 +2,69 @@
 //!
 //! `store` compares the store with a peer, both started for it: see `kontiki-bench store --help`
 //! for what else it measures. `api` measures the API of one server and of three, `workloads` the
-//! controllers of one, `admission` and `custom` what policies and custom resources cost it; they are
+//! controllers of one, `schedule` its scheduler, `admission` and `custom` what policies and custom resources cost it; they are
 //! started for it unless running servers are given. `node` measures an agent. Other arguments are
 //! passed to `kontiki-bench`. Without any, the whole report is made against a server of its own:
 //! time to ready, memory when idle, size of the binary, then each generator. Results are lines of
-//! JSON on stdout.
+//! JSON on stdout. With `--pgo` first, the binary of [`pgo`] is measured.
 
-use std::{
-    fs,
-    io::Write,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, io::Write, path::Path, process::Command, thread, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::{
     build::Profile,
-    environment::{Environment, run as run_command, say},
+    environment::{Environment, run as run_command},
+    pgo,
+    server::Server,
     setup,
 };
 
-/// How long the server may take to become ready.
-const READY_MAX: Duration = Duration::from_secs(60);
 /// How long a server idles before its memory is read.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// `cargo xtask bench [ARGUMENTS...]`
+/// `cargo xtask bench [--pgo] [ARGUMENTS...]`
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
     setup::for_builds(environment)?;
+    if let Some((_, arguments)) = arguments.split_first().filter(|(flag, _)| *flag == "--pgo") {
+        return measure(&pgo::build(environment)?, arguments);
+    }
     Profile::Release.build(environment)?;
-    if arguments.first().is_some_and(|verb| verb == "ingress") {
-        return ingress(environment, arguments);
+    measure(&Profile::Release.binary(environment, "kontiki"), arguments)
+}
+
+/// Runs the generator that is in the folder of the product.
+fn measure(product: &Path, arguments: &[String]) -> Result<()> {
+    let generator = || Command::new(product.with_file_name("kontiki-bench"));
+    let path = product.display().to_string();
+    match arguments.split_first().map(|(verb, rest)| (verb.as_str(), rest)) {
+        // The Ingress is measured without a cluster around it.
+        Some(("ingress", _)) => {
+            let proxy = product.with_file_name("kontiki-ingress-serve");
+            run_command(generator().args(arguments).arg("--proxy").arg(proxy))
+        }
+        Some(("store", rest)) => run_command(generator().args(store_arguments(rest, &path))),
+        Some((verb @ ("api" | "node"), rest)) => {
+            run_command(generator().args(with_product(verb, rest, &path)))
+        }
+        Some(("admission" | "custom" | "schedule" | "workloads", _))
+            if !names_target(arguments) =>
+        {
+            let server = Server::start(Command::new(product))?;
+            server.wait_until_ready()?;
+            run_command(server.measure(generator().args(arguments)))
+        }
+        Some(_) => run_command(generator().args(arguments)),
+        None => report(product, generator),
     }
-    if let Some(("store", rest)) = arguments.split_first().map(|(verb, rest)| (verb.as_str(), rest))
-    {
-        let product = Profile::Release.binary(environment, "kontiki").display().to_string();
-        return run_command(generator(environment).args(store_arguments(rest, &product)));
-    }
-    if let Some((verb @ ("api" | "node"), rest)) =
-        arguments.split_first().map(|(verb, rest)| (verb.as_str(), rest))
-    {
-        let product = Profile::Release.binary(environment, "kontiki").display().to_string();
-        return run_command(generator(environment).args(with_product(verb, rest, &product)));
-    }
-    let has_server = |verb: &String| ["admission", "custom", "workloads"].contains(&verb.as_str());
-    let starts_server = arguments.first().is_some_and(has_server) && !names_target(arguments);
-    if !arguments.is_empty() && !starts_server {
-        return run_command(generator(environment).args(arguments));
-    }
-    let server = Server::start(&Profile::Release.binary(environment, "kontiki"))?;
-    if starts_server {
-        server.wait_until_ready()?;
-        return run_command(server.measure(generator(environment).args(arguments)));
-    }
+}
+
+/// The whole report.
+fn report(product: &Path, generator: impl Fn() -> Command) -> Result<()> {
+    let server = Server::start(Command::new(product))?;
     let ready = server.wait_until_ready()?;
     thread::sleep(IDLE);
-    let binary = fs::metadata(Profile::Release.binary(environment, "kontiki"))?.len();
+    let binary = fs::metadata(product)?.len();
     let line = format!(
         "{{\"bench\":\"server\",\"time_to_ready_ms\":{},\"idle_rss_bytes\":{},\"binary_bytes\":{binary}}}",
         ready.as_millis(),
@@ -68,19 +72,9 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     );
     writeln!(std::io::stdout(), "{line}").context("cannot write to stdout")?;
     for verb in ["api", "schedule"] {
-        run_command(server.measure(generator(environment).arg(verb)))?;
+        run_command(server.measure(generator().arg(verb)))?;
     }
     Ok(())
-}
-
-/// Measures the Ingress without a cluster around it.
-fn ingress(environment: &Environment, arguments: &[String]) -> Result<()> {
-    let proxy = Profile::Release.binary(environment, "kontiki-ingress-serve");
-    run_command(generator(environment).args(arguments).arg("--proxy").arg(proxy))
-}
-
-fn generator(environment: &Environment) -> Command {
-    Command::new(Profile::Release.binary(environment, "kontiki-bench"))
 }
 
 /// Whether the arguments say what to measure, so that no server has to be started.
@@ -129,86 +123,6 @@ fn store_arguments(arguments: &[String], product: &str) -> Vec<String> {
         }
     }
     words
-}
-
-/// The server to measure. Dropping it kills the process and deletes its folder.
-struct Server {
-    child: Child,
-    program: PathBuf,
-    folder: PathBuf,
-    started: Instant,
-}
-
-impl Server {
-    fn start(program: &Path) -> Result<Server> {
-        let folder = std::env::temp_dir().join(format!("kontiki-bench-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
-        let log = fs::File::create(folder.join("log"))?;
-        let flags = [
-            "server",
-            "--no-agent",
-            "--node-name=bench",
-            "--bind-address=127.0.0.1",
-            "--api-port=16443",
-            "--peer-port=12380",
-            "--store-port=12379",
-        ];
-        let started = Instant::now();
-        let child = Command::new(program)
-            .args(flags)
-            .arg("--data-dir")
-            .arg(folder.join("data"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("cannot start {}", program.display()))?;
-        Ok(Server { child, program: program.to_path_buf(), folder, started })
-    }
-
-    /// Adds to a generator's command what it is to measure.
-    fn measure<'a>(&self, generator: &'a mut Command) -> &'a mut Command {
-        let pid = format!("--pid=server={}", self.child.id());
-        generator.arg("--kubeconfig").arg(self.kubeconfig()).arg(pid)
-    }
-
-    fn kubeconfig(&self) -> PathBuf {
-        self.folder.join("data/admin.kubeconfig")
-    }
-
-    fn wait_until_ready(&self) -> Result<Duration> {
-        loop {
-            let probe = Command::new(&self.program)
-                .args(["get", "--raw=/readyz", "--kubeconfig"])
-                .arg(self.kubeconfig())
-                .output()?;
-            if probe.status.success() {
-                return Ok(self.started.elapsed());
-            }
-            ensure!(
-                self.started.elapsed() < READY_MAX,
-                "the server is not ready: {}",
-                String::from_utf8_lossy(&probe.stderr).trim()
-            );
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    fn resident_bytes(&self) -> Result<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-        Ok(kibibytes.context("no VmRSS")? * 1024)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        if let Err(error) = self.child.kill().and_then(|()| self.child.wait().map(|_| ())) {
-            say(&format!("cannot stop the server: {error}"));
-        }
-        let _ = fs::remove_dir_all(&self.folder);
-    }
 }
 
 #[cfg(test)]

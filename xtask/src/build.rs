@@ -2,11 +2,11 @@
 
 use std::{io::Write, path::PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::{
     environment::{Environment, run as run_command},
-    setup,
+    pgo, setup,
 };
 
 /// How the binaries are built.
@@ -45,15 +45,20 @@ impl Profile {
     }
 }
 
-/// `cargo xtask build`: the optimised binary, whose path is printed.
-pub(crate) fn run(environment: &Environment, _arguments: &[String]) -> Result<()> {
-    let binary = optimised(environment)?;
+/// `cargo xtask build [--pgo]`: the optimised binary, whose path is printed.
+pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
+    let build = match arguments {
+        [] => release,
+        [flag] if flag == "--pgo" => pgo::build,
+        _ => bail!("usage: cargo xtask build [--pgo]"),
+    };
+    setup::for_builds(environment)?;
+    let binary = build(environment)?;
     writeln!(std::io::stdout(), "{}", binary.display()).context("cannot write to stdout")
 }
 
 /// Builds the optimised `kontiki` and returns its path.
-pub(crate) fn optimised(environment: &Environment) -> Result<PathBuf> {
-    setup::for_builds(environment)?;
+fn release(environment: &Environment) -> Result<PathBuf> {
     run_command(&mut environment.cargo([
         "build",
         "--package",

@@ -16,9 +16,11 @@ mod environment;
 mod fuzz;
 mod package;
 mod packages;
+mod pgo;
 mod python;
 mod rocksdb;
 mod rocksdb_cache;
+mod server;
 mod setup;
 mod testing;
 mod tidy;
@@ -37,7 +39,11 @@ struct Verb {
 
 const VERBS: &[Verb] = &[
     Verb { name: "bench", help: "run the load generators (see --help)", run: bench::run },
-    Verb { name: "build", help: "build the optimised binary and print its path", run: build::run },
+    Verb {
+        name: "build",
+        help: "build the optimised binary and print its path; --pgo: the fastest one",
+        run: build::run,
+    },
     Verb { name: "chaos", help: "run the chaos suite (see --help)", run: chaos::run },
     Verb { name: "ci", help: "run all checks that a merge needs", run: ci::run },
     Verb { name: "demo", help: "the five-host demo; --check measures and exits", run: demo::run },

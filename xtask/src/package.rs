@@ -17,9 +17,9 @@ use anyhow::{Context, Result, bail, ensure};
 use walkdir::WalkDir;
 
 use crate::{
-    build,
     environment::{Environment, capture, run as run_command},
     packages::RUN_DEPENDENCIES,
+    pgo, setup,
 };
 
 const CONFIG: &str = "etc/kontiki/config.yaml";
@@ -38,7 +38,10 @@ const AGENT_UNIT: &[(&str, &str)] = &[
 /// and the package is compressed quickly rather than well.
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
     let (binary, compression) = match arguments {
-        [] => (build::optimised(environment)?, "-Zxz"),
+        [] => {
+            setup::for_builds(environment)?;
+            (pgo::build(environment)?, "-Zxz")
+        }
         [flag, file] if flag == "--binary" => (PathBuf::from(file), "-Znone"),
         _ => bail!("usage: cargo xtask package [--binary FILE]"),
     };

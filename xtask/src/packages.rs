@@ -47,7 +47,12 @@ pub(crate) const RUN_DEPENDENCIES: &[&str] = &[
 
 /// Installs what is missing, and only that.
 pub(crate) fn ensure() -> Result<()> {
-    let names: Vec<&str> = PACKAGES.iter().map(|(name, _)| *name).collect();
+    ensure_these(PACKAGES)
+}
+
+/// Installs those that are missing of some packages, given with their use.
+pub(crate) fn ensure_these(packages: &[(&str, &str)]) -> Result<()> {
+    let names: Vec<&str> = packages.iter().map(|(name, _)| *name).collect();
     let missing = missing(&names);
     if missing.is_empty() {
         return Ok(());
@@ -59,7 +64,7 @@ pub(crate) fn ensure() -> Result<()> {
             list = missing.join(" ")
         );
     }
-    for (name, reason) in PACKAGES.iter().filter(|(name, _)| missing.contains(name)) {
+    for (name, reason) in packages.iter().filter(|(name, _)| missing.contains(name)) {
         say(&format!("installing {name} for {reason}"));
     }
     // A fresh machine's package lists may be old or absent; a cached one needs no network.

@@ -18,6 +18,7 @@ use kontiki_base::{
     tasks::Tasks,
     tls::{self, Identity, Roots},
 };
+use rustix::process::{Pid, Signal, kill_process};
 use rustls::ClientConfig;
 
 use super::{
@@ -167,6 +168,14 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
+        // An instrumented binary writes its profile when it exits.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some()
+            && let Some(child) = &mut self.child
+            && child.try_wait().is_ok_and(|status| status.is_none())
+            && kill_process(Pid::from_child(child), Signal::TERM).is_ok()
+        {
+            let _ = child.wait();
+        }
         if let Err(error) = self.kill() {
             tracing::warn!("cannot end a member: {error}");
         }
