@@ -51,7 +51,7 @@ steps! {
     VoteWrite = "vote.write",
     /// After it, durable.
     VoteWritten = "vote.written",
-    /// After the committed index was written.
+    /// After the committed index was saved for the next write.
     CommittedWritten = "committed.written",
     /// Before conflicting entries are removed.
     LogTruncate = "log.truncate",

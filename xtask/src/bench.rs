@@ -2,11 +2,11 @@
 //!
 //! `store` compares the store with a peer, both started for it: see `kontiki-bench store --help`
 //! for what else it measures. `api` measures the API of one server and of three, `workloads` the
-//! controllers of one, `schedule` its scheduler, `admission` and `custom` what policies and custom resources cost it; they are
+//! controllers of one, `admission` and `custom` what policies and custom resources cost it; they are
 //! started for it unless running servers are given. `node` measures an agent. Other arguments are
 //! passed to `kontiki-bench`. Without any, the whole report is made against a server of its own:
 //! time to ready, memory when idle, size of the binary, then each generator. Results are lines of
-//! JSON on stdout. With `--pgo` first, the binary of [`pgo`] is measured.
+//! JSON on stdout. With `--pgo` first, the binary of [`pgo`] is measured; `ingress` has none.
 
 use std::{fs, io::Write, path::Path, process::Command, thread, time::Duration};
 
@@ -47,9 +47,7 @@ fn measure(product: &Path, arguments: &[String]) -> Result<()> {
         Some((verb @ ("api" | "node"), rest)) => {
             run_command(generator().args(with_product(verb, rest, &path)))
         }
-        Some(("admission" | "custom" | "schedule" | "workloads", _))
-            if !names_target(arguments) =>
-        {
+        Some(("admission" | "custom" | "workloads", _)) if !names_target(arguments) => {
             let server = Server::start(Command::new(product))?;
             server.wait_until_ready()?;
             run_command(server.measure(generator().args(arguments)))
