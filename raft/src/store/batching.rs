@@ -19,8 +19,8 @@
 //!
 //! Callers that need much CPU between their proposals, as the API server does, come back more slowly
 //! than that. While they keep all their threads busy, replies would only queue up behind them, and
-//! every batch takes CPU from them. So a batch waits on as long as they are busy and more proposals
-//! arrive.
+//! every batch takes CPU from them. So a small batch waits on as long as they are busy and more
+//! proposals arrive. A large one does not: with all callers in it, the CPU would idle during its flush.
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,6 +49,8 @@ const WAIT_CALLERS_MIN: usize = 8;
 const WAIT_MAX: Duration = Duration::from_millis(1);
 /// With fewer concurrent callers, it is other work that keeps their threads busy.
 const BUSY_CALLERS_MIN: usize = 4;
+/// With this many proposals, a batch costs each of them little, and does not wait for busy callers.
+const BUSY_PROPOSALS_MAX: usize = 32;
 /// How long a batch waits for callers whose threads are all busy.
 const BUSY_WAIT_MAX: Duration = Duration::from_millis(8);
 /// How often it looks at them: at the next tick of the timer.
@@ -175,7 +177,7 @@ impl GroupCommitWindow {
         if self.callers < WAIT_CALLERS_MIN { 1 } else { self.callers * 3 / 5 }
     }
 
-    /// Lets a batch grow while its callers keep all their threads busy.
+    /// Lets a small batch grow while its callers keep all their threads busy.
     async fn wait_while_busy(
         &self,
         batch: &mut Batch,
@@ -186,7 +188,8 @@ impl GroupCommitWindow {
             return;
         }
         let deadline = Instant::now() + BUSY_WAIT_MAX;
-        while !batch.is_full() && Instant::now() < deadline && is_saturated() {
+        let is_small = |batch: &Batch| !batch.is_full() && batch.pending.len() < BUSY_PROPOSALS_MAX;
+        while is_small(batch) && Instant::now() < deadline && is_saturated() {
             let before = batch.pending.len();
             // Waiting for the queue instead would wake this thread for every proposal.
             sleep(BUSY_LOOK_EVERY).await;

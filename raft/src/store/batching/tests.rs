@@ -116,6 +116,18 @@ async fn batch_waits_while_busy_callers_keep_proposing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_batch_does_not_wait_for_busy_callers() {
+    let (batching, mut queue) = queue();
+    let is_saturated = || {
+        let half = (0..BUSY_PROPOSALS_MAX / 2).map(|_| proposal("x").0);
+        batching.try_send(half.collect()).is_ok()
+    };
+    let (mut batch, window) = (Batch::default(), GroupCommitWindow { callers: 1_000 });
+    window.wait_while_busy(&mut batch, &mut queue, is_saturated).await;
+    assert_eq!(batch.pending.len(), BUSY_PROPOSALS_MAX);
+}
+
+#[tokio::test(start_paused = true)]
 async fn batch_waits_briefly_for_recent_callers() {
     let (batching, mut queue) = queue();
     let mut answers = Vec::new();
