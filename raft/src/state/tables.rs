@@ -2,6 +2,7 @@
 //!
 //! Current keys are looked up one by one for every request; the other spaces are scanned.
 
+use kontiki_base::open_files;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
 use crate::{disk::database, mvcc::Space};
@@ -13,6 +14,14 @@ const WRITE_BUFFERS_BYTES: usize = 24 << 20;
 const COMPACTION_TABLES: i32 = 8;
 const SLOWDOWN_TABLES: i32 = 40;
 const STOP_TABLES: i32 = 72;
+/// How many times larger a level is than the one above. With RocksDB's default of 10, a large state
+/// is rewritten more often, and in larger compactions.
+const LEVEL_MULTIPLIER: f64 = 4.0;
+/// Tables that stay open: one in so many of the files that the process may have, within bounds. Opening
+/// one again reads its whole index and filter.
+const OPEN_FILES_PARTS: usize = 25;
+const OPEN_FILES_MIN: usize = 256;
+const OPEN_FILES_MAX: usize = 4_096;
 /// The size of the filter of the memtable of current keys, as a share of its limit of 64 MiB.
 const MEMTABLE_FILTER_RATIO: f64 = 0.004;
 /// The step by which a memtable grows: small, because several hardly grow.
@@ -46,7 +55,8 @@ pub(super) fn database() -> Options {
     // others.
     options.set_max_background_jobs(3);
     options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
-    options.set_max_open_files(256);
+    let files = open_files::share(OPEN_FILES_PARTS, OPEN_FILES_MAX).max(OPEN_FILES_MIN);
+    options.set_max_open_files(i32::try_from(files).expect("it is bounded"));
     options
 }
 
@@ -76,6 +86,7 @@ pub(super) fn column(space: Space, cache: &Cache) -> Options {
         DELETIONS_RATIO,
     );
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
+    options.set_max_bytes_for_level_multiplier(LEVEL_MULTIPLIER);
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_TABLES);
     options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_TABLES);
     options.set_level_zero_stop_writes_trigger(STOP_TABLES);
