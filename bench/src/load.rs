@@ -28,6 +28,14 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Adds the operations of another run, and its time.
+    pub fn add(&mut self, other: Outcome) {
+        self.latencies.extend(other.latencies);
+        self.errors += other.errors;
+        self.first_error = self.first_error.take().or(other.first_error);
+        self.elapsed += other.elapsed;
+    }
+
     /// Operations per second.
     pub fn rate(&self) -> f64 {
         let operations = u32::try_from(self.latencies.len()).map_or(f64::MAX, f64::from);
@@ -84,9 +92,7 @@ impl Clients {
         });
         let mut sum = Outcome::default();
         for outcome in futures::future::join_all(workers).await {
-            sum.latencies.extend(outcome.latencies);
-            sum.errors += outcome.errors;
-            sum.first_error = sum.first_error.or(outcome.first_error);
+            sum.add(outcome);
         }
         sum.elapsed = began.elapsed();
         sum

@@ -44,9 +44,7 @@ where
     let outcomes = all.await.context("answers are missing long after the run's end")?;
     let mut sum = Outcome::default();
     for outcome in outcomes {
-        sum.latencies.extend(outcome.latencies);
-        sum.errors += outcome.errors;
-        sum.first_error = sum.first_error.or(outcome.first_error);
+        sum.add(outcome);
     }
     sum.elapsed = began.elapsed();
     Ok(sum)

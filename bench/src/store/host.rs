@@ -2,12 +2,14 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
-    path::Path,
+    io::{self, BufReader, Write},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
+use rustix::fs::{Advice, fadvise};
 
 use crate::latency::Latencies;
 
@@ -15,6 +17,8 @@ use crate::latency::Latencies;
 const PROBES: usize = 200;
 /// Bytes of each.
 const PROBE_BYTES: usize = 4_096;
+/// Bytes of a read that fills the page cache.
+const READ_BYTES: usize = 1 << 20;
 
 /// Cores, kernel, load, and the disk under a folder, as one line.
 pub(crate) fn describe(folder: &Path) -> Result<String> {
@@ -65,19 +69,56 @@ fn probe(folder: &Path) -> Result<(Duration, Duration)> {
     Ok((latencies.percentile(50), latencies.percentile(99)))
 }
 
-/// Bytes on disk below a folder.
+/// The files below a folder.
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let below = |entry: fs::DirEntry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => files(&entry.path()),
+        Ok(kind) if kind.is_file() => vec![entry.path()],
+        _ => Vec::new(),
+    };
+    entries.flat_map(below).collect()
+}
+
+/// Bytes on disk below a folder. Files may go while they are counted.
 pub(super) fn disk_bytes(folder: &Path) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    let Ok(entries) = fs::read_dir(folder) else { return 0 };
-    entries
-        .flatten()
-        .map(|entry| match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => disk_bytes(&entry.path()),
-            // Files may go while they are counted.
-            Ok(metadata) => metadata.blocks() * 512,
-            Err(_) => 0,
-        })
-        .sum()
+    files(folder).iter().flat_map(fs::metadata).map(|file| file.blocks() * 512).sum()
+}
+
+/// Whether files are in the page cache when a measurement begins.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PageCache {
+    /// They are, as far as they fit.
+    Warm,
+    /// They are not.
+    Cold,
+}
+
+impl PageCache {
+    /// What tables call it.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            PageCache::Warm => "warm",
+            PageCache::Cold => "cold",
+        }
+    }
+
+    /// Reads the files below a folder, or drops their pages.
+    pub(super) fn prepare(self, folder: &Path) -> Result<()> {
+        for file in files(folder).iter().flat_map(File::open) {
+            match self {
+                PageCache::Warm => {
+                    io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut io::sink())?;
+                }
+                PageCache::Cold => {
+                    // Dirty pages would stay.
+                    file.sync_data()?;
+                    fadvise(&file, 0, None, Advice::DontNeed)?;
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

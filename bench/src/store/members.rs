@@ -147,6 +147,11 @@ impl Member {
         Ok(())
     }
 
+    /// The folder with its data and its log.
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Bytes that its folder takes on disk.
     pub(super) fn disk_bytes(&self) -> u64 {
         super::host::disk_bytes(&self.folder)
@@ -198,10 +203,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts the members below a folder and waits until each of them serves.
     pub(crate) async fn start(product: &Product, folder: &Path, tasks: &Tasks) -> Result<Cluster> {
-        let folder = folder.join(format!("{}-{}", product.name(), std::process::id()));
-        fs::create_dir_all(&folder)?;
         let count = product.members();
         let ports = free_ports(count * 3)?;
+        let port = ports.first().context("a cluster needs a member")?;
+        let folder = folder.join(format!("{}-{}-{port}", product.name(), std::process::id()));
+        fs::create_dir_all(&folder)?;
         let version = product.version()?;
         let started = match product {
             Product::Kontiki { program, flags } => {

@@ -18,6 +18,11 @@ impl Random {
         random
     }
 
+    /// Another sequence for each seed.
+    pub(super) fn mixed_with(mut self, seed: u64) -> Random {
+        Random(self.next() ^ Random(seed).next())
+    }
+
     /// The next number.
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -65,5 +70,12 @@ mod tests {
         assert_eq!(value(3, 7), value(3, 7));
         assert_ne!(value(3, 7), value(7, 3));
         assert_eq!(value(0, 0).len(), 256);
+    }
+
+    #[test]
+    fn seeds_share_no_numbers() {
+        let number = |(seed, operation)| Random::of(1, operation).mixed_with(seed).next();
+        let all = (0..20).flat_map(|seed| (0..20).map(move |operation| (seed, operation)));
+        assert_eq!(all.map(number).collect::<std::collections::HashSet<_>>().len(), 400);
     }
 }

@@ -1,9 +1,13 @@
-//! Speed by the number of keys: the same load with a hundred thousand keys and with ten million.
+//! Speed by the number of keys: the same load with a hundred thousand keys and with millions.
 //!
 //! ```text
-//! 100 thousand keys -> puts, gets | 1 million -> memory (and the peer's) | 10 million -> puts,
-//! gets, and how long a killed member takes until it serves again
+//! one cluster keeps 100 thousand keys ─┐
+//!                                      ├─ gets and puts by turns, at each size
+//! another grows to 1 and 10 million ───┘
 //! ```
+//!
+//! Whether the files are in the page cache depends on the machine and on what it did before, so the
+//! large cluster is measured both ways. At the end one of its members is killed and started again.
 
 use std::{
     io::Write,
@@ -12,13 +16,14 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::Tasks;
-use kontiki_json::{Value, json};
+use kontiki_json::json;
 
 use super::{
     compare::ProductArgs,
-    drive, host,
-    members::Cluster,
-    random::Values,
+    drive,
+    host::{self, PageCache},
+    members::{Cluster, Member},
+    random::{Random, Values},
     requests::{self, Keys},
     side::Side,
 };
@@ -35,10 +40,10 @@ const MIDDLE: u64 = 1_000_000;
 const LARGE: u64 = 10_000_000;
 /// How long a restarted member may take.
 const RESTART_MAX: Duration = Duration::from_secs(120);
-/// How long flushes and compactions after loading may take. The members are idle when together they use
+/// How long flushes and compactions after writes may take. The members are idle when together they use
 /// less than this part of a core in a period.
 const SETTLE_MAX: Duration = Duration::from_secs(600);
-const SETTLE_PERIOD: Duration = Duration::from_secs(2);
+const SETTLE_PERIOD: Duration = Duration::from_secs(1);
 const SETTLED_LOAD: f64 = 0.08;
 
 /// What to measure.
@@ -50,45 +55,51 @@ pub struct ScaleArgs {
     /// The largest number of keys
     #[arg(long, default_value_t = LARGE)]
     pub keys: u64,
-    /// Seconds of each measurement
+    /// Turns of puts at each size
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
+    pub turns: u16,
+    /// Seconds of each turn
     #[arg(long, default_value_t = 10.0)]
     pub seconds: f64,
 }
 
-/// Figures at one size.
-struct Step {
-    keys: u64,
+/// A row of the table: a cluster in one condition, and the sum of its turns.
+struct Row<'a> {
+    cluster: &'a Cluster,
+    keys: Keys,
+    page_cache: PageCache,
     puts: Outcome,
     gets: Outcome,
-    /// How long it went on working when it was loaded, in seconds.
-    settled: f64,
-    /// Of one member, in MiB.
-    rss: f64,
-    anonymous: f64,
-    disk: f64,
+    /// What the members used for the puts, until they were idle again.
+    cpu_seconds: f64,
 }
 
-/// Runs it and prints a table per side.
+/// Runs it and prints a table.
 pub async fn run(args: &ScaleArgs, tasks: &Tasks) -> Result<()> {
-    let conditions = host::describe(&args.products.folder())?;
-    let mut out = std::io::stdout();
-    writeln!(out, "{conditions}. {CLIENTS} clients; values of 256 B.\n")?;
+    let (folder, mut out) = (args.products.folder(), std::io::stdout());
+    writeln!(out, "{}. {CLIENTS} clients; values of 256 B.\n", host::describe(&folder)?)?;
     writeln!(
         out,
-        "| side, keys | puts/s | p99 ms | gets/s | p99 ms | RSS MiB | anonymous MiB | disk MiB | \
-         loaded keys/s | settled s |\n|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|"
+        "| side, keys | page cache | puts/s | p99 ms | CPU µs/put | gets/s | p99 ms | RSS MiB | \
+         anonymous MiB | disk MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|"
     )?;
     for (number, product) in args.products.products().iter().enumerate() {
-        let mut cluster = Cluster::start(product, &args.products.folder(), tasks).await?;
+        let baseline = Cluster::start(product, &folder, tasks).await?;
+        let mut cluster = Cluster::start(product, &folder, tasks).await?;
+        load(&baseline.side()?, 0, SMALL, tasks).await?;
         let last = if number == 0 { args.keys } else { args.keys.min(MIDDLE) };
-        let mut from = 0;
-        for keys in [SMALL, MIDDLE, LARGE].into_iter().filter(|k| *k < last).chain([last]) {
-            let side = cluster.side()?;
-            let loaded = load(&side, from, keys, tasks).await?;
-            let step = step(&cluster, keys, args.seconds, tasks).await?;
-            from = keys;
-            writeln!(out, "| {}, {keys} {} |", side.name, cells(&step, loaded))?;
-            writeln!(std::io::stderr(), "{}", line(&side.name, &step, loaded))?;
+        let (mut from, mut seed) = (0, 0);
+        for keys in [MIDDLE, LARGE].into_iter().filter(|keys| *keys < last).chain([last]) {
+            load(&cluster.side()?, std::mem::replace(&mut from, keys), keys, tasks).await?;
+            let mut rows = [
+                Row::new(&baseline, SMALL, PageCache::Warm),
+                Row::new(&cluster, keys, PageCache::Warm),
+                Row::new(&cluster, keys, PageCache::Cold),
+            ];
+            take_turns(&mut rows, args, &mut seed, tasks).await?;
+            for row in &rows {
+                row.print(tasks).await?;
+            }
         }
         let restart = restart(&mut cluster, tasks).await?;
         let name = product.name();
@@ -104,83 +115,90 @@ fn keys_of(count: u64) -> Keys {
     Keys { prefix: "bench/scale/", count, bytes: 256 }
 }
 
-/// Loads up to `count` keys; how many a second.
-async fn load(side: &Side, from: u64, count: u64, tasks: &Tasks) -> Result<f64> {
+/// Loads up to `count` keys.
+async fn load(side: &Side, from: u64, count: u64, tasks: &Tasks) -> Result<()> {
     let connections = side.connect(side.endpoints.len(), tasks).await?;
-    let began = Instant::now();
     keys_of(count).load(&connections, &Values::default(), from).await?;
-    let loaded = u32::try_from(count - from).map_or(f64::MAX, f64::from);
-    Ok(loaded / began.elapsed().as_secs_f64())
+    wait_until_idle(side, tasks).await
 }
 
-async fn step(cluster: &Cluster, count: u64, seconds: f64, tasks: &Tasks) -> Result<Step> {
-    let side = cluster.side()?;
-    let (keys, values) = (keys_of(count), Values::default());
-    let settled = wait_until_idle(&side, tasks).await?;
-    let connections =
-        side.connect(drive::connections_for(CLIENTS, side.endpoints.len()), tasks).await?;
-    let during = Duration::from_secs_f64(seconds);
-    let gets = drive::run(&connections, CLIENTS, during, async |grpc, random| {
-        requests::get_any(grpc, &keys, false, random).await
-    })
-    .await?;
-    let puts = drive::run(&connections, CLIENTS, during, async |grpc, random| {
-        requests::put_any(grpc, &keys, &values, random).await
-    })
-    .await?;
-    let members = u64::try_from(side.processes.len().max(1))?;
-    let reading = side.reading(tasks).await?;
-    let disk: u64 = cluster.members.iter().map(super::members::Member::disk_bytes).sum();
-    Ok(Step {
-        keys: count,
-        puts,
-        gets,
-        settled: settled.as_secs_f64(),
-        rss: mebibytes(reading.rss / members),
-        anonymous: mebibytes(reading.anonymous / members),
-        disk: mebibytes(disk / members),
-    })
+/// Each turn has a seed of its own: the keys of an earlier one would be cached.
+async fn take_turns(
+    rows: &mut [Row<'_>],
+    args: &ScaleArgs,
+    seed: &mut u64,
+    tasks: &Tasks,
+) -> Result<()> {
+    let (during, values) = (Duration::from_secs_f64(args.seconds), Values::default());
+    for turn in 0..=args.turns {
+        for row in &mut *rows {
+            *seed += 1;
+            let (side, keys, seed) = (row.cluster.side()?, row.keys, *seed);
+            for member in &row.cluster.members {
+                row.page_cache.prepare(member.folder())?;
+            }
+            let connections = drive::connections_for(CLIENTS, side.endpoints.len());
+            let connections = side.connect(connections, tasks).await?;
+            if turn == 0 {
+                row.gets = drive::run(&connections, CLIENTS, during, async |grpc, random| {
+                    requests::get_any(grpc, &keys, false, random.mixed_with(seed)).await
+                })
+                .await?;
+                continue;
+            }
+            let before = side.reading(tasks).await?.cpu_seconds;
+            let puts = drive::run(&connections, CLIENTS, during, async |grpc, random| {
+                requests::put_any(grpc, &keys, &values, random.mixed_with(seed)).await
+            });
+            row.puts.add(puts.await?);
+            wait_until_idle(&side, tasks).await?;
+            row.cpu_seconds += side.reading(tasks).await?.cpu_seconds - before;
+        }
+    }
+    Ok(())
 }
 
-/// Waits until the members are idle; returns the time.
-async fn wait_until_idle(side: &Side, tasks: &Tasks) -> Result<Duration> {
+async fn wait_until_idle(side: &Side, tasks: &Tasks) -> Result<()> {
     let began = Instant::now();
     loop {
         let before = side.reading(tasks).await?.cpu_seconds;
         tokio::time::sleep(SETTLE_PERIOD).await;
         let used = side.reading(tasks).await?.cpu_seconds - before;
-        let rests = used < SETTLED_LOAD * SETTLE_PERIOD.as_secs_f64();
-        if rests || began.elapsed() > SETTLE_MAX {
-            return Ok(began.elapsed());
+        if used < SETTLED_LOAD * SETTLE_PERIOD.as_secs_f64() || began.elapsed() > SETTLE_MAX {
+            return Ok(());
         }
     }
 }
 
-fn cells(step: &Step, loaded: f64) -> String {
-    let p99 = |outcome: &Outcome| outcome.latencies.percentile(99).as_secs_f64() * 1e3;
-    [
-        step.puts.rate(),
-        p99(&step.puts),
-        step.gets.rate(),
-        p99(&step.gets),
-        step.rss,
-        step.anonymous,
-        step.disk,
-        loaded,
-        step.settled,
-    ]
-    .map(|value| format!("| {}", figure(value)))
-    .join(" ")
-}
+impl Row<'_> {
+    fn new(cluster: &Cluster, keys: u64, page_cache: PageCache) -> Row<'_> {
+        let (puts, gets) = Default::default();
+        Row { cluster, keys: keys_of(keys), page_cache, puts, gets, cpu_seconds: 0.0 }
+    }
 
-fn line(side: &str, step: &Step, loaded: f64) -> Value {
-    json!({
-        "bench": "store scale", "side": side, "keys": step.keys,
-        "puts_per_s": step.puts.rate(), "put_errors": step.puts.errors,
-        "gets_per_s": step.gets.rate(), "get_errors": step.gets.errors,
-        "rss_mib": step.rss, "anonymous_mib": step.anonymous, "disk_mib": step.disk,
-        "loaded_per_s": loaded, "settled_s": step.settled,
-    })
+    /// Prints it as markdown and as JSON, with the memory and disk of one member.
+    async fn print(&self, tasks: &Tasks) -> Result<()> {
+        let Row { cluster, puts, gets, .. } = self;
+        let side = cluster.side()?;
+        let reading = side.reading(tasks).await?;
+        let disk = cluster.members.iter().map(Member::disk_bytes).sum();
+        let members = u64::try_from(cluster.members.len())?;
+        let [rss, anonymous, disk] =
+            [reading.rss, reading.anonymous, disk].map(|bytes| mebibytes(bytes / members));
+        let cpu = self.cpu_seconds * 1e6 / f64::from(u32::try_from(puts.latencies.len().max(1))?);
+        let p99 = |outcome: &Outcome| outcome.latencies.percentile(99).as_secs_f64() * 1e3;
+        let cells = [puts.rate(), p99(puts), cpu, gets.rate(), p99(gets), rss, anonymous, disk];
+        let (name, keys, page_cache) = (side.name, self.keys.count, self.page_cache.name());
+        let cells = cells.map(figure).join(" | ");
+        writeln!(std::io::stdout(), "| {name}, {keys} | {page_cache} | {cells} |")?;
+        let line = json!({
+            "bench": "store scale", "side": name, "keys": keys, "page_cache": page_cache,
+            "puts_per_s": puts.rate(), "put_errors": puts.errors, "put_cpu_us_per_op": cpu,
+            "gets_per_s": gets.rate(), "get_errors": gets.errors,
+            "rss_mib": rss, "anonymous_mib": anonymous, "disk_mib": disk,
+        });
+        Ok(writeln!(std::io::stderr(), "{line}")?)
+    }
 }
 
 /// Kills a follower, starts it again, and measures until it answers a linearizable read.
@@ -195,8 +213,7 @@ async fn restart(cluster: &mut Cluster, tasks: &Tasks) -> Result<Duration> {
     loop {
         let read = async {
             let connection = alone.connect(1, tasks).await?.pop().context("one")?;
-            requests::get_any(&connection, &keys_of(1), false, super::random::Random::of(0, 0))
-                .await
+            requests::get_any(&connection, &keys_of(1), false, Random::of(0, 0)).await
         };
         match tokio::time::timeout(RESTART_MAX, read).await? {
             Ok(()) => return Ok(began.elapsed()),
