@@ -237,11 +237,19 @@ async fn collect(mut watch: Watch, expected: usize) -> Vec<(String, Instant)> {
 
 /// Creates an object, with retries if the server is busy.
 pub(crate) async fn create(
-    mut connection: Connection,
+    connection: Connection,
     collection: &str,
     object: kontiki_json::Value,
 ) -> Result<()> {
-    let body = Bytes::from(serde_json::to_vec(&object)?);
+    create_from_json(connection, collection, object.to_vec().into()).await
+}
+
+/// The same for an object that is encoded already.
+pub(crate) async fn create_from_json(
+    mut connection: Connection,
+    collection: &str,
+    body: Bytes,
+) -> Result<()> {
     for _ in 0..ATTEMPTS_MAX {
         let content = Some(("application/json", body.clone()));
         let answer = connection.call(Method::POST, collection, content).await?;

@@ -6,18 +6,18 @@
 
 use std::{
     collections::HashMap,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
+use bytes::Bytes;
 use http::Method;
 use kontiki_base::tasks::Tasks;
 use kontiki_json::Value;
 use tokio::sync::Mutex;
 
 use crate::{
-    api::{add_load_figures, create, remove},
+    api::{add_load_figures, create_from_json, remove},
     connection::Connection,
     latency::Latencies,
     load::{Clients, Outcome},
@@ -96,6 +96,12 @@ fn pod_name(index: usize) -> String {
     format!("group{:03}-{index}", index / 100)
 }
 
+fn pod(run: &str, index: usize, args: &ScheduleArgs) -> Bytes {
+    let mut object = objects::pod(run, &pod_name(index), &args.scheduler, "100m", "128Mi");
+    shape(&mut object, args.shape);
+    object.to_vec().into()
+}
+
 async fn measure(
     target: &Target,
     args: &ScheduleArgs,
@@ -120,17 +126,16 @@ async fn measure(
         nodes.until_untainted().await?;
     }
 
+    // Before the clock starts: the generator shares its cores with the server.
+    let bodies: Vec<Bytes> = (0..args.pods).map(|index| pod(run, index, args)).collect();
     let (start, meter) = (Instant::now(), Meter::start(&args.pids)?);
-    let created: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
+    let created: Mutex<HashMap<String, Instant>> = Mutex::default();
     let creating = clients.run(args.pods, |connection, i| {
-        let name = pod_name(i);
-        let mut object = objects::pod(run, &name, &args.scheduler, "100m", "128Mi");
-        shape(&mut object, args.shape);
-        let (created, pods) = (created.clone(), pods.clone());
+        let (created, pods, body) = (&created, &pods, bodies[i].clone());
         async move {
             let start = Instant::now();
-            create(connection, &pods, object).await?;
-            created.lock().await.insert(name, start);
+            create_from_json(connection, pods, body).await?;
+            created.lock().await.insert(pod_name(i), start);
             Ok(())
         }
     });
