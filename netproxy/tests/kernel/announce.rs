@@ -87,6 +87,7 @@ fn announced_address_is_reachable_on_its_network() {
             ));
             assert!(outside("ip link set eth0 down") && outside("ip link set eth0 up"));
         };
+        // It counts as cut off when the leader's last answer is a second old.
         std::thread::sleep(Duration::from_millis(1100));
         claim("10.99.0.50/32");
         let deadline = Instant::now() + Duration::from_secs(5);
