@@ -68,9 +68,10 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
     }
 }
 
-/// The current fencing token, from the store's leadership.
+/// The current fencing token, from the store's leadership. There is none without a quorum: Raft's
+/// leader may keep its term meanwhile, but accepts no heartbeats of nodes.
 fn fence(store: &Store, tasks: &Tasks) -> watch::Receiver<Option<Fence>> {
-    let mut leadership = store.leadership();
+    let (mut leadership, mut isolation) = (store.leadership(), store.isolation());
     let (sender, receiver) = watch::channel(leadership.borrow().fence);
     let shutdown = tasks.shutdown();
     tasks.spawn_infallible(TaskKind::logged("fence"), async move {
@@ -78,8 +79,10 @@ fn fence(store: &Store, tasks: &Tasks) -> watch::Receiver<Option<Fence>> {
             tokio::select! { biased;
                 () = shutdown.cancelled() => return,
                 changed = leadership.changed() => if changed.is_err() { return },
+                changed = isolation.changed() => if changed.is_err() { return },
             }
-            let fence = leadership.borrow_and_update().fence;
+            let is_isolated = *isolation.borrow_and_update();
+            let fence = leadership.borrow_and_update().fence.filter(|_| !is_isolated);
             if fence.is_none() && Mutation::SkipFence.is_on() {
                 continue;
             }
