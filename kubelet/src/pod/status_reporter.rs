@@ -39,6 +39,8 @@ pub struct StatusReporter {
     revision: u64,
     /// The version that the watch delivered last.
     watched: u64,
+    /// The same when the last write began.
+    watched_before_write: u64,
     in_flight: Option<(BoxFuture<'static, WriteResult>, Value)>,
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -57,6 +59,7 @@ impl StatusReporter {
             last_accepted: None,
             revision: 0,
             watched: revision(pod),
+            watched_before_write: revision(pod),
             in_flight: None,
             retry_at: None,
             backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(10)),
@@ -115,6 +118,7 @@ impl StatusReporter {
             crate::metrics::pods::observe_status_write(started.elapsed());
             WriteResult::Status(Box::new(answer))
         };
+        self.watched_before_write = self.watched;
         self.in_flight = Some((Box::pin(write), wanted));
     }
 
@@ -172,13 +176,17 @@ impl StatusReporter {
             WriteResult::Status(answer) => match *answer {
                 Ok(written) => {
                     self.revision = written.revision.max(revision(&written.object));
-                    self.api_status = written.object.status.unwrap_or_default();
+                    let status = written.object.status.unwrap_or_default();
                     // The first patch may have been made for another status than the API server had.
                     let wanted = text(wanted);
                     let is_repeated =
                         self.last_accepted.take().is_some_and(|(last, _)| last == wanted);
-                    let stored = is_repeated.then(|| text(&value(&self.api_status)));
+                    let stored = is_repeated.then(|| text(&value(&status)));
                     self.last_accepted = Some((wanted, stored));
+                    // The watch may deliver a later write of another client before this response.
+                    if self.watched <= self.revision.max(self.watched_before_write) {
+                        self.api_status = status;
+                    }
                     None
                 }
                 Err(error) => Some(error),
@@ -331,24 +339,34 @@ mod tests {
         );
     }
 
+    fn pod(revision: u64, phase: &str) -> Pod {
+        let status = PodStatus { phase: Some(phase.to_owned()), ..PodStatus::default() };
+        let mut pod = Pod { status: Some(status), ..Pod::default() };
+        pod.metadata.resource_version = Some(revision.to_string());
+        pod
+    }
+
+    /// Whether another write follows the response with this revision and phase.
+    fn writes_again(reporter: &mut StatusReporter, revision: u64, stored: &str) -> bool {
+        let written = Box::new(Ok(Written { object: pod(revision, stored), revision }));
+        reporter.handle_write_result(WriteResult::Status(written), &value(reporter.reported()));
+        reporter.difference("uid").is_some()
+    }
+
+    #[test]
+    fn late_response_does_not_hide_a_later_write() {
+        for (watched, writes) in [(6, false), (8, true)] {
+            let mut reporter = StatusReporter::new(&pod(5, "Pending"));
+            reporter.desired = pod(0, "Running").status;
+            reporter.update_api_status(&pod(watched, "Pending"));
+            assert_eq!(writes_again(&mut reporter, 7, "Running"), writes, "{watched}");
+        }
+    }
+
     #[test]
     fn status_is_written_again_after_a_restore() {
-        let pod = |revision: u64, phase: &str| {
-            let status = PodStatus { phase: Some(phase.to_owned()), ..PodStatus::default() };
-            let mut pod = Pod { status: Some(status), ..Pod::default() };
-            pod.metadata.resource_version = Some(revision.to_string());
-            pod
-        };
         let mut reporter = StatusReporter::new(&pod(5, "Pending"));
         reporter.desired = pod(0, "Succeeded").status;
-        let writes_again = |reporter: &mut StatusReporter, revision, stored| {
-            let written = Ok(Written { object: pod(revision, stored), revision });
-            reporter.handle_write_result(
-                WriteResult::Status(Box::new(written)),
-                &value(reporter.reported()),
-            );
-            reporter.difference("uid").is_some()
-        };
         assert!(writes_again(&mut reporter, 6, "Pending"), "the patch had a wrong base");
         assert!(!writes_again(&mut reporter, 7, "Pending"), "the API server stores less");
         assert!(!writes_again(&mut reporter, 8, "Succeeded"));
