@@ -3,19 +3,14 @@
 mod calls;
 mod grpc;
 pub mod servers;
+mod watches;
 
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bytes::Bytes;
-use futures::future::join_all;
 use http::{Method, StatusCode};
 use kontiki_base::tasks::Tasks;
-use tokio::sync::Mutex;
 
 use crate::{
     connection::Connection,
@@ -25,11 +20,8 @@ use crate::{
     process::{Meter, Process},
     report::{Report, mebibytes},
     target::Target,
-    watch::Watch,
 };
 
-/// How long watchers may lag behind the last write before the run counts as incomplete.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts of a write that is refused temporarily (429, or a namespace without its service account).
 const ATTEMPTS_MAX: u32 = 50;
 
@@ -128,7 +120,7 @@ async fn measure(
         .await;
     add_load_figures(report, "get", &gets, &meter)?;
     lists(args, run, clients, report).await?;
-    watches(target, args, run, clients, report, tasks).await?;
+    watches::measure(target, args, run, clients, report, tasks).await?;
     if !args.pids.is_empty() {
         servers::memory(report, "end", &args.pids)?;
         tokio::time::sleep(Duration::from_secs(args.rest)).await;
@@ -161,78 +153,6 @@ async fn lists(args: &ApiArgs, run: &str, clients: &Clients, report: &mut Report
     report.add("list_size", mebibytes(u64::try_from(bytes)?), "MiB");
     add_load_figures(report, "list", &outcome, &meter)?;
     Ok(())
-}
-
-/// Measures the time from the response to a write until each watcher has its event.
-async fn watches(
-    target: &Target,
-    args: &ApiArgs,
-    run: &str,
-    clients: &Clients,
-    report: &mut Report,
-    tasks: &Tasks,
-) -> Result<()> {
-    if args.watchers == 0 || args.watched_writes == 0 {
-        return Ok(());
-    }
-    let maps = format!("/api/v1/namespaces/{run}/configmaps");
-    let mut one = clients.one()?;
-    let list = one.call(Method::GET, &format!("{maps}?limit=1"), None).await?.success()?.json()?;
-    let from = list["metadata"]["resourceVersion"].as_str().context("a list has a version")?;
-    let mut watches = Vec::with_capacity(args.watchers);
-    for watcher in 0..args.watchers {
-        let server = target.server(watcher);
-        let mut connection = Connection::open(server, &target.tls, tasks).await?;
-        let watch = Watch::open(&mut connection, &maps, from).await?;
-        // The connection lives as long as its watch.
-        watches.push((connection, watch));
-    }
-    let meter = Meter::start(&args.pids)?;
-    let acknowledged: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
-    let writes = clients.run(args.watched_writes, |connection, i| {
-        let name = format!("watched-{i}");
-        let object = objects::config_map(run, &name, args.bytes);
-        let (acknowledged, maps) = (acknowledged.clone(), maps.clone());
-        async move {
-            create(connection, &maps, object).await?;
-            acknowledged.lock().await.insert(name, Instant::now());
-            Ok(())
-        }
-    });
-    let began = Instant::now();
-    let seen = join_all(watches.into_iter().map(|(connection, watch)| async move {
-        let seen = collect(watch, args.watched_writes).await;
-        drop(connection);
-        seen
-    }));
-    let (written, seen) = tokio::join!(writes, seen);
-    let elapsed = began.elapsed();
-    let acknowledged = acknowledged.lock().await;
-    let mut lags = Latencies::default();
-    for (name, when) in seen.into_iter().flatten() {
-        if let Some(answered) = acknowledged.get(&name) {
-            lags.record(when.saturating_duration_since(*answered));
-        }
-    }
-    let expected = written.latencies.len() * args.watchers;
-    report.add_count("watchers", args.watchers);
-    report.add_count("watch_events_missing", expected.saturating_sub(lags.len()));
-    let outcome = Outcome { latencies: lags, elapsed, ..Outcome::default() };
-    add_load_figures(report, "watch_event", &outcome, &meter)
-}
-
-/// Names of watched objects with the time of their event, until all were seen.
-async fn collect(mut watch: Watch, expected: usize) -> Vec<(String, Instant)> {
-    let mut seen = Vec::with_capacity(expected);
-    while seen.len() < expected {
-        let next = tokio::time::timeout(WATCH_TIMEOUT, watch.next_fields(["type", "name"])).await;
-        let Ok(Ok(Some((when, [kind, name])))) = next else { break };
-        let name = name.unwrap_or_default();
-        if kind.as_deref() == Some("ADDED") && name.starts_with("watched-") {
-            seen.push((name, when));
-        }
-    }
-    seen
 }
 
 /// Creates an object, with retries if the server is busy.

@@ -31,9 +31,22 @@ impl Watch {
 
     /// The next event's line and when it was complete; `None` when the watch has ended.
     pub async fn next(&mut self) -> Result<Option<(Instant, BytesMut)>> {
+        self.next_until(memchr::memchr).await
+    }
+
+    /// The same with the lines of all events that have arrived.
+    pub async fn next_lines(&mut self) -> Result<Option<(Instant, BytesMut)>> {
+        self.next_until(memchr::memrchr).await
+    }
+
+    /// The bytes up to the line feed that `find` chooses.
+    async fn next_until(
+        &mut self,
+        find: fn(u8, &[u8]) -> Option<usize>,
+    ) -> Result<Option<(Instant, BytesMut)>> {
         loop {
             let fresh = &self.buffer[self.searched..];
-            if let Some(offset) = memchr::memchr(b'\n', fresh) {
+            if let Some(offset) = find(b'\n', fresh) {
                 let line = self.buffer.split_to(self.searched + offset + 1);
                 self.searched = 0;
                 return Ok(Some((Instant::now(), line)));

@@ -11,9 +11,10 @@ use http::Method;
 use kontiki_base::tasks::Tasks;
 
 use super::{
-    ApiArgs, WATCH_TIMEOUT,
+    ApiArgs,
     calls::{Pods, Protocol},
     create,
+    watches::WATCH_TIMEOUT,
 };
 use crate::{
     connection::Connection,

@@ -69,6 +69,8 @@ struct Row<'a> {
     keys: Keys,
     page_cache: PageCache,
     puts: Outcome,
+    /// Puts a second, of each turn.
+    rates: Vec<f64>,
     gets: Outcome,
     /// What the members used for the puts, until they were idle again.
     cpu_seconds: f64,
@@ -150,7 +152,9 @@ async fn take_turns(
             let puts = drive::run(&connections, CLIENTS, during, async |grpc, random| {
                 requests::put_any(grpc, &keys, &values, random.mixed_with(seed)).await
             });
-            row.puts.add(puts.await?);
+            let puts = puts.await?;
+            row.rates.push(puts.rate());
+            row.puts.add(puts);
             wait_until_idle(&side, tasks).await?;
             row.cpu_seconds += side.reading(tasks).await?.cpu_seconds - before;
         }
@@ -172,8 +176,8 @@ async fn wait_until_idle(side: &Side, tasks: &Tasks) -> Result<()> {
 
 impl Row<'_> {
     fn new(cluster: &Cluster, keys: u64, page_cache: PageCache) -> Row<'_> {
-        let (puts, gets) = Default::default();
-        Row { cluster, keys: keys_of(keys), page_cache, puts, gets, cpu_seconds: 0.0 }
+        let (puts, rates, gets) = Default::default();
+        Row { cluster, keys: keys_of(keys), page_cache, puts, rates, gets, cpu_seconds: 0.0 }
     }
 
     /// Prints it as markdown and as JSON, with the memory and disk of one member.
@@ -194,6 +198,7 @@ impl Row<'_> {
         let line = json!({
             "bench": "store scale", "side": name, "keys": keys, "page_cache": page_cache,
             "puts_per_s": puts.rate(), "put_errors": puts.errors, "put_cpu_us_per_op": cpu,
+            "puts_per_s_by_turn": self.rates.clone(),
             "gets_per_s": gets.rate(), "get_errors": gets.errors,
             "rss_mib": rss, "anonymous_mib": anonymous, "disk_mib": disk,
         });
