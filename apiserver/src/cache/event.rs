@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use kontiki_raft::types::Revision;
+use parking_lot::Mutex;
 
 use super::object::Object;
 
@@ -50,6 +51,19 @@ pub struct Event {
     previous_at_revision: OnceLock<Arc<Object>>,
     /// The lines of a large object, by type.
     shared_lines: OnceLock<Box<[OnceLock<Bytes>; 3]>>,
+    /// The protobuf frames by type, while the event is new.
+    frames: Mutex<Frames>,
+}
+
+/// The protobuf frames of an event.
+#[derive(Debug, Default)]
+enum Frames {
+    /// No watcher has needed one.
+    #[default]
+    Unused,
+    Kept(Box<[Option<Bytes>; 3]>),
+    /// They are no longer kept.
+    Dropped,
 }
 
 impl Event {
@@ -64,6 +78,7 @@ impl Event {
             watchers: 0,
             previous_at_revision: OnceLock::new(),
             shared_lines: OnceLock::new(),
+            frames: Mutex::default(),
         }
     }
 
@@ -78,6 +93,7 @@ impl Event {
             watchers: 0,
             previous_at_revision: OnceLock::new(),
             shared_lines: OnceLock::new(),
+            frames: Mutex::default(),
         }
     }
 
@@ -93,6 +109,7 @@ impl Event {
             watchers: self.watchers,
             previous_at_revision: OnceLock::new(),
             shared_lines: OnceLock::new(),
+            frames: Mutex::default(),
         }
     }
 
@@ -131,6 +148,30 @@ impl Event {
             line.into()
         };
         Some(self.shared_lines.get_or_init(Box::default)[kind as usize].get_or_init(encode).clone())
+    }
+
+    /// The frame of a protobuf watch stream. While the event is new, only the first watcher encodes it.
+    pub fn shared_frame(&self, kind: EventType, encode: impl FnOnce() -> Bytes) -> Bytes {
+        if let Frames::Kept(frames) = &*self.frames.lock()
+            && let Some(frame) = &frames[kind as usize]
+        {
+            return frame.clone();
+        }
+        // Without the lock, for which the cache would wait.
+        let frame = encode();
+        let mut frames = self.frames.lock();
+        if matches!(*frames, Frames::Unused) {
+            *frames = Frames::Kept(Box::default());
+        }
+        if let Frames::Kept(frames) = &mut *frames {
+            frames[kind as usize] = Some(frame.clone());
+        }
+        frame
+    }
+
+    /// Frees the protobuf frames, and keeps none from now on.
+    pub(super) fn drop_frames(&self) {
+        *self.frames.lock() = Frames::Dropped;
     }
 }
 

@@ -19,6 +19,9 @@ const RECENT_BYTES_MAX: usize = 32 << 20;
 const OLD_EVENTS_MAX: usize = 4096;
 /// Most bytes of JSON in those.
 const OLD_BYTES_MAX: usize = 8 << 20;
+/// Events keep their protobuf frames up to this age in seconds, and only so many of the last.
+const FRAMES_SECONDS: u32 = 1;
+const FRAMES_EVENTS_MAX: u64 = 1024;
 
 /// Consecutive events up to the last one.
 #[derive(Default)]
@@ -29,6 +32,8 @@ pub(super) struct Window {
     first: u64,
     /// Every event after this revision is in the window.
     floor: Revision,
+    /// Number of the first event that may have protobuf frames.
+    first_with_frames: u64,
 }
 
 impl Window {
@@ -79,10 +84,25 @@ impl Window {
             self.first += 1;
             self.events.pop_front();
         }
+        self.drop_frames(second);
         // Free the memory that a burst of events needed.
         if self.events.len() < before && self.events.capacity() / 4 > OLD_EVENTS_MAX {
             self.events.shrink_to(self.events.len().max(OLD_EVENTS_MAX) * 2);
         }
+    }
+
+    fn drop_frames(&mut self, second: u32) {
+        let mut number = self.first_with_frames.max(self.first);
+        let start = usize::try_from(number - self.first).unwrap_or(usize::MAX);
+        for event in self.events.iter().skip(start) {
+            let is_new = second.saturating_sub(event.second) <= FRAMES_SECONDS;
+            if is_new && self.end() - number <= FRAMES_EVENTS_MAX {
+                break;
+            }
+            event.drop_frames();
+            number += 1;
+        }
+        self.first_with_frames = number;
     }
 
     fn exceeds_limits(&self, is_old: bool) -> bool {
@@ -98,7 +118,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cache::object::Object;
+    use crate::cache::{event::EventType, object::Object};
 
     /// Adds `count` events, one for each revision.
     fn add(window: &mut Window, count: usize, bytes: usize, second: u32) {
@@ -120,6 +140,26 @@ mod tests {
         assert!(window.events.capacity() <= 4 * OLD_EVENTS_MAX);
         assert!(window.read(window.first - 1, 5).is_none());
         assert_eq!(window.read(window.first, 5).unwrap().len(), 5);
+    }
+
+    #[test]
+    fn only_new_events_keep_their_protobuf_frames() {
+        let mut window = Window::default();
+        add(&mut window, 2, 10, 10);
+        let events = window.read(0, 2).unwrap();
+        let frame = |event: usize, kind, encoded: &'static str| {
+            events[event].shared_frame(kind, || encoded.into())
+        };
+        assert_eq!([0, 1].map(|event| frame(event, EventType::Added, "first")), ["first"; 2]);
+        assert_eq!(frame(0, EventType::Deleted, "deleted"), "deleted");
+        assert_eq!(frame(0, EventType::Added, "again"), "first");
+
+        add(&mut window, usize::try_from(FRAMES_EVENTS_MAX).unwrap() - 1, 10, 10 + FRAMES_SECONDS);
+        let frames = [0, 1].map(|event| frame(event, EventType::Added, "again"));
+        assert_eq!(frames, ["again", "first"]);
+
+        window.trim(11 + FRAMES_SECONDS);
+        assert_eq!([0, 1].map(|event| frame(event, EventType::Added, "late")), ["late"; 2]);
     }
 
     #[test]

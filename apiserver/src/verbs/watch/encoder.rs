@@ -43,10 +43,24 @@ impl Encoder {
             let lengths = events.iter().map(|(kind, event)| event.object_for(*kind).json_len());
             out.reserve(lengths.sum::<usize>() + events.len() * event::LINE_FRAME_BYTES);
         }
+        let is_shared =
+            self.format.form == Form::Object && self.format.encoding == Encoding::Protobuf;
         for (kind, event) in events {
-            self.object(&mut out, *kind, event.object_for(*kind));
+            if is_shared {
+                out.extend_from_slice(&self.shared_frame(*kind, event));
+            } else {
+                self.object(&mut out, *kind, event.object_for(*kind));
+            }
         }
         out.into()
+    }
+
+    fn shared_frame(&self, kind: EventType, event: &Event) -> Bytes {
+        event.shared_frame(kind, || {
+            let mut frame = Vec::new();
+            self.object(&mut frame, kind, event.object_for(kind));
+            frame.into()
+        })
     }
 
     /// Appends the event of an object.
