@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause for each watcher of an event: several times what a write costs.
-const PAUSE_PER_WATCHER: Duration = Duration::from_micros(100);
+const PAUSE_PER_WATCHER: Duration = Duration::from_micros(125);
 /// The pause for each event after the first of a write. Pauses end when fewer events come than one in
 /// this time.
 const PAUSE_PER_EVENT: Duration = Duration::from_millis(2);
 /// Shorter pauses are left out: timers count milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(25);
 
 /// The pause of one watch.
 #[derive(Default)]
@@ -47,11 +47,11 @@ mod tests {
     async fn only_bursts_with_many_watchers_pause() {
         for (events, watchers, milliseconds) in [
             (1, 5_000, 0),
-            (256, 19, 0),
-            (256, 20, 2),
-            (256, 100, 10),
+            (256, 15, 0),
+            (256, 16, 2),
+            (256, 80, 10),
             (3, 100, 4),
-            (256, 5_000, 20),
+            (256, 5_000, 25),
         ] {
             let (mut pacing, start) = (Pacing::default(), Instant::now());
             pacing.sent(start, events, watchers);
