@@ -70,7 +70,10 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
+    on_append: Option<Arc<OnAppend>>,
 }
+
+type OnAppend = dyn Fn(&[Entry]) + Send + Sync;
 
 struct Shared {
     disk: Arc<dyn LogDisk>,
@@ -97,7 +100,7 @@ impl LogStore {
         let (tail, log_size, unwritten_committed) = Default::default();
         let shared =
             Shared { disk, tail, unwritten_committed, log_size, durable, flusher, latencies };
-        let log = LogStore { shared: Arc::new(shared) };
+        let log = LogStore { shared: Arc::new(shared), on_append: None };
         if Mutation::LoseLogTail.is_on()
             && let Some(first_lost) =
                 log.state()?.last_log_id.and_then(|id| id.index.checked_sub(20))
@@ -108,6 +111,11 @@ impl LogStore {
         let state = log.state()?;
         log.shared.durable.start_at(state.last_log_id.map(|id| id.index));
         Ok(log)
+    }
+
+    /// The same log, which shows appended entries to `observer` once their flush is queued.
+    pub(crate) fn on_append(self, observer: impl Fn(&[Entry]) + Send + Sync + 'static) -> LogStore {
+        LogStore { on_append: Some(Arc::new(observer)), ..self }
     }
 
     /// How far the log is durable.
@@ -294,9 +302,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let bytes: usize = appended.iter().map(tail::size).sum();
             self.shared.log_size.lock().append(last, bytes as u64);
         }
-        self.shared.tail.lock().append(appended);
+        self.shared.tail.lock().append(appended.iter().cloned());
         let ticket = self.shared.durable.ticket(last);
-        self.shared.flusher.queue(Item::Append(ticket, callback))
+        self.shared.flusher.queue(Item::Append(ticket, callback))?;
+        if let Some(observer) = &self.on_append {
+            observer(&appended);
+        }
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

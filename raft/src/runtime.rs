@@ -2,12 +2,12 @@
 
 mod worker;
 
-use std::io;
+use std::{io, sync::LazyLock};
 
 use futures::{StreamExt, stream::BoxStream};
 use tokio::{
-    runtime::{Handle, RuntimeFlavor, RuntimeMetrics},
-    sync::mpsc,
+    runtime::{Builder, Handle, Runtime, RuntimeFlavor, RuntimeMetrics},
+    sync::{mpsc, oneshot},
     task::JoinError,
 };
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,6 +16,9 @@ pub(crate) use self::worker::Worker;
 
 /// The scheduling priority that Raft's threads ask for, so that they run before the API server's.
 const RAFT_NICE: i32 = -10;
+/// Threads that prefetch keys, and their priority: they use the time in which Raft's threads wait.
+pub(crate) const PREFETCH_THREADS: usize = 4;
+const PREFETCH_NICE: i32 = 0;
 
 /// Openraft's runtime.
 #[cfg(not(test))]
@@ -52,6 +55,31 @@ where
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await
+}
+
+/// Starts reads on one of the threads for that purpose, which exist only while they are used.
+pub(crate) fn spawn_prefetch<T, F>(read: F) -> oneshot::Receiver<T>
+where
+    T: Send + 'static,
+    F: FnOnce() -> T + Send + 'static,
+{
+    static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+        Builder::new_current_thread()
+            .max_blocking_threads(PREFETCH_THREADS)
+            .thread_name("raft-prefetch")
+            .on_thread_start(|| set_thread_priority(PREFETCH_NICE))
+            .build()
+            .expect("a runtime without I/O needs nothing of the system")
+    });
+    let (sender, receiver) = oneshot::channel();
+    let read = move || drop(sender.send(read()));
+    #[cfg(test)]
+    if crate::sim::is_running() {
+        read();
+        return receiver;
+    }
+    THREADS.spawn_blocking(read);
+    receiver
 }
 
 /// Runs long work on this thread, while another one takes over its tasks: heartbeats are among
@@ -91,9 +119,13 @@ where
 
 /// Raises the scheduling priority of this thread. Without the privilege it stays as it is.
 pub(crate) fn raise_thread_priority() {
+    set_thread_priority(RAFT_NICE);
+}
+
+fn set_thread_priority(nice: i32) {
     let thread = rustix::thread::gettid();
-    if let Err(error) = rustix::process::setpriority_process(Some(thread), RAFT_NICE) {
-        tracing::debug!("cannot raise the priority of Raft's threads: {error}");
+    if let Err(error) = rustix::process::setpriority_process(Some(thread), nice) {
+        tracing::debug!("cannot set the priority of Raft's threads: {error}");
     }
 }
 
@@ -105,8 +137,7 @@ mod tests {
 
     #[test]
     fn runtime_is_saturated_only_while_all_threads_work() {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        let runtime = Builder::new_multi_thread().worker_threads(2).build().unwrap();
         let callers = CallerRuntime::new(Some(runtime.handle().clone()));
         let until = |saturated| {
             while callers.is_saturated() != saturated {

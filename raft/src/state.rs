@@ -5,10 +5,13 @@
 //! flushed together, and no entry is applied that the local log could still lose. So the files
 //! always hold the state after some entry, and a restart replays the log from there.
 
+mod batch;
 pub(crate) mod current;
 mod db;
 mod disk;
 mod machine;
+mod prefetch;
+mod read_times;
 mod recent;
 mod removed;
 pub(crate) mod snapshot;
@@ -82,6 +85,8 @@ pub(crate) struct AppliedState {
     reclaimed: watch::Sender<Revision>,
     /// The number of snapshots that are being sent to other members.
     transfers: watch::Sender<usize>,
+    /// Has a receiver for each prefetch that uses the database.
+    prefetches: watch::Sender<()>,
 }
 
 impl AppliedState {
@@ -130,6 +135,11 @@ impl AppliedState {
         self.reclaimed.subscribe()
     }
 
+    /// Waits until no prefetch uses the database.
+    pub(crate) async fn prefetches_ended(&self) {
+        self.prefetches.closed().await;
+    }
+
     /// The folder for snapshots that are made or received.
     pub(crate) fn snapshot_folder(&self) -> PathBuf {
         self.folder.join("snapshots")
@@ -175,6 +185,7 @@ pub(crate) fn from_db(
         removed: watch::Sender::new(removed),
         reclaimed: watch::Sender::new(Revision(0)),
         transfers: watch::Sender::default(),
+        prefetches: watch::Sender::default(),
     };
     Ok((Arc::new(shared), machine, entry))
 }

@@ -326,6 +326,7 @@ impl Store {
             .shutdown()
             .await
             .map_err(|error| Error::Storage(std::io::Error::other(error)))?;
+        inner.state.prefetches_ended().await;
         let (state, log) = (inner.state.clone(), inner.log.clone());
         let flush = move || {
             state.db().flush()?;

@@ -22,7 +22,7 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Appends entries.
-    pub(super) fn append(&mut self, entries: Vec<Entry>) {
+    pub(super) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
             if let Some(last) = self.entries.back() {
                 assert_eq!(last.index() + 1, entry.index(), "the log has no holes");

@@ -4,19 +4,22 @@ use std::{io, sync::Arc};
 
 use futures::{Stream, StreamExt};
 use openraft::{
-    EntryPayload, OptionalSend,
+    OptionalSend,
     storage::{EntryResponder, RaftStateMachine},
 };
 use tokio::time::Instant;
 
 use super::{
     Applied, AppliedEntry, AppliedState, RemovedMembers,
+    batch::{Batch, Item, Payload, Responder, split_by_bytes},
+    prefetch::{Prefetched, Prefetcher, Prefetches},
+    read_times::ReadTimes,
     recent::{CachedView, RecentKeys},
     snapshot::{self, Builder, Snapshot, SnapshotFiles},
 };
 use crate::{
     codec,
-    command::{Command, Envelope, Reply},
+    command::Reply,
     failpoints::{Step, pass},
     log::Durable,
     metrics,
@@ -30,12 +33,8 @@ use crate::{
     types::WatchBatch,
 };
 
-/// Entries in one write, and their bytes unless a single one is larger.
+/// Entries in one write.
 const BATCH_ENTRIES_MAX: usize = 1_024;
-const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Limits of what is applied without yielding the thread: a few milliseconds of work.
-const QUICK_ENTRIES_MAX: usize = 256;
-const QUICK_BYTES_MAX: usize = 256 << 10;
 
 /// Applies entries to the state.
 pub(crate) struct StateMachine {
@@ -44,11 +43,11 @@ pub(crate) struct StateMachine {
     entry: AppliedEntry,
     durable: Durable,
     recent: RecentKeys,
+    read_times: Arc<ReadTimes>,
+    prefetches: Prefetches,
     /// The highest level of data that this member understands.
     level: u32,
 }
-
-type Responder = openraft::storage::ApplyResponder<TypeConfig>;
 
 impl StateMachine {
     pub(crate) fn new(
@@ -58,7 +57,9 @@ impl StateMachine {
         durable: Durable,
     ) -> StateMachine {
         let (recent, level) = (RecentKeys::default(), crate::DATA_LEVEL);
-        StateMachine { shared, machine, entry, durable, recent, level }
+        let read_times = Arc::new(ReadTimes::default());
+        let prefetches = Prefetches::new(shared.clone(), read_times.clone());
+        StateMachine { shared, machine, entry, durable, recent, read_times, prefetches, level }
     }
 
     /// The machine of a member that understands data up to `level`. Fails if there is more.
@@ -67,13 +68,24 @@ impl StateMachine {
         Ok(StateMachine { level, ..self })
     }
 
+    /// What the log has to tell of the entries that are appended.
+    pub(crate) fn prefetcher(&self) -> Prefetcher {
+        self.prefetches.prefetcher()
+    }
+
+    /// The index after the last applied entry.
+    fn next_index(&self) -> u64 {
+        self.entry.log_id.map_or(0, |id| id.index + 1)
+    }
+
     /// Applies a batch: stages the writes, writes them, publishes the changes, and replies, in this
     /// order.
-    fn apply_batch(&mut self, batch: Batch) -> io::Result<()> {
+    fn apply_batch(&mut self, batch: Batch, prefetched: Prefetched) -> io::Result<()> {
         let start = Instant::now();
         let db = self.shared.db();
         let mut recent = std::mem::take(&mut self.recent);
-        let live = CachedView::new(db.live(), &mut recent);
+        let (first_index, read_times) = (self.next_index(), self.read_times.clone());
+        let live = CachedView::new(db.live(), &mut recent, prefetched, &read_times);
         let mut overlay = Overlay::new(&live);
         let mut changes: Vec<WatchBatch> = Vec::new();
         let mut replies = Vec::with_capacity(batch.items.len());
@@ -106,6 +118,7 @@ impl StateMachine {
         drop(live);
         recent.record(&writes);
         self.recent = recent;
+        self.prefetches.record(first_index..self.next_index(), &writes);
         pass(Step::StateWrite)?;
         db.write(writes.into_records())?;
         pass(Step::StateWritten)?;
@@ -131,7 +144,7 @@ impl StateMachine {
         let header = self.machine.header;
         self.shared.lessor.note(leases);
         self.shared.applied.send_replace(Applied {
-            next_index: self.entry.log_id.map_or(0, |id| id.index + 1),
+            next_index: self.next_index(),
             revision: header.revision,
             compact_revision: header.compact_revision,
             cluster_version: header.cluster_version,
@@ -145,51 +158,6 @@ impl StateMachine {
     }
 }
 
-/// An entry to apply, decoded.
-struct Item {
-    log_id: LogId,
-    payload: Payload,
-    responder: Option<Responder>,
-}
-
-enum Payload {
-    Blank,
-    Membership(Membership),
-    Proposal(Envelope),
-}
-
-/// Entries that are applied with one write.
-#[derive(Default)]
-struct Batch {
-    items: Vec<Item>,
-    bytes: usize,
-    /// Whether a command may change any number of keys.
-    touches_ranges: bool,
-}
-
-impl Batch {
-    fn push(&mut self, (entry, responder): (Entry, Option<Responder>)) -> io::Result<()> {
-        self.bytes += bytes(&entry);
-        let payload = match entry.payload {
-            EntryPayload::Blank => Payload::Blank,
-            EntryPayload::Membership(membership) => Payload::Membership(membership),
-            EntryPayload::Normal(proposal) => {
-                let envelope = proposal.open()?;
-                self.touches_ranges |= is_wide(&envelope.command);
-                Payload::Proposal(envelope)
-            }
-        };
-        self.items.push(Item { log_id: entry.log_id, payload, responder });
-        Ok(())
-    }
-
-    fn is_quick(&self) -> bool {
-        !self.touches_ranges
-            && self.items.len() <= QUICK_ENTRIES_MAX
-            && self.bytes <= QUICK_BYTES_MAX
-    }
-}
-
 /// Fails if the data may contain what this member would misread.
 fn check_level(machine: &Applier, level: u32) -> io::Result<()> {
     let present = machine.header.cluster_version;
@@ -200,38 +168,6 @@ fn check_level(machine: &Applier, level: u32) -> io::Result<()> {
         "the cluster's data is at level {present}, and this release understands up to level \
          {level}: install the release of the other members"
     )))
-}
-
-fn bytes(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.0.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    }
-}
-
-/// Whether a command may change more keys than it names.
-fn is_wide(command: &Command) -> bool {
-    match command {
-        Command::Txn(txn) => txn.touches_ranges(),
-        Command::LeaseEnd { .. } => true,
-        Command::LeaseGrant(_) | Command::Compact { .. } | Command::SetClusterVersion { .. } => {
-            false
-        }
-    }
-}
-
-/// Decodes entries, and splits them into batches of bounded size.
-fn split_by_bytes(entries: Vec<(Entry, Option<Responder>)>) -> io::Result<Vec<Batch>> {
-    let mut batches = Vec::new();
-    let mut batch = Batch::default();
-    for item in entries {
-        if batch.bytes + bytes(&item.0) > BATCH_BYTES_MAX && !batch.items.is_empty() {
-            batches.push(std::mem::take(&mut batch));
-        }
-        batch.push(item)?;
-    }
-    batches.push(batch);
-    Ok(batches)
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
@@ -256,10 +192,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 return Err(io::Error::other("the log was closed before its entries were durable"));
             }
             for batch in split_by_bytes(batch)? {
+                let prefetched = self.prefetches.take(batch.last_index()).await?;
                 if batch.is_quick() && !self.shared.db().holds_up_writes() {
-                    self.apply_batch(batch)?;
+                    self.apply_batch(batch, prefetched)?;
                 } else {
-                    block_in_place(|| self.apply_batch(batch))?;
+                    block_in_place(|| self.apply_batch(batch, prefetched))?;
                 }
             }
         }
@@ -293,6 +230,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         db.replace(&root, &before)?;
         (self.machine, self.entry) = (machine, entry);
         self.recent.clear();
+        self.prefetches.reset(self.next_index());
         self.shared.removed.send_replace(removed);
         self.shared.db.store(Arc::new(db));
         self.publish(Vec::new(), &[]);

@@ -4,10 +4,12 @@
 //! that is full, it becomes the old one, and the previous old one is dropped. Only the task that
 //! applies entries uses the cache, so it is never stale.
 
-use std::{cell::RefCell, collections::HashMap, io};
+use std::{cell::RefCell, collections::HashMap, io, time::Duration};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
+use super::{prefetch::Prefetched, read_times::ReadTimes};
 use crate::mvcc::{Space, View, Writes, view::Visit};
 
 /// Bytes of keys and records in one generation.
@@ -75,10 +77,12 @@ impl RecentKeys {
     }
 }
 
-/// A view that uses the cache. The state does not change while it exists.
+/// A view that uses the cache and prefetched keys. The state does not change while it exists.
 pub(super) struct CachedView<'a, V: View> {
     below: V,
     recent: RefCell<&'a mut RecentKeys>,
+    prefetched: Prefetched,
+    read_times: &'a ReadTimes,
     /// For each space: a transaction compares a key, then writes it, and puts share their lease.
     last_read: [RefCell<Option<LastRead>>; Space::ALL.len()],
 }
@@ -87,23 +91,41 @@ pub(super) struct CachedView<'a, V: View> {
 type LastRead = (Vec<u8>, Option<Bytes>);
 
 impl<'a, V: View> CachedView<'a, V> {
-    pub(super) fn new(below: V, recent: &'a mut RecentKeys) -> CachedView<'a, V> {
-        CachedView { below, recent: RefCell::new(recent), last_read: Default::default() }
+    pub(super) fn new(
+        below: V,
+        recent: &'a mut RecentKeys,
+        prefetched: Prefetched,
+        read_times: &'a ReadTimes,
+    ) -> CachedView<'a, V> {
+        let recent = RefCell::new(recent);
+        CachedView { below, recent, prefetched, read_times, last_read: Default::default() }
+    }
+
+    /// Reads a current key that is not cached.
+    fn read_current(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        if let Some(read) = self.prefetched.get(key) {
+            self.read_times.record(read.took);
+            return Ok(read.record.clone());
+        }
+        let start = Instant::now();
+        let record = self.below.get(Space::Current, key);
+        self.read_times.record(start.elapsed());
+        record
     }
 }
 
 impl<V: View> View for CachedView<'_, V> {
     fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Bytes>> {
-        if space == Space::Current
-            && let Some(record) = self.recent.borrow_mut().get(key)
-        {
+        let is_current = space == Space::Current;
+        if is_current && let Some(record) = self.recent.borrow_mut().get(key) {
+            self.read_times.record(Duration::ZERO);
             return Ok(Some(record));
         }
         let mut last_read = self.last_read[space as usize].borrow_mut();
         if let Some((_, record)) = last_read.as_ref().filter(|(last, _)| last == key) {
             return Ok(record.clone());
         }
-        let record = self.below.get(space, key)?;
+        let record = if is_current { self.read_current(key) } else { self.below.get(space, key) }?;
         *last_read = Some((key.to_vec(), record.clone()));
         Ok(record)
     }
@@ -122,7 +144,10 @@ impl<V: View> View for CachedView<'_, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mvcc::{Overlay, view::Memory};
+    use crate::{
+        mvcc::{Overlay, view::Memory},
+        state::prefetch::Read,
+    };
 
     fn written(recent: &mut RecentKeys, key: &[u8], record: Option<Vec<u8>>) {
         let below = Memory::default();
@@ -186,8 +211,12 @@ mod tests {
         below.put(Space::Current, b"a".to_vec(), "current");
         below.put(Space::Meta, b"a".to_vec(), "meta");
         let mut recent = RecentKeys::default();
-        let view = CachedView::new(below, &mut recent);
+        let read = Read { record: Some("early".into()), took: Duration::ZERO };
+        let (prefetched, times) = ([("c".into(), read)], ReadTimes::default());
+        let view = CachedView::new(below, &mut recent, prefetched.into(), &times);
         for (space, key, record) in [
+            (Space::Current, b"c", Some("early")),
+            (Space::Meta, b"c", None),
             (Space::Current, b"a", Some("current")),
             (Space::Current, b"a", Some("current")),
             (Space::Meta, b"a", Some("meta")),

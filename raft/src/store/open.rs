@@ -111,6 +111,8 @@ fn prepare(
     let machine = StateMachine::new(state.clone(), machine, entry, log.durable())
         .understanding(versions.level)
         .map_err(unusable)?;
+    let prefetcher = machine.prefetcher();
+    let log = log.on_append(move |entries| prefetcher.start(entries));
     Ok(Opened { log, identity, boot, state, machine, corrupt })
 }
 

@@ -157,6 +157,19 @@ impl Txn {
             })
     }
 
+    /// Visits the single keys that it compares, or that a branch writes.
+    pub(crate) fn visit_keys(&self, visit: &mut impl FnMut(&Bytes)) {
+        self.compares.iter().filter_map(|compare| compare.range.single()).for_each(&mut *visit);
+        for operation in self.success.iter().chain(&self.failure) {
+            match operation {
+                Op::Put(put) => visit(&put.key),
+                Op::Delete(delete) => delete.range.single().into_iter().for_each(&mut *visit),
+                Op::Range(_) => {}
+                Op::Txn(inner) => inner.visit_keys(visit),
+            }
+        }
+    }
+
     /// Whether no branch of it writes.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|operation| match operation {
