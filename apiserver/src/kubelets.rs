@@ -14,8 +14,6 @@ use crate::{
     server_state::ServerState,
 };
 
-/// How long the head of a response may take.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT_DEFAULT: u64 = 10250;
 
 /// The kubelet of a node.
@@ -32,11 +30,12 @@ pub fn target(state: &ServerState, node: &str) -> Result<DialTarget, Status> {
     Ok(DialTarget::new(address, Security::Kubelet, location))
 }
 
-/// Sends a GET to a kubelet.
+/// Sends a GET to a kubelet. The timeout ends with the head of the response.
 pub async fn get(
     dialer: &Dialer,
     target: &DialTarget,
     path: &str,
+    timeout: Duration,
 ) -> Result<Response<Incoming>, Status> {
     let address = target.address;
     let failed = |error: &dyn std::fmt::Display| {
@@ -46,9 +45,9 @@ pub async fn get(
         .header(header::HOST, address.to_string())
         .body(Empty::<Bytes>::new())
         .map_err(|error| failed(&error))?;
-    match tokio::time::timeout(RESPONSE_TIMEOUT, dialer.send(target, request)).await {
+    match tokio::time::timeout(timeout, dialer.send(target, request)).await {
         Ok(outcome) => outcome.map_err(|error| failed(&error)),
-        Err(_) => Err(failed(&"dial tcp: i/o timeout")),
+        Err(_) => Err(failed(&format_args!("the kubelet did not respond within {timeout:?}"))),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `pods/NAME/log`: forwards a container's log from the kubelet.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::TryStreamExt;
 use http::{Response, StatusCode};
@@ -17,6 +17,9 @@ use crate::{
     streams::websocket_response,
 };
 
+/// A kubelet first asks its container runtime, which may take long on a busy node. Connecting has a
+/// shorter timeout.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Parameters that the kubelet understands as they are.
 const PASSED_ON: [&str; 8] = [
     "follow",
@@ -67,7 +70,7 @@ async fn fetch(
     let target = kubelets::target(state, node)?;
     let path =
         format!("/containerLogs/{namespace}/{name}/{container}?{}", kubelet_query(&context.query));
-    let response = kubelets::get(&state.dialer, &target, &path).await?;
+    let response = kubelets::get(&state.dialer, &target, &path, RESPONSE_TIMEOUT).await?;
     let code = response.status();
     if !code.is_success() {
         let body = http_body_util::Limited::new(response.into_body(), ERROR_BYTES_MAX);

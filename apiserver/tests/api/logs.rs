@@ -1,6 +1,6 @@
 //! Pod logs from a test kubelet with mutual TLS.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -70,5 +70,22 @@ async fn pod_log_is_streamed() {
     let other = admin.get(&format!("{uri}?container=nope")).await;
     assert_eq!(other.value["message"], "container nope is not valid for pod p");
     assert_eq!(other.value["kind"], Value::from("Status"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pod_log_waits_for_a_busy_kubelet() {
+    /// Longer than resource usage is waited for.
+    const BUSY: Duration = Duration::from_secs(6);
+    let cluster = Cluster::start().await;
+    let kubelet = test_kubelet::start(&cluster, |_| {
+        tokio::task::block_in_place(|| std::thread::sleep(BUSY));
+        Response::new(Full::from("late\n").boxed_unsync())
+    });
+    let admin = cluster.admin();
+    pod_on_a_node(&admin, kubelet.await).await;
+    let request = Request::get("/api/v1/namespaces/default/pods/p/log");
+    let response = admin.send(request.body(Full::default()).unwrap()).await;
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "late\n");
     cluster.stop().await;
 }

@@ -14,6 +14,8 @@ use crate::{
 };
 
 const PATH: &str = "/stats/summary?only_cpu_and_memory=true";
+/// Short, because a list waits for all of its nodes.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest summary that is read; a pod has about a kilobyte.
 const SUMMARY_BYTES_MAX: usize = 16 << 20;
 /// The time between two summaries of an agent that does not measure rates.
@@ -49,7 +51,7 @@ async fn ask(state: &ServerState, node: &str) -> Result<NodeUsage, Status> {
 /// A summary, with the time over which its CPU rates are measured.
 async fn summary(state: &ServerState, node: &str) -> Result<(Option<Duration>, Summary), Status> {
     let target = kubelets::target(state, node)?;
-    let response = kubelets::get(&state.dialer, &target, PATH).await?;
+    let response = kubelets::get(&state.dialer, &target, PATH, RESPONSE_TIMEOUT).await?;
     let failed = |error: &dyn std::fmt::Display| {
         Status::internal_error(&format!("cannot read the summary of {node}: {error}"))
     };
