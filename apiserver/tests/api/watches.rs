@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use http::Request;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use kontiki_base::fence::PromptBookmarks;
 use kontiki_json::json;
+use kontiki_resources::protobuf::to_json;
 
-use crate::support::{CONFIG_MAPS, Cluster, config_map};
+use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_sends_every_event_after_its_revision() {
@@ -37,6 +38,56 @@ async fn watch_with_selector_sends_added_and_deleted() {
     assert_eq!(watch.event().await, format!("ADDED a @{on}"));
     let off = admin.merge(&one, &json!({"metadata": {"labels": null}})).await.revision;
     assert_eq!(watch.event().await, format!("DELETED a @{off}"));
+    cluster.stop().await;
+}
+
+/// The first events of a protobuf watch, each as its type, kind, revision and label `on`.
+async fn protobuf_events(caller: &Caller, uri: &str, form: &str, count: usize) -> Vec<String> {
+    let accept = format!("application/vnd.kubernetes.protobuf;stream=watch{form}");
+    let request = Request::get(uri).header("accept", accept).body(Full::default()).unwrap();
+    let mut body = caller.send(request).await.into_body();
+    let (mut received, mut events) = (Vec::new(), Vec::new());
+    while events.len() < count {
+        let end = received.first_chunk().map(|length| 4 + u32::from_be_bytes(*length) as usize);
+        let Some(end) = end.filter(|end| *end <= received.len()) else {
+            received.extend(body.frame().await.unwrap().unwrap().into_data().unwrap());
+            continue;
+        };
+        // The frame's length, then the tag and length of the type.
+        let frame: Vec<u8> = received.drain(..end).collect();
+        let kind = str::from_utf8(&frame[6..][..frame[5].into()]).unwrap();
+        let magic = frame.windows(4).position(|four| four == b"k8s\0").unwrap();
+        let object = to_json(&frame[magic..]).unwrap();
+        let metadata = &object["metadata"];
+        let fields = [&object["kind"], &metadata["resourceVersion"], &metadata["labels"]["on"]];
+        let fields = fields.map(|field| field.as_str().unwrap_or("-"));
+        events.push(format!("{kind} {}", fields.join(" ")));
+    }
+    events
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn protobuf_watches_of_the_same_events_get_their_own_types_and_forms() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let one = format!("{CONFIG_MAPS}/a");
+    let first = admin.create(CONFIG_MAPS, &config_map("a")).await.revision;
+    let all = format!("{CONFIG_MAPS}?watch=true&resourceVersion={first}");
+    let selected = format!("{all}&labelSelector=on");
+    let on = admin.merge(&one, &json!({"metadata": {"labels": {"on": "1"}}})).await.revision;
+    let off = admin.merge(&one, &json!({"metadata": {"labels": null}})).await.revision;
+    let metadata = ";as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+    for (form, kind) in [("", "ConfigMap"), (metadata, "PartialObjectMetadata"), ("", "ConfigMap")]
+    {
+        assert_eq!(
+            protobuf_events(&admin, &all, form, 2).await,
+            [format!("MODIFIED {kind} {on} 1"), format!("MODIFIED {kind} {off} -")]
+        );
+        assert_eq!(
+            protobuf_events(&admin, &selected, form, 2).await,
+            [format!("ADDED {kind} {on} 1"), format!("DELETED {kind} {off} 1")]
+        );
+    }
     cluster.stop().await;
 }
 
