@@ -1,4 +1,4 @@
-//! Real `kubectl`s, of every version that is installed, against a real socket.
+//! Real `kubectl`s of several versions against a real socket.
 
 mod custom_resources;
 mod kinds;
@@ -14,15 +14,20 @@ use tokio::{io::AsyncWriteExt, process::Command};
 
 use crate::{resource_metrics, support::Cluster};
 
-/// Where `kubectl`s are found: the path, and where the Cloud SDK keeps one per version.
+/// The `kubectl`s on the path, and the oldest and newest of the Cloud SDK's; with
+/// `KONTIKI_KUBECTLS=all`, all of those.
 fn kubectls() -> Vec<PathBuf> {
     let sdk = std::fs::read_dir("/usr/lib/google-cloud-sdk/bin").into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> = sdk
         .map(|entry| entry.path())
         .filter(|path| {
-            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl"))
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl.1."))
         })
         .collect();
+    found.sort();
+    if found.len() > 2 && std::env::var("KONTIKI_KUBECTLS").as_deref() != Ok("all") {
+        found.drain(1..found.len() - 1);
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
     found.extend(std::env::split_paths(&path).map(|folder| folder.join("kubectl")));
     found.retain(|path| path.is_file());
