@@ -6,6 +6,7 @@
 //! always hold the state after some entry, and a restart replays the log from there.
 
 mod batch;
+mod cached_view;
 pub(crate) mod current;
 mod db;
 mod disk;

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 use super::{
     Applied, AppliedEntry, AppliedState, RemovedMembers,
     batch::{Batch, Item, Payload, Responder, split_by_bytes},
+    cached_view::CachedView,
     prefetch::{Prefetched, Prefetcher, Prefetches},
     read_times::ReadTimes,
-    recent::{CachedView, RecentKeys},
+    recent::RecentKeys,
     snapshot::{self, Builder, Snapshot, SnapshotFiles},
 };
 use crate::{
