@@ -159,7 +159,8 @@ mod tests {
         let mut recent = RecentKeys::default();
         write(&mut recent, b"wanted", Some(b"1"));
         write(&mut recent, b"forgotten", Some(b"1"));
-        for n in 0..3 * fitting {
+        // Enough for the hand to pass every bucket after the table has last grown.
+        for n in 0..6 * fitting {
             let key = n.to_be_bytes();
             assert!(recent.get(b"wanted").is_some(), "after {n} others");
             recent.set(b"wanted", Some(&key[..n % 2]));
