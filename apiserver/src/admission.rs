@@ -27,7 +27,7 @@ pub use chain::{Chain, PluginError};
 
 pub use node_restriction::is_allowed_label as is_allowed_node_label;
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use kontiki_api::{Status, meta};
 use kontiki_json::Value;
 
@@ -94,26 +94,59 @@ impl Attributes<'_> {
 }
 
 /// An admission plugin.
-#[async_trait]
 pub trait Plugin: Send + Sync {
     /// Mutating admission: may change the object.
-    async fn mutate(
+    fn mutate(
         &self,
-        cluster: ClusterReader<'_>,
-        attributes: &mut Attributes<'_>,
-    ) -> Result<(), Status> {
-        let _ = (cluster, attributes);
-        Ok(())
+        _cluster: ClusterReader<'_>,
+        _attributes: &mut Attributes<'_>,
+    ) -> impl Future<Output = Result<(), Status>> + Send {
+        std::future::ready(Ok(()))
     }
 
     /// Validating admission: may refuse it.
-    async fn validate(
+    fn validate(
         &self,
-        cluster: ClusterReader<'_>,
-        attributes: &Attributes<'_>,
-    ) -> Result<(), Status> {
-        let _ = (cluster, attributes);
-        Ok(())
+        _cluster: ClusterReader<'_>,
+        _attributes: &Attributes<'_>,
+    ) -> impl Future<Output = Result<(), Status>> + Send {
+        std::future::ready(Ok(()))
+    }
+}
+
+/// A [`Plugin`] as a trait object.
+///
+/// `async_trait` would do the same, but gives each method bounds on its lifetimes. Under such bounds
+/// the compiler does not cache that the server is `Sync`, and takes two seconds for every plugin.
+trait DynPlugin: Send + Sync {
+    fn mutate<'a>(
+        &'a self,
+        cluster: ClusterReader<'a>,
+        attributes: &'a mut Attributes<'_>,
+    ) -> BoxFuture<'a, Result<(), Status>>;
+
+    fn validate<'a>(
+        &'a self,
+        cluster: ClusterReader<'a>,
+        attributes: &'a Attributes<'_>,
+    ) -> BoxFuture<'a, Result<(), Status>>;
+}
+
+impl<P: Plugin> DynPlugin for P {
+    fn mutate<'a>(
+        &'a self,
+        cluster: ClusterReader<'a>,
+        attributes: &'a mut Attributes<'_>,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(Plugin::mutate(self, cluster, attributes))
+    }
+
+    fn validate<'a>(
+        &'a self,
+        cluster: ClusterReader<'a>,
+        attributes: &'a Attributes<'_>,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(Plugin::validate(self, cluster, attributes))
     }
 }
 

@@ -55,7 +55,7 @@ pub mod verbs;
 mod webhook_client;
 pub mod writer;
 
-pub use extension::Extension;
+pub use extension::{DynExtension, Extension};
 pub use options::{FrontProxy, Options, Secrets};
 pub use response::{Body, REVISION_HEADER};
 pub use server::{ApiServer, Error, InProcess};

@@ -44,7 +44,7 @@ use crate::{
     compaction,
     conversion_webhooks::Converters,
     dial::Dialer,
-    extension::Extension,
+    extension::DynExtension,
     metrics::parts::Part,
     node_usage::NodeUsages,
     options::Options,
@@ -212,7 +212,7 @@ impl ApiServer {
 
     /// Adds endpoints below a path prefix such as `/kontiki/v1/`. The longest prefix that matches
     /// is used.
-    pub fn extend(&self, prefix: &str, extension: Arc<dyn Extension>) {
+    pub fn extend(&self, prefix: &str, extension: Arc<dyn DynExtension>) {
         let mut extensions = self.state.extensions.write();
         let at = extensions.partition_point(|(other, _)| other.len() >= prefix.len());
         extensions.insert(at, (prefix.to_owned(), extension));

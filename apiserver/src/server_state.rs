@@ -21,7 +21,7 @@ use crate::{
     cluster_reader::ClusterReader,
     conversion_webhooks::Converters,
     dial::Dialer,
-    extension::Extension,
+    extension::DynExtension,
     node_usage::NodeUsages,
     options::Options,
     quota::Quotas,
@@ -68,7 +68,7 @@ pub struct ServerState {
     /// Changes when `authorizer` has a new policy.
     pub policy_compiled: watch::Sender<u64>,
     /// Endpoints that other crates add, by path prefix.
-    pub extensions: RwLock<Vec<(String, Arc<dyn Extension>)>>,
+    pub extensions: RwLock<Vec<(String, Arc<dyn DynExtension>)>>,
     /// Whether caches are filled and the cluster is set up; until then only `/livez` succeeds.
     pub ready: watch::Sender<bool>,
     /// API priority and fairness. Without it, `mutating_inflight` and `inflight` limit requests.
@@ -123,7 +123,7 @@ impl ServerState {
     }
 
     /// The extension for a path.
-    pub fn extension_for(&self, path: &str) -> Option<Arc<dyn Extension>> {
+    pub fn extension_for(&self, path: &str) -> Option<Arc<dyn DynExtension>> {
         let extensions = self.extensions.read();
         let found = extensions.iter().find(|(prefix, _)| path.starts_with(prefix.as_str()));
         found.map(|(_, extension)| extension.clone())

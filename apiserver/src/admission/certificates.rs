@@ -1,6 +1,5 @@
 //! Restrictions on CertificateSigningRequests.
 
-use async_trait::async_trait;
 use kontiki_access::authz;
 use kontiki_api::{Status, user::MASTERS};
 
@@ -60,7 +59,6 @@ fn check_signer(
 /// Approving and denying needs the permission `approve` for the signer.
 pub(super) struct CertificateApproval;
 
-#[async_trait]
 impl Plugin for CertificateApproval {
     async fn validate(
         &self,
@@ -77,7 +75,6 @@ impl Plugin for CertificateApproval {
 /// Issuing a certificate needs the permission `sign` for the signer.
 pub(super) struct CertificateSigning;
 
-#[async_trait]
 impl Plugin for CertificateSigning {
     async fn validate(
         &self,
@@ -99,7 +96,6 @@ impl Plugin for CertificateSigning {
 /// Client certificates cannot have the group `system:masters`.
 pub(super) struct CertificateSubjectRestriction;
 
-#[async_trait]
 impl Plugin for CertificateSubjectRestriction {
     async fn validate(
         &self,

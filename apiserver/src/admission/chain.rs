@@ -3,7 +3,7 @@
 use kontiki_api::Status;
 
 use super::{
-    Attributes, Operation, Plugin, certificates, conversion_level, default_ingress_class,
+    Attributes, DynPlugin, Operation, certificates, conversion_level, default_ingress_class,
     default_toleration_seconds, device_access, limit_ranger, namespace_lifecycle, node_restriction,
     optional, pod_security,
     policies::Policies,
@@ -20,14 +20,14 @@ struct Registration {
     /// Whether it is on by default.
     default: bool,
     /// `None` if it has no effect here.
-    plugin: Option<&'static dyn Plugin>,
+    plugin: Option<&'static dyn DynPlugin>,
 }
 
-const fn enabled(name: &'static str, plugin: &'static dyn Plugin) -> Registration {
+const fn enabled(name: &'static str, plugin: &'static dyn DynPlugin) -> Registration {
     Registration { name, default: true, plugin: Some(plugin) }
 }
 
-const fn disabled(name: &'static str, plugin: &'static dyn Plugin) -> Registration {
+const fn disabled(name: &'static str, plugin: &'static dyn DynPlugin) -> Registration {
     Registration { name, default: false, plugin: Some(plugin) }
 }
 
@@ -98,7 +98,7 @@ pub enum PluginError {
 
 /// The plugins in use.
 pub struct Chain {
-    plugins: Vec<&'static dyn Plugin>,
+    plugins: Vec<&'static dyn DynPlugin>,
     mutating: Option<Policies>,
     mutating_webhooks: Option<Webhooks>,
     validating: Option<Policies>,

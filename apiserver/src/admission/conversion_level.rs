@@ -1,7 +1,6 @@
 //! Servers of an older release would change custom resources that a webhook converts as if all
 //! versions had the same fields. So definitions get one only when all servers know them.
 
-use async_trait::async_trait;
 use kontiki_api::Status;
 
 use super::{Attributes, Operation, Plugin};
@@ -12,7 +11,6 @@ const LEVEL: u32 = 3;
 
 pub(super) struct ConversionLevel;
 
-#[async_trait]
 impl Plugin for ConversionLevel {
     async fn validate(
         &self,

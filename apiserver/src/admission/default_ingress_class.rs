@@ -1,6 +1,5 @@
 //! An Ingress that names no class gets the default one.
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta};
 
 use super::{Attributes, Operation, Plugin, newest_default};
@@ -10,7 +9,6 @@ const GROUP: &str = "networking.k8s.io";
 
 pub(super) struct DefaultIngressClass;
 
-#[async_trait]
 impl Plugin for DefaultIngressClass {
     async fn mutate(
         &self,

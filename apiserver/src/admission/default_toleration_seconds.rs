@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use kontiki_api::Status;
 use kontiki_json::{Value, json};
 
@@ -11,7 +10,6 @@ use crate::cluster_reader::ClusterReader;
 
 pub(super) struct DefaultTolerationSeconds;
 
-#[async_trait]
 impl Plugin for DefaultTolerationSeconds {
     async fn mutate(
         &self,

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use kontiki_access::authz;
 use kontiki_api::{
     Status,
@@ -25,7 +24,6 @@ const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 pub(super) struct DeviceAccess;
 
-#[async_trait]
 impl Plugin for DeviceAccess {
     async fn validate(
         &self,

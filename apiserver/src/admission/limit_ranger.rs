@@ -2,7 +2,6 @@
 
 mod constraints;
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta, quantity::Quantity, quota::ComputeResources};
 use kontiki_json::{Map, Value, json};
 
@@ -15,7 +14,6 @@ const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 pub(super) struct LimitRanger;
 
-#[async_trait]
 impl Plugin for LimitRanger {
     async fn mutate(
         &self,

@@ -1,7 +1,6 @@
 //! Refuses new objects in namespaces that do not exist or are being deleted, and the deletion of
 //! system namespaces.
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta, status::Cause};
 use memchr::memmem;
 
@@ -13,7 +12,6 @@ const IMMORTAL: [&str; 3] = ["default", "kube-public", "kube-system"];
 
 pub(super) struct NamespaceLifecycle;
 
-#[async_trait]
 impl Plugin for NamespaceLifecycle {
     async fn mutate(
         &self,

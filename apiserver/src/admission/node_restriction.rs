@@ -3,7 +3,6 @@
 
 mod volumes;
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta, user::NODE_PREFIX};
 use kontiki_json::Value;
 
@@ -29,7 +28,6 @@ const KUBELET_LABELS: [&str; 12] = [
 
 pub(super) struct NodeRestriction;
 
-#[async_trait]
 impl Plugin for NodeRestriction {
     async fn validate(
         &self,

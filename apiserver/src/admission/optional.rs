@@ -1,6 +1,5 @@
 //! Small plugins that are off by default.
 
-use async_trait::async_trait;
 use kontiki_api::Status;
 use kontiki_json::{Value, json};
 
@@ -10,7 +9,6 @@ use crate::cluster_reader::ClusterReader;
 /// Sets `imagePullPolicy: Always`, so that private images need their credentials on every start.
 pub(super) struct AlwaysPullImages;
 
-#[async_trait]
 impl Plugin for AlwaysPullImages {
     async fn mutate(
         &self,
@@ -41,7 +39,6 @@ fn pull_always(pod: &mut Value) {
 /// Refuses new `externalIPs` of Services.
 pub(super) struct DenyServiceExternalIps;
 
-#[async_trait]
 impl Plugin for DenyServiceExternalIps {
     async fn validate(
         &self,
@@ -70,7 +67,6 @@ impl Plugin for DenyServiceExternalIps {
 /// Adds tolerations for the extended resources that a pod requests.
 pub(super) struct ExtendedResourceToleration;
 
-#[async_trait]
 impl Plugin for ExtendedResourceToleration {
     async fn mutate(
         &self,
@@ -109,7 +105,6 @@ fn tolerate_devices(pod: &mut Value) {
 /// Refuses all writes.
 pub(super) struct AlwaysDeny;
 
-#[async_trait]
 impl Plugin for AlwaysDeny {
     async fn validate(
         &self,

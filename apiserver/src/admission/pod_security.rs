@@ -12,7 +12,6 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta};
 use kontiki_json::Value;
 
@@ -31,7 +30,6 @@ const IGNORED: [&str; 8] =
 
 pub(super) struct PodSecurity;
 
-#[async_trait]
 impl Plugin for PodSecurity {
     async fn validate(
         &self,

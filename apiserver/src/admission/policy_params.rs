@@ -1,6 +1,5 @@
 //! Who writes an admission policy must be able to read its parameters: messages may show them.
 
-use async_trait::async_trait;
 use kontiki_access::authz;
 use kontiki_api::{
     Status,
@@ -13,7 +12,6 @@ use crate::cluster_reader::ClusterReader;
 
 pub(super) struct PolicyParams;
 
-#[async_trait]
 impl Plugin for PolicyParams {
     async fn validate(
         &self,

@@ -1,6 +1,5 @@
 //! Sets priority and preemption policy of pods from their PriorityClass, or from the default one.
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta};
 use kontiki_json::{Value, json};
 use memchr::memmem;
@@ -15,7 +14,6 @@ const DEFAULT_MARK: &[u8] = b"\"globalDefault\":true";
 
 pub(super) struct Priority;
 
-#[async_trait]
 impl Plugin for Priority {
     async fn mutate(
         &self,

@@ -1,7 +1,6 @@
 //! Prevents privilege escalation: roles and bindings may grant only what their author is allowed,
 //! unless the author may `escalate` or `bind`.
 
-use async_trait::async_trait;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kontiki_access::authz::{self, rbac::rule_allows};
 use kontiki_api::{Status, meta};
@@ -14,7 +13,6 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 
 pub(super) struct RbacEscalation;
 
-#[async_trait]
 impl Plugin for RbacEscalation {
     async fn validate(
         &self,

@@ -1,6 +1,5 @@
 //! Applies overhead and scheduling of a pod's RuntimeClass.
 
-use async_trait::async_trait;
 use kontiki_api::Status;
 use kontiki_json::{Value, json};
 
@@ -9,7 +8,6 @@ use crate::cluster_reader::ClusterReader;
 
 pub(super) struct RuntimeClass;
 
-#[async_trait]
 impl Plugin for RuntimeClass {
     async fn mutate(
         &self,

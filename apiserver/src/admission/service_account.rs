@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta, names};
 use kontiki_json::{Value, json};
 
@@ -18,7 +17,6 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct ServiceAccount;
 
-#[async_trait]
 impl Plugin for ServiceAccount {
     async fn mutate(
         &self,

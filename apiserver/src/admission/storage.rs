@@ -1,6 +1,5 @@
 //! Defaults and restrictions for volumes and claims.
 
-use async_trait::async_trait;
 use kontiki_api::{Status, meta, quantity::Quantity};
 use kontiki_json::{Value, json};
 
@@ -22,7 +21,6 @@ pub(crate) fn default_class(cluster: ClusterReader<'_>) -> Option<String> {
 /// Sets the default StorageClass of claims.
 pub(super) struct DefaultStorageClass;
 
-#[async_trait]
 impl Plugin for DefaultStorageClass {
     async fn mutate(
         &self,
@@ -48,7 +46,6 @@ impl Plugin for DefaultStorageClass {
 /// Claims, volumes and volume attributes stay as long as they are used.
 pub(super) struct StorageObjectInUseProtection;
 
-#[async_trait]
 impl Plugin for StorageObjectInUseProtection {
     async fn mutate(
         &self,
@@ -79,7 +76,6 @@ impl Plugin for StorageObjectInUseProtection {
 /// Claims can be resized only if they are bound and their class allows it.
 pub(super) struct PersistentVolumeClaimResize;
 
-#[async_trait]
 impl Plugin for PersistentVolumeClaimResize {
     async fn validate(
         &self,

@@ -1,6 +1,5 @@
 //! Taints new nodes as not ready; a controller removes the taint.
 
-use async_trait::async_trait;
 use kontiki_api::Status;
 use kontiki_json::json;
 
@@ -11,7 +10,6 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
 pub(super) struct TaintNodesByCondition;
 
-#[async_trait]
 impl Plugin for TaintNodesByCondition {
     async fn mutate(
         &self,

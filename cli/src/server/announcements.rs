@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use kontiki_api::{Status, user::UserInfo};
@@ -42,7 +41,6 @@ impl Announcements {
     }
 }
 
-#[async_trait]
 impl Extension for Announcements {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         respond(self.answer(user, &request).and_then(|answer| encode(&answer)))

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use kontiki_api::{Status, user::UserInfo};
@@ -28,7 +27,6 @@ struct Reply {
     attempts: Vec<AttemptReport>,
 }
 
-#[async_trait]
 impl Extension for ControllerHistory {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         respond(self.reply(user, &request))

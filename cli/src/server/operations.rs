@@ -7,7 +7,6 @@ use std::{
     sync::Arc,
 };
 
-use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -39,7 +38,6 @@ pub(crate) struct Operations {
     pub(crate) addresses: Vec<IpAddr>,
 }
 
-#[async_trait]
 impl Extension for Operations {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         let answered = match request.uri().path() {

@@ -19,7 +19,7 @@ mod upkeep;
 use std::sync::Arc;
 
 use anyhow::Result;
-use kontiki_apiserver::{ApiServer, Extension};
+use kontiki_apiserver::{ApiServer, DynExtension};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::Client;
 
@@ -29,7 +29,8 @@ use crate::join::wire::rotation::PATH;
 /// Connects the keys with the API server, and adds the endpoint. `client` is an administrator.
 pub(super) fn attach(keys: &Arc<ServerKeys>, api: &ApiServer, client: Client) -> Result<()> {
     keys.attach(api.token_keys())?;
-    let endpoint: Arc<dyn Extension> = Arc::new(endpoint::Endpoint { keys: keys.clone(), client });
+    let endpoint: Arc<dyn DynExtension> =
+        Arc::new(endpoint::Endpoint { keys: keys.clone(), client });
     api.extend(PATH, endpoint);
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use jiff::Timestamp;
@@ -37,7 +36,6 @@ pub(super) struct Endpoint {
     pub(super) client: Client,
 }
 
-#[async_trait]
 impl Extension for Endpoint {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         respond(self.answer(user, &request).await)

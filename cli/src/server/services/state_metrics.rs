@@ -7,7 +7,6 @@ mod targets;
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use kontiki_access::{authz::Attributes, query::Query, request_info::RequestInfo};
@@ -66,7 +65,6 @@ struct StateMetrics {
     scraped: Notify,
 }
 
-#[async_trait]
 impl Extension for StateMetrics {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         self.scrape(user, &request).await.unwrap_or_else(|status| response::status(&status))

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
 use kontiki_api::user::UserInfo;
@@ -18,7 +17,6 @@ pub(super) fn start(parts: &Parts<'_>) -> Result<()> {
 
 struct Files;
 
-#[async_trait]
 impl Extension for Files {
     async fn call(&self, _: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         kontiki_ui::respond(&request).map(Body::full)

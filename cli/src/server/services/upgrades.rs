@@ -109,7 +109,6 @@ impl AgentOrders {
     }
 }
 
-#[async_trait]
 impl Extension for AgentOrders {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         respond(self.answer(user, &request).await)

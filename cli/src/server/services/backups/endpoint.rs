@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -44,7 +43,6 @@ struct List<'a> {
     last: Option<Record>,
 }
 
-#[async_trait]
 impl Extension for Endpoint {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         if let Err(refusal) = allow(user, &[MASTERS]) {

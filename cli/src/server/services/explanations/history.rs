@@ -5,7 +5,6 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use kontiki_api::{Status, meta, user::UserInfo};
@@ -39,7 +38,6 @@ pub(super) struct Endpoint {
     readers: Semaphore,
 }
 
-#[async_trait]
 impl Extension for Endpoint {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         respond(self.reply(user, &request).await)

@@ -5,7 +5,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use kontiki_api::{Status, meta, user::UserInfo};
@@ -44,7 +43,6 @@ pub(super) struct Endpoint {
     turn: Arc<Semaphore>,
 }
 
-#[async_trait]
 impl Extension for Endpoint {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         let access = Access { client: client_of(&self.api, user), known: BTreeMap::new() };

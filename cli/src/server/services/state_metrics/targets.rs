@@ -5,7 +5,6 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use kontiki_api::{meta, user::UserInfo};
@@ -21,7 +20,6 @@ const NODES: &str = "/metrics/targets/nodes";
 
 pub(super) struct Targets(pub(super) Store);
 
-#[async_trait]
 impl Extension for Targets {
     async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
         let state = match authorize(user, &request, &[SERVERS, NODES]) {
