@@ -1,6 +1,7 @@
 //! An informer's local copy of a kind, and the revision that it has reached.
 
 use std::{
+    any::Any,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -35,8 +36,15 @@ struct Handlers<T> {
     skipped: Vec<SkippedHandler>,
 }
 
+/// Objects without their type, so that the code of the map is compiled once and not for each kind.
+type Objects = BTreeMap<ObjectKey, Arc<dyn Any + Send + Sync>>;
+
+fn typed<T: Object>(object: Arc<dyn Any + Send + Sync>) -> Arc<T> {
+    object.downcast().expect("a store has only objects of its own kind")
+}
+
 struct Inner<T> {
-    objects: RwLock<BTreeMap<ObjectKey, Arc<T>>>,
+    objects: RwLock<Objects>,
     /// Objects whose latest version cannot be decoded. The last version that could be stays in
     /// `objects`, since its removal would look like a deletion.
     unreadable: RwLock<BTreeMap<ObjectKey, Unreadable>>,
@@ -73,12 +81,12 @@ impl<T: Object> Store<T> {
 
     /// One object.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<T>> {
-        self.0.objects.read().get(key).cloned()
+        self.0.objects.read().get(key).cloned().map(typed)
     }
 
     /// All objects, in order of their keys.
     pub fn list(&self) -> Vec<Arc<T>> {
-        self.0.objects.read().values().cloned().collect()
+        self.0.objects.read().values().cloned().map(typed).collect()
     }
 
     /// All objects of one namespace.
@@ -86,7 +94,10 @@ impl<T: Object> Store<T> {
         let first = ObjectKey::new(namespace, "");
         let objects = self.0.objects.read();
         let range = objects.range(first..);
-        range.take_while(|(key, _)| key.namespace == namespace).map(|(_, o)| o.clone()).collect()
+        range
+            .take_while(|(key, _)| key.namespace == namespace)
+            .map(|(_, o)| typed(o.clone()))
+            .collect()
     }
 
     /// The number of objects.
@@ -105,7 +116,7 @@ impl<T: Object> Store<T> {
         // twice.
         let mut handlers = self.0.handlers.write();
         for (key, object) in self.0.objects.read().iter() {
-            handler(&Change { key: key.clone(), old: None, new: Some(object.clone()) });
+            handler(&Change { key: key.clone(), old: None, new: Some(typed(object.clone())) });
         }
         handlers.changes.push(Box::new(handler));
     }
@@ -165,18 +176,20 @@ impl<T: Object> Store<T> {
         unreadable: Vec<Unreadable>,
         revision: u64,
     ) -> Vec<Unreadable> {
-        let mut listed: BTreeMap<ObjectKey, Arc<T>> =
-            objects.into_iter().map(|o| (ObjectKey::of(&o), Arc::new(o))).collect();
+        let mut listed = Objects::new();
+        for object in objects {
+            listed.insert(ObjectKey::of(&object), Arc::new(object));
+        }
         let skipped: BTreeSet<ObjectKey> = unreadable.iter().map(|o| o.key.clone()).collect();
         let unknown = unreadable.into_iter().filter(|object| self.skip(object, 0)).collect();
         let mut known: BTreeSet<ObjectKey> = self.0.objects.read().keys().cloned().collect();
         known.extend(self.0.unreadable.read().keys().cloned());
         for key in known.difference(&skipped) {
-            let new = listed.remove(key);
+            let new = listed.remove(key).map(typed);
             self.change(key.clone(), new, 0);
         }
         for (key, object) in listed {
-            self.change(key, Some(object), 0);
+            self.change(key, Some(typed(object)), 0);
         }
         self.advance(revision);
         unknown
@@ -191,7 +204,7 @@ impl<T: Object> Store<T> {
             return true;
         }
         let handlers = self.0.handlers.read();
-        let known = self.0.objects.read().get(key).map(|known| known.uid() == object.uid());
+        let known = self.get(key).map(|known| known.uid() == object.uid());
         if known == Some(false) {
             // The known object was deleted, and this one has the same name.
             self.remove_known(&handlers, key);
@@ -206,7 +219,7 @@ impl<T: Object> Store<T> {
 
     fn remove_known(&self, handlers: &Handlers<T>, key: &ObjectKey) {
         let Some(old) = self.0.objects.write().remove(key) else { return };
-        let change = Change { key: key.clone(), old: Some(old), new: None };
+        let change = Change { key: key.clone(), old: Some(typed(old)), new: None };
         handlers.changes.iter().for_each(|handler| handler(&change));
     }
 
@@ -226,6 +239,7 @@ impl<T: Object> Store<T> {
             Some(object) => self.0.objects.write().insert(key.clone(), object.clone()),
             None => self.0.objects.write().remove(&key),
         };
+        let old = old.map(typed::<T>);
         let same = match (&old, &new) {
             (Some(old), Some(new)) => {
                 old.metadata().resource_version == new.metadata().resource_version
