@@ -10,6 +10,7 @@ use kontiki_base::{
     telemetry::{self, LogFormat},
 };
 use kontiki_bench::{
+    addresses::{self, AddressArgs},
     admission::{self, AdmissionArgs},
     api::{
         self, ApiArgs,
@@ -38,6 +39,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
+    /// How long addresses of Services and of the API are silent when they move; needs root
+    Addresses(AddressArgs),
     /// What a policy, and a webhook for other kinds, add to a create
     Admission {
         #[command(flatten)]
@@ -147,6 +150,7 @@ async fn run(verb: Verb) -> Result<()> {
     let name = format!("bench-{seconds:x}");
     // Connections end with the process.
     match verb {
+        Verb::Addresses(args) => addresses::run(&args).await,
         Verb::Admission { target, args } => {
             admission::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }

@@ -4,7 +4,9 @@
 //! load balancer in front of the API servers, [`busybox`] an image with a shell. [`prober`] sends
 //! requests at a steady rate and records the responses. [`scenario`] is the demonstration. It watches
 //! the cluster with [`view`] and reports with [`progress`]. [`prometheus`] scrapes a cluster.
+//! [`address_failover`] is a scenario that a test and a benchmark share.
 
+pub mod address_failover;
 pub mod balancer;
 pub mod busybox;
 pub mod cluster;

@@ -7,7 +7,7 @@ use std::{io::Write, path::PathBuf, process::ExitCode};
 use anyhow::{Context, bail};
 use kontiki_chaos::{
     progress::Progress,
-    scenario::{self, Demonstration, Options, SERVERS},
+    scenario::{self, Demonstration, Options},
 };
 
 fn main() -> ExitCode {
@@ -33,11 +33,12 @@ fn run() -> anyhow::Result<ExitCode> {
     kontiki_base::tls::install_provider();
     // A real disk, and short paths: sockets are in there.
     let folder = PathBuf::from("/var/tmp");
-    let demonstration = scenario::run(&Options { folder, keep_disks, only_deploy })?;
-    if !is_check {
+    let options = Options { folder, keep_disks, only_deploy, clean_up: is_check };
+    let demonstration = scenario::run(&options)?;
+    if !is_check && !demonstration.is_interrupted {
         stay(&demonstration)?;
     }
-    let Demonstration { cluster, mut figures } = demonstration;
+    let Demonstration { cluster, mut figures, .. } = demonstration;
     let (name, disks) = (cluster.lab().name().to_owned(), cluster.lab().folder().to_owned());
     drop(cluster);
     figures.failures.extend(kontiki_chaos::lab::left_behind(&name));
@@ -51,18 +52,10 @@ fn run() -> anyhow::Result<ExitCode> {
 
 /// Says how to look around, and waits for Ctrl-C.
 fn stay(demonstration: &Demonstration) -> anyhow::Result<()> {
-    let cluster = &demonstration.cluster;
+    let commands = scenario::hand_over(&demonstration.cluster)?;
     let progress = Progress::default();
     progress.heading("The cluster stays up until Ctrl-C. To look around, in another terminal:");
-    let kubeconfig = cluster.kubeconfig("machine.kubeconfig");
-    let server = cluster.lab().host(SERVERS[0])?;
-    progress.output(&format!(
-        "export KUBECONFIG={}\nkubectl get nodes,pods -A\n\
-         nsenter --target {} --all    # on {}",
-        kubeconfig.display(),
-        server.init_pid()?,
-        server.name(),
-    ));
+    progress.output(&commands);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(tokio::signal::ctrl_c()).context("wait for Ctrl-C")
 }

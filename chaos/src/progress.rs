@@ -28,7 +28,7 @@ impl Progress {
     /// Prints an event.
     pub fn log(&self, text: &str) {
         let seconds = self.start.elapsed().as_secs_f64();
-        let _ = writeln!(std::io::stderr(), "  {seconds:7.2} s  {text}");
+        let _ = writeln!(std::io::stderr(), "  {seconds:7.1} s  {text}");
     }
 
     /// Prints the output of a program, indented.

@@ -1,5 +1,5 @@
 //! The demonstration: a cluster of five hosts gets apps, one with volumes and one with an autoscaler,
-//! loses its leader and a worker, and is removed, while clients send requests.
+//! loses its leader and a worker while clients send requests, and is removed or left to the user.
 //!
 //! Each step is a file. A step prints its progress, measures, and records failed expectations. It
 //! returns an error only if the steps after it cannot run.
@@ -13,6 +13,7 @@ mod journal;
 mod leader_dies;
 mod rejoin;
 mod rollout;
+mod stay;
 mod tunnels;
 mod worker_dies;
 
@@ -22,6 +23,7 @@ use kontiki_base::tasks::Tasks;
 use kontiki_client::Client;
 use tokio::time::Instant;
 
+pub use self::stay::hand_over;
 use crate::{
     cluster::{self, Cluster},
     lab::{Lab, Options as LabOptions},
@@ -53,6 +55,8 @@ pub struct Options {
     pub keep_disks: bool,
     /// Stop after the app is deployed, without faults.
     pub only_deploy: bool,
+    /// End with deleting the apps and stopping all servers and agents.
+    pub clean_up: bool,
 }
 
 /// The state that steps share.
@@ -109,7 +113,14 @@ pub struct Demonstration {
     pub cluster: Arc<Cluster>,
     /// What was measured.
     pub figures: Figures,
+    /// Whether Ctrl-C has ended the steps.
+    pub is_interrupted: bool,
 }
+
+/// Ctrl-C during a step.
+#[derive(Debug, thiserror::Error)]
+#[error("interrupted")]
+struct Interrupted;
 
 /// Runs the scenario. Returns the cluster and the figures also if a step failed.
 pub fn run(options: &Options) -> anyhow::Result<Demonstration> {
@@ -124,25 +135,26 @@ pub fn run(options: &Options) -> anyhow::Result<Demonstration> {
     let cluster = Arc::new(Cluster::new(lab, cluster::product()?, &SERVERS, &WORKERS)?);
     let mut figures =
         Figures { control_nodes: SERVERS.len(), workers: WORKERS.len(), ..Figures::default() };
-    let (stage_cluster, only_deploy) = (cluster.clone(), options.only_deploy);
+    let stage_cluster = cluster.clone();
     // Every thread of the scenario is outside of the hosts, as clients are.
     let outcome = network.run(|| {
         let runtime = network.runtime(2)?;
-        let steps = run_steps(stage_cluster, progress, &mut figures, only_deploy);
+        let steps = run_steps(stage_cluster, progress, &mut figures, options);
         Ok(runtime.block_on(steps))
     })?;
+    let is_interrupted = outcome.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
     if let Err(error) = outcome {
         progress.log(&format!("FAILED: {error:#}"));
         figures.failures.push(format!("{error:#}"));
     }
-    Ok(Demonstration { cluster, figures })
+    Ok(Demonstration { cluster, figures, is_interrupted })
 }
 
 async fn run_steps(
     cluster: Arc<Cluster>,
     progress: Progress,
     figures: &mut Figures,
-    only_deploy: bool,
+    options: &Options,
 ) -> anyhow::Result<()> {
     let tasks = Tasks::new();
     let start = boot::first_server(&cluster, progress, figures).await?;
@@ -162,8 +174,8 @@ async fn run_steps(
         tasks,
     };
     let outcome = tokio::select! { biased;
-        _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
-        outcome = steps(&mut stage, start, only_deploy) => outcome,
+        _ = tokio::signal::ctrl_c() => Err(Interrupted.into()),
+        outcome = steps(&mut stage, start, options) => outcome,
     };
     drop(stage.prober.take());
     stage.tasks.stop().await;
@@ -171,11 +183,11 @@ async fn run_steps(
     outcome
 }
 
-async fn steps(stage: &mut Stage, start: Instant, only_deploy: bool) -> anyhow::Result<()> {
+async fn steps(stage: &mut Stage, start: Instant, options: &Options) -> anyhow::Result<()> {
     boot::join_others(stage, start).await?;
     deploy::run(stage).await?;
     journal::deploy(stage).await?;
-    if only_deploy {
+    if options.only_deploy {
         return Ok(());
     }
     journal::remember(stage)?;
@@ -188,5 +200,11 @@ async fn steps(stage: &mut Stage, start: Instant, only_deploy: bool) -> anyhow::
     worker_dies::run(stage).await?;
     rejoin::run(stage).await?;
     journal::verify(stage, "a worker's power-off").await?;
-    clean_up::run(stage).await
+    if let Some(prober) = stage.prober.take() {
+        stage.figures.requests = prober.stop().len();
+    }
+    if options.clean_up {
+        clean_up::run(stage).await?;
+    }
+    Ok(())
 }

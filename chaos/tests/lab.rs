@@ -9,8 +9,10 @@ use std::{
 
 use kontiki_chaos::{
     balancer::{Balancer, reachable},
+    cluster::Cluster,
     lab::{Cut, Host, Lab, Options},
     prober::{self, Prober},
+    scenario,
 };
 use tokio::time::Instant;
 
@@ -36,7 +38,7 @@ fn reaches(from: &Host, to: &Host) -> bool {
 fn serve_name(host: &Host) -> SocketAddr {
     let address = SocketAddr::new(host.address(), 8080);
     let mut command = Command::new(std::env::current_exe().expect("a test knows its own file"));
-    command.args(["--exact", "web_server_of_a_host"]);
+    command.args(["--exact", "lab::web_server_of_a_host"]);
     command.env("LAB_WEB_NAME", host.name()).env("LAB_WEB_LISTEN", address.to_string());
     host.spawn("web", &mut command).expect("the test binary starts");
     address
@@ -225,7 +227,7 @@ fn lab_of_a_killed_owner() {
 fn next_lab_removes_the_lab_of_a_killed_owner() {
     let folder = tempfile::tempdir().unwrap();
     let mut owner = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "lab_of_a_killed_owner", "--nocapture"])
+        .args(["--exact", "lab::lab_of_a_killed_owner", "--nocapture"])
         .env("LAB_REPORT", "stdout")
         .env("TMPDIR", folder.path())
         .stdout(Stdio::piped())
@@ -242,4 +244,15 @@ fn next_lab_removes_the_lab_of_a_killed_owner() {
     assert!(!folder.path().join(name).exists());
     assert!(!std::path::Path::new(&format!("/proc/{init}/root/proc")).exists());
     assert!(!std::path::Path::new(&format!("/run/kontiki-labs/{name}")).exists());
+}
+
+#[test]
+fn demo_hands_over_a_cluster_whose_first_server_is_off() {
+    let cluster = Cluster::new(lab(&["s1"]), "/bin/sleep".into(), &["s1"], &[]).unwrap();
+    cluster.start("s1", &["1000".to_owned()]).unwrap();
+    cluster.lab().power_off("s1").unwrap();
+    let commands = scenario::hand_over(&cluster).unwrap();
+    let init = cluster.lab().host("s1").unwrap().init_pid().unwrap();
+    assert_eq!(commands, format!("nsenter --target {init} --all    # on s1"));
+    assert_eq!(cluster.daemon("s1").unwrap().exit_status(), None);
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::Command,
     time::{Duration, Instant},
 };
@@ -12,6 +12,7 @@ use kontiki_chaos::{
     cluster::product,
     lab::{Host, Lab, Options, left_behind},
 };
+use kontiki_testkit::programs;
 
 /// How long the node may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -20,19 +21,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const KUBECONFIG: &str = "KUBECONFIG=/var/lib/kontiki/admin.kubeconfig";
 
-/// The minimal system that `cargo xtask setup` makes.
-fn bare_root() -> Result<PathBuf> {
-    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
-    let cache = cache.or_else(|| Some(Path::new(&std::env::var_os("HOME")?).join(".cache")));
-    let root = cache.context("HOME is not set")?.join("kontiki/bare-root");
-    ensure!(root.exists(), "{} is missing: run `cargo xtask setup` as root", root.display());
-    Ok(root)
-}
-
 /// Packages the binary under test, as `cargo xtask package` does.
 fn package() -> Result<PathBuf> {
     let binary = product()?;
-    let xtask = binary.with_file_name("xtask");
+    let xtask = programs::built("xtask")?;
     let output = Command::new(&xtask).args(["package", "--binary"]).arg(&binary).output();
     let output = output.with_context(|| format!("cannot run {}", xtask.display()))?;
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -56,7 +48,7 @@ impl<'a> Machine<'a> {
         }
         let layers = format!(
             "lowerdir={},upperdir={},workdir={}",
-            bare_root()?.display(),
+            programs::installed("bare-root")?.display(),
             disk.join("upper").display(),
             disk.join("work").display()
         );

@@ -135,7 +135,7 @@ async fn start(cluster: &Cluster) -> Result<()> {
         words.extend(SHARED_DISK.map(str::to_owned));
         cluster.start(name, &words)?;
         let mut driver = Command::new(std::env::current_exe()?);
-        driver.args(["--exact", "csi_driver_of_a_host"]);
+        driver.args(["--exact", "volume_moves::csi_driver_of_a_host"]);
         host.spawn("driver", driver.env("LAB_CSI_FOLDER", &volumes).env("LAB_CSI_NODE", name))?;
     }
     Ok(())

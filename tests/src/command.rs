@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use kontiki_testkit::programs;
 
 /// The result of a command.
 #[derive(Clone, Debug)]
@@ -39,11 +40,7 @@ pub fn kontiki_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("KONTIKI_BIN") {
         return Ok(PathBuf::from(path));
     }
-    let test = std::env::current_exe().context("cannot find the test's own file")?;
-    let folder = test.parent().and_then(Path::parent).context("a test without a target folder")?;
-    let binary = folder.join("kontiki");
-    ensure!(binary.exists(), "{} is not built; run `cargo xtask test`", binary.display());
-    Ok(binary)
+    programs::built("kontiki")
 }
 
 /// A `kontiki` command without the environment's `KONTIKI_*` variables and kubeconfig.
@@ -64,32 +61,11 @@ pub fn run_kontiki(arguments: &[&str]) -> Result<Finished> {
     run(kontiki(arguments)?, None)
 }
 
-/// The real kubectl, where the machine has one.
-pub fn kubectl(kubeconfig: &Path, arguments: &[&str]) -> Option<Command> {
-    let search = std::env::var_os("PATH")?;
-    let program = std::env::split_paths(&search).map(|f| f.join("kubectl")).find(|p| p.exists())?;
-    let mut command = Command::new(program);
+/// The real kubectl.
+pub fn kubectl(kubeconfig: &Path, arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(programs::kubectl()?);
     command.arg("--kubeconfig").arg(kubeconfig).args(arguments).stdin(Stdio::null());
-    Some(command)
-}
-
-/// The Python with the Kubernetes client that `cargo xtask setup` has installed. Prints that the test is
-/// skipped if there is none, because set-up had no network.
-pub fn python() -> Option<PathBuf> {
-    let cache = std::env::var_os("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .or_else(|| std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache")))?;
-    let program = cache.join("kontiki/python/bin/python");
-    let mut command = Command::new(&program);
-    let works = command.args(["-c", "import kubernetes"]).output();
-    if works.is_ok_and(|output| output.status.success()) {
-        return Some(program);
-    }
-    let _ = std::io::Write::write_all(
-        &mut std::io::stderr(),
-        b"skipped: no Python with the Kubernetes client; `cargo xtask setup` makes one\n",
-    );
-    None
+    Ok(command)
 }
 
 /// Runs a command to its end, or kills it when it takes too long.

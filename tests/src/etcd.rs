@@ -1,7 +1,6 @@
 //! The etcd API from a client's side, and the real etcd to compare with.
 
 use std::{
-    net::TcpListener,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -45,7 +44,7 @@ impl RealEtcd {
     /// Starts a program that is etcd.
     pub async fn start_as(program: PathBuf) -> Result<RealEtcd> {
         let folder = tempfile::Builder::new().prefix("kontiki-etcd-").tempdir()?;
-        let [client, peer] = free_ports()?;
+        let [client, peer] = kontiki_testkit::ports::reserve()?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let log = std::fs::File::create(folder.path().join("log"))?;
         let child = Command::new(&program)
@@ -95,16 +94,4 @@ impl Drop for RealEtcd {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Free ports.
-fn free_ports<const N: usize>() -> Result<[u16; N]> {
-    let mut listeners = Vec::new();
-    let mut ports = [0; N];
-    for port in &mut ports {
-        let listener = TcpListener::bind(("127.0.0.1", 0))?;
-        *port = listener.local_addr()?.port();
-        listeners.push(listener);
-    }
-    Ok(ports)
 }

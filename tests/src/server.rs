@@ -2,7 +2,6 @@
 
 use std::{
     fs::{self, File},
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::Arc,
@@ -33,7 +32,7 @@ pub struct Server {
 impl Server {
     /// A server that is not started yet.
     pub fn new(name: &str) -> Result<Server> {
-        let [api_port, peer_port, store_port] = free_ports()?;
+        let [api_port, peer_port, store_port] = kontiki_testkit::ports::reserve()?;
         Ok(Server {
             folder: Arc::new(tempfile::Builder::new().prefix("kontiki-test-").tempdir()?),
             name: name.to_owned(),
@@ -261,19 +260,6 @@ impl Drop for Server {
             let _ = writeln!(std::io::stderr(), "--- log of {}\n{}", self.name, self.log());
         }
     }
-}
-
-/// Free ports. They are closed again before the server binds them, so another process may take one.
-fn free_ports() -> Result<[u16; 3]> {
-    let mut listeners = Vec::new();
-    for _ in 0..3 {
-        listeners.push(TcpListener::bind("127.0.0.1:0")?);
-    }
-    let mut ports = [0; 3];
-    for (port, listener) in ports.iter_mut().zip(&listeners) {
-        *port = listener.local_addr()?.port();
-    }
-    Ok(ports)
 }
 
 /// The mode bits of a file.

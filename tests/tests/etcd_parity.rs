@@ -17,21 +17,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-#[path = "etcd_parity/answer.rs"]
 mod answer;
-#[path = "etcd_parity/etcdctl.rs"]
 mod etcdctl;
-#[path = "etcd_parity/generate.rs"]
 mod generate;
-#[path = "etcd_parity/histories.rs"]
 mod histories;
-#[path = "etcd_parity/pair.rs"]
 mod pair;
-#[path = "etcd_parity/side.rs"]
 mod side;
-#[path = "etcd_parity/special.rs"]
 mod special;
-#[path = "etcd_parity/step.rs"]
 mod step;
-#[path = "etcd_parity/watching.rs"]
 mod watching;

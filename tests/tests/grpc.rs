@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_json::Value;
 use kontiki_tests::{
-    command::{kontiki_binary, python, run, run_kontiki},
+    command::{kontiki_binary, run, run_kontiki},
     server::Server,
 };
 
@@ -15,7 +15,7 @@ const AUDIT_POLICY: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n\
 
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_python_client_works() -> Result<()> {
-    let Some(python) = python() else { return Ok(()) };
+    let python = kontiki_testkit::programs::python()?;
     let folder = tempfile::tempdir()?;
     let path = |name: &str| folder.path().join(name).display().to_string();
     fs::write(path("tokens"), "ann-token,ann,1\n")?;

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::{
-    environment::{Environment, capture, run, say},
+    environment::{Environment, capture, say},
     packages::{RUN_DEPENDENCIES, is_root},
 };
 
@@ -26,9 +26,10 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
         return Ok(());
     }
     if !is_root() {
-        say("no bare root is made without root: the package is not tested");
+        say("the tests that need root will fail; `--skip root` leaves them out");
         return Ok(());
     }
+    fs::create_dir_all(&environment.cache)?;
     let lock = File::create(environment.cache.join("bare-root.lock"))?;
     lock.lock().context("cannot lock the bare root")?;
     if folder.exists() {
@@ -41,7 +42,7 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
     }
     let (mirror, suite) = mirror()?;
     let mut debootstrap = Command::new("debootstrap");
-    run(debootstrap.arg("--variant=minbase").arg(suite).arg(&partial).arg(mirror))?;
+    capture(debootstrap.arg("--variant=minbase").arg(suite).arg(&partial).arg(mirror))?;
     download_dependencies(&partial)?;
     // The rename makes the folder appear whole or not at all.
     fs::rename(&partial, &folder).context("cannot put the bare root in its place")
@@ -67,7 +68,7 @@ fn parse_mirror(targets: &str) -> Option<(String, String)> {
 fn download_dependencies(root: &Path) -> Result<()> {
     let mut command = Command::new("chroot");
     command.arg(root).args(["apt-get", "install", "--download-only", "--yes"]);
-    run(command.arg("--no-install-recommends").args(RUN_DEPENDENCIES))
+    capture(command.arg("--no-install-recommends").args(RUN_DEPENDENCIES)).map(drop)
 }
 
 #[cfg(test)]

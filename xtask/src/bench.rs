@@ -3,10 +3,12 @@
 //! `store` compares the store with a peer, both started for it: see `kontiki-bench store --help`
 //! for what else it measures. `api` measures the API of one server and of three, `workloads` the
 //! controllers of one, `admission` and `custom` what policies and custom resources cost it; they are
-//! started for it unless running servers are given. `node` measures an agent. Other arguments are
+//! started for it unless running servers are given. `node` measures an agent, `addresses` a
+//! cluster in the lab. Other arguments are
 //! passed to `kontiki-bench`. Without any, the whole report is made against a server of its own:
 //! time to ready, memory when idle, size of the binary, then each generator. Results are lines of
 //! JSON on stdout. With `--pgo` first, the binary of [`pgo`] is measured; `ingress` has none.
+//! With `--profiling` first, it is the one that is quick to build again after a change.
 
 use std::{fs, io::Write, path::Path, process::Command, thread, time::Duration};
 
@@ -15,7 +17,7 @@ use anyhow::{Context, Result};
 use crate::{
     build::Profile,
     environment::{Environment, run as run_command},
-    pgo,
+    packages, pgo,
     server::Server,
     setup,
 };
@@ -23,14 +25,16 @@ use crate::{
 /// How long a server idles before its memory is read.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// `cargo xtask bench [--pgo] [ARGUMENTS...]`
+/// `cargo xtask bench [--pgo | --profiling] [ARGUMENTS...]`
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
-    setup::for_builds(environment)?;
-    if let Some((_, arguments)) = arguments.split_first().filter(|(flag, _)| *flag == "--pgo") {
-        return measure(&pgo::build(environment)?, arguments);
-    }
-    Profile::Release.build(environment)?;
-    measure(&Profile::Release.binary(environment, "kontiki"), arguments)
+    setup::for_builds(environment, &[packages::NODE, packages::PEERS])?;
+    let (profile, arguments) = match arguments {
+        [flag, rest @ ..] if flag == "--pgo" => return measure(&pgo::build(environment)?, rest),
+        [flag, rest @ ..] if flag == "--profiling" => (Profile::Profiling, rest),
+        all => (Profile::Release, all),
+    };
+    profile.build(environment, &["kontiki-bench", "kontiki-cli", "kontiki-ingress"])?;
+    measure(&profile.binary(environment, "kontiki"), arguments)
 }
 
 /// Runs the generator that is in the folder of the product.
@@ -44,7 +48,7 @@ fn measure(product: &Path, arguments: &[String]) -> Result<()> {
             run_command(generator().args(arguments).arg("--proxy").arg(proxy))
         }
         Some(("store", rest)) => run_command(generator().args(store_arguments(rest, &path))),
-        Some((verb @ ("api" | "node"), rest)) => {
+        Some((verb @ ("addresses" | "api" | "node"), rest)) => {
             run_command(generator().args(with_product(verb, rest, &path)))
         }
         Some(("admission" | "custom" | "workloads", _)) if !names_target(arguments) => {

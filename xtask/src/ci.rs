@@ -1,42 +1,86 @@
 //! All checks that a merge needs, cheapest first; and automatic fixes.
 
-use anyhow::Result;
+mod full;
+mod timings;
+
+use std::{fs, process::Command};
+
+use anyhow::{Result, bail};
+use timings::Timings;
 
 use crate::{
     deny,
     environment::{Environment, run as run_command, say},
-    setup, testing, tidy,
+    lint, setup,
+    skip::Skipped,
+    testing, tidy,
 };
 
-/// `cargo xtask ci`: never writes to the clone.
-pub(crate) fn run(environment: &Environment, _arguments: &[String]) -> Result<()> {
-    run_command(&mut environment.cargo(["fmt", "--all", "--check"]))?;
-    tidy::run(environment, &[])?;
-    setup::run(environment, &[])?;
-    run_command(&mut environment.cargo([
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--locked",
-        "--",
-        "--deny",
-        "warnings",
-    ]))?;
-    testing::run_tests(environment, &[])?;
-    run_command(
-        environment
-            .cargo(["doc", "--workspace", "--no-deps", "--document-private-items", "--locked"])
-            // Private items are documented here too, so that links to them lead somewhere.
-            .env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"),
-    )?;
-    deny::check(environment, &[])?;
-    say("ci: all checks passed");
+/// Where the profile `ci` of `.config/nextest.toml` has nextest report, below the clone.
+const TEST_REPORT: &str = "target/nextest/ci/junit.xml";
+
+/// `cargo xtask ci [--full [--pgo]] [--skip NEED]`: changes no file of the repository.
+pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
+    let (skipped, rest) = Skipped::take(arguments)?;
+    let (is_full, pgo) = match rest.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => (false, false),
+        ["--full"] => (true, false),
+        ["--full", "--pgo"] | ["--pgo", "--full"] => (true, true),
+        _ => bail!("usage: cargo xtask ci [--full [--pgo]] [--skip NEED]"),
+    };
+    let mut timings = Timings::default();
+    let mut outcome = for_merge(environment, &skipped, &mut timings);
+    if is_full && outcome.is_ok() {
+        outcome = full::run(environment, &skipped, pgo, &mut timings);
+    }
+    say(&format!("\n{timings}"));
+    outcome?;
+    match skipped.names().as_str() {
+        "" => say("ci: all checks passed"),
+        names => say(&format!("ci: the checks that ran passed; skipped as asked: {names}")),
+    }
     Ok(())
+}
+
+fn for_merge(environment: &Environment, skipped: &Skipped, timings: &mut Timings) -> Result<()> {
+    timings.step("format", || run_command(&mut environment.cargo(["fmt", "--all", "--check"])))?;
+    timings.step("project rules", || tidy::run(environment, &[]))?;
+    timings.step("set-up", || setup::for_tests(environment, skipped))?;
+    timings.step("JavaScript and Python", || lint::run(environment, &[]))?;
+    timings.step("licences", || deny::check_manifests(environment))?;
+    timings.step("build with clippy", || {
+        let mut build = testing::build_all(environment);
+        run_command(linting(environment, &mut build).args([
+            "--tests",
+            "--examples",
+            "--keep-going",
+        ]))
+    })?;
+    let report = environment.root.join(TEST_REPORT);
+    // A run that ends early must not show the times of the one before.
+    let _ = fs::remove_file(&report);
+    let outcome = timings.step("tests", || run_command(&mut tests(environment, skipped, "all()")));
+    timings.read_tests(&fs::read_to_string(report).unwrap_or_default());
+    outcome
+}
+
+/// Runs the tests that a filter of nextest chooses.
+fn tests(environment: &Environment, skipped: &Skipped, filter: &str) -> Command {
+    let mut nextest = testing::nextest(environment);
+    linting(environment, &mut nextest).args(["--workspace", "--tests", "--profile=ci"]);
+    nextest.arg("--filterset").arg(skipped.filter(filter));
+    nextest
+}
+
+/// Has clippy compile the workspace's crates. It is the compiler with further lints, so this saves
+/// checking every crate and all dependencies a second time.
+fn linting<'a>(environment: &Environment, cargo: &'a mut Command) -> &'a mut Command {
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", environment.root.join("xtask/clippy-rustc"))
 }
 
 /// `cargo xtask fix`: formats the code and applies clippy's suggestions.
 pub(crate) fn fix(environment: &Environment, _arguments: &[String]) -> Result<()> {
-    setup::for_builds(environment)?;
+    setup::for_builds(environment, &[])?;
     run_command(&mut environment.cargo([
         "clippy",
         "--workspace",

@@ -1,12 +1,12 @@
 //! The five-host demo: builds the product and the lab's driver, and hands over.
 
-use std::process::Command;
+use std::{os::unix::process::CommandExt, process::Command};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::{
     build::Profile,
-    environment::{Environment, run as run_command},
+    environment::{Environment, say},
     packages, setup,
 };
 
@@ -15,12 +15,18 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     if !packages::is_root() {
         bail!("the demo makes hosts out of namespaces, which needs root; run it with sudo");
     }
-    setup::for_builds(environment)?;
     let (profile, arguments) = choose(arguments);
-    profile.build(environment)?;
+    if !profile.binary(environment, "kontiki-demo").exists() {
+        let minutes = if profile == Profile::Dev { 20 } else { 30 };
+        say(&format!("Compiling takes about {minutes} minutes on two cores, once."));
+    }
+    say("The demo itself takes about three minutes.");
+    setup::for_builds(environment, &[packages::NODE])?;
+    profile.build(environment, &["kontiki-chaos", "kontiki-cli"])?;
     let mut command = Command::new(profile.binary(environment, "kontiki-demo"));
     command.args(arguments).env("KONTIKI_BIN", profile.binary(environment, "kontiki"));
-    run_command(command.current_dir(&environment.root))
+    // Ctrl-C reaches the demo alone, and the prompt returns only when its hosts are gone.
+    Err(command.current_dir(&environment.root).exec()).context("cannot start kontiki-demo")
 }
 
 /// Takes `--release` out of the arguments; the others are the demo's own.

@@ -13,9 +13,9 @@ use anyhow::{Context, Result, bail};
 pub(crate) struct Environment {
     /// The clone's root.
     pub(crate) root: PathBuf,
-    /// Shared by all clones: build results, the prebuilt RocksDB.
+    /// Shared by all clones: prebuilt libraries, tools for tests.
     pub(crate) cache: PathBuf,
-    /// Cargo's target folder for everything but xtask itself.
+    /// Cargo's target folder.
     pub(crate) target: PathBuf,
 }
 
@@ -29,19 +29,26 @@ impl Environment {
         }
         .join("kontiki");
         let target = std::env::var_os("CARGO_TARGET_DIR")
-            .map_or_else(|| cache.join("target"), PathBuf::from);
+            .map_or_else(|| root.join("target"), |folder| root.join(folder));
         Ok(Environment { root, cache, target })
     }
 
-    /// A cargo command in the clone that builds into the shared target folder and links the
-    /// prebuilt RocksDB, if there is one.
+    /// A cargo command in the clone.
     pub(crate) fn cargo<I, S>(&self, arguments: I) -> Command
     where
         I: IntoIterator<Item = S>,
         S: AsRef<OsStr>,
     {
-        let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        command.args(arguments).current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
+        let mut command =
+            self.in_clone(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        command.args(arguments);
+        command
+    }
+
+    /// Cargo or a program that calls it, in the clone. It links the prebuilt libraries that are there.
+    pub(crate) fn in_clone(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
         // `cargo xtask` sets these for xtask. Build scripts such as ring's depend on them: they, and all
         // that uses them, would be compiled again at each change between xtask and plain cargo.
         for (name, _) in std::env::vars_os() {
@@ -50,15 +57,8 @@ impl Environment {
                 command.env_remove(&name);
             }
         }
-        if let Some(folder) = crate::rocksdb_cache::prebuilt(&self.root, &self.cache) {
-            command.env("ROCKSDB_LIB_DIR", folder).env("ROCKSDB_STATIC", "1");
-        }
+        command.envs(crate::library::variables(&self.root, &self.cache));
         command
-    }
-
-    /// Whether cargo has the given subcommand here.
-    pub(crate) fn has_cargo_command(&self, name: &str) -> bool {
-        self.cargo([name, "--version"]).output().is_ok_and(|output| output.status.success())
     }
 }
 

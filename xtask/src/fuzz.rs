@@ -1,5 +1,7 @@
 //! Long runs of the fuzz targets, which stand in `apiserver/tests/api/fuzz`.
 
+use std::process::Command;
+
 use anyhow::{Context, Result, bail};
 
 use crate::{
@@ -10,13 +12,18 @@ use crate::{
 /// `cargo xtask fuzz [TARGET] [--seconds N] [--seed N]`: every target, or one, for so long each.
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
     let options = Options::read(arguments)?;
-    setup::for_builds(environment)?;
+    setup::for_builds(environment, &[])?;
+    run_command(&mut command(environment, &options.target, options.seconds, options.seed))
+}
+
+/// Runs one target, or all if its name is empty.
+pub(crate) fn command(environment: &Environment, target: &str, seconds: u64, seed: u64) -> Command {
     let mut command = environment.cargo(["test", "--package", "kontiki-apiserver", "--locked"]);
     command.args(["--test", "api", "--", "--nocapture", "--test-threads=1", "fuzz::"]);
-    command.env("KONTIKI_FUZZ_SECONDS", options.seconds.to_string());
-    command.env("KONTIKI_FUZZ_SEED", options.seed.to_string());
-    command.env("KONTIKI_FUZZ_TARGET", options.target);
-    run_command(&mut command)
+    command.env("KONTIKI_FUZZ_SECONDS", seconds.to_string());
+    command.env("KONTIKI_FUZZ_SEED", seed.to_string());
+    command.env("KONTIKI_FUZZ_TARGET", target);
+    command
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The project's development tasks: set-up, tests, continuous integration, packages, demo and bench.
 //!
 //! `cargo xtask VERB` works from a clean clone on a fresh Debian machine. Every verb first makes
-//! sure of what it needs ([`setup`]), then runs its steps and stops at the first that fails. Build
-//! results and the prebuilt RocksDB live in one cache folder outside the clone
+//! sure of what it needs ([`setup`]), then runs its steps and stops at the first that fails. The
+//! prebuilt libraries and the installed tools live in one cache folder outside the clone
 //! ([`environment`]).
 
 mod bare_root;
@@ -14,14 +14,17 @@ mod demo;
 mod deny;
 mod environment;
 mod fuzz;
+mod kubectl;
+mod library;
+mod lint;
 mod package;
 mod packages;
 mod pgo;
+mod prebuilt;
 mod python;
-mod rocksdb;
-mod rocksdb_cache;
 mod server;
 mod setup;
+mod skip;
 mod testing;
 mod tidy;
 
@@ -41,11 +44,15 @@ const VERBS: &[Verb] = &[
     Verb { name: "bench", help: "run the load generators (see --help)", run: bench::run },
     Verb {
         name: "build",
-        help: "build the optimised binary and print its path; --pgo: the fastest one",
+        help: "build the optimised binary and print its path; --pgo: the fastest; --profiling: quick to rebuild",
         run: build::run,
     },
     Verb { name: "chaos", help: "run the chaos suite (see --help)", run: chaos::run },
-    Verb { name: "ci", help: "run all checks that a merge needs", run: ci::run },
+    Verb {
+        name: "ci",
+        help: "run all checks that a merge needs; --full: that a release needs",
+        run: ci::run,
+    },
     Verb { name: "demo", help: "the five-host demo; --check measures and exits", run: demo::run },
     Verb {
         name: "deny",
@@ -54,13 +61,18 @@ const VERBS: &[Verb] = &[
     },
     Verb { name: "fix", help: "format the code and apply clippy's suggestions", run: ci::fix },
     Verb { name: "fuzz", help: "long runs of the fuzz targets, or of one", run: fuzz::run },
+    Verb { name: "lint", help: "check JavaScript and Python", run: lint::run },
     Verb {
         name: "package",
-        help: "build the Debian package and print its path",
+        help: "build the Debian package and print its path; --pgo: for a release",
         run: package::run,
     },
     Verb { name: "setup", help: "install and build what the other verbs need", run: setup::run },
-    Verb { name: "test", help: "set up and run every test; arguments filter", run: testing::run },
+    Verb {
+        name: "test",
+        help: "run all tests, or those of -p CRATE; other arguments filter",
+        run: testing::run,
+    },
     Verb { name: "tidy", help: "check the project's own rules", run: tidy::run },
 ];
 

@@ -17,8 +17,9 @@ use anyhow::{Context, Result, bail, ensure};
 use walkdir::WalkDir;
 
 use crate::{
+    build,
     environment::{Environment, capture, run as run_command},
-    packages::RUN_DEPENDENCIES,
+    packages::{PACKAGING, RUN_DEPENDENCIES},
     pgo, setup,
 };
 
@@ -34,16 +35,18 @@ const AGENT_UNIT: &[(&str, &str)] = &[
     ("ExecStart=kontiki server", "ExecStart=kontiki agent"),
 ];
 
-/// `cargo xtask package [--binary FILE]`: with a binary that is there already, nothing is compiled,
-/// and the package is compressed quickly rather than well.
+/// `cargo xtask package [--pgo | --binary FILE]`: with a binary that is there already, nothing is
+/// compiled, and the package is compressed quickly rather than well.
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
+    let compile = |build: fn(&Environment) -> Result<PathBuf>| {
+        setup::for_builds(environment, &[PACKAGING])?;
+        build(environment)
+    };
     let (binary, compression) = match arguments {
-        [] => {
-            setup::for_builds(environment)?;
-            (pgo::build(environment)?, "-Zxz")
-        }
+        [] => (compile(build::release)?, "-Zxz"),
+        [flag] if flag == "--pgo" => (compile(pgo::build)?, "-Zxz"),
         [flag, file] if flag == "--binary" => (PathBuf::from(file), "-Znone"),
-        _ => bail!("usage: cargo xtask package [--binary FILE]"),
+        _ => bail!("usage: cargo xtask package [--pgo | --binary FILE]"),
     };
     let binary = fs::canonicalize(&binary)
         .with_context(|| format!("cannot find the binary {}", binary.display()))?;

@@ -4,34 +4,52 @@ use std::{fs::Permissions, os::unix::fs::PermissionsExt, process::Command};
 
 use anyhow::{Result, bail};
 
-use crate::environment::{capture, run, say};
+use crate::environment::{capture, say};
 
-/// Packages for building and testing, with their use.
-const PACKAGES: &[(&str, &str)] = &[
-    ("busybox-static", "test images"),
-    ("chromium", "the tests of the web UI and of the chaos suite's report"),
-    ("chromium-driver", "the tests of the web UI"),
-    ("clang", "RocksDB's bindings"),
+/// A package's name, and its use.
+pub(crate) type Package = (&'static str, &'static str);
+
+/// For compiling.
+pub(crate) const BUILD: &[Package] = &[
+    ("clang", "RocksDB"),
+    ("libclang-dev", "RocksDB's bindings"),
+    ("make", "jemalloc"),
+    ("protobuf-compiler", "containerd's and CRI's definitions"),
+];
+
+/// For a cluster in the lab, as the demo's is.
+pub(crate) const NODE: &[Package] = &[
     ("conntrack", "connections of removed endpoints"),
     ("containerd", "the workers' runtime"),
     ("containernetworking-plugins", "pod networks"),
-    ("curl", "a client of the Ingress in tests"),
-    ("dbus-daemon", "the test of a node's shutdown"),
-    ("debootstrap", "a minimal Debian that the package is tested in"),
-    ("dpkg-dev", "the package's dependencies on libraries"),
     ("e2fsprogs", "file systems of local volumes"),
-    ("etcd-client", "etcdctl, to test the store's API"),
-    ("etcd-server", "compatibility tests of the store"),
     ("iproute2", "the lab's hosts"),
     ("iptables", "CNI's portmap, delays in the lab"),
-    ("libclang-dev", "RocksDB's bindings"),
-    ("libnss3-tools", "a client certificate in the browser of the web UI's tests"),
     ("nftables", "the service proxy"),
-    ("prometheus", "the tests of scrapes and alerts"),
-    ("protobuf-compiler", "containerd's and CRI's definitions"),
     ("runc", "the workers' runtime"),
     ("util-linux", "nsenter and unshare for the lab's hosts"),
 ];
+
+/// What tests, the chaos suite and benchmarks run next to the product.
+pub(crate) const PEERS: &[Package] = &[
+    ("busybox-static", "test images"),
+    ("curl", "a client of the Ingress in tests"),
+    ("dbus-daemon", "the test of a node's shutdown"),
+    ("debootstrap", "a minimal Debian that the package is tested in"),
+    ("etcd-client", "etcdctl, to test the store's API"),
+    ("etcd-server", "compatibility tests of the store"),
+    ("prometheus", "the tests of scrapes and alerts"),
+];
+
+/// For tests in a browser.
+pub(crate) const BROWSER: &[Package] = &[
+    ("chromium", "the tests of the web UI and of the chaos suite's report"),
+    ("chromium-driver", "the tests of the web UI"),
+    ("libnss3-tools", "a client certificate in the browser of the web UI's tests"),
+];
+
+/// For making the Debian package.
+pub(crate) const PACKAGING: &[Package] = &[("dpkg-dev", "the package's dependencies on libraries")];
 
 /// Packages with the programs that the binary runs.
 pub(crate) const RUN_DEPENDENCIES: &[&str] = &[
@@ -46,12 +64,7 @@ pub(crate) const RUN_DEPENDENCIES: &[&str] = &[
 ];
 
 /// Installs what is missing, and only that.
-pub(crate) fn ensure() -> Result<()> {
-    ensure_these(PACKAGES)
-}
-
-/// Installs those that are missing of some packages, given with their use.
-pub(crate) fn ensure_these(packages: &[(&str, &str)]) -> Result<()> {
+pub(crate) fn ensure(packages: &[Package]) -> Result<()> {
     let names: Vec<&str> = packages.iter().map(|(name, _)| *name).collect();
     let missing = missing(&names);
     if missing.is_empty() {
@@ -69,7 +82,7 @@ pub(crate) fn ensure_these(packages: &[(&str, &str)]) -> Result<()> {
     }
     // A fresh machine's package lists may be old or absent; a cached one needs no network.
     if install(&missing).is_err() {
-        run(apt().arg("update"))?;
+        capture(apt().arg("update"))?;
         install(&missing)?;
     }
     Ok(())
@@ -77,7 +90,7 @@ pub(crate) fn ensure_these(packages: &[(&str, &str)]) -> Result<()> {
 
 fn install(names: &[&str]) -> Result<()> {
     let _quiet = NoServices::declare()?;
-    run(apt().args(["install", "--yes", "--no-install-recommends"]).args(names))
+    capture(apt().args(["install", "--yes", "--no-install-recommends"]).args(names)).map(drop)
 }
 
 /// Keeps installed services from starting by Debian's `policy-rc.d`: only the binaries are needed, and
@@ -146,7 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn the_package_table_is_alphabetical() {
-        assert!(PACKAGES.is_sorted());
+    fn the_package_tables_are_alphabetical() {
+        assert!([BUILD, NODE, PEERS, BROWSER].iter().all(|table| table.is_sorted()));
+    }
+
+    #[test]
+    fn a_node_in_the_lab_has_what_the_package_depends_on() {
+        for needed in RUN_DEPENDENCIES {
+            assert!(NODE.iter().any(|(name, _)| name == needed), "{needed}");
+        }
     }
 }

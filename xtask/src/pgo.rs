@@ -60,7 +60,7 @@ const SERVER_LOADS: &[&str] = &[
 
 /// Builds `kontiki` and returns its path. `kontiki-bench` is next to it.
 pub(crate) fn build(environment: &Environment) -> Result<PathBuf> {
-    packages::ensure_these(&[LLVM])?;
+    packages::ensure(&[LLVM])?;
     let folder = environment.target.join("pgo");
     let instrumented = compile(environment, &folder.join("instrumented"), &["-Cprofile-generate"])?;
     let profile = folder.join("kontiki.profdata");

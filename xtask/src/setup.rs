@@ -1,19 +1,61 @@
 //! Installs and builds what the other tasks need, unless it is there.
 
-use anyhow::Result;
+use std::thread;
 
-use crate::{bare_root, deny, environment::Environment, packages, python, rocksdb};
+use anyhow::{Result, anyhow, ensure};
 
-/// `cargo xtask setup`
-pub(crate) fn run(environment: &Environment, _arguments: &[String]) -> Result<()> {
-    for_builds(environment)?;
-    python::ensure(environment);
-    deny::ensure(environment);
-    bare_root::ensure(environment)
+use crate::{
+    bare_root,
+    environment::Environment,
+    kubectl, lint,
+    packages::{self, Package},
+    prebuilt, python,
+    skip::{Need, Skipped},
+};
+
+/// `cargo xtask setup [--skip NEED]`
+pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
+    let (skipped, rest) = Skipped::take(arguments)?;
+    ensure!(rest.is_empty(), "usage: cargo xtask setup [--skip NEED]");
+    for_tests(environment, &skipped)
 }
 
-/// What the binaries need to be built and run.
-pub(crate) fn for_builds(environment: &Environment) -> Result<()> {
-    packages::ensure()?;
-    rocksdb::ensure(environment)
+/// What the binaries need to be built, and further packages.
+pub(crate) fn for_builds(environment: &Environment, further: &[&[Package]]) -> Result<()> {
+    with_libraries(environment, || packages::ensure(&further.concat()))
+}
+
+/// Everything that tests and checks need.
+pub(crate) fn for_tests(environment: &Environment, skipped: &Skipped) -> Result<()> {
+    with_libraries(environment, || {
+        let browser = if skipped.has(Need::Browser) { &[] } else { packages::BROWSER };
+        packages::ensure(
+            &[packages::NODE, packages::PEERS, packages::PACKAGING, browser].concat(),
+        )?;
+        python::CARGO_TOOLS.ensure(environment)?;
+        lint::ensure_tools(environment)?;
+        if !skipped.has(Need::Python) {
+            python::CLIENTS.ensure(environment)?;
+        }
+        if !skipped.has(Need::Kubectl) {
+            kubectl::ensure_installed(environment)?;
+        }
+        if !skipped.has(Need::Root) {
+            bare_root::ensure(environment)?;
+        }
+        Ok(())
+    })
+}
+
+/// Compiles the libraries while `install` mostly waits for the network and the disk.
+fn with_libraries(
+    environment: &Environment,
+    install: impl FnOnce() -> Result<()> + Send,
+) -> Result<()> {
+    packages::ensure(packages::BUILD)?;
+    thread::scope(|scope| {
+        let installing = scope.spawn(install);
+        prebuilt::ensure(environment)?;
+        installing.join().map_err(|_| anyhow!("the installation has panicked"))?
+    })
 }

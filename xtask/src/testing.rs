@@ -1,104 +1,141 @@
-//! Runs every test, with a time limit.
-//!
-//! cargo-nextest is used where it is installed: it runs tests in processes of their own, and
-//! `.config/nextest.toml` bounds each in time and serialises those that need the machine. Without
-//! it, `cargo test` runs them under one deadline.
+//! Builds and runs tests, with cargo-nextest: it gives each a process of its own, and
+//! `.config/nextest.toml` says how long it may take and which may run next to it.
 
 use std::{
-    io::{BufRead, BufReader, Write},
+    fs,
+    path::Path,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result, bail};
 
 use crate::{
-    environment::{Environment, run as run_command, say},
-    setup,
+    build::Profile,
+    environment::{Environment, run as run_command},
+    python, setup,
+    skip::Skipped,
+    tidy,
 };
 
-/// `cargo test` knows no time limits of its own.
-const DEADLINE_SECONDS: u32 = 40 * 60;
+/// Crates whose tests start binaries of other crates, with those crates.
+const BLACK_BOX: &[(&str, &[&str])] = &[
+    ("kontiki-chaos", &["kontiki-cli", "xtask"]),
+    ("kontiki-chaos-suite", &["kontiki-cli"]),
+    ("kontiki-tests", &["kontiki-bench", "kontiki-chaos", "kontiki-cli"]),
+];
 
-/// `cargo xtask test [FILTER...]`
+/// `cargo xtask test [-p CRATE]... [--skip NEED] [FILTER...]`. Other arguments, such as `--lib`, are
+/// nextest's.
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
-    setup::run(environment, &[])?;
-    run_tests(environment, arguments)
-}
-
-/// The tests themselves, on a machine that is set up.
-pub(crate) fn run_tests(environment: &Environment, arguments: &[String]) -> Result<()> {
-    // Black-box tests start the real binary, which no test target of theirs depends on.
-    run_command(&mut environment.cargo(["build", "--workspace", "--bins", "--locked"]))?;
-    if environment.has_cargo_command("nextest") {
-        let mut command = environment.cargo(["nextest", "run", "--workspace", "--locked"]);
-        command.args(arguments).stdin(Stdio::null());
-        // A filter without a match is probably a typing error.
-        command.arg("--no-tests=fail");
-        return run_command(&mut command);
+    let (skipped, arguments) = Skipped::take(arguments)?;
+    let (packages, rest) = take_packages(&arguments, &crates(&environment.root)?)?;
+    setup::for_tests(environment, &skipped)?;
+    let mut nextest = nextest(environment);
+    if packages.is_empty() {
+        run_command(build_all(environment).arg("--tests"))?;
+        nextest.arg("--workspace");
     }
-    let mut command = Command::new("timeout");
-    command.args(["--kill-after=30", &DEADLINE_SECONDS.to_string()]);
-    let cargo = environment.cargo(["test", "--workspace", "--locked", "--no-fail-fast", "--"]);
-    command.arg(cargo.get_program()).args(cargo.get_args()).args(arguments);
-    for (name, value) in cargo.get_envs() {
-        if let Some(value) = value {
-            command.env(name, value);
+    for package in &packages {
+        if let Some((_, started)) = BLACK_BOX.iter().find(|(name, _)| name == package) {
+            Profile::Dev.build(environment, started)?;
         }
+        nextest.args(["--package", package]);
     }
-    run_and_sum(command.current_dir(&environment.root).stdin(Stdio::null()))
+    // Without a choice of targets, cargo would also build the examples.
+    let chooses =
+        |word: &String| ["--lib", "--bin", "--test"].iter().any(|flag| word.starts_with(flag));
+    if !rest.iter().any(chooses) {
+        nextest.arg("--tests");
+    }
+    if skipped != Skipped::default() {
+        nextest.arg("--filterset").arg(skipped.filter("all()"));
+    }
+    run_command(nextest.args(rest))
 }
 
-/// Passes `cargo test`'s output on and closes with the sum over all test binaries.
-fn run_and_sum(command: &mut Command) -> Result<()> {
-    let mut child = command.stdout(Stdio::piped()).spawn().context("cannot start cargo test")?;
-    let stdout = child.stdout.take().context("cargo test has no stdout")?;
-    let mut totals = Totals::default();
-    for line in BufReader::new(stdout).lines() {
-        let line = line.context("cannot read cargo test's output")?;
-        totals.add(&line);
-        writeln!(std::io::stdout(), "{line}").context("cannot write to stdout")?;
-    }
-    let status = child.wait().context("cannot wait for cargo test")?;
-    say(&format!("{} passed, {} failed, {} ignored", totals.passed, totals.failed, totals.ignored));
-    if !status.success() {
-        bail!("tests failed: {status}");
-    }
-    Ok(())
+/// Builds all binaries, which black-box tests start. With `--tests` added, they have the features of
+/// the tests, and nextest finds everything compiled.
+pub(crate) fn build_all(environment: &Environment) -> Command {
+    environment.cargo(["build", "--workspace", "--locked", "--bins"])
 }
 
-/// Counts of `test result:` lines.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Totals {
-    passed: u32,
-    failed: u32,
-    ignored: u32,
+/// `cargo nextest run`. A filter without a match is probably a typing error, and fails.
+pub(crate) fn nextest(environment: &Environment) -> Command {
+    let program = python::CARGO_TOOLS.folder(environment).join("bin/cargo-nextest");
+    let mut command = environment.in_clone(program);
+    command.args(["nextest", "run", "--locked", "--no-tests=fail"]).stdin(Stdio::null());
+    command
 }
 
-impl Totals {
-    fn add(&mut self, line: &str) {
-        let Some(counts) = line.strip_prefix("test result: ") else { return };
-        let counts = counts.split_once(". ").map_or(counts, |(_, counts)| counts);
-        for part in counts.split("; ") {
-            match part.split_once(' ').map(|(count, name)| (count.parse().unwrap_or(0), name)) {
-                Some((count, "passed")) => self.passed += count,
-                Some((count, "failed")) => self.failed += count,
-                Some((count, "ignored")) => self.ignored += count,
-                _ => {}
-            }
-        }
+/// The folders and package names of the workspace's crates.
+fn crates(root: &Path) -> Result<Vec<(String, String)>> {
+    let mut crates = Vec::new();
+    for path in tidy::paths(root)? {
+        let Some(folder) = path.strip_suffix("/Cargo.toml") else { continue };
+        let manifest = fs::read_to_string(root.join(&path))?;
+        let name = manifest.lines().find_map(|line| line.strip_prefix("name = "));
+        let name = name.with_context(|| format!("{path} has no name"))?;
+        crates.push((folder.to_owned(), name.trim_matches('"').to_owned()));
     }
+    crates.sort();
+    Ok(crates)
+}
+
+/// Takes each `-p CRATE` out of the arguments. CRATE is a folder, or a package's name with or without
+/// `kontiki-`.
+fn take_packages(
+    arguments: &[String],
+    crates: &[(String, String)],
+) -> Result<(Vec<String>, Vec<String>)> {
+    let (mut packages, mut rest) = (Vec::new(), Vec::new());
+    let mut words = arguments.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        let given = match word {
+            "-p" | "--package" => words.next().or(Some("")),
+            _ => word.strip_prefix("--package="),
+        };
+        let Some(given) = given.map(|given| given.trim_end_matches('/')) else {
+            rest.push(word.to_owned());
+            continue;
+        };
+        let is_meant = |(folder, name): &&(String, String)| {
+            folder == given || name == given || name.strip_prefix("kontiki-") == Some(given)
+        };
+        let Some((_, name)) = crates.iter().find(is_meant) else {
+            let folders: Vec<&str> = crates.iter().map(|(folder, _)| folder.as_str()).collect();
+            bail!("there is no crate {given:?}; the crates are {}", folders.join(", "));
+        };
+        packages.push(name.clone());
+    }
+    Ok((packages, rest))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn take(text: &str) -> Result<(String, String)> {
+        let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
+        let (packages, rest) = take_packages(&words, &crates(&crate::environment::root()?)?)?;
+        Ok((packages.join(" "), rest.join(" ")))
+    }
+
     #[test]
-    fn results_of_test_binaries_add_up() {
-        let mut totals = Totals::default();
-        totals.add("running 3 tests");
-        totals.add("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out");
-        totals.add("test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured");
-        assert_eq!(totals, Totals { passed: 4, failed: 2, ignored: 1 });
+    fn a_crate_is_named_by_its_folder_or_its_package() {
+        for (given, packages, rest) in [
+            ("watch", "", "watch"),
+            ("-p kubelet --lib probe", "kontiki-kubelet", "--lib probe"),
+            ("-p apiserver/access/ --package=access", "kontiki-access kontiki-access", ""),
+            ("a --package kontiki-raft -p xtask", "kontiki-raft xtask", "a"),
+        ] {
+            assert_eq!(take(given).unwrap(), (packages.to_owned(), rest.to_owned()));
+        }
+    }
+
+    #[test]
+    fn an_unknown_crate_is_refused_with_the_known_ones() {
+        let error = take("-p kublet").unwrap_err().to_string();
+        assert!(error.starts_with("there is no crate \"kublet\"; the crates are api, "), "{error}");
+        assert!(take("-p").is_err());
     }
 }

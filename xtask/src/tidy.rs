@@ -3,6 +3,7 @@
 //! Each check is a pure function from the tree to violations. They run as a test, as
 //! `cargo xtask tidy` and first in `cargo xtask ci`.
 
+mod builds;
 mod circles;
 mod edges;
 mod files;
@@ -31,6 +32,8 @@ struct Check {
 
 const CHECKS: &[Check] = &[
     Check { name: "import rules", violations: edges::forbidden },
+    Check { name: "one set of features", violations: builds::not_unified },
+    Check { name: "declared tests", violations: builds::undeclared_tests },
     Check { name: "inherited lints", violations: files::lints_not_inherited },
     Check { name: "file length", violations: files::too_long },
     Check { name: "machine paths", violations: files::machine_paths },
@@ -60,22 +63,24 @@ fn find_violations(tree: &[SourceFile]) -> Vec<String> {
     CHECKS.iter().flat_map(of_check).collect()
 }
 
-/// All text files that are, or are about to be, in the repository.
-fn tree(root: &Path) -> Result<Vec<SourceFile>> {
+/// The paths of all files that are, or are about to be, in the repository.
+pub(crate) fn paths(root: &Path) -> Result<Vec<String>> {
     let listing = capture(
         Command::new("git")
             .args(["ls-files", "--cached", "--others", "--exclude-standard"])
             .current_dir(root),
     )?;
+    // A file may be deleted, but not committed yet.
+    Ok(listing.lines().filter(|path| root.join(path).is_file()).map(str::to_owned).collect())
+}
+
+/// Those of them that are text.
+fn tree(root: &Path) -> Result<Vec<SourceFile>> {
     let mut files = Vec::new();
-    for path in listing.lines() {
-        let full = root.join(path);
-        if !full.is_file() {
-            continue; // Deleted, but not committed yet.
-        }
-        let bytes = fs::read(&full).with_context(|| format!("cannot read {path}"))?;
+    for path in paths(root)? {
+        let bytes = fs::read(root.join(&path)).with_context(|| format!("cannot read {path}"))?;
         if let Ok(text) = String::from_utf8(bytes) {
-            files.push(SourceFile { path: path.to_owned(), text });
+            files.push(SourceFile { path, text });
         }
     }
     Ok(files)

@@ -182,7 +182,7 @@ fn compare_row(row: &Value, outcome: CreateResponse) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_server_answers_the_same() {
     let Some(file) = std::env::var_os("KONTIKI_ANSWERS") else {
-        println!("skipped: KONTIKI_ANSWERS names no file of answers");
+        println!("KONTIKI_ANSWERS names no file of answers");
         return;
     };
     let answers = std::fs::read_to_string(file).unwrap();

@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use http::Request;
@@ -199,25 +199,26 @@ async fn noisy_client_does_not_starve_others() {
     let mut clients = flood("noisy", 100, &counts[0]);
     clients.extend(flood("quiet", 4, &counts[1]));
     let system = cluster.user("system:kube-scheduler", &[]);
-    let slowest = async {
-        let mut slowest = Duration::ZERO;
+    let system_reads = async {
+        let mut reads = 0;
         while counts[1].load(Ordering::Relaxed) < 40 {
-            let begun = Instant::now();
             assert_eq!(system.get(&format!("{CONFIG_MAPS}/c1")).await.code, 200);
-            slowest = slowest.max(begun.elapsed());
+            reads += 1;
         }
         stop.store(true, Ordering::Relaxed);
-        slowest
+        reads
     };
     let clients = futures::future::join_all(clients);
-    let (slowest, _) =
-        tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(slowest, clients) })
-            .await
-            .expect("the quiet one is served");
+    let (reads, _) = tokio::time::timeout(Duration::from_secs(60), async {
+        tokio::join!(system_reads, clients)
+    })
+    .await
+    .expect("the quiet one is served");
     let (noisy, quiet) = (counts[0].load(Ordering::Relaxed), counts[1].load(Ordering::Relaxed));
     // By number alone the noisy one would have 25 times as many.
     assert!(noisy < 8 * quiet, "{noisy} to {quiet}");
-    assert!(slowest < Duration::from_secs(5), "{slowest:?}");
+    // In a queue with the others, the system's one client would get one turn for 100 of the noisy one.
+    assert!(noisy < 25 * reads, "{noisy} to {reads}");
     cluster.stop().await;
 }
 

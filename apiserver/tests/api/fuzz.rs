@@ -1,7 +1,7 @@
 //! Fuzz tests: no input causes a panic, a hang or a broken invariant. Each target generates input
 //! from a seed (shaped by the schemas, then damaged) for one decoder, algorithm or endpoint.
 //!
-//! In an ordinary run every target has a fraction of a second; `cargo xtask fuzz [TARGET]
+//! In an ordinary run every target gets a fixed number of inputs; `cargo xtask fuzz [TARGET]
 //! [--seconds N]` gives it more. A failure names its target and seed; `KONTIKI_FUZZ_SEED` begins
 //! there. What was found once stands as an ordinary test where it was mended.
 
@@ -26,10 +26,10 @@ pub(crate) struct Target {
     run: fn(&mut Generator),
 }
 
-/// First seed and duration of a run.
+/// First seed of a run, and its duration unless it is an ordinary one.
 pub(crate) struct Plan {
     first: u64,
-    time: Duration,
+    time: Option<Duration>,
 }
 
 impl Plan {
@@ -38,8 +38,15 @@ impl Plan {
         let seconds = number("KONTIKI_FUZZ_SECONDS");
         Plan {
             first: number("KONTIKI_FUZZ_SEED").unwrap_or(0),
-            time: seconds.map_or(Duration::from_millis(300), Duration::from_secs),
+            time: seconds.map(Duration::from_secs),
         }
+    }
+
+    /// The seeds of one target: `ordinary` many, or as many as the duration allows.
+    pub(crate) fn seeds(&self, ordinary: usize) -> impl Iterator<Item = u64> + use<> {
+        let (start, time) = (Instant::now(), self.time);
+        let goes_on = move |done| time.map_or(done < ordinary, |time| start.elapsed() < time);
+        (self.first..).enumerate().take_while(move |(done, _)| goes_on(*done)).map(|(_, seed)| seed)
     }
 }
 
@@ -61,16 +68,15 @@ fn decoders_survive_generated_input() {
     let wanted = std::env::var("KONTIKI_FUZZ_TARGET").unwrap_or_default();
     let targets = decoders::TARGETS.iter().chain(extensions::TARGETS);
     for target in targets.filter(|target| wanted.is_empty() || target.name == wanted) {
-        let start = Instant::now();
-        let mut seed = plan.first;
-        while seed == plan.first || start.elapsed() < plan.time {
+        let (start, mut inputs) = (Instant::now(), 0);
+        for seed in plan.seeds(200) {
             let _case = Case(target.name, seed);
             let begun = Instant::now();
             (target.run)(&mut Generator::new(seed));
             let took = begun.elapsed();
             assert!(took < CASE_MAX, "{} with seed {seed} took {took:?}", target.name);
-            seed += 1;
+            inputs += 1;
         }
-        println!("{}: {} inputs", target.name, seed - plan.first);
+        println!("{}: {inputs} inputs in {:.1?}", target.name, start.elapsed());
     }
 }

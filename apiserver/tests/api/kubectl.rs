@@ -5,7 +5,7 @@ mod kinds;
 mod server_side_apply;
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     process::{Output, Stdio},
 };
 
@@ -13,28 +13,6 @@ use kontiki_base::pki::CertificateRequest;
 use tokio::{io::AsyncWriteExt, process::Command};
 
 use crate::{resource_metrics, support::Cluster};
-
-/// The `kubectl`s on the path, and the oldest and newest of the Cloud SDK's; with
-/// `KONTIKI_KUBECTLS=all`, all of those.
-fn kubectls() -> Vec<PathBuf> {
-    let sdk = std::fs::read_dir("/usr/lib/google-cloud-sdk/bin").into_iter().flatten().flatten();
-    let mut found: Vec<PathBuf> = sdk
-        .map(|entry| entry.path())
-        .filter(|path| {
-            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl.1."))
-        })
-        .collect();
-    found.sort();
-    if found.len() > 2 && std::env::var("KONTIKI_KUBECTLS").as_deref() != Ok("all") {
-        found.drain(1..found.len() - 1);
-    }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    found.extend(std::env::split_paths(&path).map(|folder| folder.join("kubectl")));
-    found.retain(|path| path.is_file());
-    found.sort();
-    found.dedup_by_key(|path| std::fs::canonicalize(path).ok());
-    found
-}
 
 struct Kubectl<'a> {
     program: &'a Path,
@@ -101,29 +79,25 @@ spec: {type: NodePort, selector: {app: web}, ports: [{port: 80}]}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn installed_kubectl_versions_work() {
-    let programs = kubectls();
-    if programs.is_empty() {
-        assert!(std::env::var_os("CI").is_none(), "CI must have a kubectl");
-        println!("skipped: there is no kubectl on this machine");
-        return;
-    }
+    let kubectls = kontiki_testkit::programs::kubectls(3).unwrap();
     let cluster = Cluster::start().await;
     resource_metrics::add_nodes(&cluster).await;
     let address = cluster.listen().await;
     let folder = tempfile::tempdir().unwrap();
     write_kubeconfig(&cluster, folder.path(), address.port());
-    let all = programs.iter().enumerate().map(|(number, program)| {
-        let namespace = format!("kubectl-{number}");
-        let (admin, folder) = (cluster.admin(), folder.path());
-        async move {
-            let object = kontiki_json::json!({"metadata": {"name": namespace}});
-            admin.create("/api/v1/namespaces", &object).await.ok();
-            let kubectl = Kubectl { program, folder, namespace };
-            drive(&kubectl).await;
-            kinds::drive(&kubectl).await;
-            custom_resources::drive(&kubectl).await;
-        }
-    });
+    let all =
+        kubectls.iter().map(|kubectl| &kubectl.program).enumerate().map(|(number, program)| {
+            let namespace = format!("kubectl-{number}");
+            let (admin, folder) = (cluster.admin(), folder.path());
+            async move {
+                let object = kontiki_json::json!({"metadata": {"name": namespace}});
+                admin.create("/api/v1/namespaces", &object).await.ok();
+                let kubectl = Kubectl { program, folder, namespace };
+                drive(&kubectl).await;
+                kinds::drive(&kubectl).await;
+                custom_resources::drive(&kubectl).await;
+            }
+        });
     futures::future::join_all(all).await;
     cluster.stop().await;
 }

@@ -1,6 +1,6 @@
 //! Admission webhooks through the whole pipeline, called over HTTPS on loopback.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
@@ -129,20 +129,40 @@ async fn a_webhook_that_hangs_delays_only_its_own_requests() {
     let hangs = webhook("hang.example.com", &server.client("/hang"), &short);
     configure(&admin, "validating", "hang", &[hangs]).await;
     until_asked(&admin, &server).await;
-    let waiting = admin.clone();
-    let stuck = map("stuck", &json!({}));
-    let began = Instant::now();
-    let (refused, free) = tokio::join!(waiting.create(MAPS, &stuck), async {
-        let secret = json!({"metadata": {"name": "free"}});
-        admin.create("/api/v1/namespaces/default/secrets", &secret).await.ok();
-        began.elapsed()
-    });
-    assert!(free < Duration::from_secs(2), "another request waited {free:?}");
+    let refused = admin.create(MAPS, &map("stuck", &json!({}))).await;
     let expected = "500 InternalError: Internal error occurred: failed calling webhook \
                     \"hang.example.com\": failed to call webhook: Post \"https://127.0.0.1:";
     let text = refused.refusal();
     assert!(text.starts_with(expected), "{text}");
     assert!(text.ends_with("/hang?timeout=2s\": context deadline exceeded"), "{text}");
+
+    // Another request is served from start to end while one waits for the webhook.
+    let secrets = "/api/v1/namespaces/default/secrets";
+    let patient = json!({"timeoutSeconds": 30, "rules": [{
+        "apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"],
+        "resources": ["serviceaccounts"],
+    }]});
+    let hangs = webhook("patient.example.com", &server.client("/hang"), &patient);
+    server.questions();
+    configure(&admin, "validating", "patient", &[hangs]).await;
+    let stuck = async {
+        let account = json!({"metadata": {"name": "stuck"}});
+        // It passes until the webhook applies.
+        let accounts = "/api/v1/namespaces/default/serviceaccounts?dryRun=All";
+        while admin.create(accounts, &account).await.code == 201 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let free = async {
+        while server.questions().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        admin.create(secrets, &json!({"metadata": {"name": "free"}})).await.ok();
+    };
+    tokio::select! { biased;
+        () = stuck => panic!("another request waited until the webhook timed out"),
+        () = free => {}
+    }
     cluster.stop().await;
 }
 
@@ -161,14 +181,14 @@ async fn many_requests_that_wait_for_a_webhook_take_no_place_from_others() {
     let hangs = webhook("hang.example.com", &server.client("/hang"), &long);
     configure(&admin, "validating", "hang", &[hangs]).await;
     let jane = cluster.user("jane", &[]);
-    let waiting = futures::future::join_all((0..WAITING).map(|number| {
+    let waiting = futures::future::select_all((0..WAITING).map(|number| {
         let (jane, map) = (jane.clone(), map(&format!("m{number}"), &json!({})));
-        async move {
+        Box::pin(async move {
             // The first ones may be written before the webhook applies.
             while jane.create(MAPS, &map).await.code == 201 {
                 jane.delete(&format!("{MAPS}/{}", meta::name(&map))).await;
             }
-        }
+        })
     }));
     let others = async {
         let mut asked = 0;
@@ -176,17 +196,15 @@ async fn many_requests_that_wait_for_a_webhook_take_no_place_from_others() {
             tokio::time::sleep(Duration::from_millis(10)).await;
             asked += server.questions().len();
         }
-        let began = Instant::now();
         for number in 0..50 {
             let secret = json!({"metadata": {"name": format!("free{number}")}});
             jane.create("/api/v1/namespaces/default/secrets", &secret).await.ok();
             jane.get(MAPS).await.ok();
         }
-        began.elapsed()
     };
     tokio::select! { biased;
-        took = others => assert!(took < Duration::from_secs(5), "other requests took {took:?}"),
-        _ = waiting => panic!("the requests did not wait for the webhook"),
+        _ = waiting => panic!("a request stopped waiting before the others were served"),
+        () = others => {}
     }
     cluster.stop().await;
 }

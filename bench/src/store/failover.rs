@@ -35,6 +35,9 @@ const BEFORE: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long an outage may last.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
+/// With `--check`: the longest pause of writes after a kill, and the median time of a move.
+const KILL_PAUSE_MAX: Duration = Duration::from_millis(1_500);
+const MOVE_MAX: Duration = Duration::from_secs(2);
 /// How late threads woke up, as our members tell it.
 const TICK_LAG: &str = "kontiki_store_tick_lag_seconds";
 
@@ -50,6 +53,9 @@ pub struct FailoverArgs {
     /// How often it is moved
     #[arg(long, default_value_t = 20)]
     pub moves: usize,
+    /// Fail if writes pause for over 1.5 s after a kill, or if half of the moves take over 2 s
+    #[arg(long)]
+    pub check: bool,
 }
 
 /// Runs both parts on each side and prints a line for each.
@@ -83,6 +89,12 @@ pub async fn run(args: &FailoverArgs, tasks: &Tasks) -> Result<()> {
         }
         moves.tick_lag = tick_lag(&cluster.side()?, tasks).await;
         writeln!(out, "{}", moves.line(product.name(), "leader moved", true))?;
+        if args.check {
+            let (name, pause, call) =
+                (product.name(), kills.outages.max(), moves.calls.percentile(50));
+            ensure!(pause <= KILL_PAUSE_MAX, "{name}: writes paused for {pause:.1?} after a kill");
+            ensure!(call <= MOVE_MAX, "{name}: half of the moves took {call:.1?} or longer");
+        }
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     };
     let ((), took) =
         stage.until("eight pods share the load", start, replicas(REPLICAS_MAX)).await?;
-    stage.progress.log(&format!("eight pods share the load after {took:?}"));
+    stage.progress.log(&format!("eight pods share the load after {took:.1?}"));
     let get = ["get", "horizontalpodautoscaler", NAME, "-n", NAMESPACE];
     stage.progress.output(&stage.cluster.kubectl_or_kontiki(&get)?);
     let top = stage.cluster.kubectl_or_kontiki(&["top", "pods", "-n", NAMESPACE])?;
@@ -32,6 +32,6 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.progress.output(&stage.cluster.kubectl_or_kontiki(&words)?);
     let ended = Instant::now();
     let ((), took) = stage.until("one pod is left", ended, replicas(1)).await?;
-    stage.progress.log(&format!("one pod is left {took:?} after the load ended"));
+    stage.progress.log(&format!("one pod is left {took:.1?} after the load ended"));
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(super) async fn first_server(
     };
     until("the first server is ready", cluster, is_ready).await?;
     figures.api_ready_ms = milliseconds(start.elapsed());
-    progress.log(&format!("{first} is ready after {:?}", start.elapsed()));
+    progress.log(&format!("{first} is ready after {:.1?}", start.elapsed()));
     Ok(start)
 }
 
@@ -76,14 +76,14 @@ pub(super) async fn join_others(stage: &mut Stage, start: Instant) -> anyhow::Re
     }
     until("all servers vote", &cluster, || async { voters(&cluster).is_ok_and(|n| n == 3) })
         .await?;
-    stage.progress.log(&format!("three voting members after {:?}", start.elapsed()));
+    stage.progress.log(&format!("three voting members after {:.1?}", start.elapsed()));
     let all_ready = |view: &crate::view::View| {
         let ready = view.nodes.list().iter().filter(|node| is_node_ready(node)).count();
         (ready == WORKERS.len()).then_some(())
     };
     let ((), took) = stage.until("both workers are ready", start, all_ready).await?;
     stage.figures.cluster_ready_ms = milliseconds(took);
-    stage.progress.log(&format!("both workers are ready after {took:?}"));
+    stage.progress.log(&format!("both workers are ready after {took:.1?}"));
     stage.cluster.balance()?;
     stage.progress.output(&stage.cluster.kontiki(&["member", "list"])?);
     stage.progress.output(&stage.cluster.kubectl_or_kontiki(&["get", "nodes", "-o", "wide"])?);

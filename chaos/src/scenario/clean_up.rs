@@ -16,10 +16,6 @@ const STOP_MAX: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.progress.heading("10. Everything is deleted");
-    if let Some(prober) = stage.prober.take() {
-        let records = prober.stop();
-        stage.figures.requests = records.len();
-    }
     let start = Instant::now();
     let words = ["delete", "deployment", "client", "-n", NAMESPACE];
     stage.progress.output(&stage.cluster.kontiki(&words)?);
@@ -27,7 +23,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.progress.output(&stage.cluster.kubectl_or_kontiki(&words)?);
     let gone = |view: &View| view.pods.namespace(NAMESPACE).is_empty().then_some(());
     let ((), took) = stage.until("all pods are gone", start, gone).await?;
-    stage.progress.log(&format!("all pods are gone after {took:?}"));
+    stage.progress.log(&format!("all pods are gone after {took:.1?}"));
     let mut left = left_on_workers(stage)?;
     while !left.is_empty() && start.elapsed() < TIDY_MAX {
         sleep(Duration::from_millis(200)).await;

@@ -15,7 +15,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     };
     let (_, took) = stage.until("the app is rolled out", start, rolled_out).await?;
     stage.figures.rollout_ms = milliseconds(took);
-    stage.progress.log(&format!("rolled out after {took:?}"));
+    stage.progress.log(&format!("rolled out after {took:.1?}"));
     inspect(stage)?;
 
     stage

@@ -25,7 +25,7 @@ pub(super) async fn deploy(stage: &mut Stage) -> anyhow::Result<()> {
     let start = Instant::now();
     stage.progress.output(&app::apply_text(&stage.cluster, "journal.yaml", MANIFEST)?);
     let (_, took) = stage.until("its pods are ready", start, all_ready).await?;
-    stage.progress.log(&format!("its pods are ready, with their volumes, after {took:?}"));
+    stage.progress.log(&format!("its pods are ready, with their volumes, after {took:.1?}"));
     let get = ["get", "statefulsets,persistentvolumeclaims", "-n", NAMESPACE];
     stage.progress.output(&stage.cluster.kubectl_or_kontiki(&get)?);
     ask_for_growth(stage).await?;
@@ -66,7 +66,7 @@ pub(super) async fn restart(stage: &mut Stage) -> anyhow::Result<()> {
         (all_ready(view).is_some() && before.iter().all(|uid| !now.contains(uid))).then_some(())
     };
     let ((), took) = stage.until("the StatefulSet is restarted", start, replaced).await?;
-    stage.progress.log(&format!("the StatefulSet is restarted after {took:?}"));
+    stage.progress.log(&format!("the StatefulSet is restarted after {took:.1?}"));
     verify(stage, "a rolling update").await?;
     expect_growth(stage).await
 }

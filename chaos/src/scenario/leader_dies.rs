@@ -44,7 +44,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     .await?;
     let wrote = killed.elapsed();
     stage.figures.leader_kill_write_ms = milliseconds(wrote);
-    stage.progress.log(&format!("a write succeeded after {wrote:?}"));
+    stage.progress.log(&format!("a write succeeded after {wrote:.1?}"));
 
     let name = "after-the-leader";
     let pod = pod(name)?;
@@ -57,7 +57,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let bound_to = bound(&survivors, name).await?;
     let bound = killed.elapsed();
     stage.figures.leader_kill_bind_ms = milliseconds(bound);
-    stage.progress.log(&format!("a new pod was bound to {bound_to} after {bound:?}"));
+    stage.progress.log(&format!("a new pod was bound to {bound_to} after {bound:.1?}"));
     stage.progress.log(&format!("{} leads now", boot::leader(&stage.cluster)?));
     // With an unchanged kubeconfig.
     let nodes = stage.cluster.kubectl_or_kontiki(&["get", "nodes", "-o", "name"])?;

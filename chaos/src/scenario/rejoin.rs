@@ -21,13 +21,13 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         client.call(http::Method::GET, "/readyz", None).await.is_ok()
     })
     .await?;
-    stage.progress.log(&format!("{server} is ready again after {:?}", start.elapsed()));
+    stage.progress.log(&format!("{server} is ready again after {:.1?}", start.elapsed()));
     let all_ready = |view: &View| {
         let ready = view.nodes.list().iter().filter(|node| is_node_ready(node)).count();
         (ready == WORKERS.len()).then_some(())
     };
     let ((), took) = stage.until("the worker is ready again", start, all_ready).await?;
-    stage.progress.log(&format!("{worker} is ready again after {took:?}"));
+    stage.progress.log(&format!("{worker} is ready again after {took:.1?}"));
     let is_equal = compare_states(stage).await?;
     stage.figures.rejoin_hash_equal = Some(is_equal);
     stage.expect(is_equal, "all members have the same state at one revision");
@@ -44,18 +44,20 @@ async fn compare_states(stage: &Stage) -> anyhow::Result<bool> {
         let revision = value["revision"].as_u64().context("a revision")?;
         Ok((revision, value["hash"].as_str().context("a hash")?.to_owned()))
     };
-    let (revision, _) = ask(SERVERS[0], "").await?;
+    // A member that is behind returns an error, and one that has just started may answer late.
+    let insist = async |server: &str, query: &str| {
+        let start = Instant::now();
+        loop {
+            match ask(server, query).await {
+                Err(_) if start.elapsed() <= STEP_MAX => sleep(Duration::from_millis(50)).await,
+                answer => return answer,
+            }
+        }
+    };
+    let (revision, _) = insist(SERVERS[0], "").await?;
     let mut hashes = BTreeSet::new();
     for server in SERVERS {
-        let start = Instant::now();
-        // A member that is behind returns an error.
-        let hash = loop {
-            match ask(server, &format!("?revision={revision}")).await {
-                Ok((_, hash)) => break hash,
-                Err(error) if start.elapsed() > STEP_MAX => return Err(error),
-                Err(_) => sleep(Duration::from_millis(50)).await,
-            }
-        };
+        let (_, hash) = insist(server, &format!("?revision={revision}")).await?;
         stage.progress.log(&format!("{server} at revision {revision}: {hash}"));
         hashes.insert(hash);
     }

@@ -36,7 +36,7 @@ async fn scale(stage: &mut Stage) -> anyhow::Result<()> {
     let in_rotation =
         |view: &View| (view.endpoints(NAMESPACE, APP).len() == REPLICAS).then_some(());
     let ((), took) = stage.until("six endpoints are in rotation", start, in_rotation).await?;
-    stage.progress.log(&format!("six pods in rotation after {took:?}"));
+    stage.progress.log(&format!("six pods in rotation after {took:.1?}"));
     let from = Instant::now();
     sleep(Duration::from_secs(3)).await;
     let answers = summary(stage, from)?.answers.len();
@@ -58,7 +58,7 @@ async fn crash(stage: &mut Stage) -> anyhow::Result<()> {
     };
     let (count, took) = stage.until("the container is restarted", killed, restarted).await?;
     stage.figures.container_restart_ms = milliseconds(took);
-    stage.progress.log(&format!("{name}: killed, ready again after {took:?} ({count} restart)"));
+    stage.progress.log(&format!("{name}: killed, ready again after {took:.1?} ({count} restart)"));
     // Requests that the killed process was serving have failed.
     let after = app::pod_counts(stage)?;
     stage.failures_excused = after.failed - before.failed;
@@ -75,7 +75,7 @@ async fn new_version(stage: &mut Stage) -> anyhow::Result<()> {
     let summary = summary(stage, start)?;
     stage.figures.requests_failed_rollout = Some(summary.failed);
     let what = format!(
-        "version 2 after {took:?}, none of {} requests failed {:?}",
+        "version 2 after {took:.1?}, none of {} requests failed {:?}",
         summary.requests, summary.failures
     );
     stage.expect(summary.failed == 0, &what);
@@ -107,7 +107,7 @@ async fn broken_version(stage: &mut Stage) -> anyhow::Result<()> {
     let words = ["rollout", "undo", &name, "-n", NAMESPACE];
     stage.progress.output(&stage.cluster.kubectl_or_kontiki(&words)?);
     let (_, took) = stage.until("version 2 is back", start, rolled_out("v2")).await?;
-    stage.progress.log(&format!("version 2 is back, {took:?} after version 3 was asked for"));
+    stage.progress.log(&format!("version 2 is back, {took:.1?} after version 3 was asked for"));
     let summary = summary(stage, start)?;
     *stage.figures.requests_failed_rollout.get_or_insert(0) += summary.failed;
     let what = format!("none of {} requests failed {:?}", summary.requests, summary.failures);

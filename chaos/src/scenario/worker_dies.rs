@@ -42,7 +42,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     );
     let ((), took) = gone?;
     stage.figures.node_loss_endpoints_gone_ms = milliseconds(took);
-    stage.progress.log(&format!("its endpoints are out of rotation after {took:?}"));
+    stage.progress.log(&format!("its endpoints are out of rotation after {took:.1?}"));
     for failure in &failures {
         stage.progress.log(failure);
     }
@@ -55,7 +55,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     };
     let ((), took) = stage.until("its pods are replaced", killed, replaced).await?;
     stage.figures.node_loss_replaced_ms = milliseconds(took);
-    stage.progress.log(&format!("its pods are replaced after {took:?}"));
+    stage.progress.log(&format!("its pods are replaced after {took:.1?}"));
     let node =
         stage.view.nodes.list().into_iter().find(|n| n.metadata.name.as_deref() == Some(victim));
     stage.expect(node.is_some_and(|node| !is_node_ready(&node)), "its node is NotReady");

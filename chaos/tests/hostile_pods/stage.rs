@@ -142,7 +142,7 @@ impl Stage<'_> {
         let (network, stop) = (self.cluster.lab().host(node)?.network()?, CancellationToken::new());
         let (start, running) = (Instant::now(), stop.clone().drop_guard());
         let client =
-            spawn_blocking(move || network.run(|| Ok(crate::client::latencies(target, &stop))));
+            spawn_blocking(move || network.run(|| Ok(super::client::latencies(target, &stop))));
         let outcome = work.await.with_context(|| format!("{what} on {node}"))?;
         drop(running);
         let seconds = start.elapsed().as_secs_f64();

@@ -18,10 +18,9 @@ use kontiki_chaos::{
     lab::{Lab, Options, SHARED_DISK},
 };
 use kontiki_gpu_driver as gpu;
+use kontiki_testkit::programs::Kubectl;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-
-use crate::transcript::minor;
 
 /// The server, which is a node too. The pods of the tests are on the other node.
 const SERVER: &str = "s1";
@@ -29,62 +28,6 @@ const SERVER: &str = "s1";
 const WORKER: &str = "w1";
 /// Timeout of starting the cluster, on a busy machine.
 const START_MAX: Duration = Duration::from_secs(120);
-
-/// A `kubectl` of this machine.
-pub(crate) struct Kubectl {
-    program: PathBuf,
-    /// `1.33`.
-    pub(crate) version: String,
-}
-
-impl Kubectl {
-    /// The 33 of 1.33.
-    pub(crate) fn minor(&self) -> u32 {
-        minor(&self.version)
-    }
-}
-
-/// Those to drive: the oldest and the newest, or what `KONTIKI_KUBECTLS` says. `None` where there
-/// is none, which is a mistake in CI.
-pub(crate) fn kubectls() -> Option<Vec<Kubectl>> {
-    let sdk = fs::read_dir("/usr/lib/google-cloud-sdk/bin").into_iter().flatten().flatten();
-    let named = sdk.map(|entry| entry.path()).filter(|path| {
-        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl"))
-    });
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let on_path = std::env::split_paths(&path).map(|folder| folder.join("kubectl"));
-    let mut found: Vec<Kubectl> =
-        named.chain(on_path).filter(|path| path.is_file()).filter_map(kubectl_at).collect();
-    found.sort_by_key(Kubectl::minor);
-    found.dedup_by_key(|kubectl| kubectl.minor());
-    if found.is_empty() {
-        assert!(std::env::var_os("CI").is_none(), "CI must have a kubectl");
-        let _ = writeln!(std::io::stderr(), "skipped: there is no kubectl on this machine");
-        return None;
-    }
-    let wanted = std::env::var("KONTIKI_KUBECTLS").unwrap_or_default();
-    let last = found.len() - 1;
-    let mut index = 0;
-    found.retain(|kubectl| {
-        index += 1;
-        match wanted.as_str() {
-            "" => index == 1 || index == last + 1,
-            "all" => true,
-            list => list.split(',').any(|version| version == kubectl.version),
-        }
-    });
-    assert!(!found.is_empty(), "KONTIKI_KUBECTLS={wanted} names none of this machine");
-    Some(found)
-}
-
-fn kubectl_at(program: PathBuf) -> Option<Kubectl> {
-    let output =
-        Command::new(&program).args(["version", "--client", "-o", "json"]).output().ok()?;
-    let text: kontiki_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-    let version = text["clientVersion"]["gitVersion"].as_str()?.strip_prefix('v')?;
-    let version = version.split('.').take(2).collect::<Vec<_>>().join(".");
-    Some(Kubectl { program, version })
-}
 
 /// The cluster, ready.
 pub(crate) struct Stage {

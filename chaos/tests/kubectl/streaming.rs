@@ -4,14 +4,13 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
-    path::PathBuf,
     thread,
     time::Duration,
 };
 
 use anyhow::Context;
 
-use crate::stage::{Follower, Place};
+use super::stage::{Follower, Place};
 
 /// Larger than what buffers on the way hold.
 const BIG: usize = 5_000_000;
@@ -159,16 +158,9 @@ fn ports_are_forwarded(place: &Place) {
     }
 }
 
-/// The Python client's `stream`, which speaks `v4.channel.k8s.io`. It is there where `cargo xtask
-/// setup` found a network.
+/// The Python client's `stream`, which speaks `v4.channel.k8s.io`.
 fn python_client_can_exec(place: &Place) {
-    let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
-    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home);
-    let python = cache.expect("a home").join("kontiki/python/bin/python");
-    if !python.exists() {
-        let _ = writeln!(std::io::stderr(), "skipped: there is no {}", python.display());
-        return;
-    }
+    let python = kontiki_testkit::programs::python().expect("Python");
     let flows = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/python/flows.py");
     let namespace = &place.namespace;
     let output = place.shell(&format!("{} {flows} exec {namespace} web", python.display()));

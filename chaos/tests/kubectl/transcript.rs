@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::stage::{Finished, Place};
+use super::stage::{Finished, Place};
 
 /// How long a step with `~` is retried.
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -91,7 +91,7 @@ impl<'a> Step<'a> {
         if let Some((version, rest)) =
             command.strip_prefix('[').and_then(|rest| rest.split_once("+] "))
         {
-            if place.kubectl.minor() < minor(version) {
+            if place.kubectl.minor < minor(version) {
                 return None;
             }
             command = rest;
@@ -172,7 +172,7 @@ fn narrow(text: &str) -> String {
 }
 
 /// `1.28` -> 28.
-pub(crate) fn minor(version: &str) -> u32 {
+fn minor(version: &str) -> u32 {
     version.split('.').nth(1).and_then(|minor| minor.parse().ok()).unwrap_or_default()
 }
 

@@ -16,7 +16,7 @@ use kontiki_chaos::{
 use kontiki_client::{Client, Error};
 use kontiki_json::json;
 
-use crate::stage::{NODES, SERVERS, Stage, until};
+use super::stage::{NODES, SERVERS, Stage, until};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The limit of a request, on a busy machine.

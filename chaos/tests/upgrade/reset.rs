@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use kontiki_chaos::lab::{Host, Lab, Signal};
 
-use crate::stage::{NODES, Stage, until};
+use super::stage::{NODES, Stage, until};
 
 /// What is not ours: a firewall, a table, a route, and files that pods mount.
 const FOREIGN: &str = "

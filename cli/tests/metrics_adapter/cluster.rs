@@ -130,7 +130,12 @@ impl Cluster {
                 read.extend_from_slice(&frame.into_data().unwrap());
                 while let Some(end) = read.iter().position(|byte| *byte == b'\n') {
                     let line: Vec<u8> = read.drain(..=end).collect();
-                    last = serde_json::from_slice::<Value>(&line).unwrap()["object"].take();
+                    let mut event = serde_json::from_slice::<Value>(&line).unwrap();
+                    // A client in the server's process gets these without asking.
+                    if event["type"] == "BOOKMARK" {
+                        continue;
+                    }
+                    last = event["object"].take();
                     if holds(&last) {
                         return;
                     }

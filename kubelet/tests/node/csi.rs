@@ -121,7 +121,7 @@ async fn delete(api: &FakeApi, path: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn csi_volume_is_staged_and_removed_over_a_restart() {
-    let Some(mut node) = TestNode::start("csi").await else { return };
+    let mut node = TestNode::start("csi").await;
     let api = node.api.clone();
     let (driver, tasks) = serve(&node, |_| {});
     driver.faults().add("NodeStageVolume", Fault::Error(tonic::Code::Internal));
@@ -172,7 +172,7 @@ async fn csi_volume_is_staged_and_removed_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_starts_although_its_driver_died_in_the_middle() {
-    let Some(node) = TestNode::start("die").await else { return };
+    let node = TestNode::start("die").await;
     let api = node.api.clone();
     policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
     let (driver, tasks) = serve(&node, |options| options.no_staging = true);
@@ -194,7 +194,7 @@ async fn pod_starts_although_its_driver_died_in_the_middle() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn inline_volumes_know_their_pod_and_devices_grow() {
-    let Some(node) = TestNode::start("inl").await else { return };
+    let node = TestNode::start("inl").await;
     let api = node.api.clone();
     policy(
         &api,
@@ -252,7 +252,7 @@ async fn inline_volumes_know_their_pod_and_devices_grow() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn csi_node_and_node_follow_a_driver() {
-    let Some(node) = TestNode::start("drv").await else { return };
+    let node = TestNode::start("drv").await;
     let api = node.api.clone();
     let csi_node = &format!("{STORAGE}/csinodes/drv");
     let empty = api.wait("the CSINode", |api| api.get(csi_node)).await;

@@ -91,7 +91,7 @@ async fn delete(api: &FakeApi, path: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_keep_their_gpus_over_restarts() {
-    let Some(mut node) = TestNode::start("gpu").await else { return };
+    let mut node = TestNode::start("gpu").await;
     let api = node.api.clone();
     let (driver, tasks) = serve(&node, |_| {});
     gpus(&api, "gpu", "8", "8").await;
@@ -158,7 +158,7 @@ async fn pods_keep_their_gpus_over_restarts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gpus_of_a_dead_plugin_are_not_allocatable() {
-    let Some(node) = TestNode::start("dead").await else { return };
+    let node = TestNode::start("dead").await;
     let api = node.api.clone();
     let (driver, tasks) = serve(&node, |options| options.by_watcher = true);
     gpus(&api, "dead", "8", "8").await;
@@ -201,7 +201,7 @@ fn claim(name: &str, pod: &Value, gpus: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claimed_gpus_are_prepared_and_released() {
-    let Some(mut node) = TestNode::start("claim").await else { return };
+    let mut node = TestNode::start("claim").await;
     let api = node.api.clone();
     let driver = Driver::with_claims(Options::new(node.dir()), api.client(), "claim");
     let tasks = start(&driver);

@@ -37,33 +37,27 @@ pub(crate) struct TestNode {
     _range: TcpListener,
 }
 
-/// Whether this machine can run containers. Logs the reason if not.
-pub(crate) fn can_run() -> bool {
+/// Fails with the reason if this machine cannot run containers.
+pub(crate) fn require_containers() {
     let is_root = std::fs::read_to_string("/proc/self/status")
         .is_ok_and(|status| status.lines().any(|line| line.starts_with("Uid:\t0\t")));
     let installed = ["/usr/bin/containerd", "/usr/sbin/runc", "/usr/lib/cni/ptp"];
     let missing: Vec<&str> =
         installed.into_iter().filter(|path| !Path::new(path).exists()).collect();
-    if is_root && missing.is_empty() {
-        return true;
-    }
-    assert!(std::env::var_os("CI").is_none(), "root: {is_root}, missing: {missing:?}");
-    eprintln!("skipped: needs root (is root: {is_root}) and {missing:?}");
-    false
+    assert!(is_root, "this test needs root; `cargo xtask test --skip root` leaves it out");
+    assert!(missing.is_empty(), "{missing:?} are missing; run `cargo xtask setup`");
 }
 
 impl TestNode {
-    pub(crate) async fn start(name: &str) -> Option<TestNode> {
-        let mut node = TestNode::prepare(name)?;
+    pub(crate) async fn start(name: &str) -> TestNode {
+        let mut node = TestNode::prepare(name);
         node.start_agent().await;
-        Some(node)
+        node
     }
 
     /// A node whose kubelet is not running yet.
-    pub(crate) fn prepare(name: &str) -> Option<TestNode> {
-        if !can_run() {
-            return None;
-        }
+    pub(crate) fn prepare(name: &str) -> TestNode {
+        require_containers();
         let _ = kontiki_base::telemetry::init("info,kontiki_kubelet=debug", Default::default());
         let pid = std::process::id();
         let dir = PathBuf::from(format!("/tmp/kubelet-{name}-{pid}"));
@@ -82,7 +76,8 @@ impl TestNode {
         let roots = Roots { pem: authority.certificate_pem };
         let mut options = Options::new(name, vec![local], dir.clone(), serving, roots.clone());
         options.cgroup_root = format!("/kubelet-{name}-{pid}/kubepods");
-        options.listen = free_port();
+        let [port] = kontiki_testkit::ports::reserve().unwrap();
+        options.listen = SocketAddr::new(local, port);
         options.pod_log_dir = dir.join("log/pods");
         options.container_log_dir = dir.join("log/containers");
         options.run_dir = dir.join("run");
@@ -98,7 +93,7 @@ impl TestNode {
         options.cluster_dns = vec!["10.43.0.10".parse().unwrap()];
         let (third, range) = pod_range();
         let api = FakeApi::new(&format!("10.251.{third}.0/24"));
-        Some(TestNode {
+        TestNode {
             api,
             dir,
             options,
@@ -107,7 +102,7 @@ impl TestNode {
             tasks: Tasks::new(),
             agent: None,
             _range: range,
-        })
+        }
     }
 
     pub(crate) fn options(&mut self) -> &mut Options {
@@ -382,11 +377,6 @@ fn unchunk(body: &str) -> String {
 fn pod_range() -> (u16, TcpListener) {
     let taken = |third: u16| Some((third, TcpListener::bind(("127.0.0.1", 41_000 + third)).ok()?));
     (0..256).find_map(taken).unwrap()
-}
-
-fn free_port() -> SocketAddr {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    listener.local_addr().unwrap()
 }
 
 /// Creates a pod on the node and returns its path.

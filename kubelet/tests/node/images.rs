@@ -53,7 +53,7 @@ fn add_provider(node: &mut TestNode) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn private_images_are_only_for_pods_with_credentials() {
-    let Some(mut node) = TestNode::prepare("private") else { return };
+    let mut node = TestNode::prepare("private");
     let registry = Registry::mirror_for(&mut node, Value::Null).await;
     add_provider(&mut node);
     for (name, password) in [("wrong", "wrong"), ("right", "right"), ("copy", "right")] {
@@ -98,7 +98,7 @@ async fn private_images_are_only_for_pods_with_credentials() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pulls_are_limited_and_report_their_progress() {
-    let Some(mut node) = TestNode::prepare("pulls") else { return };
+    let mut node = TestNode::prepare("pulls");
     let auth = json!({ "username": "user", "password": "right" });
     let registry = Registry::mirror_for(&mut node, auth).await;
     node.options().images.parallel_pulls_max = 2.try_into().unwrap();
@@ -150,7 +150,7 @@ pub(crate) fn with_volume(image: &str, part: &str, command: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn images_are_mounted_as_volumes() {
-    let Some(mut node) = TestNode::prepare("imagevol") else { return };
+    let mut node = TestNode::prepare("imagevol");
     let registry = Registry::mirror_for(&mut node, Value::Null).await;
     node.start_agent().await;
     let (flat, deep) = ("registry.localhost/flat:1", "registry.localhost/deep:1");

@@ -41,7 +41,7 @@ fn sysctl(name: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn security_contexts_reach_the_kernel() {
-    let Some(mut node) = TestNode::prepare("isolated") else { return };
+    let mut node = TestNode::prepare("isolated");
     node.options().seccomp_default = true;
     node.options().sysctls = Allowlist::new(&["net.core.*".to_owned()]).unwrap();
     let rule = json!({ "names": ["listen"], "action": "SCMP_ACT_ERRNO" });
@@ -126,7 +126,7 @@ async fn refusals(node: &TestNode) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn features_of_the_host_work_or_are_refused() {
-    let Some(mut node) = TestNode::prepare("features") else { return };
+    let mut node = TestNode::prepare("features");
     Registry::mirror_for(&mut node, Value::Null).await;
     node.start_agent().await;
     let status = node.api.get("/api/v1/nodes/features").unwrap()["status"].clone();
@@ -209,7 +209,7 @@ async fn recursive_mounts(node: &TestNode, are_supported: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn runtime_classes_run_their_handlers() {
-    let Some(mut node) = TestNode::prepare("handlers") else { return };
+    let mut node = TestNode::prepare("handlers");
     let handlers = [
         ("oci", "own-runc", "runc"),
         ("shim", "containerd-shim-own-v2", "containerd-shim-runc-v2"),

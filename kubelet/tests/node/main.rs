@@ -1,7 +1,7 @@
 //! A kubelet on a real containerd, against an API server in memory.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic anywhere")]
-#![expect(clippy::print_stderr, reason = "what a failed or skipped test has to say")]
+#![expect(clippy::print_stderr, reason = "what a failed test has to say")]
 
 mod csi;
 mod devices;
@@ -61,7 +61,7 @@ fn everything() -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_runs_and_terminates() {
-    let Some(node) = TestNode::start("life").await else { return };
+    let node = TestNode::start("life").await;
     let api = node.api.clone();
     api.put(
         "/api/v1/namespaces/shop/configmaps",
@@ -139,7 +139,7 @@ async fn pod_runs_and_terminates() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failures_are_reported_in_status_and_events() {
-    let Some(node) = TestNode::start("why").await else { return };
+    let node = TestNode::start("why").await;
     let api = node.api.clone();
     let container = |name: &str, image: &str, more: Value| {
         let mut container = json!({ "name": name, "image": image });
@@ -197,7 +197,7 @@ async fn failures_are_reported_in_status_and_events() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubelet_restart_does_not_affect_containers() {
-    let Some(mut node) = TestNode::start("again").await else { return };
+    let mut node = TestNode::start("again").await;
     let api = node.api.clone();
     let spec = json!({
         "terminationGracePeriodSeconds": 1,
@@ -262,7 +262,7 @@ fn run(command: &[&str], more: Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_policies_are_applied() {
-    let Some(node) = TestNode::start("ends").await else { return };
+    let node = TestNode::start("ends").await;
     let api = node.api.clone();
     let memory = json!({ "limits": { "memory": "24Mi" } });
     let words = "/dev/termination-log";
@@ -319,7 +319,7 @@ async fn restart_policies_are_applied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hooks_probes_and_logs_work_together() {
-    let Some(node) = TestNode::start("hooks").await else { return };
+    let node = TestNode::start("hooks").await;
     let api = node.api.clone();
     let directory = node.dir().join("shared");
     std::fs::create_dir_all(&directory).unwrap();
@@ -396,7 +396,7 @@ async fn hooks_probes_and_logs_work_together() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn termination_does_not_wait_for_pulls_or_hooks() {
-    let Some(node) = TestNode::start("hurry").await else { return };
+    let node = TestNode::start("hurry").await;
     let api = node.api.clone();
     // A registry that accepts connections and never responds.
     let registry = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
@@ -433,7 +433,7 @@ async fn termination_does_not_wait_for_pulls_or_hooks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_restart_without_control_plane() {
-    let Some(node) = TestNode::start("alone").await else { return };
+    let node = TestNode::start("alone").await;
     let api = node.api.clone();
     let texts = json!({ "metadata": { "name": "texts" }, "data": { "message": "hello" } });
     api.put("/api/v1/namespaces/default/configmaps", texts);
@@ -463,7 +463,7 @@ async fn containers_restart_without_control_plane() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_of_older_releases_are_read_and_removed() {
-    let Some(mut node) = TestNode::start("older").await else { return };
+    let mut node = TestNode::start("older").await;
     node.stop_agent().await;
     node.log_as_before(true);
     node.start_agent().await;
@@ -493,7 +493,7 @@ async fn logs_of_older_releases_are_read_and_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containerd_crash_does_not_stop_containers() {
-    let Some(node) = TestNode::start("calm").await else { return };
+    let node = TestNode::start("calm").await;
     let api = node.api.clone();
     // The probe runs nearly all the time, with the shortest timeout.
     let probe = json!({

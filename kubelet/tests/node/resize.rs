@@ -74,7 +74,7 @@ fn limits(node: &TestNode, pod: &Value, container: Option<usize>) -> [i64; 2] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_containers_are_resized() {
-    let Some(node) = TestNode::start("resize").await else { return };
+    let node = TestNode::start("resize").await;
     let api = &node.api;
     let small = resources(["100m", "32Mi"], ["200m", "64Mi"]);
     let large = resources(["300m", "64Mi"], ["500m", "128Mi"]);
@@ -113,7 +113,7 @@ async fn running_containers_are_resized() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resize_waits_for_resources_of_the_node() {
-    let Some(mut node) = TestNode::start("deferred").await else { return };
+    let mut node = TestNode::start("deferred").await;
     let api = node.api.clone();
     let cpus = std::thread::available_parallelism().unwrap().get();
     let small = resources(["100m", "32Mi"], [&cpus.to_string(), "64Mi"]);
@@ -163,7 +163,7 @@ async fn resize_waits_for_resources_of_the_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_limit_stays_above_usage() {
-    let Some(node) = TestNode::start("shrink").await else { return };
+    let node = TestNode::start("shrink").await;
     let api = &node.api;
     let large = resources(["100m", "16Mi"], ["200m", "128Mi"]);
     let mut holder = container("a", "NotRequired", &large);

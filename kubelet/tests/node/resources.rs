@@ -63,7 +63,7 @@ fn cgroup(node: &TestNode, pod: &Value, controller: &str, file: &str) -> String 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_that_do_not_fit_are_rejected_unless_critical() {
-    let Some(mut node) = TestNode::prepare("fit") else { return };
+    let mut node = TestNode::prepare("fit");
     node.options().pod_pids_limit = Some(100);
     node.start_agent().await;
     let small = spec("1", &json!({ "memory": "64Mi" }));
@@ -100,7 +100,7 @@ async fn pods_that_do_not_fit_are_rejected_unless_critical() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guaranteed_pod_has_its_cpu_for_itself() {
-    let Some(mut node) = TestNode::prepare("pinning") else { return };
+    let mut node = TestNode::prepare("pinning");
     let topology = Topology::of_this_machine();
     let mut reserved = topology.cpus();
     let (all, last) = (format_list(&reserved), reserved.pop_last().unwrap());
@@ -150,7 +150,7 @@ async fn guaranteed_pod_has_its_cpu_for_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_level_resources_are_resized() {
-    let Some(mut node) = TestNode::start("podlevel").await else { return };
+    let mut node = TestNode::start("podlevel").await;
     let resources = |cpu: i64, memory: i64| {
         let limits = json!({ "cpu": format!("{cpu}m"), "memory": format!("{memory}Mi") });
         json!({ "requests": { "cpu": format!("{}m", cpu / 2) }, "limits": limits })
@@ -189,7 +189,7 @@ async fn pod_level_resources_are_resized() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn soft_threshold_evicts_gracefully_and_removes_containers() {
-    let Some(mut node) = TestNode::prepare("soft") else { return };
+    let mut node = TestNode::prepare("soft");
     let threshold = Threshold::parse("memory.available<200Mi").unwrap();
     node.options().system_reserved.memory = Machine::read(node.dir()).memory - (300 << 20);
     node.options().eviction_soft =

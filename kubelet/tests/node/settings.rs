@@ -146,7 +146,7 @@ fn texts() -> Vec<Case> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_settings_are_applied() {
-    let Some(node) = TestNode::start("gets").await else { return };
+    let node = TestNode::start("gets").await;
     let map = json!({ "metadata": { "name": "texts" }, "data": { "env": "WORD='from a file'\n" } });
     node.api.put("/api/v1/namespaces/default/configmaps", map);
     let cases = [identities(), texts()].concat();
@@ -170,7 +170,7 @@ async fn pod_settings_are_applied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsupported_settings_are_rejected() {
-    let Some(node) = TestNode::start("refuses").await else { return };
+    let node = TestNode::start("refuses").await;
     let start =
         |name: &str, more: Value| pod(&node, "default", name, run(&["exit", "0"], more, json!({})));
     let sysctl = json!([{ "name": "kernel.msgmax", "value": "65536" }]);
@@ -224,7 +224,7 @@ fn is_mounted(path: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn host_mounts_survive_pod_removal() {
-    let Some(node) = TestNode::start("mounts").await else { return };
+    let node = TestNode::start("mounts").await;
     let shared = node.dir().join("shared");
     std::fs::create_dir_all(&shared).unwrap();
     let path = |below: &str| shared.join(below).display().to_string();
@@ -271,7 +271,7 @@ async fn host_mounts_survive_pod_removal() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reserved_resources_are_not_for_pods() {
-    let Some(mut node) = TestNode::prepare("reserved") else { return };
+    let mut node = TestNode::prepare("reserved");
     let options = node.options();
     options.system_reserved = Reserved::parse("cpu=500m,memory=1Gi").unwrap();
     options.kube_reserved = Reserved::parse("memory=1Gi,pid=1000").unwrap();

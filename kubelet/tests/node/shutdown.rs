@@ -108,7 +108,7 @@ fn condition(object: &Value, kind: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_waits_for_pods_in_the_order_of_their_priorities() {
-    let Some(mut node) = TestNode::prepare("shutdown") else { return };
+    let mut node = TestNode::prepare("shutdown");
     let (mut logind, dir) = (Logind::start(node.dir()).await, node.dir().to_owned());
     let options = &mut node.options().shutdown;
     (options.bus, options.logind_config_dir) = (Some(logind.address.clone()), dir);

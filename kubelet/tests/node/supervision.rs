@@ -13,7 +13,7 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containerd_is_replaced_when_it_is_upgraded_or_hangs() {
-    let Some(mut node) = TestNode::prepare("upgrade") else { return };
+    let mut node = TestNode::prepare("upgrade");
     let program = node.dir().join("containerd-installed");
     install_script(&program, "exec containerd \"$@\"");
     node.options().containerd_program = program.clone();
@@ -49,7 +49,7 @@ async fn containerd_is_replaced_when_it_is_upgraded_or_hangs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endpoints_have_the_names_of_kubernetes() {
-    let Some(mut node) = TestNode::prepare("observed") else { return };
+    let mut node = TestNode::prepare("observed");
     node.options().kube_reserved = Reserved::parse("cpu=100m,memory=1Gi").unwrap();
     node.start_agent().await;
     let probe = json!({ "readinessProbe": { "tcpSocket": { "port": 8080 } } });

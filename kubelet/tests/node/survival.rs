@@ -33,7 +33,7 @@ fn cgroup_file(node: &TestNode, file: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_static_pod_waits_for_old_one_to_terminate() {
-    let Some(node) = TestNode::start("static").await else { return };
+    let node = TestNode::start("static").await;
     let manifest = |version: &str| {
         format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: db}}\nspec:\n  containers:\n  - name: db\n    \
@@ -67,7 +67,7 @@ async fn changed_static_pod_waits_for_old_one_to_terminate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn container_lost_by_containerd_does_not_run_twice() {
-    let Some(node) = TestNode::start("lost").await else { return };
+    let node = TestNode::start("lost").await;
     let api = node.api.clone();
     let path = pod(&node, "default", "web", web(&[]));
     api.wait("the pod", |api| ready(api, &path)).await;
@@ -132,7 +132,7 @@ fn signal(pids: &[String], signal: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_containerd_start_only_makes_node_unready() {
-    let Some(mut node) = TestNode::prepare("slow") else { return };
+    let mut node = TestNode::prepare("slow");
     let program = node.dir().join("containerd-slow");
     fs::write(&program, "#!/bin/sh\nsleep 12\nexec containerd \"$@\"\n").unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
@@ -151,7 +151,7 @@ async fn slow_containerd_start_only_makes_node_unready() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_of_older_state_directory_keep_running() {
-    let Some(mut node) = TestNode::prepare("state") else { return };
+    let mut node = TestNode::prepare("state");
     // A task that seems to run keeps the first containerd in the old directory, as an older
     // release.
     let old = node.dir().join("containerd/state");
@@ -191,7 +191,7 @@ async fn containers_of_older_state_directory_keep_running() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_is_evicted_when_volume_exceeds_limit() {
-    let Some(node) = TestNode::start("full").await else { return };
+    let node = TestNode::start("full").await;
     let api = node.api.clone();
     let volumes = json!([{ "name": "cache", "emptyDir": { "sizeLimit": "1Mi" } }]);
     let path = pod(&node, "default", "web", web(&[("volumes", volumes)]));
@@ -214,7 +214,7 @@ async fn pod_is_evicted_when_volume_exceeds_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn addresses_of_running_pods_are_not_reused_after_cni_data_is_lost() {
-    let Some(node) = TestNode::start("cni-data").await else { return };
+    let node = TestNode::start("cni-data").await;
     let first = pod(&node, "default", "first", web(&[]));
     let running = node.api.wait("the first pod", |api| ready(api, &first)).await;
     fs::remove_dir_all(node.dir().join("cni/data")).unwrap();

@@ -14,7 +14,7 @@ use rustix::mount::{MountFlags, mount, mount_bind};
 
 use crate::{
     fake_api::FakeApi,
-    harness::{TestNode, can_run, phase, pod, pod_ip, ready, restarts},
+    harness::{TestNode, phase, pod, pod_ip, ready, require_containers, restarts},
 };
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
@@ -122,9 +122,7 @@ impl HungMount {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unresponsive_volume_is_unmounted_without_waiting_for_it() {
-    if !can_run() {
-        return;
-    }
+    require_containers();
     let dir = tempfile::tempdir().unwrap();
     let (volume, part) = (dir.path().join("volumes/share"), dir.path().join("parts/0"));
     for path in [&volume, &part] {
@@ -160,7 +158,7 @@ fn unresponsive_nfs_server_blocks_only_the_pods_that_use_it() {
     unsafe { std::env::set_var("PATH", path) };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let Some(node) = TestNode::start("nfs").await else { return };
+        let node = TestNode::start("nfs").await;
         let mut spec = web("none");
         spec["volumes"] = json!([{"name": "data", "nfs": {"server": "files", "path": "/a"}}]);
         let hung = pod(&node, "default", "hung", spec);
@@ -180,7 +178,7 @@ fn unresponsive_nfs_server_blocks_only_the_pods_that_use_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
-    let Some(mut node) = TestNode::start("volume").await else { return };
+    let mut node = TestNode::start("volume").await;
     let api = node.api.clone();
     let path = provision(&node, "pvc-1", "Filesystem");
     let first = pod(&node, "default", "first", web("pvc-1"));
@@ -256,7 +254,7 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn block_volume_is_a_device_and_missing_data_is_an_error() {
-    let Some(node) = TestNode::start("block").await else { return };
+    let node = TestNode::start("block").await;
     let api = node.api.clone();
     let path = provision(&node, "pvc-2", "Block");
     let reads = json!({

@@ -52,7 +52,7 @@ fn ping(address: &str) -> std::io::Result<()> {
 
 #[test]
 fn announced_address_is_reachable_on_its_network() {
-    inside("announce::announced_address_is_reachable_on_its_network", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", &balancer("10.99.0.50", "10.43.0.1"), &["10.42.0.3"]);
         world.apply("web6", &balancer("fd99::50", "fd43::1"), &["fd42::3"]);

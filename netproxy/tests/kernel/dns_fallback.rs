@@ -99,7 +99,7 @@ fn ask(client: &UdpSocket, dns: &str, servers: &[&Server]) -> io::Result<[String
 
 #[test]
 fn other_node_answers_while_own_dns_server_is_gone() {
-    inside("dns_fallback::other_node_answers_while_own_dns_server_is_gone", || {
+    inside(|| {
         let _world = World::new();
         let output = Command::new("bash").args(["-c", SETUP]).output().expect("bash starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -138,7 +138,7 @@ fn other_node_answers_while_own_dns_server_is_gone() {
 
 #[test]
 fn only_pods_reach_the_address_for_other_nodes() {
-    inside("dns_fallback::only_pods_reach_the_address_for_other_nodes", || {
+    inside(|| {
         let _world = World::new();
         let output = Command::new("bash").args(["-c", SETUP]).output().expect("bash starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -37,7 +37,7 @@ fn sources(answers: &[Answer]) -> Vec<&str> {
 
 #[test]
 fn cluster_ip_balances_over_all_endpoints() {
-    inside("cluster_ip_balances_over_all_endpoints", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &["10.42.0.2", "10.42.0.3", "10.42.0.4"]);
         // Endpoints see the addresses of pods and of the node. External clients are masqueraded.
@@ -56,7 +56,7 @@ fn cluster_ip_balances_over_all_endpoints() {
 
 #[test]
 fn node_port_is_reachable_from_everywhere() {
-    inside("node_port_is_reachable_from_everywhere", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &["10.42.0.3", "10.42.0.4"]);
         for from in ["outside", "node", "pod1"] {
@@ -69,7 +69,7 @@ fn node_port_is_reachable_from_everywhere() {
 
 #[test]
 fn local_traffic_policy_preserves_client_address() {
-    inside("local_traffic_policy_preserves_client_address", || {
+    inside(|| {
         let mut world = World::new();
         let local = WEB.replacen('{', r#"{"externalTrafficPolicy": "Local", "#, 1);
         world.apply("web", &local, &["10.42.0.3", "10.42.0.4@elsewhere"]);
@@ -85,7 +85,7 @@ fn local_traffic_policy_preserves_client_address() {
 
 #[test]
 fn service_without_endpoints_rejects_connections() {
-    inside("service_without_endpoints_rejects_connections", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &[]);
         for (from, to) in [
@@ -96,10 +96,9 @@ fn service_without_endpoints_rejects_connections() {
             ("node", NODE_PORT),
             ("pod1", NODE_PORT),
         ] {
-            let start = Instant::now();
             let error = world.ask(from, to).expect_err("no endpoint");
             assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "{from} {to}");
-            assert!(start.elapsed() < Duration::from_millis(500), "{from} {to}");
+            assert_eq!(retransmitted_segments(from), 0, "{from} {to}: the first SYN is refused");
         }
         world.apply("web", WEB, &["10.42.0.3"]);
         assert_eq!(pods(&world.ask_many("outside", NODE_PORT, 3)), ["pod2"]);
@@ -111,7 +110,7 @@ fn service_without_endpoints_rejects_connections() {
 
 #[test]
 fn pod_can_connect_to_itself_through_service() {
-    inside("pod_can_connect_to_itself_through_service", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &["10.42.0.2"]);
         for to in [CLUSTER_IP, NODE_PORT] {
@@ -124,7 +123,7 @@ fn pod_can_connect_to_itself_through_service() {
 
 #[test]
 fn session_affinity_lasts_until_endpoint_is_removed() {
-    inside("session_affinity_lasts_until_endpoint_is_removed", || {
+    inside(|| {
         let mut world = World::new();
         let sticky = r#"{"clusterIPs": ["10.43.0.1"], "ports": [{"port": 80, "nodePort": 30080}],
             "sessionAffinity": "ClientIP",
@@ -173,7 +172,7 @@ fn session_affinity_lasts_until_endpoint_is_removed() {
 
 #[test]
 fn udp_flow_moves_after_endpoint_removal() {
-    inside("udp_flow_moves_after_endpoint_removal", || {
+    inside(|| {
         let mut world = World::new();
         let dns = r#"{"clusterIPs": ["10.43.0.1"],
             "ports": [{"port": 80, "protocol": "UDP", "nodePort": 30080}]}"#;
@@ -199,7 +198,7 @@ fn udp_flow_moves_after_endpoint_removal() {
 
 #[test]
 fn source_port_of_an_unanswered_connection_reaches_the_new_endpoint() {
-    inside("source_port_of_an_unanswered_connection_reaches_the_new_endpoint", || {
+    inside(|| {
         let mut world = World::new();
         for (from, to) in [("pod1", CLUSTER_IP), ("outside", NODE_PORT)] {
             let to: std::net::SocketAddr = to.parse().unwrap();
@@ -222,7 +221,7 @@ fn source_port_of_an_unanswered_connection_reaches_the_new_endpoint() {
 
 #[test]
 fn connections_survive_rule_changes() {
-    inside("connections_survive_rule_changes", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &["10.42.0.3"]);
         let mut connections = [("pod1", CLUSTER_IP), ("outside", NODE_PORT)].map(|(from, to)| {
@@ -241,7 +240,7 @@ fn connections_survive_rule_changes() {
 
 #[test]
 fn pod_traffic_to_outside_is_masqueraded() {
-    inside("pod_traffic_to_outside_is_masqueraded", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &["10.42.0.3"]);
         let answers = world.ask_many("pod1", "10.99.0.1:8080", 2);
@@ -255,7 +254,7 @@ fn pod_traffic_to_outside_is_masqueraded() {
 
 #[test]
 fn pods_connect_despite_dropping_host_firewall() {
-    inside("pods_connect_despite_dropping_host_firewall", || {
+    inside(|| {
         let mut world = World::new();
         world.apply("web", WEB, &["10.42.0.3"]);
         let run = |program: &str, words: &[&str]| {
@@ -288,7 +287,7 @@ fn pods_connect_despite_dropping_host_firewall() {
 
 #[test]
 fn load_balancer_source_ranges_are_enforced() {
-    inside("load_balancer_source_ranges_are_enforced", || {
+    inside(|| {
         let mut world = World::new();
         let web = |ranges: &str| {
             format!(
@@ -316,7 +315,7 @@ fn load_balancer_source_ranges_are_enforced() {
 
 #[test]
 fn load_balancer_on_node_address_leaves_the_node_its_ports() {
-    inside("load_balancer_on_node_address_leaves_the_node_its_ports", || {
+    inside(|| {
         let mut world = World::new();
         let web = |port: u16, more: &str| {
             format!(
@@ -344,7 +343,7 @@ fn load_balancer_on_node_address_leaves_the_node_its_ports() {
 
 #[test]
 fn node_port_takes_precedence_over_host_port() {
-    inside("node_port_takes_precedence_over_host_port", || {
+    inside(|| {
         let mut world = World::new();
         // What the CNI plugin portmap does for a pod with `hostPort`.
         for (chain, port) in [("PREROUTING", 30080), ("OUTPUT", 30080), ("PREROUTING", 30081)] {
@@ -365,7 +364,7 @@ fn node_port_takes_precedence_over_host_port() {
 
 #[test]
 fn ipv4_and_ipv6_have_the_same_rules() {
-    inside("ipv4_and_ipv6_have_the_same_rules", || {
+    inside(|| {
         let mut world = World::new();
         let dual = r#"{"clusterIPs": ["fd43::1"], "ports": [{"port": 80, "nodePort": 30080}]}"#;
         world.apply("web", dual, &["fd42::3", "fd42::4"]);
@@ -387,7 +386,7 @@ fn ipv4_and_ipv6_have_the_same_rules() {
 
 #[test]
 fn change_among_ten_thousand_services_is_small() {
-    inside("change_among_ten_thousand_services_is_small", || {
+    inside(|| {
         let mut world = World::new();
         let start = Instant::now();
         world.apply_many(10_000);
@@ -398,4 +397,14 @@ fn change_among_ten_thousand_services_is_small() {
         tell(&format!("10,000 services in {all:?}, one more in {one:?}"));
         assert_eq!(pods(&world.ask_many("pod1", CLUSTER_IP, 3)), ["pod2"]);
     });
+}
+
+/// TCP's counter `RetransSegs` in the network of `place`.
+fn retransmitted_segments(place: &str) -> u64 {
+    let snmp = world::within(place, || std::fs::read_to_string("/proc/thread-self/net/snmp"));
+    let snmp = snmp.expect("the kernel's counters");
+    let mut rows = snmp.lines().filter(|line| line.starts_with("Tcp:")).map(|line| line.split(' '));
+    let (names, values) = (rows.next().expect("names"), rows.next().expect("values"));
+    let counter = names.zip(values).find(|(name, _)| *name == "RetransSegs");
+    counter.and_then(|(_, value)| value.parse().ok()).expect("a number of segments")
 }

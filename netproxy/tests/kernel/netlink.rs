@@ -39,7 +39,7 @@ fn tables(world: &mut World) -> Vec<Vec<String>> {
 
 #[test]
 fn netlink_writes_the_same_elements_as_nft() {
-    inside("netlink::netlink_writes_the_same_elements_as_nft", || {
+    inside(|| {
         let mut world = World::new();
         let by_netlink = tables(&mut world);
         assert!(world.batches.take() > Some(15), "most changes need no new chain");
@@ -50,7 +50,7 @@ fn netlink_writes_the_same_elements_as_nft() {
 
 #[test]
 fn batches_are_made_whole_or_not_at_all() {
-    inside("netlink::batches_are_made_whole_or_not_at_all", || {
+    inside(|| {
         let chain = "c".repeat(40);
         nft(&format!(
             "add table inet t; add chain inet t {chain}; \

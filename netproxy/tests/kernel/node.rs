@@ -161,7 +161,13 @@ fn answer_as_example_org(question: &[u8], over_tcp: bool) -> Vec<u8> {
 }
 
 fn serve_example_org() {
-    let socket = UdpSocket::bind(RESOLVER).expect("a free port");
+    // A program that the proxy is just starting holds copies of closed sockets until it runs.
+    let mut socket = None;
+    until("the resolver's port to be free", || {
+        socket = UdpSocket::bind(RESOLVER).ok();
+        socket.is_some()
+    });
+    let socket = socket.expect("it was bound");
     let listener = TcpListener::bind(RESOLVER).expect("a free port");
     std::thread::spawn(move || {
         let mut buffer = [0; 1024];
@@ -260,7 +266,7 @@ fn routes() -> String {
 
 #[test]
 fn proxy_follows_api_and_works_without_it() {
-    inside("node::proxy_follows_api_and_works_without_it", || {
+    inside(|| {
         let world = World::new();
         // What ufw does.
         for rule in ["-A INPUT -i lo -j ACCEPT", "-P INPUT DROP", "-P FORWARD DROP"] {
@@ -327,7 +333,7 @@ fn proxy_follows_api_and_works_without_it() {
 
 #[test]
 fn load_balancer_leaves_its_port_to_a_pod_with_host_port() {
-    inside("node::load_balancer_leaves_its_port_to_a_pod_with_host_port", || {
+    inside(|| {
         let world = World::new();
         let mut api = api();
         let balanced = json!({
@@ -364,7 +370,7 @@ fn load_balancer_leaves_its_port_to_a_pod_with_host_port() {
 
 #[test]
 fn client_stays_with_its_endpoint_when_the_proxy_restarts() {
-    inside("node::client_stays_with_its_endpoint_when_the_proxy_restarts", || {
+    inside(|| {
         let world = World::new();
         let mut api = api();
         let sticky = json!({

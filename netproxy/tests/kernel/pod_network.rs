@@ -116,7 +116,7 @@ fn ip(words: &str) -> String {
 
 #[test]
 fn pods_reach_each_other_across_segments() {
-    inside("pod_network::pods_reach_each_other_across_segments", || {
+    inside(|| {
         let output = Command::new("bash").args(["-c", SETUP]).output().expect("bash starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         for place in ["n1", "n2", "pod1", "pod2"] {

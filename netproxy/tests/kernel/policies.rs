@@ -40,7 +40,7 @@ fn wrong_flows(check: &Check) -> Vec<String> {
 
 #[test]
 fn flows_are_allowed_and_denied_as_in_kubernetes() {
-    inside("policies::flows_are_allowed_and_denied_as_in_kubernetes", || {
+    inside(|| {
         let mut world = PolicyWorld::new();
         let mut problems = Vec::new();
         let mut checks = 0;
@@ -84,7 +84,7 @@ fn ask(connection: &mut BufReader<TcpStream>) -> std::io::Result<usize> {
 
 #[test]
 fn open_connections_follow_changes() {
-    inside("policies::open_connections_follow_changes", || {
+    inside(|| {
         let mut world = PolicyWorld::new();
         let all = json!({"podSelector": {}, "ingress": [{}]});
         let deny = json!({"podSelector": {"matchLabels": {"pod": "a"}}});
@@ -111,7 +111,7 @@ fn open_connections_follow_changes() {
 
 #[test]
 fn unknown_pods_are_isolated_until_their_rules_are_there() {
-    inside("policies::unknown_pods_are_isolated_until_their_rules_are_there", || {
+    inside(|| {
         let mut world = PolicyWorld::new();
         world.set_pod("y/c", false);
         world.apply("x", "deny", &json!({"podSelector": {}}));
@@ -136,7 +136,7 @@ fn unknown_pods_are_isolated_until_their_rules_are_there() {
 
 #[test]
 fn node_and_dns_are_judged_by_egress_rules() {
-    inside("policies::node_and_dns_are_judged_by_egress_rules", || {
+    inside(|| {
         let mut world = PolicyWorld::new();
         run("ip addr add 10.43.0.10/32 dev lo");
         let dns = std::sync::Arc::new(kontiki_netproxy::policy::PodInfo::dns_server(
@@ -167,7 +167,7 @@ fn node_and_dns_are_judged_by_egress_rules() {
 
 #[test]
 fn pods_cannot_evade_rules_with_other_addresses() {
-    inside("policies::pods_cannot_evade_rules_with_other_addresses", || {
+    inside(|| {
         let mut world = PolicyWorld::new();
         // Addresses of no pod, of another pod, and of the link.
         run("ip -n x-a addr add 192.0.2.5/32 dev eth0; ip -n x-a addr add 10.42.0.3/32 dev eth0
@@ -204,7 +204,7 @@ fn pods_cannot_evade_rules_with_other_addresses() {
 
 #[test]
 fn packets_to_services_are_judged_by_their_endpoint() {
-    inside("policies::packets_to_services_are_judged_by_their_endpoint", || {
+    inside(|| {
         let mut world = PolicyWorld::new();
         // What the service proxy does for a Service with port 8000 and the endpoint x/a.
         world.nft(
@@ -232,7 +232,7 @@ fn packets_to_services_are_judged_by_their_endpoint() {
 
 #[test]
 fn proxy_watches_pods_only_while_there_are_policies() {
-    inside("policies::proxy_watches_pods_only_while_there_are_policies", || {
+    inside(|| {
         let world = World::new();
         let api = node::api();
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -26,10 +26,12 @@ const PORT: u16 = 8080;
 
 /// Runs `body` in fresh network, mount and process namespaces: this test binary is run again there
 /// for this one test.
-pub(crate) fn inside(test: &str, body: impl FnOnce()) {
+pub(crate) fn inside(body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return body();
     }
+    let thread = std::thread::current();
+    let test = thread.name().expect("libtest names the thread after its test");
     let output = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"])
         .arg(std::env::current_exe().expect("a test knows its own file"))
@@ -40,6 +42,8 @@ pub(crate) fn inside(test: &str, body: impl FnOnce()) {
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "inside (needs root):\n{text}\n{errors}");
+    // A name that matches no test is a success for libtest, too.
+    assert!(text.contains("test result: ok. 1 passed;"), "{test} has not run inside:\n{text}");
     tell(&text);
 }
 

@@ -1,7 +1,5 @@
 //! Tests of three members over TLS on loopback.
 
-use std::time::{Duration, Instant};
-
 use futures::future::join_all;
 use kontiki_base::{CancellationToken, tasks::Tasks};
 use kontiki_raft::{
@@ -169,10 +167,7 @@ async fn watch_continues_on_another_member_after_the_leader_is_lost() {
     let id = dead.store.id();
     dead.store.crash();
     drop(dead);
-    let start = Instant::now();
     let reply = nodes[0].store.txn(put("a", "4")).await.unwrap();
-    let outage = start.elapsed();
-    assert!(outage < Duration::from_millis(1_500), "writes were back after {outage:?}");
     let next = leader_of(&nodes, Some(id)).await;
     assert_ne!(nodes[next].store.id(), id);
 

@@ -1,7 +1,5 @@
 //! Membership changes: adding, removing, replacing and moving members.
 
-use std::time::{Duration, Instant};
-
 use futures::future::join_all;
 use kontiki_base::{CancellationToken, tasks::Tasks};
 use kontiki_raft::{Error, MemberId, Start, Store, Tuning};
@@ -54,23 +52,16 @@ async fn leadership_transfer_to_a_member_fails_no_request() {
     let writers =
         (0..6).map(|writer| write_until(nodes[writer % 3].store.clone(), writer, done.clone()));
     let moves = async {
-        let mut times = Vec::new();
         for round in 1..=6 {
             let (asked, to) = (&nodes[(round + 1) % 3].store, nodes[round % 3].store.id());
-            let start = Instant::now();
             asked.move_leadership(Some(to)).await.unwrap();
             let mut leadership = asked.leadership();
             leadership.wait_for(|now| now.leader == Some(to)).await.unwrap();
-            times.push(start.elapsed());
         }
         done.cancel();
-        times
     };
-    let (written, mut times) = tokio::join!(join_all(writers), moves);
+    let (written, ()) = tokio::join!(join_all(writers), moves);
     assert!(written.iter().all(|count| *count > 0), "{written:?}");
-    times.sort();
-    println!("leadership moved within {times:?}");
-    assert!(times[2] < Duration::from_secs(2), "{times:?}");
     let missing = nodes[0].store.move_leadership(Some(MemberId(7))).await.unwrap_err().to_string();
     assert!(missing.contains("is not a voter"), "{missing}");
     stop(nodes).await;

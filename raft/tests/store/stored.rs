@@ -1,8 +1,7 @@
 //! Tests that this release opens the data folders of earlier ones.
 //!
 //! `tests/data/RELEASE/store` is a member's folder, `tests/data/RELEASE/contents` its contents as
-//! text. A release adds its own: `KONTIKI_WRITE_DATA_FOLDER=1 cargo nextest run -p kontiki-raft
-//! stored`.
+//! text. A release adds its own: `KONTIKI_WRITE_DATA_FOLDER=1 cargo xtask test -p raft stored`.
 
 use std::{
     fs,

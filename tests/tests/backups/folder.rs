@@ -15,7 +15,7 @@ use kontiki_tests::{
     server::{Server, mode},
 };
 
-use crate::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
+use super::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
 
 async fn restart(server: &mut Server) -> Result<()> {
     server.signal("TERM")?;

@@ -9,13 +9,10 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::pki::{Authority, CertificateRequest, Usage};
-use kontiki_tests::{
-    command::{python, run_kontiki},
-    server::Server,
-};
+use kontiki_tests::{command::run_kontiki, server::Server};
 use tempfile::TempDir;
 
-use crate::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
+use super::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
 
 /// It has characters that are escaped in paths, queries and XML.
 const PREFIX: &str = "site ü/a&b+c";
@@ -89,7 +86,7 @@ async fn logs(server: &Server, words: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_reach_an_unreliable_s3_server_and_can_be_restored() -> Result<()> {
-    let Some(python) = python() else { return Ok(()) };
+    let python = kontiki_testkit::programs::python()?;
     let s3 = S3::start(&python)?;
     s3.write_credentials("wrong")?;
     let mut server = s3.server()?.with(&["--backup-interval=2s"]);

@@ -7,7 +7,7 @@ use etcd_client::{
 };
 use kontiki_tests::{cluster::Cluster, eventually};
 
-use crate::shared::{connect, refusal};
+use super::shared::{connect, refusal};
 
 /// A prefix of its own, as `--etcd-prefix` gives one.
 const PODS: &str = "/registry/pods/";

@@ -11,7 +11,7 @@ use etcd_client::{
 use kontiki_tests::{command, etcdctl::Etcdctl, eventually, server::Server};
 use tokio::task::JoinSet;
 
-use crate::shared::{connect, refusal};
+use super::shared::{connect, refusal};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_library_works_and_data_survives_a_restart() -> Result<()> {

@@ -9,7 +9,7 @@ use kontiki_tests::etcd::proto::etcdserverpb::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::step::{Request, Step};
+use super::step::{Request, Step};
 
 /// Go's sort is stable up to this length.
 const KEYS: [&[u8]; 11] =

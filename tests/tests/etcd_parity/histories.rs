@@ -4,7 +4,7 @@ use kontiki_tests::etcd::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, WatchCreateRequest,
 };
 
-use crate::{
+use super::{
     generate::Generator,
     pair::Pair,
     step::{Request, Step},

@@ -2,7 +2,7 @@
 
 use kontiki_tests::{cluster::Cluster, etcd::RealEtcd};
 
-use crate::{
+use super::{
     side::Side,
     step::{Request, Step},
 };

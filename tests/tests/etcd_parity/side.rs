@@ -5,7 +5,7 @@ use kontiki_tests::etcd::proto::etcdserverpb::{
 };
 use tonic::transport::Channel;
 
-use crate::{
+use super::{
     answer::{plain, plain_txn, text},
     step::{Request, Step},
     watching::Stream,

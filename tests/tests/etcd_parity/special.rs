@@ -4,7 +4,7 @@ use kontiki_tests::etcd::proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest,
 };
 
-use crate::{
+use super::{
     pair::Pair,
     side::Side,
     step::{Request, Step},

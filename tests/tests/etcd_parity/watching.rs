@@ -10,7 +10,7 @@ use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Channel};
 
-use crate::answer::{event, notice};
+use super::answer::{event, notice};
 
 /// Timeout of a response.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use kontiki_json::{Value, json};
 use kontiki_tests::{cluster::Cluster, command::run_kontiki};
 
-use crate::fixture::{Fixture, VIEWER, has, says, workload};
+use super::fixture::{Fixture, VIEWER, has, says, workload};
 
 #[test]
 fn host_is_checked_before_the_first_start() -> Result<()> {

@@ -4,7 +4,7 @@ use anyhow::Result;
 use kontiki_json::json;
 use kontiki_tests::command::Finished;
 
-use crate::fixture::{EDITOR, Fixture, VIEWER, has, workload};
+use super::fixture::{EDITOR, Fixture, VIEWER, has, workload};
 
 /// The output of a plan that has this exit code.
 fn output(finished: Finished, code: i32) -> String {

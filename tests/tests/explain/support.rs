@@ -6,7 +6,7 @@ use anyhow::Result;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kontiki_tests::{command, server::mode};
 
-use crate::fixture::{EDITOR, Fixture, has, workload};
+use super::fixture::{EDITOR, Fixture, has, workload};
 
 /// All values with this in them are secrets.
 const PLANTED: &str = "planted";

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use http::Method;
 use kontiki_json::{Value, json};
 
-use crate::fixture::{EDITOR, Fixture, VIEWER, has, workload};
+use super::fixture::{EDITOR, Fixture, VIEWER, has, workload};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn causes_are_found_down_the_chain_of_owners() -> Result<()> {

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use kontiki_tests::{cluster::Cluster, command::run_kontiki, server::Server};
 
-use crate::manifests::config_map;
+use super::manifests::config_map;
 
 fn text(path: &Path) -> Result<&str> {
     path.to_str().context("a readable path")

@@ -94,13 +94,10 @@ impl Lab {
         self.merge(&format!("/api/v1/namespaces/default/pods/{name}/status"), &status).await
     }
 
-    /// Output of kubectl, if the machine has one.
-    fn kubectl(&self, arguments: &[&str]) -> Option<Result<(bool, String)>> {
-        let command = kubectl(&self.server.kubeconfig(), arguments)?;
-        Some(
-            run(command, None)
-                .map(|done| (done.code == Some(0), format!("{}{}", done.stdout, done.stderr))),
-        )
+    /// Whether kubectl succeeds, and its output.
+    fn kubectl(&self, arguments: &[&str]) -> Result<(bool, String)> {
+        let done = run(kubectl(&self.server.kubeconfig(), arguments)?, None)?;
+        Ok((done.code == Some(0), format!("{}{}", done.stdout, done.stderr)))
     }
 }
 
@@ -121,18 +118,9 @@ async fn drain_respects_disruption_budgets() -> Result<()> {
     lab.until("one disruption", &budget, |found| found["status"]["disruptionsAllowed"] == 1)
         .await?;
     let drain = ["drain", "n1", "--force", "--timeout=1s"];
-    match lab.kubectl(&drain) {
-        Some(drained) => {
-            let (success, text) = drained?;
-            ensure!(!success, "{text}");
-            ensure!(text.contains("would violate the pod's disruption budget"), "{text}");
-        }
-        None => {
-            let eviction = json!({"metadata": {"name": "a"}});
-            let path = "/api/v1/namespaces/default/pods/a/eviction";
-            lab.create(path, &eviction).await?;
-        }
-    }
+    let (success, text) = lab.kubectl(&drain)?;
+    ensure!(!success, "{text}");
+    ensure!(text.contains("would violate the pod's disruption budget"), "{text}");
     // One of them is evicted, and the other's eviction is refused.
     let status = lab
         .until("no disruption left", &budget, |found| found["status"]["disruptionsAllowed"] == 0)
@@ -161,18 +149,9 @@ async fn certificates_are_approved_and_signed() -> Result<()> {
     for name in ["good", "bad"] {
         lab.create(REQUESTS, &request(name)).await?;
     }
-    let decide = |name: &'static str, how: &'static str| {
-        let verb = if how == "Approved" { "approve" } else { "deny" };
-        lab.kubectl(&["certificate", verb, name])
-    };
-    for (name, how) in [("good", "Approved"), ("bad", "Denied")] {
-        match decide(name, how) {
-            Some(done) => ensure!(done?.0, "kubectl certificate {how}"),
-            None => {
-                let decision = json!({"status": {"conditions": [{"type": how, "status": "True"}]}});
-                lab.merge(&format!("{REQUESTS}/{name}/approval"), &decision).await?;
-            }
-        }
+    for (name, verb) in [("good", "approve"), ("bad", "deny")] {
+        let (success, text) = lab.kubectl(&["certificate", verb, name])?;
+        ensure!(success, "kubectl certificate {verb}: {text}");
     }
     let signed = lab
         .until("a certificate", &format!("{REQUESTS}/good"), |found| {

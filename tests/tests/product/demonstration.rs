@@ -4,22 +4,28 @@
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use kontiki_testkit::programs;
 use kontiki_tests::command::kontiki_binary;
 
 #[test]
 fn demonstration_has_no_failures() -> Result<()> {
     let product = kontiki_binary()?;
-    let demonstration = product.with_file_name("kontiki-demo");
-    ensure!(demonstration.exists(), "{} is not built", demonstration.display());
+    let demonstration = programs::built("kontiki-demo")?;
+    // The demo leaves out the steps with kubectl unless it is on the path.
+    let mut kubectl_folder = programs::kubectl()?;
+    kubectl_folder.pop();
+    let path = std::env::var("PATH")?;
     let output = Command::new(&demonstration)
         .arg("--check")
         .env("KONTIKI_BIN", &product)
+        .env("PATH", format!("{}:{path}", kubectl_folder.display()))
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot start {}", demonstration.display()))?;
     let account = String::from_utf8_lossy(&output.stderr);
     let line = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{}\n{account}\n{line}", output.status);
+    ensure!(account.contains("ok: kubectl exec works"), "{account}");
     let figures: kontiki_json::Value = serde_json::from_str(line.trim())
         .with_context(|| format!("the last line is not JSON: {line}"))?;
     let expected = [

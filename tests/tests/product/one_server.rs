@@ -8,7 +8,7 @@ use kontiki_tests::{
     server::{Server, mode},
 };
 
-use crate::manifests::config_map;
+use super::manifests::config_map;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_in_the_data_folder_have_mode_0600() -> Result<()> {

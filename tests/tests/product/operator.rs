@@ -16,7 +16,7 @@ use kube_runtime::{Controller, controller::Action, watcher};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::informers::kube_client;
+use super::informers::kube_client;
 
 const MANAGER: &str = "site-operator";
 

@@ -3,14 +3,11 @@
 use std::{path::Path, process::Command};
 
 use anyhow::Result;
-use kontiki_tests::{
-    command::{python, run},
-    server::Server,
-};
+use kontiki_tests::{command::run, server::Server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python_client_works() -> Result<()> {
-    let Some(python) = python() else { return Ok(()) };
+    let python = kontiki_testkit::programs::python()?;
     let mut server = Server::new("one")?;
     server.start_ready().await?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/flows.py");

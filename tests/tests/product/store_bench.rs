@@ -16,7 +16,7 @@ fn store_bench_measures_all_rows() -> Result<()> {
     let binaries = kontiki.parent().context("a binary lies in a folder")?;
     let folder = tempfile::tempdir_in(binaries)?;
     let rows = ["get-lin", "range", "watch-3", "txn", "lease", "mixed", "put-256b-64"];
-    let mut command = Command::new(binaries.join("kontiki-bench"));
+    let mut command = Command::new(kontiki_testkit::programs::built("kontiki-bench")?);
     command.args(["store", "compare", "--turns=1", "--seconds=0.2", "--kontiki"]);
     command.arg(&kontiki).arg("--dir").arg(folder.path()).args(rows);
     let finished = run(command, None)?;

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use kontiki_tests::{cluster::Cluster, eventually, server::Server};
 
-use crate::manifests::config_map;
+use super::manifests::config_map;
 
 async fn create(cluster: &Cluster, through: &Server, name: &str) -> Result<()> {
     let client = through.client_of(cluster.addresses())?;

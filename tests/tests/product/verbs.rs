@@ -7,7 +7,7 @@ use kontiki_tests::{
     server::Server,
 };
 
-use crate::manifests::SHOP;
+use super::manifests::SHOP;
 
 /// One flow, driven by either command.
 async fn flow(
@@ -67,11 +67,8 @@ async fn kontiki_and_kubectl_have_the_same_results() -> Result<()> {
     flow(&server, |arguments, input| server.kontiki_with_input(arguments, input))
         .await
         .context("kontiki")?;
-    if kubectl(&server.kubeconfig(), &[]).is_none() {
-        return Ok(()); // Not every machine has one; CI does.
-    }
     flow(&server, |arguments, input| {
-        let command = kubectl(&server.kubeconfig(), arguments).context("no kubectl")?;
+        let command = kubectl(&server.kubeconfig(), arguments)?;
         run(command, input)
     })
     .await

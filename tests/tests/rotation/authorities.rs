@@ -9,7 +9,7 @@ use kontiki_tests::{
 };
 use tonic::transport::Channel;
 
-use crate::{
+use super::{
     calls::{self, code, file},
     load::Load,
 };

@@ -7,7 +7,7 @@ use kontiki_tests::{
     server::Server,
 };
 
-use crate::{
+use super::{
     calls::{SECRETS, post, rotate, status},
     load::Load,
 };

@@ -8,7 +8,7 @@ use kontiki_tests::{
     server::Server,
 };
 
-use crate::{
+use super::{
     calls::{SECRETS, file, rotate},
     encryption::{check_secrets, create_secrets},
 };

@@ -5,7 +5,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use kontiki_json::json;
 use kontiki_tests::{command, eventually, server::Server};
 
-use crate::{
+use super::{
     calls::{SECRETS, account_token, code, post, rotate, with_token},
     load::Load,
 };

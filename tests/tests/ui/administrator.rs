@@ -3,7 +3,7 @@
 use anyhow::Result;
 use kontiki_json::{Value, json};
 
-use crate::{
+use super::{
     browser::{BACKSPACE, ENTER, ESCAPE, Imported},
     objects, other_origins,
     site::{DEPLOYMENTS, MARKUP, SHOP, Site},

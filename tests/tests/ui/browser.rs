@@ -7,7 +7,7 @@ use kontiki_json::{Value, json};
 use kontiki_tests::{command, eventually, server::Server};
 use tempfile::TempDir;
 
-use crate::webdriver::Session;
+use super::webdriver::Session;
 
 pub(crate) const TAB: &str = "\u{e004}";
 pub(crate) const ENTER: &str = "\u{e007}";

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use kontiki_tests::eventually;
 
-use crate::{
+use super::{
     browser::Imported,
     site::{MARKUP, Site},
 };

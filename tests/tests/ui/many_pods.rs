@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use kontiki_json::json;
 
-use crate::{
+use super::{
     browser::{BACKSPACE, Imported},
     site::{SHOP, Site},
 };

@@ -5,7 +5,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Method;
 use kontiki_json::json;
 
-use crate::site::{DEPLOYMENTS, MARKUP, SHOP, Site};
+use super::site::{DEPLOYMENTS, MARKUP, SHOP, Site};
 
 pub(crate) async fn have_events_history_and_yaml(site: &Site) -> Result<()> {
     let browser = &site.browser;

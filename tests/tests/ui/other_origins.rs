@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::site::{SHOP, Site};
+use super::site::{SHOP, Site};
 
 pub(crate) async fn cannot_use_the_certificate(site: &Site) -> Result<()> {
     let (browser, origin) = (&site.browser, &site.browser.origin);

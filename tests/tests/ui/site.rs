@@ -6,7 +6,7 @@ use kontiki_client::Client;
 use kontiki_json::{Value, json};
 use kontiki_tests::{eventually, server::Server};
 
-use crate::{
+use super::{
     browser::{Browser, Imported},
     kubelet::Kubelet,
 };

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use kontiki_json::json;
 
-use crate::{
+use super::{
     browser::{Browser, ENTER, Imported},
     site::{SHOP, Site},
 };

@@ -49,9 +49,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("scheduler", &["api", "base", "cel", "client", "json"]),
     ("statemetrics", &["api", "base", "client", "json"]),
     ("tests", &["api", "base", "client", "json"]),
+    ("tests/kit", &[]),
     ("ui", &[]),
     ("xtask", &[]),
+    ("xtask/workspace-hack", &[]),
 ];
+
+/// What the tests of every crate may depend on.
+const FOR_TESTS: &[&str] = &["testkit", "workspace-hack"];
 
 /// Dependencies that the table does not allow.
 pub(super) fn forbidden(tree: &[SourceFile]) -> Vec<String> {
@@ -63,7 +68,8 @@ pub(super) fn forbidden(tree: &[SourceFile]) -> Vec<String> {
             continue;
         };
         // A crate may depend on itself, to enable a feature in its tests.
-        let is_forbidden = |name: &&str| *name != folder && !allowed.contains(name);
+        let is_forbidden =
+            |name: &&str| *name != folder && !allowed.contains(name) && !FOR_TESTS.contains(name);
         for dependency in dependencies(&file.text).filter(is_forbidden) {
             violations.push(format!("{folder} -> {dependency}: forbidden edge"));
         }

@@ -1,7 +1,7 @@
 //! HTTP: every request gets a response other than 500, and limits are enforced as in Kubernetes
 //! without blocking other clients.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::Method;
 use kontiki_base::tls::{self, Roots};
@@ -106,14 +106,13 @@ async fn generated_requests_cause_no_500() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();
     let plan = Plan::of_the_environment();
-    let start = Instant::now();
-    let mut seed = plan.first;
-    while start.elapsed() < plan.time * 4 {
+    let mut requests = 0;
+    for seed in plan.seeds(1_000) {
         let _case = Case("surface", seed);
         ask(&admin, &mut Generator::new(seed)).await;
-        seed += 1;
+        requests += 1;
     }
-    println!("surface: {} requests", seed - plan.first);
+    println!("surface: {requests} requests");
     admin.get("/readyz").await.ok();
     cluster.stop().await;
 }
@@ -219,9 +218,7 @@ async fn malformed_and_slow_clients_do_not_block_others() {
         assert!(line.starts_with(expected) || line.is_empty(), "{what}: {line}");
     }
     let plan = Plan::of_the_environment();
-    let start = Instant::now();
-    let mut seed = plan.first;
-    while start.elapsed() < plan.time {
+    for seed in plan.seeds(100) {
         let _case = Case("sockets", seed);
         let mut generator = Generator::new(seed);
         let mut text = ordinary.to_vec();
@@ -229,7 +226,6 @@ async fn malformed_and_slow_clients_do_not_block_others() {
         text.extend_from_slice(b"\r\n\r\n");
         let mut stream = connect(&cluster, address).await;
         let _ = stream.write_all(&text).await;
-        seed += 1;
     }
     assert_eq!(first_line(&cluster, address, ordinary).await, "HTTP/1.1 200 OK");
     drop(crowd);

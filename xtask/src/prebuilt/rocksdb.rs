@@ -2,8 +2,8 @@
 //!
 //! Most of the time that a C++ compiler spends on RocksDB goes into the same headers, once for each
 //! of its 342 files. The crate's own build script compiles what a list in its package names, so a
-//! copy of the package gets another list: a few files that each include [`FILES_EACH`] of the
-//! original ones. Flags, definitions and compiler stay the build script's.
+//! copy of the package gets another list: a few files that each include many of the original ones.
+//! Definitions and the other flags stay the build script's.
 
 use std::{
     fs,
@@ -11,19 +11,32 @@ use std::{
     path::{Path, PathBuf},
     process::Child,
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
 use walkdir::WalkDir;
 
 use crate::{
-    environment::{Environment, capture, describe, say},
-    rocksdb_cache::{CRATE, LIBRARY},
+    environment::{Environment, describe, say},
+    library::ROCKSDB,
 };
 
-/// Original files in a combined one. The compiler then needs about 1.5 GB.
-const FILES_EACH: usize = 24;
+/// Clang at the level of RocksDB's own Makefile takes 0.7 of the time of GCC at level 3.
+const COMPILER: &str = "clang++";
+const OPT_LEVEL: &str = "2";
+/// Original files in a combined one.
+const FILES_EACH: usize = 48;
+/// Folders whose sources are left out. Code that calls into one of them fails to link.
+const UNUSED: &[&str] = &[
+    "tools/",
+    "utilities/backup/",
+    "utilities/blob_db/",
+    "utilities/persistent_cache/",
+    "utilities/transactions/",
+];
+/// The one file in those folders that the database itself calls.
+const USED: &str = "utilities/transactions/snapshot_checker.cc";
 /// The crate's list of what to compile.
 const LIST: &str = "rocksdb_lib_sources.txt";
 /// The build script replaces this one, wherever the list has it.
@@ -32,13 +45,13 @@ const REPLACED: &str = "util/build_version.cc";
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// Compiles the library in `scratch` and returns where it is.
-pub(super) fn compile(environment: &Environment, scratch: &Path) -> Result<PathBuf> {
-    let original = package(environment)?;
+pub(super) fn compile(
+    environment: &Environment,
+    original: &Path,
+    scratch: &Path,
+) -> Result<PathBuf> {
     let copy = scratch.join("package");
-    if copy.exists() {
-        fs::remove_dir_all(&copy).context("cannot remove what an earlier build left")?;
-    }
-    let parts = prepare(&original, &copy)
+    let parts = prepare(original, &copy)
         .with_context(|| format!("cannot prepare RocksDB's sources in {}", copy.display()))?;
     // The same versions of what the build script needs as everywhere else.
     fs::copy(environment.root.join("Cargo.lock"), copy.join("Cargo.lock"))?;
@@ -48,8 +61,10 @@ pub(super) fn compile(environment: &Environment, scratch: &Path) -> Result<PathB
         .args(["--features", "bindgen-runtime,lz4", "--manifest-path"])
         .arg(copy.join("Cargo.toml"))
         .env("CARGO_TARGET_DIR", &target)
-        .env_remove("ROCKSDB_LIB_DIR")
-        .env_remove("ROCKSDB_STATIC");
+        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", OPT_LEVEL)
+        .env("CXX", COMPILER)
+        // Cargo's configuration may still name an earlier library.
+        .env("ROCKSDB_COMPILE", "1");
     let text = describe(&command);
     let mut child = command.spawn().with_context(|| format!("cannot start `{text}`"))?;
     watch(&mut child, &target, parts)?;
@@ -57,29 +72,13 @@ pub(super) fn compile(environment: &Environment, scratch: &Path) -> Result<PathB
     if !status.success() {
         bail!(
             "`{text}` failed: {status}; a RocksDB of your own can be linked by setting \
-             ROCKSDB_LIB_DIR to the folder of its {LIBRARY}"
+             ROCKSDB_LIB_DIR to the folder of its {}",
+            ROCKSDB.file
         );
     }
-    find(&target, |name| name == LIBRARY)
+    find(&target, |name| name == ROCKSDB.file)
         .next()
-        .with_context(|| format!("no {LIBRARY} in {}", target.display()))
-}
-
-/// The folder of the crate's package, as cargo has it.
-fn package(environment: &Environment) -> Result<PathBuf> {
-    let metadata =
-        capture(&mut environment.cargo(["metadata", "--locked", "--format-version", "1"]))?;
-    manifest_folder(&metadata, CRATE).with_context(|| format!("cargo does not know {CRATE}"))
-}
-
-/// Where a package's manifest is, from `cargo metadata`.
-fn manifest_folder(metadata: &str, name: &str) -> Option<PathBuf> {
-    let package = format!("/{name}");
-    metadata
-        .split("\"manifest_path\":\"")
-        .filter_map(|rest| rest.split('"').next()?.strip_suffix("/Cargo.toml"))
-        .find(|folder| folder.rfind(&package).is_some_and(|at| !folder[at + 1..].contains('/')))
-        .map(PathBuf::from)
+        .with_context(|| format!("no {} in {}", ROCKSDB.file, target.display()))
 }
 
 /// Makes a copy of the package with combined sources, and says how many there are. RocksDB's own
@@ -111,8 +110,11 @@ fn prepare(original: &Path, copy: &Path) -> Result<usize> {
 
 /// The texts of the combined files, from the crate's list.
 fn combine(list: &str) -> Vec<String> {
-    let files: Vec<&str> =
-        list.lines().map(str::trim).filter(|file| !file.is_empty() && *file != REPLACED).collect();
+    let is_needed = |file: &&str| {
+        let is_unused = UNUSED.iter().any(|folder| file.starts_with(folder));
+        !file.is_empty() && *file != REPLACED && (!is_unused || *file == USED)
+    };
+    let files: Vec<&str> = list.lines().map(str::trim).filter(is_needed).collect();
     files
         .chunks(FILES_EACH)
         .map(|chunk| chunk.iter().map(|file| format!("#include \"{file}\"\n")).collect())
@@ -121,27 +123,16 @@ fn combine(list: &str) -> Vec<String> {
 
 /// Says how far the compiler is until it ends.
 fn watch(child: &mut Child, target: &Path, parts: usize) -> Result<()> {
-    let (started, mut said) = (Instant::now(), 0);
+    let mut said = 0;
     while child.try_wait().context("cannot ask for the compiler")?.is_none() {
         let done = find(target, |name| name.contains("combined_") && name.ends_with(".o")).count();
         if done > said {
             said = done;
-            say(&progress(done, parts, started.elapsed()));
+            say(&format!("RocksDB: {done} of {parts} parts compiled"));
         }
         thread::sleep(PROGRESS_EVERY);
     }
     Ok(())
-}
-
-fn progress(done: usize, parts: usize, elapsed: Duration) -> String {
-    let left = elapsed.as_secs_f64() / done as f64 * parts.saturating_sub(done) as f64;
-    match (left / 60.0).round() {
-        0.0 => format!("RocksDB: {done} of {parts} parts compiled, less than a minute left"),
-        1.0 => format!("RocksDB: {done} of {parts} parts compiled, about a minute left"),
-        minutes => {
-            format!("RocksDB: {done} of {parts} parts compiled, about {minutes} minutes left")
-        }
-    }
 }
 
 fn find(folder: &Path, wanted: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> {
@@ -157,33 +148,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_source_but_the_replaced_one_is_included_once() {
-        let list: String = (0..50).map(|n| format!("db/file_{n}.cc \n")).collect();
-        let combined = combine(&format!("{list}{REPLACED}\n\n"));
+    fn every_needed_source_is_included_once() {
+        let list: String = (0..100).map(|n| format!("db/file_{n}.cc \n")).collect();
+        let combined = combine(&format!("{list}{REPLACED}\n\ntools/dump/db_dump_tool.cc\n"));
         assert_eq!(combined.len(), 3);
         let lines: Vec<&str> = combined.iter().flat_map(|text| text.lines()).collect();
-        assert_eq!(lines.len(), 50);
-        assert_eq!(lines[49], "#include \"db/file_49.cc\"");
-    }
-
-    #[test]
-    fn the_package_is_found_in_the_metadata() {
-        let metadata = concat!(
-            r#"{"packages":[{"name":"rocksdb","manifest_path":"/r/rocksdb-0.25.0/Cargo.toml"},"#,
-            r#"{"manifest_path":"/librocksdb-sys/other/Cargo.toml"},"#,
-            r#"{"manifest_path":"/r/librocksdb-sys-0.19.0+11.8.1/Cargo.toml","x":1}]}"#,
-        );
-        assert_eq!(
-            manifest_folder(metadata, CRATE),
-            Some(PathBuf::from("/r/librocksdb-sys-0.19.0+11.8.1"))
-        );
-        assert_eq!(manifest_folder(metadata, "lz4-sys"), None);
-    }
-
-    #[test]
-    fn the_time_left_follows_from_the_time_taken() {
-        let said = |done, seconds| progress(done, 15, Duration::from_secs(seconds));
-        assert_eq!(said(5, 120), "RocksDB: 5 of 15 parts compiled, about 4 minutes left");
-        assert_eq!(said(14, 300), "RocksDB: 14 of 15 parts compiled, less than a minute left");
+        assert_eq!(lines.len(), 100);
+        assert_eq!(lines[99], "#include \"db/file_99.cc\"");
     }
 }

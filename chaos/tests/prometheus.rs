@@ -23,8 +23,8 @@ const STEP_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Queries that must have a result.
-const SERIES: &str = include_str!("series.txt");
-const MANIFEST: &str = include_str!("shop.yaml");
+const SERIES: &str = include_str!("prometheus/series.txt");
+const MANIFEST: &str = include_str!("prometheus/shop.yaml");
 /// Metrics that more than one job has, apart from those that describe a process.
 const REPEATED: &str = r#"count by (__name__) (count by (__name__, job) ({
     __name__!~"up|(scrape|go|process|rest_client|kubernetes_build|workqueue)_.*", job!=""

@@ -21,27 +21,28 @@ mod transcript;
 
 use std::thread;
 
-use stage::{Kubectl, Stage};
+use kontiki_testkit::programs::{Kubectl, kubectls};
+use stage::Stage;
 
 /// Independent of one another.
 const SIDE_BY_SIDE: [(&str, &str); 10] = [
-    ("reading", include_str!("commands/reading.txt")),
-    ("creating", include_str!("commands/creating.txt")),
-    ("writing", include_str!("commands/writing.txt")),
-    ("workloads", include_str!("commands/workloads.txt")),
-    ("containers", include_str!("commands/containers.txt")),
-    ("pods", include_str!("commands/pods.txt")),
-    ("policies", include_str!("commands/policies.txt")),
-    ("access", include_str!("commands/access.txt")),
-    ("rollouts", include_str!("commands/rollouts.txt")),
-    ("devices", include_str!("commands/devices.txt")),
+    ("reading", include_str!("kubectl/commands/reading.txt")),
+    ("creating", include_str!("kubectl/commands/creating.txt")),
+    ("writing", include_str!("kubectl/commands/writing.txt")),
+    ("workloads", include_str!("kubectl/commands/workloads.txt")),
+    ("containers", include_str!("kubectl/commands/containers.txt")),
+    ("pods", include_str!("kubectl/commands/pods.txt")),
+    ("policies", include_str!("kubectl/commands/policies.txt")),
+    ("access", include_str!("kubectl/commands/access.txt")),
+    ("rollouts", include_str!("kubectl/commands/rollouts.txt")),
+    ("devices", include_str!("kubectl/commands/devices.txt")),
 ];
 
-const ONE_BY_ONE: (&str, &str) = ("nodes", include_str!("commands/nodes.txt"));
+const ONE_BY_ONE: (&str, &str) = ("nodes", include_str!("kubectl/commands/nodes.txt"));
 
 #[test]
 fn every_command_works_with_every_kubectl() {
-    let Some(versions) = stage::kubectls() else { return };
+    let versions = kubectls(2).unwrap();
     let stage = Stage::start();
     let mut failures: Vec<String> = thread::scope(|scope| {
         let all = versions.iter().flat_map(|kubectl| SIDE_BY_SIDE.map(|one| (kubectl, one)));
@@ -70,7 +71,7 @@ fn drive(stage: &Stage, kubectl: &Kubectl, (name, text): (&str, &str)) -> Vec<St
 
 #[test]
 fn streaming_commands_work_across_nodes_with_every_kubectl() {
-    let Some(versions) = stage::kubectls() else { return };
+    let versions = kubectls(2).unwrap();
     let stage = Stage::start();
     thread::scope(|scope| {
         for kubectl in &versions {

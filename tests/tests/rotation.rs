@@ -10,7 +10,7 @@ mod tokens;
 use anyhow::{Result, ensure};
 use kontiki_tests::{cluster::Cluster, server::Server};
 
-use crate::{calls::rotate, load::Load};
+use self::{calls::rotate, load::Load};
 
 /// One server is down for all rotations but their last steps, and another joins after them.
 #[tokio::test(flavor = "multi_thread")]

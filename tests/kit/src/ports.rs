@@ -1,0 +1,53 @@
+//! Ports for servers that tests start, and perhaps start again.
+//!
+//! A port that the kernel chose is free for any other test as soon as its socket is closed. These
+//! ports lie below the kernel's range, and a name in the abstract socket namespace reserves each.
+
+use std::{
+    net::{Ipv4Addr, TcpListener},
+    ops::Range,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixDatagram},
+    },
+};
+
+use anyhow::{Context, Result};
+
+/// Below node ports and Linux's ephemeral ports.
+const RANGE: Range<u16> = 20_000..30_000;
+
+/// Ports that are free, and that no other test gets until this process ends.
+pub fn reserve<const N: usize>() -> Result<[u16; N]> {
+    // Each process begins elsewhere, so that a port which was just given up rests for a while.
+    let first = std::process::id() as usize * 16 % RANGE.len();
+    let mut free = RANGE.cycle().skip(first).take(RANGE.len()).filter(|port| try_reserve(*port));
+    let mut ports = [0; N];
+    for port in &mut ports {
+        *port = free.next().with_context(|| format!("no port of {RANGE:?} is free"))?;
+    }
+    Ok(ports)
+}
+
+fn try_reserve(port: u16) -> bool {
+    let name = SocketAddr::from_abstract_name(format!("kontiki-test-port-{port}"));
+    let Ok(reservation) = name.and_then(|name| UnixDatagram::bind_addr(&name)) else {
+        return false;
+    };
+    // The kernel gives the name back when the process ends.
+    std::mem::forget(reservation);
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_given_out_once_and_can_be_bound() {
+        let ([first, second], [third]) = (reserve().unwrap(), reserve().unwrap());
+        assert!(first != second && second != third && first != third);
+        assert!(!try_reserve(first));
+        TcpListener::bind((Ipv4Addr::LOCALHOST, first)).unwrap();
+    }
+}

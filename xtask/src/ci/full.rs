@@ -1,0 +1,101 @@
+//! What a release needs beyond a merge: the slow checks, and everything that tests a binary from
+//! outside, on the binary that ships.
+
+use std::{fs, path::Path, process::Command, time::SystemTime};
+
+use anyhow::{Context, Result, ensure};
+
+use super::{linting, tests, timings::Timings};
+use crate::{
+    build::{self, Profile},
+    deny,
+    environment::{Environment, run as run_command},
+    fuzz, pgo,
+    skip::{Need, Skipped},
+};
+
+/// The tests that start `kontiki`, without the one that needs its failpoints.
+const BLACK_BOX: &str = "binary(/^(black_box|lab|suite)$/) - test(deliberate_bug)";
+const REGRESSIONS: &str = "chaos/suite/regressions";
+const FUZZ_SECONDS: u64 = 10;
+
+/// Runs after the checks of a merge, and uses their tests, chaos suite and load generators.
+pub(super) fn run(
+    environment: &Environment,
+    skipped: &Skipped,
+    pgo: bool,
+    timings: &mut Timings,
+) -> Result<()> {
+    ensure!(!skipped.has(Need::Root), "--full runs clusters, which needs root; drop `--skip root`");
+    if !skipped.has(Need::Advisories) {
+        timings.step("advisories", || deny::check_advisories(environment))?;
+    }
+    timings.step("rustdoc", || rustdoc(environment))?;
+    timings.step("fuzzing", || {
+        let seed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() * 1_000;
+        let mut fuzz = fuzz::command(environment, "", FUZZ_SECONDS, u64::try_from(seed)?);
+        run_command(linting(environment, &mut fuzz))
+    })?;
+    let build = if pgo { pgo::build } else { build::release };
+    let product = timings.step("optimised build", || build(environment))?;
+    timings.step("black-box tests", || {
+        run_command(tests(environment, skipped, BLACK_BOX).env("KONTIKI_BIN", &product))
+    })?;
+    let bench = || Command::new(Profile::Dev.binary(environment, "kontiki-bench"));
+    timings.step("times to recover", || {
+        run_command(bench().args(["store", "failover", "--check", "--kontiki"]).arg(&product))?;
+        run_command(bench().args(["addresses", "--kontiki"]).arg(&product))
+    })?;
+    timings.step("chaos scenarios", || {
+        run_command(chaos(environment, &product).arg("--all"))?;
+        // `--all` leaves this one out for a binary without failpoints, as the one that ships is.
+        let debug = Profile::Dev.binary(environment, "kontiki");
+        run_command(chaos(environment, &debug).args(["failpoints", "--load=20"]))
+    })?;
+    timings.step("chaos regressions", || {
+        for (file, seed) in regressions(&environment.root)? {
+            run_command(chaos(environment, &product).arg(file).arg(format!("--seed={seed}")))?;
+        }
+        Ok(())
+    })
+}
+
+fn rustdoc(environment: &Environment) -> Result<()> {
+    run_command(
+        environment
+            .cargo(["doc", "--workspace", "--no-deps", "--document-private-items", "--locked"])
+            // Private items are documented here too, so that links to them lead somewhere.
+            .env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"),
+    )
+}
+
+fn chaos(environment: &Environment, product: &Path) -> Command {
+    let mut command = Command::new(Profile::Dev.binary(environment, "kontiki-chaos"));
+    command.arg("run").arg("--binary").arg(product).current_dir(&environment.root);
+    command
+}
+
+/// The kept scenarios, each with the seed that ends its name.
+fn regressions(root: &Path) -> Result<Vec<(String, u32)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(root.join(REGRESSIONS))? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let seed =
+            name.strip_suffix(".yaml").and_then(|stem| stem.rsplit('-').next()?.parse().ok());
+        let seed = seed.with_context(|| format!("{REGRESSIONS}/{name} is not NAME-SEED.yaml"))?;
+        found.push((format!("{REGRESSIONS}/{name}"), seed));
+    }
+    found.sort();
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kept_regression_has_a_seed() {
+        let found = regressions(&crate::environment::root().unwrap()).unwrap();
+        assert!(found.contains(&(format!("{REGRESSIONS}/random-42.yaml"), 42)), "{found:?}");
+    }
+}

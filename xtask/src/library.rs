@@ -1,0 +1,128 @@
+//! The libraries in C and C++ that are compiled once for a machine, and where each is.
+//!
+//! A library's folder is named by its crate's version and a hash of the settings that shape it:
+//! another version or setting is another library.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+
+/// A static library that a crate would compile for each profile and each clone.
+#[derive(Debug)]
+pub(crate) struct Library {
+    pub(crate) name: &'static str,
+    pub(crate) file: &'static str,
+    /// The crate that brings its sources.
+    pub(crate) package: &'static str,
+    /// How the lines of `Cargo.toml` begin that choose its features.
+    dependency: &'static str,
+    /// With this variable, the crate links the library instead of compiling it.
+    variable: &'static str,
+    /// To be raised with each change of how `prebuilt` compiles it.
+    recipe: u32,
+}
+
+pub(crate) const ROCKSDB: Library = Library {
+    name: "rocksdb",
+    file: "librocksdb.a",
+    package: "librocksdb-sys",
+    dependency: "rocksdb = ",
+    variable: "ROCKSDB_LIB_DIR",
+    recipe: 2,
+};
+
+pub(crate) const JEMALLOC: Library = Library {
+    name: "jemalloc",
+    file: "libjemalloc_pic.a",
+    package: "tikv-jemalloc-sys",
+    dependency: "tikv-jemalloc",
+    variable: "JEMALLOC_OVERRIDE",
+    recipe: 1,
+};
+
+/// The variables with which the crates link those libraries that are there.
+pub(crate) fn variables(root: &Path, cache: &Path) -> Vec<(&'static str, PathBuf)> {
+    let in_cache = |library: &Library| {
+        library.folder(root, cache).ok().filter(|folder| folder.join(library.file).is_file())
+    };
+    let mut variables = Vec::new();
+    if let Some(folder) = ROCKSDB.users_own(cache).or_else(|| in_cache(&ROCKSDB)) {
+        variables.extend([(ROCKSDB.variable, folder), ("ROCKSDB_STATIC", "1".into())]);
+    }
+    let cached = || in_cache(&JEMALLOC).map(|folder| folder.join(JEMALLOC.file));
+    variables
+        .extend(JEMALLOC.users_own(cache).or_else(cached).map(|file| (JEMALLOC.variable, file)));
+    variables
+}
+
+impl Library {
+    /// The library that the user has named. A path in the cache comes from cargo's configuration
+    /// instead, and may be that of another version.
+    pub(crate) fn users_own(&self, cache: &Path) -> Option<PathBuf> {
+        std::env::var_os(self.variable).map(PathBuf::from).filter(|path| !path.starts_with(cache))
+    }
+
+    /// Where the library of this clone's version and settings is, or will be.
+    pub(crate) fn folder(&self, root: &Path, cache: &Path) -> Result<PathBuf> {
+        let settings =
+            self.settings(&read(root, "Cargo.toml")?, &read(root, ".cargo/config.toml")?);
+        ensure!(settings.contains(self.dependency), "Cargo.toml has no line for {}", self.name);
+        Ok(cache.join(format!("{}-{}-{:016x}", self.name, self.version(root)?, fnv1a(&settings))))
+    }
+
+    /// The version of its crate.
+    pub(crate) fn version(&self, root: &Path) -> Result<String> {
+        locked_version(&read(root, "Cargo.lock")?, self.package)
+            .with_context(|| format!("{} is not in Cargo.lock", self.package))
+    }
+
+    /// What shapes the library: the recipe, the dependency with its features, and the flags.
+    fn settings(&self, manifest: &str, config: &str) -> String {
+        let dependency = manifest.lines().filter(|line| line.starts_with(self.dependency));
+        let flags = config.lines().filter(|line| line.starts_with("rustflags"));
+        dependency.chain(flags).fold(self.recipe.to_string(), |all, line| all + "\n" + line)
+    }
+}
+
+fn read(root: &Path, name: &str) -> Result<String> {
+    fs::read_to_string(root.join(name)).with_context(|| format!("cannot read {name}"))
+}
+
+/// The version of a package in a lock file.
+fn locked_version(lock: &str, name: &str) -> Option<String> {
+    let wanted = format!("name = \"{name}\"");
+    let mut lines = lock.lines().skip_while(|line| *line != wanted);
+    let version = lines.nth(1)?.strip_prefix("version = \"")?.strip_suffix('"')?;
+    Some(version.to_owned())
+}
+
+/// FNV-1a, 64 bits: names a cache folder, guards nothing.
+fn fnv1a(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_comes_from_the_lock_file() {
+        let lock = "[[package]]\nname = \"librocksdb-sys\"\nversion = \"0.19.0+11.8.1\"\nsource\n";
+        assert_eq!(locked_version(lock, ROCKSDB.package).as_deref(), Some("0.19.0+11.8.1"));
+        assert_eq!(locked_version(lock, "lz4-sys"), None);
+    }
+
+    #[test]
+    fn another_feature_is_another_library() {
+        let config = "[build]\nrustflags = [\"-Ctarget-cpu=x86-64-v2\"]\n";
+        let plain = ROCKSDB.settings("rocksdb = { version = \"0.25\" }\n", config);
+        let zstd =
+            ROCKSDB.settings("rocksdb = { version = \"0.25\", features = [\"zstd\"] }\n", config);
+        assert_ne!(fnv1a(&plain), fnv1a(&zstd));
+    }
+}

@@ -1,0 +1,102 @@
+//! Compiles RocksDB and jemalloc once for a machine.
+//!
+//! They take minutes and are the same in every profile, so they are built into the cache folder and
+//! linked from there by everything else.
+
+mod jemalloc;
+mod rocksdb;
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result};
+
+use crate::{
+    environment::{Environment, capture, say},
+    library::{self, JEMALLOC, Library, ROCKSDB},
+};
+
+/// Included by `.cargo/config.toml`, and ignored by git.
+const CARGO_CONFIG: &str = ".cargo/local.toml";
+
+/// Compiles a library from the crate's package in a scratch folder, and returns its file.
+type Compile = fn(&Environment, &Path, &Path) -> Result<PathBuf>;
+
+/// Builds the libraries unless they are there, and tells plain cargo and editors where they are.
+pub(crate) fn ensure(environment: &Environment) -> Result<()> {
+    build(environment, &JEMALLOC, jemalloc::compile)?;
+    build(environment, &ROCKSDB, rocksdb::compile)?;
+    let mut text = "# Written by `cargo xtask`.\n[env]\n".to_owned();
+    for (name, value) in library::variables(&environment.root, &environment.cache) {
+        text.push_str(&format!("{name} = {value:?}\n"));
+    }
+    // Editors load the workspace again when the file is written.
+    let config = environment.root.join(CARGO_CONFIG);
+    if fs::read_to_string(&config).ok().as_ref() != Some(&text) {
+        fs::write(&config, text).with_context(|| format!("cannot write {CARGO_CONFIG}"))?;
+    }
+    Ok(())
+}
+
+fn build(environment: &Environment, library: &Library, compile: Compile) -> Result<()> {
+    let folder = library.folder(&environment.root, &environment.cache)?;
+    let file = folder.join(library.file);
+    if file.is_file() || library.users_own(&environment.cache).is_some() {
+        return Ok(());
+    }
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let lock = File::create(folder.join("lock"))?;
+    lock.lock().with_context(|| format!("cannot lock {}", folder.display()))?;
+    if file.is_file() {
+        return Ok(()); // Another process built it while this one waited.
+    }
+    say(&format!("compiling {} once for this machine", library.name));
+    let scratch = folder.join("scratch");
+    if scratch.exists() {
+        fs::remove_dir_all(&scratch).context("cannot remove what an earlier build left")?;
+    }
+    fs::create_dir(&scratch)?;
+    let built = compile(environment, &package(environment, library)?, &scratch)?;
+    // The rename makes the library appear whole or not at all.
+    fs::rename(built, file).context("cannot put the library in its place")?;
+    fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))
+}
+
+/// The folder of the crate's package, as cargo has it.
+fn package(environment: &Environment, library: &Library) -> Result<PathBuf> {
+    let metadata =
+        capture(&mut environment.cargo(["metadata", "--locked", "--format-version", "1"]))?;
+    manifest_folder(&metadata, library.package)
+        .with_context(|| format!("cargo does not know {}", library.package))
+}
+
+/// Where a package's manifest is, from `cargo metadata`.
+fn manifest_folder(metadata: &str, name: &str) -> Option<PathBuf> {
+    let package = format!("/{name}");
+    metadata
+        .split("\"manifest_path\":\"")
+        .filter_map(|rest| rest.split('"').next()?.strip_suffix("/Cargo.toml"))
+        .find(|folder| folder.rfind(&package).is_some_and(|at| !folder[at + 1..].contains('/')))
+        .map(PathBuf::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_package_is_found_in_the_metadata() {
+        let metadata = concat!(
+            r#"{"packages":[{"name":"rocksdb","manifest_path":"/r/rocksdb-0.25.0/Cargo.toml"},"#,
+            r#"{"manifest_path":"/librocksdb-sys/other/Cargo.toml"},"#,
+            r#"{"manifest_path":"/r/librocksdb-sys-0.19.0+11.8.1/Cargo.toml","x":1}]}"#,
+        );
+        assert_eq!(
+            manifest_folder(metadata, ROCKSDB.package),
+            Some(PathBuf::from("/r/librocksdb-sys-0.19.0+11.8.1"))
+        );
+        assert_eq!(manifest_folder(metadata, "lz4-sys"), None);
+    }
+}

@@ -1,0 +1,110 @@
+//! `--skip NEED`: leaves out what a machine cannot run. Without it, such tests fail.
+
+use anyhow::{Result, bail};
+
+/// Something that not every machine has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Advisories,
+    Browser,
+    Kubectl,
+    Python,
+    Root,
+}
+
+/// Each need with its name, and nextest's filter for the tests that have it.
+const NEEDS: &[(Need, &str, &str)] = &[
+    (Need::Advisories, "advisories", "none()"),
+    (Need::Browser, "browser", "binary(black_box) & test(/^ui::/) | binary(suite)"),
+    (
+        Need::Kubectl,
+        "kubectl",
+        "kind(test) & test(/kubectl|demonstration|drain_respects|certificates_are_approved/)",
+    ),
+    (Need::Python, "python", "kind(test) & test(/python|^grpc::|::s3::|streaming_commands/)"),
+    (
+        Need::Root,
+        "root",
+        "binary(/^(lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration)",
+    ),
+];
+
+/// The needs that the user has asked to skip.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Skipped(Vec<Need>);
+
+impl Skipped {
+    /// Takes each `--skip NEED[,NEED]` out of the arguments, and returns the others.
+    pub(crate) fn take(arguments: &[String]) -> Result<(Skipped, Vec<String>)> {
+        let (mut skipped, mut rest) = (Vec::new(), Vec::new());
+        let mut words = arguments.iter();
+        while let Some(word) = words.next() {
+            let names = match word.as_str() {
+                "--skip" => words.next().map_or("", String::as_str),
+                "--" => {
+                    rest.extend([word].into_iter().chain(words).cloned());
+                    break;
+                }
+                other => match other.strip_prefix("--skip=") {
+                    Some(names) => names,
+                    None => {
+                        rest.push(word.clone());
+                        continue;
+                    }
+                },
+            };
+            for name in names.split(',') {
+                let Some((need, ..)) = NEEDS.iter().find(|(_, known, _)| *known == name) else {
+                    let known: Vec<&str> = NEEDS.iter().map(|(_, name, _)| *name).collect();
+                    bail!("cannot skip {name:?}; --skip takes {}", known.join(", "));
+                };
+                skipped.push(*need);
+            }
+        }
+        Ok((Skipped(skipped), rest))
+    }
+
+    pub(crate) fn has(&self, need: Need) -> bool {
+        self.0.contains(&need)
+    }
+
+    /// Their names, separated by commas.
+    pub(crate) fn names(&self) -> String {
+        self.rows().map(|(_, name, _)| *name).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Nextest's filter for the tests of `chosen` that remain.
+    pub(crate) fn filter(&self, chosen: &str) -> String {
+        self.rows().fold(format!("({chosen})"), |all, (.., tests)| format!("{all} - ({tests})"))
+    }
+
+    fn rows(&self) -> impl Iterator<Item = &'static (Need, &'static str, &'static str)> {
+        NEEDS.iter().filter(|(need, ..)| self.has(*need))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn take(text: &str) -> Result<(Skipped, Vec<String>)> {
+        Skipped::take(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn needs_are_taken_out_of_the_arguments() {
+        let (skipped, rest) =
+            take("-p cli --skip root,python a --skip=browser -- --skip b").unwrap();
+        assert_eq!(skipped.names(), "browser, python, root");
+        assert_eq!(rest.join(" "), "-p cli a -- --skip b");
+        assert_eq!(take("").unwrap().0.filter("all()"), "(all())");
+        assert_eq!(take("--skip advisories").unwrap().0.filter("all()"), "(all()) - (none())");
+    }
+
+    #[test]
+    fn an_unknown_need_is_refused_with_the_known_ones() {
+        let error = take("--skip rot").unwrap_err().to_string();
+        assert!(error.starts_with("cannot skip \"rot\"; --skip takes advisories, "), "{error}");
+        assert!(take("--skip").is_err());
+    }
+}
