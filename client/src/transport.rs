@@ -2,11 +2,12 @@
 //!
 //! Requests go to one server over one HTTP/2 connection until it fails, and then to the next. The
 //! connection is probed, because a server that lost power closes nothing: a dead connection is
-//! detected within [`PROBE_INTERVAL`] plus [`PROBE_TIMEOUT`], even if it only has idle watches.
+//! detected within 1.5 s, even if it only has idle watches. [`connector`] has the limits.
 //!
 //! A server has also failed if it answers 503, or 401: with a wrong clock it takes valid credentials
 //! for expired ones.
 
+mod connector;
 mod route;
 
 use std::{
@@ -17,35 +18,20 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Poll},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, uri::Scheme};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper_util::{
-    client::legacy::{self, connect::Connected},
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-};
 use kontiki_base::tls::{self, Identity, Roots};
 use parking_lot::RwLock;
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::TlsConnector;
 
 pub use route::{Proxy, Route};
 
+use self::connector::{PATIENT_TIMEOUT, Pool, SERVER_TIMEOUT, pool};
 use crate::{Body, Client, metrics::counted};
-
-/// Time limit of the TCP and TLS handshakes, after which the next server is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same through a proxy.
-const CONNECT_TIMEOUT_BY_PROXY: Duration = Duration::from_secs(10);
-/// How often an open connection is probed.
-pub const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// Time limit of a probe.
-pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -122,27 +108,27 @@ impl Client {
     }
 
     fn assemble(servers: ServerList, config: rustls::ClientConfig, route: Route) -> Client {
-        let (direct, route) = (route.is_direct(), Arc::new(route));
-        let tls = TlsConnector::from(Arc::new(config));
-        let http = legacy::Client::builder(TokioExecutor::new())
-            .http2_only(direct)
-            .timer(TokioTimer::new())
-            .pool_timer(TokioTimer::new())
-            .http2_keep_alive_interval(PROBE_INTERVAL)
-            .http2_keep_alive_timeout(PROBE_TIMEOUT)
-            .http2_keep_alive_while_idle(true)
-            .build(Connector { tls, route: route.clone() });
-        let service = FailOver { http, servers, route };
-        Client::new(service)
+        let (tls, route) = (TlsConnector::from(Arc::new(config)), Arc::new(route));
+        let pools = Arc::new(Pools {
+            one_of_several: pool(tls.clone(), route.clone(), SERVER_TIMEOUT),
+            only_server: pool(tls, route.clone(), PATIENT_TIMEOUT),
+        });
+        Client::new(FailOver { pools, servers, route })
     }
 }
 
 /// Sends each request to the current server, and to the others if it fails.
 #[derive(Clone)]
 struct FailOver {
-    http: legacy::Client<Connector, Full<Bytes>>,
+    pools: Arc<Pools>,
     servers: ServerList,
     route: Arc<Route>,
+}
+
+/// A pool's time limits are fixed, and the number of servers is not.
+struct Pools {
+    one_of_several: Pool,
+    only_server: Pool,
 }
 
 impl tower::Service<Request<Body>> for FailOver {
@@ -174,9 +160,10 @@ impl FailOver {
         let (mut failures, mut unauthorized) = (Vec::new(), None);
         let servers = self.servers.in_order();
         let last = servers.len().saturating_sub(1);
+        let pool = if last == 0 { &self.pools.only_server } else { &self.pools.one_of_several };
         for (attempt, (index, server)) in servers.into_iter().enumerate() {
             let request = addressed(&parts, &server, &self.route, body.clone())?;
-            match counted(&server, parts.method.clone(), self.http.request(request)).await {
+            match counted(&server, parts.method.clone(), pool.request(request)).await {
                 Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
                     failures.push(format!("{server}: unauthorized"));
                     unauthorized = Some(response);
@@ -233,92 +220,6 @@ fn addressed(
     *request.headers_mut() = parts.headers.clone();
     request.headers_mut().extend(route.headers.clone());
     Ok(request)
-}
-
-/// Opens TLS connections.
-#[derive(Clone)]
-struct Connector {
-    tls: TlsConnector,
-    route: Arc<Route>,
-}
-
-impl tower::Service<Uri> for Connector {
-    type Response = Connection;
-    type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<Connection, BoxError>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let this = self.clone();
-        let limit = match self.route.proxy {
-            Some(_) => CONNECT_TIMEOUT_BY_PROXY,
-            None => CONNECT_TIMEOUT,
-        };
-        Box::pin(async move {
-            let opened = tokio::time::timeout(limit, this.open(&uri)).await;
-            opened.map_err(|_| format!("no connection within {limit:?}"))?
-        })
-    }
-}
-
-impl Connector {
-    async fn open(&self, uri: &Uri) -> Result<Connection, BoxError> {
-        let host = uri.host().ok_or("the server's address has no host")?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let stream = match &self.route.proxy {
-            Some(proxy) => proxy.connect(uri.clone()).await?,
-            None => TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?,
-        };
-        stream.set_nodelay(true)?;
-        let name = self.route.server_name.clone().unwrap_or_else(|| host.to_owned());
-        let stream = self.tls.connect(ServerName::try_from(name)?, stream).await?;
-        Ok(Connection(TokioIo::new(stream)))
-    }
-}
-
-/// An open TLS connection.
-struct Connection(TokioIo<TlsStream<TcpStream>>);
-
-impl legacy::connect::Connection for Connection {
-    fn connected(&self) -> Connected {
-        // Servers of earlier releases select no protocol. They use HTTP/2.
-        let (_, session) = self.0.inner().get_ref();
-        match session.alpn_protocol() {
-            Some(b"http/1.1") => Connected::new(),
-            _ => Connected::new().negotiated_h2(),
-        }
-    }
-}
-
-impl hyper::rt::Read for Connection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: hyper::rt::ReadBufCursor<'_>,
-    ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
-    }
-}
-
-impl hyper::rt::Write for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &[u8],
-    ) -> Poll<std::io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buffer)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may stop if its set-up fails")]
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use http_body_util::Full;
 use hyper::{Request, Response, StatusCode, body::Incoming, service::service_fn};
@@ -15,7 +15,11 @@ use kontiki_base::{
     tls::{self, ClientCertificates, Roots},
 };
 use kontiki_client::{Client, ConnectOptions, Error, ServerList};
-use tokio::net::TcpListener;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    sync::watch,
+};
 
 /// The name of a server that answers 401.
 const UNAUTHORIZED: &str = "unauthorized";
@@ -70,6 +74,31 @@ impl Cluster {
             }
         });
         (address, power)
+    }
+
+    /// A way to a server on which its answers wait while the value is true, as if it got no CPU.
+    async fn stalling(&self, server: SocketAddr) -> (SocketAddr, watch::Sender<bool>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (stall, mut stalled) = watch::channel(true);
+        let relay = async move {
+            let (mut from_client, mut to_client) = listener.accept().await?.0.into_split();
+            let (mut from_server, mut to_server) = TcpStream::connect(server).await?.into_split();
+            let answers = async {
+                let mut buffer = [0; 4096];
+                while let read @ 1.. = from_server.read(&mut buffer).await? {
+                    stalled.wait_for(|stalled| !stalled).await.map_err(std::io::Error::other)?;
+                    to_client.write_all(&buffer[..read]).await?;
+                }
+                Ok(())
+            };
+            tokio::try_join!(tokio::io::copy(&mut from_client, &mut to_server), answers)
+        };
+        let shutdown = self.tasks.shutdown();
+        self.tasks.spawn_infallible(TaskKind::logged("test relay"), async move {
+            shutdown.run_until_cancelled(relay).await;
+        });
+        (address, stall)
     }
 
     fn client(&self, servers: &[SocketAddr]) -> Client {
@@ -127,6 +156,36 @@ async fn unsent_write_fails_over() {
     let written = client.create(&object).await.unwrap();
     assert_eq!(written.object.metadata.name.as_deref(), Some("second"));
     assert_eq!(written.revision, 7);
+    cluster.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn only_server_is_waited_for_when_it_is_slow() {
+    let cluster = Cluster::new();
+    let (server, _power) = cluster.server("slow").await;
+    let (address, stall) = cluster.stalling(server).await;
+    let client = cluster.client(&[address]);
+    // The relay takes one connection, so that must outlast a slow handshake and a slow probe.
+    for _ in ["handshake", "probe"] {
+        stall.send_replace(true);
+        let recover = async {
+            tokio::time::sleep(Duration::from_millis(2500)).await;
+            stall.send_replace(false);
+        };
+        let (object, ()) = tokio::join!(client.get::<ConfigMap>("a", "x"), recover);
+        assert_eq!(object.unwrap().metadata.name.as_deref(), Some("slow"));
+    }
+    cluster.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn slow_server_is_left_if_there_is_another() {
+    let cluster = Cluster::new();
+    let (server, _power) = cluster.server("slow").await;
+    let (first, _first_stall) = cluster.stalling(server).await;
+    let (second, _second_stall) = cluster.stalling(server).await;
+    let error = cluster.client(&[first, second]).get::<ConfigMap>("a", "x").await.unwrap_err();
+    assert_eq!(error.to_string().matches("no connection within 1s").count(), 2, "{error}");
     cluster.tasks.stop().await;
 }
 

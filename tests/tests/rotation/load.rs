@@ -15,12 +15,12 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::Roots,
 };
-use kontiki_client::{Error, Informer, ListOptions};
+use kontiki_client::{Informer, ListOptions};
 use kontiki_json::{Value, json};
 use kontiki_tests::{TIMEOUT, eventually, server::Server};
 use tokio::sync::watch;
 
-use crate::calls::{SECRETS, account_token, file, post, with_token};
+use super::calls::{SECRETS, account_token, file, post, with_token};
 
 /// Between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(30);
@@ -72,7 +72,6 @@ impl Load {
                 let token = tokens.borrow().clone();
                 match round(&servers, &trusted, &token, done).await {
                     Ok(()) => done += 1,
-                    Err(error) if is_own_timeout(&error) => {}
                     Err(error) => return drop(report.send(Err(format!("{error:#}")))),
                 }
                 let _ = report.send(Ok(done));
@@ -108,10 +107,4 @@ async fn round(servers: &[String; 2], roots: &Roots, token: &str, number: u64) -
     let read: Value = serde_json::from_slice(&read.body)?;
     ensure!(read["data"]["round"] == value, "wrote {value}, read {read}");
     Ok(())
-}
-
-/// The client gives a handshake or a ping one second, which a busy machine can exceed.
-fn is_own_timeout(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(Error::Transport { message, .. })
-        if message.contains("no connection within") || message.contains("timed out"))
 }
