@@ -17,7 +17,7 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     }
     let (profile, arguments) = choose(arguments);
     if !profile.binary(environment, "kontiki-demo").exists() {
-        let minutes = if profile == Profile::Dev { 20 } else { 30 };
+        let minutes = if profile == Profile::Dev { 20 } else { 40 };
         say(&format!("Compiling takes about {minutes} minutes on two cores, once."));
     }
     say("The demo itself takes about three minutes.");
