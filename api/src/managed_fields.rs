@@ -3,7 +3,7 @@
 //! An *update* (every write except apply) takes ownership of the fields that it changes. An *apply*
 //! owns all fields of its configuration. It shares fields that other managers have set to the same
 //! value, and conflicts with managers whose fields it would change, unless it is forced. Fields
-//! that it applied before and no longer contains are removed, unless another applier owns them.
+//! that it applied before and no longer contains are removed, unless another manager owns them.
 //!
 //! ```text
 //! entries     decoding and encoding managedFields

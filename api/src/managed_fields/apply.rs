@@ -1,5 +1,7 @@
 //! Server-side apply.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use kontiki_json::{Map, Value};
 
@@ -10,7 +12,7 @@ use super::{
     update::{self, ChangesByVersion},
 };
 use crate::{
-    fieldpath::{self, Set},
+    fieldpath::{self, Set, TypeRef},
     meta,
     status::Status,
 };
@@ -201,24 +203,50 @@ fn conflicts(
     conflicts
 }
 
-/// Removes the fields that the manager applied before and that no applier contains now.
+/// Removes the fields that the manager applied before and that no manager owns now.
 fn prune(scope: &RequestScope<'_>, merged: &Value, managed: &ManagedFields, last: &Set) -> Value {
     let type_ref = scope.type_ref();
     let with_parents = |set: &Set| fieldpath::ensure_named_fields_are_members(type_ref, set);
     let pruned = fieldpath::remove_items(type_ref, merged, &with_parents(last));
-    // Keep the fields of all appliers, including the new configuration.
-    let appliers = managed.entries.iter().filter(|entry| {
-        entry.id.operation == Operation::Apply && entry.api_version == scope.api_version
-    });
-    let applied = appliers.fold(Set::default(), |all, entry| all.union(&entry.fields.set()));
+    // This includes the new configuration.
+    let mut owned: BTreeMap<&str, Set> = BTreeMap::new();
+    for entry in &managed.entries {
+        let fields = owned.entry(&entry.api_version).or_default();
+        *fields = fields.union(&entry.fields.set());
+    }
+    // The request's version is first: a conversion may need fields that were just removed.
+    let own = owned.remove(scope.api_version).unwrap_or_default();
+    let mut pruned = add_back(type_ref, merged, &pruned, &own);
+    for (version, fields) in &owned {
+        pruned = add_back_in(scope, version, merged, &pruned, fields).unwrap_or(pruned);
+    }
     let merged_set = with_parents(&fieldpath::to_field_set(type_ref, merged));
-    let pruned_set = with_parents(&fieldpath::to_field_set(type_ref, &pruned));
-    let retained = pruned_set.union(&with_parents(&applied));
-    let pruned = fieldpath::remove_items(type_ref, merged, &merged_set.difference(&retained));
     // Remove only fields that the manager had applied, not others below them.
     let pruned_set = with_parents(&fieldpath::to_field_set(type_ref, &pruned));
     let removed = merged_set.difference(&pruned_set).intersection(&with_parents(last));
     fieldpath::remove_items(type_ref, merged, &removed)
+}
+
+/// `pruned` with those fields of `merged` that are owned.
+fn add_back(type_ref: TypeRef<'_>, merged: &Value, pruned: &Value, owned: &Set) -> Value {
+    let with_parents = |set: &Set| fieldpath::ensure_named_fields_are_members(type_ref, set);
+    let fields = |object: &Value| with_parents(&fieldpath::to_field_set(type_ref, object));
+    let retained = fields(pruned).union(&with_parents(owned));
+    fieldpath::remove_items(type_ref, merged, &fields(merged).difference(&retained))
+}
+
+/// The same for fields that are owned in another version; `None` if that is no longer served.
+fn add_back_in(
+    scope: &RequestScope<'_>,
+    version: &str,
+    merged: &Value,
+    pruned: &Value,
+    owned: &Set,
+) -> Option<Value> {
+    let converted = |object: &Value| (scope.convert)(object, scope.api_version, version);
+    let type_ref = scope.type_ref_in(version)?;
+    let restored = add_back(type_ref, &converted(merged)?, &converted(pruned)?, owned);
+    (scope.convert)(&restored, version, scope.api_version)
 }
 
 /// The fields from the last client-side `kubectl apply` that are unchanged since. Server-side apply

@@ -158,8 +158,8 @@ fn normalized(value: Value) -> Value {
     match value {
         Value::Object(map) => map
             .into_iter()
-            .filter(|(key, value)| !nothing(key, value))
             .map(|(key, value)| (key, normalized(value)))
+            .filter(|(key, value)| !nothing(key, value))
             .collect(),
         Value::Array(items) => items.into_iter().map(normalized).collect(),
         plain => plain,

@@ -206,3 +206,35 @@ async fn concurrent_applies_all_succeed() {
     assert_eq!(object["metadata"]["managedFields"].as_array().unwrap().len(), 12);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_keeps_what_updaters_and_other_versions_own() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let one = format!("{CONFIG_MAPS}/a");
+    let mine = format!("{one}?fieldManager=flux");
+    let full = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, finalizers: [a.b/mine]}, data: {mine: x}}";
+    admin.apply(&mine, full).await.ok();
+    let finalizers = ["a.b/mine", "a.b/theirs"];
+    let theirs = json!({"metadata": {"finalizers": finalizers}, "data": {"theirs": "x"}});
+    admin.merge(&format!("{one}?fieldManager=operator"), &theirs).await.ok();
+    let empty = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}";
+    let left = admin.apply(&mine, empty).await.ok();
+    assert_eq!(left["metadata"]["finalizers"], json!(["a.b/theirs"]));
+    assert_eq!(left["data"], json!({"theirs": "x"}));
+
+    let mut scaler = Value::Null;
+    for (manager, version, labels) in
+        [("a", "v1", ", labels: {a: x}"), ("b", "v2", ", labels: {b: x}"), ("b", "v2", "")]
+    {
+        let all =
+            format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
+        let config = format!(
+            "{{apiVersion: autoscaling/{version}, kind: HorizontalPodAutoscaler, metadata: {{name: h{labels}}}, \
+             spec: {{maxReplicas: 3, scaleTargetRef: {{apiVersion: apps/v1, kind: Deployment, name: x}}}}}}"
+        );
+        scaler = admin.apply(&format!("{all}/h?fieldManager={manager}"), &config).await.ok();
+    }
+    assert_eq!(scaler["metadata"]["labels"], json!({"a": "x"}));
+    cluster.stop().await;
+}
