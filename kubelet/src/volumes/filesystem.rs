@@ -155,24 +155,26 @@ impl Mount {
 /// Mounts at or below a path, outer ones first. Nothing is looked up in them.
 pub fn mounts_below(path: &Path) -> io::Result<Vec<Mount>> {
     let path = without_links(path);
-    let table = fs::read_to_string("/proc/self/mountinfo")?;
-    let mut below: Vec<Mount> =
-        table.lines().filter_map(parse_mount).filter(|one| one.path.starts_with(&path)).collect();
+    // Paths are bytes, and a pod can choose some of them.
+    let table = fs::read("/proc/self/mountinfo")?;
+    let mounts = table.split(|byte| *byte == b'\n').filter_map(parse_mount);
+    let mut below: Vec<Mount> = mounts.filter(|one| one.path.starts_with(&path)).collect();
     below.sort();
     Ok(below)
 }
 
 /// `ID PARENT DEVICE ROOT PATH OPTIONS [TAG...] - TYPE SOURCE OPTIONS`.
-fn parse_mount(line: &str) -> Option<Mount> {
-    let (place, file_system) = line.split_once(" - ")?;
-    let kind = file_system.split(' ').next()?.to_owned();
-    Some(Mount { path: unescape(place.split(' ').nth(4)?), kind })
+fn parse_mount(line: &[u8]) -> Option<Mount> {
+    let mut fields = line.split(|byte| *byte == b' ');
+    let path = unescape(fields.nth(4)?);
+    let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
+    Some(Mount { path, kind: String::from_utf8_lossy(kind).into_owned() })
 }
 
 /// `\040` is a space in the kernel's tables.
-fn unescape(text: &str) -> PathBuf {
+fn unescape(text: &[u8]) -> PathBuf {
     let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.as_bytes();
+    let mut bytes = text;
     while let Some((&first, rest)) = bytes.split_first() {
         let octal = rest.get(..3).and_then(|digits| std::str::from_utf8(digits).ok());
         match octal.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
@@ -200,10 +202,16 @@ mod tests {
             ("37 35 0:4 / /a\\040b rw - nfs4 files:/ rw,vers=4.2", "/a b", "nfs4", true),
             ("38 35 0:5 / /c rw shared:1 master:2 - fuse.sshfs x rw", "/c", "fuse.sshfs", true),
         ] {
-            let mount = parse_mount(line).unwrap();
+            let mount = parse_mount(line.as_bytes()).unwrap();
             assert_eq!((mount.path.to_str().unwrap(), &*mount.kind), (path, kind), "{line}");
             assert_eq!(mount.may_hang(), may_hang, "{line}");
         }
+    }
+
+    #[test]
+    fn names_of_mounts_need_not_be_utf8() {
+        let mount = parse_mount(b"36 35 98:0 /caf\xe9 /mnt/\xe9 rw - ext4 /dev/root rw").unwrap();
+        assert_eq!((mount.path.as_os_str().as_bytes(), &*mount.kind), (&b"/mnt/\xe9"[..], "ext4"));
     }
 
     #[test]

@@ -171,6 +171,39 @@ async fn csi_volume_is_staged_and_removed_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volume_is_staged_again_after_a_failed_unstage() {
+    let node = TestNode::start("uns").await;
+    let api = node.api.clone();
+    policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
+    let (driver, tasks) = serve(&node, |_| {});
+    provision(&api, "v3", "Filesystem", "64Mi");
+    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v3"}}]);
+    let first = pod(&node, "default", "first", web(&claim));
+    api.wait("the first pod to be ready", |api| ready(api, &first)).await;
+    let count = |call: &str| steps(&driver).iter().filter(|seen| *seen == call).count();
+    // The call runs until the second pod waits for the volume, and then the driver dies.
+    driver.faults().add("NodeUnstageVolume", Fault::Late(Duration::from_secs(600)));
+    api.delete_gracefully(&first, 0);
+    node.eventually("the call", async || count("NodeUnstageVolume v3") == 1).await;
+    let second = pod(&node, "default", "second", web(&claim));
+    let uid = api.get(&second).unwrap()["metadata"]["uid"].as_str().unwrap().to_owned();
+    let folder = node.dir().join("pods").join(uid);
+    node.eventually("the second pod to be set up", async || folder.exists()).await;
+    tasks.stop().await;
+    let (driver, tasks) = serve(&node, |_| {});
+    api.wait("the second pod to be ready", |api| ready(api, &second)).await;
+    assert!(
+        steps(&driver)
+            .ends_with(&["NodeStageVolume v3", "NodePublishVolume v3"].map(str::to_owned))
+    );
+    delete(&api, &second).await;
+    api.wait("the first pod to be gone", |api| api.get(&first).is_none().then_some(())).await;
+    node.assert_nothing_left().await;
+    tasks.stop().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_starts_although_its_driver_died_in_the_middle() {
     let node = TestNode::start("die").await;
     let api = node.api.clone();

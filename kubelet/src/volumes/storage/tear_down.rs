@@ -40,8 +40,9 @@ async fn tear_down(context: &Context, one: &Use) -> Result<(), String> {
         let stage = context.storage.stage(&one.unique_name);
         let mut is_staged = stage.lock().await;
         if context.storage.set_torn_down(volume) {
-            observe_storage_operation(&name, unstage, plugin.unstage(context, volume)).await?;
+            // A call that fails may have unmounted it all the same, so the next pod stages it again.
             *is_staged = false;
+            observe_storage_operation(&name, unstage, plugin.unstage(context, volume)).await?;
         }
     }
     let removed = volume.clone();
