@@ -169,13 +169,12 @@ not support.",
     Ok(Some(AllowedDisruption { name, pin: false }))
 }
 
-/// Whether a budget selects a pod. Without a selector it selects none.
+/// Whether a budget selects a pod. Without a selector it selects none, with an empty one all.
 fn selects_pod(budget: &Value, pod: &Value) -> bool {
-    let selector = typed::label_selector(&budget["spec"]["selector"]).ok();
+    let selector = Some(&budget["spec"]["selector"]).filter(|selector| !selector.is_null());
+    let selector = selector.and_then(|selector| typed::label_selector(selector).ok());
     let selector = selector.and_then(|selector| Selector::from_typed(Some(&selector)).ok());
-    selector.is_some_and(|selector| {
-        !selector.is_everything() && selector.matches(&pod["metadata"]["labels"])
-    })
+    selector.is_some_and(|selector| selector.matches(&pod["metadata"]["labels"]))
 }
 
 /// Whether the pod is not ready and may be evicted without using a disruption.
@@ -303,7 +302,7 @@ mod tests {
         assert!(
             selects_pod(&budget(&none), &pod("web")) && !selects_pod(&budget(&none), &pod("db"))
         );
-        assert!(!selects_pod(&json!({"spec": {"selector": {}}}), &pod("web")));
+        assert!(selects_pod(&json!({"spec": {"selector": {}}}), &pod("web")));
         assert!(!selects_pod(&json!({"spec": {}}), &pod("web")));
     }
 
