@@ -14,6 +14,10 @@ pub const OPERATIONS_MAX: usize = 10_000;
 /// request body. Without a limit, repeated copies could exhaust the memory.
 pub const COPIED_BYTES_MAX: usize = 3 * 1024 * 1024;
 
+/// How deep a patch may nest values: what the JSON parser accepts. Each copy of a value into itself
+/// doubles its depth, and code that walks the result would overflow its stack.
+const DEPTH_MAX: usize = 128;
+
 /// A parsed JSON patch.
 #[derive(Clone, Debug)]
 pub struct JsonPatch(json_patch::Patch);
@@ -49,14 +53,22 @@ impl JsonPatch {
         // itself.
         let (mut next, mut copied) = (serde_json::Value::from(&*document), 0);
         for (index, operation) in self.0.0.iter().enumerate() {
-            if let PatchOperation::Copy(copy) = operation {
-                copied += next.pointer(copy.from.as_str()).map_or(0, encoded_length);
+            let placed = placed(operation, &next);
+            if let (PatchOperation::Copy(_) | PatchOperation::Move(_), Some(value)) =
+                (operation, placed)
+            {
+                copied += encoded_length(value);
                 if copied > COPIED_BYTES_MAX {
                     return Err(Error::NotApplicable(format!(
                         "Unable to complete the copy, the accumulated size increase of copy is \
                          {copied}, exceeding the limit {COPIED_BYTES_MAX}"
                     )));
                 }
+            }
+            if placed.is_some_and(|value| operation.path().count() + depth(value) > DEPTH_MAX) {
+                return Err(Error::NotApplicable(format!(
+                    "operation {index} nests the object deeper than {DEPTH_MAX} levels"
+                )));
             }
             let operation = as_in_kubernetes(operation, &next);
             json_patch::patch(&mut next, &operation).map_err(|mut error| {
@@ -70,6 +82,32 @@ impl JsonPatch {
         }
         *document = next.into();
         Ok(())
+    }
+}
+
+/// The value that an operation puts at its path, if that can make the document deeper. A move to a
+/// deeper place counts as a copy, because measuring its value costs as much.
+fn placed<'a>(
+    operation: &'a PatchOperation,
+    document: &'a serde_json::Value,
+) -> Option<&'a serde_json::Value> {
+    match operation {
+        PatchOperation::Add(add) => Some(&add.value),
+        PatchOperation::Replace(replace) => Some(&replace.value),
+        PatchOperation::Copy(copy) => document.pointer(copy.from.as_str()),
+        PatchOperation::Move(moved) if moved.path.count() > moved.from.count() => {
+            document.pointer(moved.from.as_str())
+        }
+        _ => None,
+    }
+}
+
+/// The levels of objects and lists in a value.
+fn depth(value: &serde_json::Value) -> usize {
+    match value {
+        serde_json::Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        serde_json::Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
     }
 }
 
@@ -189,9 +227,9 @@ mod tests {
     #[test]
     fn repeated_copies_are_limited() {
         let double = json!({"op": "copy", "from": "", "path": "/a"}).to_string();
-        let check = |times: usize, expected: &str| {
-            let patch = format!("[{}]", vec![double.clone(); times].join(","));
-            let mut document = json!({"text": "x".repeat(100)});
+        let check = |bytes: usize, expected: &str| {
+            let patch = format!("[{}]", vec![double.clone(); 10_000].join(","));
+            let mut document = json!({"text": "x".repeat(bytes)});
             let before = document.clone();
             let outcome = JsonPatch::parse(patch.as_bytes()).expect("valid").apply(&mut document);
             let error = outcome.expect_err("it does not fit").to_string();
@@ -199,6 +237,7 @@ mod tests {
             assert_eq!(document, before);
         };
         check(10_000, "exceeding the limit 3145728");
+        check(100, "nests the object deeper than 128 levels");
         let patch = br#"[{"op":"copy","from":"/text","path":"/b"},{"op":"remove","path":"/none"}]"#;
         let mut document = json!({"text": "x"});
         let error = JsonPatch::parse(patch).expect("valid").apply(&mut document);

@@ -17,6 +17,9 @@ const DUPLICATE_KEYS_MAX: usize = 100;
 const ALIASES_FREE: f64 = 400_000.0;
 const ALIASES_TENTH: f64 = 4_000_000.0;
 
+/// How many bytes of text aliases may add: the limit of a request body.
+const ALIASED_BYTES_MAX: usize = 3 * 1024 * 1024;
+
 /// The value of a document.
 pub(super) fn build(tree: &Tree<'_>) -> Result<Document, Error> {
     let Some(root) = tree.root else { return Ok(Document::default()) };
@@ -24,6 +27,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<Document, Error> {
         nodes: &tree.nodes,
         read: 0,
         aliased: 0,
+        aliased_bytes: 0,
         aliases: Vec::new(),
         depth: 0,
         duplicate_keys: Vec::new(),
@@ -37,6 +41,8 @@ struct Reader<'a, 't> {
     /// The number of nodes that were read, and of those within aliases.
     read: u32,
     aliased: u32,
+    /// The length of the scalars within aliases.
+    aliased_bytes: usize,
     /// The targets of the aliases that are being read.
     aliases: Vec<usize>,
     depth: usize,
@@ -46,7 +52,7 @@ struct Reader<'a, 't> {
 impl Reader<'_, '_> {
     fn value(&mut self, at: usize) -> Result<Value, Error> {
         let nodes = self.nodes;
-        self.count()?;
+        self.count(at)?;
         match &nodes[at].content {
             Content::Scalar(scalar) => scalar::resolve_scalar(scalar)?.into_json(),
             Content::Alias(target) => self.alias(*target, |reader| reader.value(*target)),
@@ -85,7 +91,7 @@ impl Reader<'_, '_> {
     }
 
     fn key(&mut self, at: usize) -> Result<(String, String), Error> {
-        self.count()?;
+        self.count(at)?;
         let nodes = self.nodes;
         let found = match &nodes[at].content {
             Content::Scalar(scalar) => scalar::resolve_scalar(scalar)?.into_key(),
@@ -110,7 +116,7 @@ impl Reader<'_, '_> {
 
     fn merge_one(&mut self, at: usize, map: &mut Map) -> Result<(), Error> {
         let nodes = self.nodes;
-        self.count()?;
+        self.count(at)?;
         match &nodes[at].content {
             Content::Map(entries) => self.deeper(|reader| reader.entries(entries, map)),
             Content::Alias(target) => self.alias(*target, |reader| reader.merge_one(*target, map)),
@@ -147,12 +153,19 @@ impl Reader<'_, '_> {
     }
 
     /// Counts a node and rejects documents that consist mostly of aliases.
-    fn count(&mut self) -> Result<(), Error> {
+    fn count(&mut self, at: usize) -> Result<(), Error> {
         self.read += 1;
         if self.aliases.is_empty() {
             return Ok(());
         }
         self.aliased += 1;
+        if let Content::Scalar(scalar) = &self.nodes[at].content {
+            self.aliased_bytes += scalar.text.len();
+        }
+        if self.aliased_bytes > ALIASED_BYTES_MAX {
+            let what = format!("aliases expand to more than {ALIASED_BYTES_MAX} bytes");
+            return Err(Error::Invalid(what));
+        }
         let read = f64::from(self.read);
         let part = ((read - ALIASES_FREE) / (ALIASES_TENTH - ALIASES_FREE)).clamp(0.0, 1.0);
         let allowed = 0.99 - 0.89 * part;

@@ -30,17 +30,17 @@ impl Plugin for RbacEscalation {
 }
 
 fn check_role(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Result<(), Status> {
-    let unchanged = |field: &str| {
-        attributes.old.is_some_and(|old| old.get(field) == attributes.object.get(field))
-    };
-    if unchanged("rules") && unchanged("aggregationRule") {
+    if changes_only_owners_or_finalizers(attributes) {
         return Ok(());
     }
     let resource = attributes.resource.row.resource.as_ref();
     if is_allowed(cluster, attributes, "escalate", resource, attributes.name) {
         return Ok(());
     }
-    if attributes.object["aggregationRule"].is_object() && !unchanged("aggregationRule") {
+    let aggregates = |role: &Value| role["aggregationRule"].is_object();
+    if (aggregates(attributes.object) || attributes.old.is_some_and(aggregates))
+        && !has_full_authority(cluster, attributes)
+    {
         return Err(
             attributes.forbidden("must have cluster-admin privileges to use an aggregationRule")
         );
@@ -52,10 +52,7 @@ async fn check_binding(
     cluster: ClusterReader<'_>,
     attributes: &Attributes<'_>,
 ) -> Result<(), Status> {
-    if attributes.old.is_some_and(|old| {
-        old["roleRef"] == attributes.object["roleRef"]
-            && old["subjects"] == attributes.object["subjects"]
-    }) {
+    if changes_only_owners_or_finalizers(attributes) {
         return Ok(());
     }
     let reference = &attributes.object["roleRef"];
@@ -71,6 +68,28 @@ async fn check_binding(
         return Err(Status::not_found(GROUP, resource, name));
     };
     check_rules(cluster, attributes, &rules_of(&role.value()))
+}
+
+/// The garbage collector needs no rights for that. Any other change can matter: labels decide
+/// which roles a role is aggregated into.
+fn changes_only_owners_or_finalizers(attributes: &Attributes<'_>) -> bool {
+    let rest = |object: &Value| {
+        let mut object = object.clone();
+        for field in ["finalizers", "managedFields", "ownerReferences", "resourceVersion"] {
+            meta::set(&mut object, field, None);
+        }
+        object
+    };
+    attributes.old.is_some_and(|old| rest(old) == rest(attributes.object))
+}
+
+/// An aggregation rule can gather any rights, so its author needs all of them.
+fn has_full_authority(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> bool {
+    let everything = kontiki_json::json!({"metadata": {"name": "all"}, "rules": [
+        {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
+        {"verbs": ["*"], "nonResourceURLs": ["*"]},
+    ]});
+    check_rules(cluster, attributes, &rules_of(&everything)).is_ok()
 }
 
 fn is_allowed(

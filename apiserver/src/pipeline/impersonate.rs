@@ -30,11 +30,22 @@ pub(super) fn run<'a>(
 }
 
 fn header_values<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
-    headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect()
+    headers.get_all(name).iter().filter_map(|value| str::from_utf8(value.as_bytes()).ok()).collect()
+}
+
+/// A header that is skipped would leave the caller with other rights than it has asked for.
+fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
+    for (name, value) in headers {
+        if name.as_str().starts_with("impersonate-") && str::from_utf8(value.as_bytes()).is_err() {
+            return Err(Status::bad_request(format!("the header {name} is not in UTF-8")));
+        }
+    }
+    Ok(())
 }
 
 fn impersonate(state: &ServerState, context: &mut RequestContext) -> Result<Flow, Status> {
     let headers = &context.parts.headers;
+    check_encoding(headers)?;
     let asks_more = headers.keys().any(|name| {
         let name = name.as_str();
         name == UID || name == GROUP || name.starts_with(EXTRA)
@@ -80,7 +91,7 @@ fn impersonated_user(headers: &HeaderMap, name: &str) -> UserInfo {
         groups.push(format!("system:serviceaccounts:{namespace}"));
     }
     let implied = if name == "system:anonymous" { UNAUTHENTICATED } else { AUTHENTICATED };
-    if !groups.iter().any(|group| group == implied) {
+    if !groups.iter().any(|group| group == implied || group == UNAUTHENTICATED) {
         groups.push(implied.to_owned());
     }
     let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -17,6 +17,7 @@ mod extension_server;
 mod fairness;
 mod faulty_store;
 mod fuzz;
+mod guards;
 mod kinds;
 mod kubectl;
 mod lists;

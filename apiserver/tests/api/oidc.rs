@@ -136,8 +136,11 @@ async fn oidc_tokens_authenticate_and_keys_rotate() {
     let review = json!({"spec": {"token": token}});
     let reviewed = cluster.admin().create(own, &review).await.ok();
     assert_eq!(reviewed["status"]["user"]["groups"], json!(["dev", "system:authenticated"]));
+    let without_groups = issuer.token(&first, |claims| claims["groups"] = Value::Null);
+    assert_eq!(who(&cluster, address, &without_groups).await.0, 403);
     for (change, what) in [
         (json!({"aud": "other"}), "audience"),
+        (json!({"aud": null}), "no audience"),
         (json!({"exp": 5}), "expiry"),
         (json!({"iss": "https://other"}), "issuer"),
     ] {

@@ -163,6 +163,7 @@ impl Settings {
         let prefixed =
             |group: &Value| group.as_str().map(|group| self.groups_prefix.clone() + group);
         let groups = match value {
+            Value::Null => Some(Vec::new()),
             Value::Array(groups) => groups.iter().map(prefixed).collect(),
             one => prefixed(one).map(|group| vec![group]),
         };
@@ -233,6 +234,8 @@ impl Oidc {
         let mut validation = Validation::new(header.algorithm);
         validation.set_issuer(&[&self.settings.issuer_url]);
         validation.set_audience(&[&self.settings.client_id]);
+        // The library compares only the claims that a token has.
+        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         // Expiry is checked for every request.
         validation.validate_exp = false;
         validation.validate_nbf = false;

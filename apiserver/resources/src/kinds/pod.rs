@@ -91,6 +91,7 @@ impl Strategy for PodStrategy {
 
     fn validate_update(&self, object: &Value, old: &Value) -> Errors {
         let mut errors = validate_changed_pod(object, old);
+        errors.extend(pod_spec::validate_annotation_updates(object, old));
         errors.extend(validation::validate_typed_update(
             object,
             old,
@@ -102,9 +103,9 @@ impl Strategy for PodStrategy {
     }
 
     fn validate_status_update(&self, object: &Value, old: &Value) -> Errors {
-        validation::validate_typed_update(object, old, |new: &Pod, old: &Pod, errors| {
-            update::validate_status(new, old, errors);
-        })
+        let mut errors = pod_spec::validate_annotation_updates(object, old);
+        errors.extend(validation::validate_typed_update(object, old, update::validate_status));
+        errors
     }
 
     fn validate_subresource_update(

@@ -27,6 +27,7 @@ use kontiki_json::Value;
 
 pub(super) use annotations::{
     app_armor_warnings, apply_app_armor_version_skew, drop_init_container_annotations,
+    validate_annotation_updates,
 };
 pub(super) use defaults::set_defaults;
 pub(super) use disabled_fields::drop_disabled_fields;

@@ -36,6 +36,26 @@ pub(in crate::kinds) fn drop_init_container_annotations(metadata: &mut Value) {
     }
 }
 
+/// Refuses changes of the annotations that decide what a pod and its node may do.
+pub(in crate::kinds) fn validate_annotation_updates(pod: &Value, old: &Value) -> Errors {
+    let (new, old) = (&pod["metadata"]["annotations"], &old["metadata"]["annotations"]);
+    let kept_or_removed = old.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
+    let all_new = new.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
+    let added = all_new.filter(|key| old.get(*key).is_none());
+    let mut errors = Errors::new();
+    for key in kept_or_removed.chain(added).filter(|key| new.get(*key) != old.get(*key)) {
+        let what = match key {
+            MIRROR_POD_KEY => "mirror pod annotation",
+            _ if key.starts_with(APP_ARMOR_CONTAINER_PREFIX) => "AppArmor annotations",
+            _ => continue,
+        };
+        let change = if old.get(key).is_some() { "remove or update" } else { "add" };
+        let at = Path::new("metadata").child("annotations").key(key);
+        errors.forbidden(&at, &format!("may not {change} {what}"));
+    }
+    errors
+}
+
 /// Validates the annotations of a pod or pod template.
 pub(super) fn validate(errors: &mut Errors, annotations: &Field<'_>, spec: &Field<'_>) {
     let mirror = annotations.child(MIRROR_POD_KEY);

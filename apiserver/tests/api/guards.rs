@@ -1,0 +1,103 @@
+//! Requests that would give a client more rights than it has, or would end the server.
+
+use bytes::Bytes;
+use http::{Method, Request};
+use http_body_util::Full;
+use kontiki_json::json;
+
+use crate::support::{CONFIG_MAPS, Cluster, config_map};
+
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+
+#[tokio::test]
+async fn mirror_pod_cannot_become_an_ordinary_one() {
+    const MIRROR: &str = "kubernetes.io/config.mirror";
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let cluster = Cluster::start().await;
+    let (admin, node) = (cluster.admin(), cluster.user("system:node:n1", &["system:nodes"]));
+    let mirror = json!({
+        "metadata": {"name": "m", "annotations": {MIRROR: "x"}},
+        "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "x"}]},
+    });
+    admin.create(PODS, &mirror).await.ok();
+    let app_armor = "container.apparmor.security.beta.kubernetes.io/c";
+    for (annotations, why) in [
+        (json!({MIRROR: null}), "may not remove or update mirror pod annotation"),
+        (json!({MIRROR: "y"}), "may not remove or update mirror pod annotation"),
+        (json!({app_armor: "unconfined"}), "may not add AppArmor annotations"),
+    ] {
+        let patch = json!({"metadata": {"annotations": annotations}});
+        for (caller, path) in [(&node, "m/status"), (&admin, "m")] {
+            let refused = caller.merge(&format!("{PODS}/{path}"), &patch).await.refusal();
+            assert!(refused.starts_with("422") && refused.contains(why), "{refused}");
+        }
+    }
+    let harmless = json!({"metadata": {"annotations": {"a": "b"}}});
+    node.merge(&format!("{PODS}/m/status"), &harmless).await.ok();
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn small_requests_cannot_expand_without_limit() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    admin.create(CONFIG_MAPS, &config_map("a")).await.ok();
+    let mut patch = vec![json!({"op": "add", "path": "/x", "value": {"a": 1}})];
+    for doubling in 0..14 {
+        let path = format!("/x{}", "/a".repeat(1 << doubling));
+        patch.push(json!({"op": "copy", "from": "/x", "path": path}));
+    }
+    let (one, body) = (format!("{CONFIG_MAPS}/a"), serde_json::to_vec(&patch).unwrap());
+    assert_eq!(
+        admin.call(Method::PATCH, &one, "application/json-patch+json", body).await.code,
+        422
+    );
+
+    let yaml = format!("{{a: &a {}, b: [{}]}}", "x".repeat(100_000), ["*a"; 40].join(", "));
+    let refused = admin.call(Method::POST, CONFIG_MAPS, "application/yaml", yaml).await.refusal();
+    assert!(refused.contains("aliases expand to more than 3145728 bytes"), "{refused}");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn impersonation_never_keeps_the_rights_of_the_caller() {
+    let cluster = Cluster::start().await;
+    for (name, code) in [("jürgen".as_bytes(), 403), (&b"j\xfcrgen"[..], 400)] {
+        let request = Request::get("/api/v1/nodes").header("impersonate-user", name);
+        let response = cluster.admin().send(request.body(Full::new(Bytes::new())).unwrap()).await;
+        assert_eq!(response.status(), code);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn labelling_a_role_needs_its_rights() {
+    let cluster = Cluster::start().await;
+    let (admin, eve) = (cluster.admin(), cluster.user("eve", &[]));
+    for (name, verb, group, resource) in [
+        ("reader", "list", "", "secrets"),
+        ("patcher", "patch", "rbac.authorization.k8s.io", "clusterroles"),
+    ] {
+        let rule = json!({"verbs": [verb], "apiGroups": [group], "resources": [resource]});
+        let role = json!({"metadata": {"name": name}, "rules": [rule]});
+        admin.create(&format!("{RBAC}/clusterroles"), &role).await.ok();
+    }
+    let binding = json!({
+        "metadata": {"name": "eve"},
+        "roleRef": {"kind": "ClusterRole", "name": "patcher"},
+        "subjects": [{"kind": "User", "name": "eve"}],
+    });
+    admin.create(&format!("{RBAC}/clusterrolebindings"), &binding).await.ok();
+    let reader = format!("{RBAC}/clusterroles/reader");
+    let finalizer = json!({"metadata": {"finalizers": ["a.b/c"]}});
+    let allowed = async {
+        while !eve.merge(&reader, &finalizer).await.code.is_success() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(20), allowed).await.unwrap();
+    let labels = json!({"rbac.authorization.k8s.io/aggregate-to-view": "true"});
+    let refused = eve.merge(&reader, &json!({"metadata": {"labels": labels}})).await.refusal();
+    assert!(refused.contains("RBAC permissions not currently held"), "{refused}");
+    cluster.stop().await;
+}
