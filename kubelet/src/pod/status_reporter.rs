@@ -27,23 +27,30 @@ enum WriteResult {
     Deletion(Result<u64, Error>),
 }
 
+/// What a write of the status asks for.
+#[derive(Default)]
+struct Sent {
+    status: Value,
+    /// The part of it that the patch has.
+    changes: Value,
+}
+
 /// Reports the status of one pod.
 pub struct StatusReporter {
     /// The status to report.
     desired: Option<PodStatus>,
     /// The status that the API server has, as far as known.
     api_status: PodStatus,
-    /// The status that was last written, and what the API server stored when it was written again.
-    /// The API server may store less, which must not cause more writes. As text, they take a tenth of
-    /// the memory.
-    last_accepted: Option<(Box<str>, Option<Box<str>>)>,
+    /// The status that was last written and what the API server made of it, if it stored less. That
+    /// must not cause more writes. As text, they take a tenth of the memory.
+    stored_less: Option<(Box<str>, Box<str>)>,
     /// Older versions of the pod are ignored.
     revision: u64,
     /// The version that the watch delivered last.
     watched: u64,
     /// The same when the last write began.
     watched_before_write: u64,
-    in_flight: Option<(BoxFuture<'static, WriteResult>, Value)>,
+    in_flight: Option<(BoxFuture<'static, WriteResult>, Sent)>,
     retry_at: Option<Instant>,
     backoff: Backoff,
     deleted: bool,
@@ -58,7 +65,7 @@ impl StatusReporter {
         StatusReporter {
             desired: None,
             api_status: pod.status.clone().unwrap_or_default(),
-            last_accepted: None,
+            stored_less: None,
             revision: 0,
             watched: revision(pod),
             watched_before_write: revision(pod),
@@ -108,12 +115,9 @@ impl StatusReporter {
         } else {
             pod.uid().to_owned()
         };
-        let Some(patch) = self.difference(&uid) else { return };
-        let (wanted, key, client) = (
-            value(self.desired.as_ref().unwrap_or(&self.api_status)),
-            ObjectKey::of(pod),
-            context.client.clone(),
-        );
+        let Some(sent) = self.next_write() else { return };
+        let patch = json!({ "metadata": { "uid": uid }, "status": sent.changes });
+        let (key, client) = (ObjectKey::of(pod), context.client.clone());
         let write = async move {
             let started = Instant::now();
             let answer = client.patch_status::<Pod>(&key, Patch::Strategic(patch)).await;
@@ -121,21 +125,20 @@ impl StatusReporter {
             WriteResult::Status(Box::new(answer))
         };
         self.watched_before_write = self.watched;
-        self.in_flight = Some((Box::pin(write), wanted));
+        self.in_flight = Some((Box::pin(write), sent));
     }
 
-    /// The patch to send, if the status has changed.
-    fn difference(&self, uid: &str) -> Option<Value> {
+    /// What to send, if the status has changed.
+    fn next_write(&self) -> Option<Sent> {
         let desired = value(self.desired.as_ref()?);
         let known = value(&self.api_status);
-        if let Some((written, Some(stored))) = &self.last_accepted
+        if let Some((written, stored)) = &self.stored_less
             && *written == text(&desired)
             && *stored == text(&known)
         {
             return None;
         }
-        let status = patch::difference(&known, &desired)?;
-        Some(json!({ "metadata": { "uid": uid }, "status": status }))
+        Some(Sent { changes: patch::difference(&known, &desired)?, status: desired })
     }
 
     /// Deletes the object, unless it is `removed` already. Returns whether it is deleted.
@@ -155,7 +158,7 @@ impl StatusReporter {
         };
         let write =
             async move { WriteResult::Deletion(client.delete::<Pod>(&key, &options).await) };
-        self.in_flight = Some((Box::pin(write), Value::Null));
+        self.in_flight = Some((Box::pin(write), Sent::default()));
         false
     }
 
@@ -163,8 +166,8 @@ impl StatusReporter {
     pub async fn wait(&mut self) {
         if let Some((write, _)) = &mut self.in_flight {
             let wrote = write.await;
-            let wanted = self.in_flight.take().map(|(_, wanted)| wanted).unwrap_or_default();
-            self.handle_write_result(wrote, &wanted);
+            let sent = self.in_flight.take().map(|(_, sent)| sent).unwrap_or_default();
+            self.handle_write_result(wrote, &sent);
         } else if let Some(time) = self.retry_at {
             sleep_until(time).await;
             self.retry_at = None;
@@ -173,18 +176,18 @@ impl StatusReporter {
         }
     }
 
-    fn handle_write_result(&mut self, wrote: WriteResult, wanted: &Value) {
+    fn handle_write_result(&mut self, wrote: WriteResult, sent: &Sent) {
         let error = match wrote {
             WriteResult::Status(answer) => match *answer {
                 Ok(written) => {
                     self.revision = written.revision.max(revision(&written.object));
                     let status = written.object.status.unwrap_or_default();
-                    // The first patch may have been made for another status than the API server had.
-                    let wanted = text(wanted);
-                    let is_repeated =
-                        self.last_accepted.take().is_some_and(|(last, _)| last == wanted);
-                    let stored = is_repeated.then(|| text(&value(&status)));
-                    self.last_accepted = Some((wanted, stored));
+                    // A difference that the patch did not name is another client's write, such as the
+                    // node controller's `Ready=False`. It has to be corrected.
+                    let stored = value(&status);
+                    self.stored_less = patch::difference(&stored, &sent.status)
+                        .filter(|rest| patch::includes(&sent.changes, rest))
+                        .map(|_| (text(&sent.status), text(&stored)));
                     // The watch may deliver a later write of another client before this response.
                     if self.watched <= self.revision.max(self.watched_before_write) {
                         self.api_status = status;
@@ -240,52 +243,4 @@ fn value(status: &PodStatus) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn pod(revision: u64, phase: &str) -> Pod {
-        let status = PodStatus { phase: Some(phase.to_owned()), ..PodStatus::default() };
-        let mut pod = Pod { status: Some(status), ..Pod::default() };
-        pod.metadata.resource_version = Some(revision.to_string());
-        pod
-    }
-
-    /// Whether another write follows the response with this revision and phase.
-    fn writes_again(reporter: &mut StatusReporter, revision: u64, stored: &str) -> bool {
-        let written = Box::new(Ok(Written { object: pod(revision, stored), revision }));
-        reporter.handle_write_result(WriteResult::Status(written), &value(reporter.reported()));
-        reporter.difference("uid").is_some()
-    }
-
-    #[test]
-    fn late_response_does_not_hide_a_later_write() {
-        for (watched, writes) in [(6, false), (8, true)] {
-            let mut reporter = StatusReporter::new(&pod(5, "Pending"));
-            reporter.desired = pod(0, "Running").status;
-            reporter.update_api_status(&pod(watched, "Pending"));
-            assert_eq!(writes_again(&mut reporter, 7, "Running"), writes, "{watched}");
-        }
-    }
-
-    #[test]
-    fn response_of_a_restored_server_counts_although_it_is_older() {
-        let mut reporter = StatusReporter::new(&pod(9, "Pending"));
-        reporter.desired = pod(0, "Running").status;
-        assert!(!writes_again(&mut reporter, 7, "Running"));
-    }
-
-    #[test]
-    fn status_is_written_again_after_a_restore() {
-        let mut reporter = StatusReporter::new(&pod(5, "Pending"));
-        reporter.desired = pod(0, "Succeeded").status;
-        assert!(writes_again(&mut reporter, 6, "Pending"), "the patch had a wrong base");
-        assert!(!writes_again(&mut reporter, 7, "Pending"), "the API server stores less");
-        assert!(!writes_again(&mut reporter, 8, "Succeeded"));
-        for (revision, phase, writes) in
-            [(7, "Pending", false), (8, "Succeeded", false), (5, "Pending", true)]
-        {
-            reporter.update_api_status(&pod(revision, phase));
-            assert_eq!(reporter.difference("uid").is_some(), writes, "{revision}");
-        }
-    }
-}
+mod tests;

@@ -42,6 +42,19 @@ pub(super) fn difference(known: &Value, desired: &Value) -> Option<Value> {
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
+/// Whether a patch makes every change that `part` makes.
+pub(super) fn includes(patch: &Value, part: &Value) -> bool {
+    part.as_object().into_iter().flatten().all(|(field, change)| {
+        match (field.as_str(), patch.get(field).and_then(Value::as_array), change.as_array()) {
+            ("conditions" | "podIPs" | "hostIPs", Some(all), Some(some)) => {
+                let names = |one: &Value| (one["type"].clone(), one["ip"].clone());
+                some.iter().all(|one| all.iter().any(|other| names(other) == names(one)))
+            }
+            _ => patch.get(field).is_some(),
+        }
+    })
+}
+
 /// Conditions merge by type: only changed ones are sent, and those that are gone are deleted.
 fn changed_conditions(old: &Value, wanted: &Value) -> Value {
     let old = old.as_array().cloned().unwrap_or_default();
