@@ -187,6 +187,9 @@ impl Service {
         });
         // The rules of an earlier process stay in use until all objects are synced.
         if shutdown.run_until_cancelled(self.watch_with_dns(dns, tasks)).await.is_some() {
+            // Before policies are first written: they would shut pods off from the other nodes'
+            // DNS servers, for good if this process ends before the next write.
+            choose_fallback(&self.options, &self.observed, &self.policies);
             self.start_pod_network(tasks);
             self.start_policies(tasks);
             shutdown.run_until_cancelled(self.sync_loop(tasks)).await;
@@ -356,6 +359,26 @@ impl Service {
     }
 }
 
+/// Chooses the nodes that answer DNS queries while this process does not run, and has policies take
+/// them for the cluster's DNS server.
+fn choose_fallback(
+    options: &Options,
+    observed: &Observed,
+    policies: &policy::Observed,
+) -> Option<Fallback> {
+    let Options { dns_addresses, cluster_cidrs, node_name, .. } = options;
+    if dns_addresses.is_empty() {
+        return None;
+    }
+    let fallback = {
+        let state = observed.read();
+        let nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
+        Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name)
+    };
+    policies.set_dns([&dns_addresses[..], &fallback.others].concat());
+    Some(fallback)
+}
+
 /// The state that was written to the kernel.
 struct KernelState<'a> {
     options: &'a Options,
@@ -520,19 +543,10 @@ impl KernelState<'_> {
         }
     }
 
-    /// Chooses the nodes that answer DNS queries while this process does not run.
     async fn sync_fallback(&mut self, observed: &Observed) {
-        let Options { dns_addresses, cluster_cidrs, node_name, .. } = self.options;
-        if dns_addresses.is_empty() {
-            return;
+        if let Some(fallback) = choose_fallback(self.options, observed, self.policies) {
+            self.fallback.write(fallback).await;
         }
-        let fallback = {
-            let state = observed.read();
-            let nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
-            Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name)
-        };
-        self.policies.set_dns([&dns_addresses[..], &fallback.others].concat());
-        self.fallback.write(fallback).await;
     }
 
     /// Restores settings that other programs may have changed, and retries failed changes.
