@@ -83,8 +83,7 @@ pub fn run(product: PathBuf) -> Result<Moves> {
     let hosts = SERVERS.into_iter().chain(WORKERS).map(str::to_owned).collect();
     let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
     let cluster = Cluster::new(lab, product, &SERVERS, &WORKERS)?;
-    let network = cluster.lab().lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(move_addresses(&cluster))))?
+    cluster.run(move_addresses)
 }
 
 async fn move_addresses(cluster: &Cluster) -> Result<Moves> {
@@ -149,8 +148,11 @@ async fn start(cluster: &Cluster) -> Result<()> {
     for name in WORKERS {
         let group = cluster.lab().host(name)?.pods_cgroup();
         let words = ["agent".to_owned(), join.clone(), format!("--token={agent_token}")];
-        let more =
-            [format!("--cgroup-root={group}")].into_iter().chain(SHARED_DISK.map(str::to_owned));
+        // The servers' grace period needs heartbeats this often.
+        let beats = "--node-status-update-frequency=500ms".to_owned();
+        let more = [format!("--cgroup-root={group}"), beats]
+            .into_iter()
+            .chain(SHARED_DISK.map(str::to_owned));
         cluster.start(name, &words.into_iter().chain(more).collect::<Vec<_>>())?;
     }
     let deadline = Instant::now() + STEP_MAX;

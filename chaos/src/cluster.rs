@@ -17,7 +17,7 @@ use kontiki_client::{Client, ConnectOptions, ServerList};
 
 use crate::{
     balancer::Balancer,
-    lab::{Daemon, Lab, Network},
+    lab::{Daemon, Host, Lab, Network},
 };
 
 /// Port of the API on every server, and of the balancer in front of them.
@@ -105,6 +105,21 @@ impl Cluster {
         self.daemons.lock().expect("no panics").get(host).cloned()
     }
 
+    /// Runs a scenario in the outside world. A failure gets the ends of the hosts' logs, which go
+    /// with the lab.
+    pub fn run<T: Send>(
+        &self,
+        scenario: impl AsyncFnOnce(&Cluster) -> anyhow::Result<T> + Send,
+    ) -> anyhow::Result<T> {
+        let network = self.lab.lan().network()?;
+        let outcome = network.run(|| Ok(network.runtime(2)?.block_on(scenario(self))))?;
+        outcome.with_context(|| {
+            let hosts = self.lab.hosts().iter();
+            let ends = hosts.map(|host| format!("{}:\n{}\n", host.name(), end_of_log(host)));
+            format!("the scenario has failed; the logs end with\n{}", ends.collect::<String>())
+        })
+    }
+
     /// Stops every service; returns those that failed.
     pub async fn stop(&self, grace: Duration) -> Vec<String> {
         let daemons = std::mem::take(&mut *self.daemons.lock().expect("no panics"));
@@ -121,10 +136,7 @@ impl Cluster {
         for (name, daemon) in daemons {
             let host = self.lab.host(&name)?;
             if let (true, Some(status)) = (host.is_on(), daemon.exit_status()) {
-                let log = fs::read_to_string(host.disk().join("kontiki.log")).unwrap_or_default();
-                let lines: Vec<&str> = log.lines().collect();
-                let last = lines[lines.len().saturating_sub(5)..].join("\n");
-                bail!("kontiki on {name} ended with {status}:\n{last}");
+                bail!("kontiki on {name} ended with {status}:\n{}", end_of_log(host));
             }
         }
         Ok(())
@@ -219,6 +231,12 @@ impl Cluster {
         command.env_remove("KUBECONFIG").env("HOME", DATA_DIR);
         command
     }
+}
+
+fn end_of_log(host: &Host) -> String {
+    let log = fs::read_to_string(host.disk().join("kontiki.log")).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
 /// A server's kubeconfig with the balancer as its only server: the others' addresses, which

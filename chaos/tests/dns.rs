@@ -71,8 +71,7 @@ fn pods_resolve_names_while_their_agent_is_gone() -> Result<()> {
     let hosts = [SERVER].into_iter().chain(WORKERS).map(str::to_owned).collect();
     let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
     let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
-    let network = cluster.lab().lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(run(&cluster))))?
+    cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {

@@ -39,8 +39,7 @@ fn pods_reach_each_other_on_any_segment() -> Result<()> {
     lab.move_to_other_segment(WORKERS[2])?;
     lab.power_on(WORKERS[2])?;
     let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
-    let network = cluster.lab().lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(run(&cluster))))?
+    cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {

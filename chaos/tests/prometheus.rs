@@ -35,8 +35,7 @@ fn prometheus_gets_every_series_once() -> Result<()> {
     let hosts = SERVERS.into_iter().chain([WORKER]).map(str::to_owned).collect();
     let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
     let cluster = Cluster::new(lab, product()?, &SERVERS, &[WORKER])?;
-    let network = cluster.lab().lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(run(&cluster))))?
+    cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {

@@ -35,8 +35,7 @@ fn agents_follow_rotations_and_their_pods_go_on() -> Result<()> {
     let hosts = HOSTS.map(str::to_owned).to_vec();
     let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
     let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
-    let network = cluster.lab().lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(run(&cluster))))?
+    cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {

@@ -93,8 +93,7 @@ fn volume_moves_when_its_node_is_out_of_service() -> Result<()> {
     let lab = Lab::start(&Options { hosts, folder, keep_disks: false })?;
     let _devices = Devices(lab.folder().join("volumes"));
     let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
-    let network = cluster.lab().lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(run(&cluster))))?
+    cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {
