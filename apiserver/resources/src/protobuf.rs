@@ -10,21 +10,24 @@
 
 pub mod encode;
 pub mod message;
+mod table;
+mod unions;
 
-use std::{collections::HashMap, sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::{duration, meta};
 use kontiki_json::{Map, Value};
 
+use self::table::{Field, MESSAGES, Shape, Type};
+
 /// The media type.
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 const MAGIC: &[u8] = b"k8s\0";
-const TABLE: &str = include_str!("protobuf/fields.tsv");
-/// Maximum nesting; real objects have about a dozen levels.
-const DEPTH_MAX: usize = 64;
+/// Maximum nesting, as for JSON. Only schemas of custom resources come near it.
+const DEPTH_MAX: usize = 128;
 
 /// Why a body cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,74 +48,6 @@ pub enum Error {
         /// As the body says.
         kind: String,
     },
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Type {
-    Text,
-    Bool,
-    Integer,
-    Double,
-    Bytes,
-    Time,
-    MicroTime,
-    Duration,
-    Quantity,
-    IntOrString,
-    Raw,
-    Message(&'static str),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shape {
-    One,
-    Pointer,
-    List,
-    Map,
-}
-
-struct Field {
-    number: u64,
-    /// The JSON name. `>` embeds the message's fields in the parent, `*` is the parent's whole
-    /// value.
-    name: &'static str,
-    shape: Shape,
-    of: Type,
-}
-
-static MESSAGES: LazyLock<HashMap<&'static str, Vec<Field>>> = LazyLock::new(|| {
-    let mut messages: HashMap<&'static str, Vec<Field>> = HashMap::new();
-    for line in TABLE.lines().skip(1) {
-        let columns: Vec<&'static str> = line.split('\t').collect();
-        let [message, number, name, of] = columns[..] else { continue };
-        let (shape, of) = match (of.strip_prefix('?'), of.split_once(':')) {
-            (Some(of), _) => (Shape::Pointer, of),
-            (_, Some(("list", of))) => (Shape::List, of),
-            (_, Some(("map", of))) => (Shape::Map, of),
-            _ => (Shape::One, of),
-        };
-        let number = number.parse().expect("the table holds numbers");
-        let field = Field { number, name, shape, of: parse_type(of) };
-        messages.entry(message).or_default().push(field);
-    }
-    messages
-});
-
-fn parse_type(text: &'static str) -> Type {
-    match text {
-        "string" => Type::Text,
-        "bool" => Type::Bool,
-        "int32" | "int64" | "uint32" | "uint64" => Type::Integer,
-        "double" => Type::Double,
-        "bytes" => Type::Bytes,
-        "time" => Type::Time,
-        "microTime" => Type::MicroTime,
-        "duration" => Type::Duration,
-        "quantity" => Type::Quantity,
-        "intOrString" => Type::IntOrString,
-        "raw" => Type::Raw,
-        message => Type::Message(message),
-    }
 }
 
 /// Decodes an object.
@@ -286,7 +221,7 @@ fn decode_value(field: &Field, wire: WireValue<'_>, depth: usize) -> Result<Opti
         (Type::Integer, WireValue::Number(number)) => {
             (number != 0 || keeps_zero).then(|| number.cast_signed().into())
         }
-        (Type::Double, WireValue::Number(number)) => Some(f64::from_bits(number).into()),
+        (Type::Double, WireValue::Number(number)) => Some(double(f64::from_bits(number))),
         (Type::Text, WireValue::Bytes(bytes)) => {
             (!bytes.is_empty() || keeps_zero).then(|| string(bytes)).transpose()?.map(Value::from)
         }
@@ -303,13 +238,25 @@ fn decode_value(field: &Field, wire: WireValue<'_>, depth: usize) -> Result<Opti
         }
         (Type::Quantity, WireValue::Bytes(bytes)) => string_field(bytes, 1)?.map(Value::from),
         (Type::IntOrString, WireValue::Bytes(bytes)) => Some(decode_int_or_string(bytes)?),
-        (Type::Raw, WireValue::Bytes(bytes)) => decode_raw(bytes)?,
+        // In a list, such as a schema's `enum`, no bytes stand for null.
+        (Type::Raw, WireValue::Bytes(bytes)) => {
+            decode_raw(bytes)?.or((field.shape == Shape::List).then_some(Value::Null))
+        }
+        (Type::Empty, WireValue::Bytes(_)) => Some(Value::Object(Map::new())),
+        (Type::Union(name), WireValue::Bytes(bytes)) => {
+            unions::chosen(name, decode_message(name, bytes, depth + 1)?)
+        }
         (Type::Message(name), WireValue::Bytes(bytes)) => {
             Some(decode_message(name, bytes, depth + 1)?)
         }
         _ => return Err(Error::Malformed),
     };
     Ok(value)
+}
+
+/// Go writes a whole number without a fraction.
+fn double(number: f64) -> Value {
+    number.to_string().parse::<i64>().map_or_else(|_| number.into(), Value::from)
 }
 
 fn decode_time(bytes: &[u8]) -> Result<Option<Timestamp>, Error> {
@@ -377,75 +324,4 @@ fn decode_raw(bytes: &[u8]) -> Result<Option<Value>, Error> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use kontiki_json::json;
-
-    fn field(number: u64, data: &[u8]) -> Vec<u8> {
-        let mut out = message::Message::default();
-        out.bytes(number, data);
-        out.0
-    }
-
-    fn number(number: u64, value: u64) -> Vec<u8> {
-        let mut out = message::Message::default();
-        out.number(number, value);
-        out.0
-    }
-
-    fn body(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
-        let meta = [field(1, api_version.as_bytes()), field(2, kind.as_bytes())].concat();
-        [MAGIC, &field(1, &meta), &field(2, raw)].concat()
-    }
-
-    #[test]
-    fn deployment_decodes_to_its_json() {
-        let label = [field(1, b"app"), field(2, b"web")].concat();
-        let metadata = [field(1, b"web"), field(8, b""), field(11, &label)].concat();
-        let surge = [number(1, 1), number(2, 0), field(3, b"25%")].concat();
-        let strategy = field(2, &field(2, &surge));
-        let spec = [number(1, 0), number(5, 0), field(4, &strategy)].concat();
-        let deployment = [field(1, &metadata), field(2, &spec)].concat();
-        assert_eq!(
-            to_json(&body("apps/v1", "Deployment", &deployment)).unwrap(),
-            json!({
-                "kind": "Deployment",
-                "apiVersion": "apps/v1",
-                "metadata": {"name": "web", "labels": {"app": "web"}},
-                "spec": {"replicas": 0, "strategy": {"rollingUpdate": {"maxSurge": "25%"}}},
-            })
-        );
-    }
-
-    #[test]
-    fn embedded_structs_are_flattened() {
-        let selector = [field(1, &field(1, b"cfg")), field(2, b"key")].concat();
-        let source = field(3, &selector);
-        let env = [field(1, b"A"), field(3, &source)].concat();
-        let pod = field(2, &field(2, &field(7, &env)));
-        assert_eq!(
-            to_json(&body("v1", "Pod", &pod)).unwrap()["spec"]["containers"][0]["env"][0],
-            json!({"name": "A", "valueFrom": {"configMapKeyRef": {"name": "cfg", "key": "key"}}})
-        );
-    }
-
-    #[test]
-    fn malformed_bodies_are_rejected() {
-        assert_eq!(to_json(b"{}"), Err(Error::Prefix));
-        assert_eq!(to_json(b"k8s\0\xff"), Err(Error::Malformed));
-        assert!(matches!(to_json(&body("v1", "Nix", b"")), Err(Error::UnknownKind { .. })));
-    }
-
-    #[test]
-    fn every_referenced_message_has_fields() {
-        for (message, fields) in MESSAGES.iter() {
-            for field in fields {
-                if let Type::Message(inner) = field.of {
-                    // Messages without fields are not in the table.
-                    let empty = inner.ends_with("FieldsV1");
-                    assert!(empty || MESSAGES.contains_key(inner), "{message} -> {inner}");
-                }
-            }
-        }
-    }
-}
+mod tests;

@@ -210,7 +210,7 @@ async fn protobuf_is_sent_only_if_json_is_not_accepted() {
     assert_eq!(partial["kind"], "PartialObjectMetadata");
     assert_eq!((&partial["metadata"]["name"], partial.get("data")), (&json!("one"), None));
     let crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    assert_eq!(raw(&admin, crds, &only).await.0, 406);
+    assert_eq!(raw(&admin, crds, &only).await.1, PROTOBUF);
 
     let watch = format!("{CONFIG_MAPS}?watch=1&timeoutSeconds=1&resourceVersion={}", version - 1);
     let stream = [("accept", "application/vnd.kubernetes.protobuf;stream=watch")];

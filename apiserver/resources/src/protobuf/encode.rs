@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use kontiki_api::duration;
 use kontiki_json::{Map, Value};
 
-use super::{Error, Field, MAGIC, MESSAGES, Shape, Type, message::Message, message_name};
+use super::{Error, Field, MAGIC, MESSAGES, Shape, Type, message::Message, message_name, unions};
 
 /// Whether the table has a message for this kind.
 pub fn is_known_kind(api_version: &str, kind: &str) -> bool {
@@ -150,6 +150,10 @@ fn encode_value(out: &mut Message, number: u64, of: Type, value: &Value) -> Resu
         (Type::Message(inner), Value::Object(_) | Value::Array(_)) => {
             out.message(number, &encode_message(inner, value)?);
         }
+        (Type::Union(inner), value) => {
+            out.message(number, &encode_message(inner, &unions::fields(inner, value))?);
+        }
+        (Type::Empty, Value::Object(_)) => out.bytes(number, &[]),
         (Type::Bool, Value::Bool(flag)) => out.number(number, u64::from(*flag)),
         (Type::Integer, Value::Number(value)) => {
             let integer = value.as_i64().map(i64::cast_unsigned).or_else(|| value.as_u64());
