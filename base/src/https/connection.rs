@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use http::{Request, StatusCode, header};
+use bytes::Bytes;
+use http::{Method, Request, StatusCode, header};
+use http_body_util::{Either, Empty};
 use hyper::{
     body::Incoming,
     server::conn::{http1, http2},
@@ -54,9 +56,15 @@ impl<S: Serve> Handler for Connections<S> {
         let (serve, connection) = (self.serve.clone(), self.serve.connected(peer));
         if stream.speaks_http2() {
             let service = service_fn(move |request: Request<Incoming>| {
+                // hyper leaves the body out only over HTTP/1.1.
+                let is_head = request.method() == Method::HEAD;
+                let sent = move |body| match is_head {
+                    true => Either::Right(Empty::<Bytes>::new()),
+                    false => Either::Left(body),
+                };
                 let request = request.map(RequestBody::new);
                 let answer = serve.clone().handle(connection.clone(), request);
-                async move { Ok::<_, Infallible>(answer.await) }
+                async move { Ok::<_, Infallible>(answer.await.map(sent)) }
             });
             let serve = |stream| self.http2().serve_connection(TokioIo::new(stream), service);
             let served = Flushing::new(stream, serve);

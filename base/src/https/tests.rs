@@ -296,3 +296,13 @@ async fn large_responses_of_one_connection_are_whole_despite_a_shutdown() {
     let ((), texts) = tokio::join!(port.tasks.stop(), texts);
     assert!(texts == [(); 3].map(|()| numbers()));
 }
+
+#[tokio::test]
+async fn head_over_http2_has_no_body() {
+    let port = serve(|_| {}).await;
+    let request = Request::head("https://server/").body(Full::default()).unwrap();
+    let response = port.http2(None).await.send_request(request).await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "");
+    port.tasks.stop().await;
+}
