@@ -166,6 +166,8 @@ fn report(cache: &ClusterCache, ingress: &Ingress, context: Context<'_>, plan: &
     }
     missing.dedup();
     plan.notes.extend(invalid);
+    let unsupported = annotations::unsupported(ingress);
+    plan.notes.extend(unsupported.map(|one| warn("UnsupportedAnnotation", one.to_string())));
     let created =
         ingress.metadata.creation_timestamp.as_ref().map_or(Timestamp::MIN, |time| time.0);
     let age = Duration::try_from(context.now.duration_since(created)).unwrap_or_default();
@@ -235,6 +237,16 @@ mod tests {
         check(
             &format!("{ingress}\n{chosen}"),
             &expect!["status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.4}]}}}"],
+        );
+    }
+
+    #[test]
+    fn event_tells_why_an_ingress_is_closed() {
+        check(
+            r#"Ingress shop {"metadata": {"annotations": {"nginx.ingress.kubernetes.io/auth-type": "basic"}}, "spec": {"ingressClassName": "kontiki"}}"#,
+            &expect![[r#"
+            status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}
+            UnsupportedAnnotation: annotation nginx.ingress.kubernetes.io/auth-type is not supported and may restrict access, so all requests get 503; remove it, or use another controller"#]],
         );
     }
 

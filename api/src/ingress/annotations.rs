@@ -3,12 +3,28 @@
 //! Names and values are those of ingress-nginx behind another prefix. That of ingress-nginx is read as
 //! well, so that its manifests go on working.
 
+mod unsupported;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use k8s_openapi::api::networking::v1::Ingress;
 
+pub use self::unsupported::{Unsupported, unsupported};
+
 /// The prefix, then the one of ingress-nginx. The first one found counts.
 const PREFIXES: [&str; 2] = ["kontiki.dev/", "nginx.ingress.kubernetes.io/"];
+
+/// The names that [`read`] knows.
+const SUPPORTED: [&str; 5] = [
+    "backend-protocol",
+    "proxy-body-size",
+    "proxy-connect-timeout",
+    "proxy-read-timeout",
+    "ssl-redirect",
+];
+
+/// Longer time limits are cut to this.
+const YEAR_SECONDS: u64 = 365 * 86_400;
 
 /// What the annotations set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +39,8 @@ pub struct Settings {
     pub connect_timeout: Duration,
     /// `proxy-read-timeout`: how long a pod may send nothing.
     pub read_timeout: Duration,
+    /// Whether requests are refused, because a restriction of access is [`Unsupported`].
+    pub is_closed: bool,
 }
 
 impl Default for Settings {
@@ -33,6 +51,7 @@ impl Default for Settings {
             body_max: None,
             connect_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(60),
+            is_closed: false,
         }
     }
 }
@@ -52,7 +71,8 @@ pub enum Protocol {
 pub fn read(ingress: &Ingress) -> (Settings, Vec<String>) {
     let none = BTreeMap::new();
     let annotations = ingress.metadata.annotations.as_ref().unwrap_or(&none);
-    let mut settings = Settings::default();
+    let is_closed = unsupported(ingress).any(|annotation| annotation.closes);
+    let mut settings = Settings { is_closed, ..Settings::default() };
     let mut problems = Vec::new();
     let mut read = |name: &str, parse: &mut dyn FnMut(&str) -> bool, expected: &str| {
         let keys = PREFIXES.iter().map(|prefix| format!("{prefix}{name}"));
@@ -65,7 +85,7 @@ pub fn read(ingress: &Ingress) -> (Settings, Vec<String>) {
     };
     read(
         "ssl-redirect",
-        &mut |text| set(&mut settings.ssl_redirect, text.parse().ok()),
+        &mut |text| set(&mut settings.ssl_redirect, boolean(text)),
         "true or false",
     );
     read(
@@ -95,8 +115,17 @@ fn set<T>(field: &mut T, value: Option<T>) -> bool {
     valid
 }
 
-fn protocol(text: &str) -> Option<Protocol> {
+/// The spellings of Go.
+fn boolean(text: &str) -> Option<bool> {
     match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
+    }
+}
+
+fn protocol(text: &str) -> Option<Protocol> {
+    match text.to_ascii_uppercase().as_str() {
         "HTTP" => Some(Protocol::Http1),
         "GRPC" => Some(Protocol::H2c),
         "HTTPS" => Some(Protocol::Https),
@@ -115,7 +144,7 @@ pub fn app_protocol(name: Option<&str>) -> Protocol {
 
 fn seconds(text: &str) -> Option<Duration> {
     let number: u64 = text.strip_suffix('s').unwrap_or(text).parse().ok()?;
-    (1..=86_400).contains(&number).then(|| Duration::from_secs(number))
+    (number > 0).then(|| Duration::from_secs(number.min(YEAR_SECONDS)))
 }
 
 /// Bytes with the suffixes of nginx; 0 is no limit.
@@ -145,11 +174,11 @@ mod tests {
     #[test]
     fn annotations_of_ingress_nginx_are_read_as_well() {
         let (settings, problems) = of(&[
-            ("nginx.ingress.kubernetes.io/ssl-redirect", "false"),
+            ("nginx.ingress.kubernetes.io/ssl-redirect", "False"),
             ("nginx.ingress.kubernetes.io/proxy-body-size", "8m"),
             ("nginx.ingress.kubernetes.io/proxy-read-timeout", "3600"),
             ("kontiki.dev/proxy-read-timeout", "120"),
-            ("kontiki.dev/backend-protocol", "GRPC"),
+            ("kontiki.dev/backend-protocol", "grpc"),
         ]);
         assert_eq!(problems, [""; 0]);
         let expected = Settings {

@@ -19,7 +19,7 @@ use crate::{
     failure::Failure,
     forwarded::{Client, Connection},
     live::Live,
-    refusal::{NO_HOST, NO_POD, NO_ROUTE, NO_TUNNEL, Refusal},
+    refusal::{CLOSED, NO_HOST, NO_POD, NO_ROUTE, NO_TUNNEL, Refusal},
     request::{PodRequest, host_of, without_port},
     routes::Routes,
     upgrade,
@@ -68,6 +68,9 @@ impl Proxy {
         record.entry = self.log.as_ref().map(|log| Entry::new(log, head, host, &client.address));
         record.live = self.routes.load().find(without_port(host), head.uri.path()).cloned();
         let Live { target, backend, .. } = record.live.as_deref().ok_or(NO_ROUTE)?;
+        if target.settings.is_closed {
+            return Err(CLOSED);
+        }
         if target.redirect
             && !client.https
             && let Some(port) = self.https_port

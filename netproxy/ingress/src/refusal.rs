@@ -16,6 +16,10 @@ pub(crate) const NO_ROUTE: Refusal =
     Refusal(StatusCode::NOT_FOUND, "no Ingress has this host and path");
 pub(crate) const NO_POD: Refusal =
     Refusal(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready pod");
+pub(crate) const CLOSED: Refusal = Refusal(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "the Ingress restricts access in a way that is not supported; see its Events",
+);
 
 impl Refusal {
     /// The response that says so.

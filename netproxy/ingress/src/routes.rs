@@ -5,6 +5,8 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
+use percent_encoding::percent_decode_str;
+
 /// The hosts that a rule is for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Host {
@@ -51,6 +53,13 @@ impl Path {
     /// A prefix. A slash at its end does not matter.
     pub fn prefix(text: &str) -> Path {
         Path::Prefix(text.trim_end_matches('/').to_owned())
+    }
+
+    fn normal(self) -> Path {
+        match self {
+            Path::Exact(path) => Path::Exact(normal_path(&path).into_owned()),
+            Path::Prefix(path) => Path::prefix(&normal_path(&path)),
+        }
     }
 
     fn matches(&self, path: &str) -> bool {
@@ -107,7 +116,7 @@ impl<T> Default for Routes<T> {
 impl<T> Routes<T> {
     /// Adds a rule. An earlier one for the same host and path is kept; then this returns false.
     pub fn add(&mut self, host: &Host, path: Path, target: T) -> bool {
-        let rules = &mut self.rules_of(host).rules;
+        let (rules, path) = (&mut self.rules_of(host).rules, path.normal());
         if rules.iter().any(|(known, _)| *known == path) {
             return false;
         }
@@ -132,7 +141,7 @@ impl<T> Routes<T> {
     /// The target of a request: rules of the host itself come first, then those for wildcards, then
     /// those for all hosts. Defaults follow in the same order.
     pub fn find(&self, host: &str, path: &str) -> Option<&T> {
-        let (host, path) = (normalize(host), &*without_dot_segments(path));
+        let (host, path) = (normalize(host), &*normal_path(path));
         let wildcard = host.split_once('.').and_then(|(_, parent)| self.wildcards.get(parent));
         let levels = [self.exact.get(&*host), wildcard, Some(&self.any)];
         let mut of_rules = levels.iter().flatten().filter_map(|rules| rules.find(path));
@@ -175,17 +184,14 @@ fn normalize(host: &str) -> Cow<'_, str> {
     }
 }
 
-/// The path that a pod would serve: `/public/../admin` is not below `/public`, however its dots and
-/// slashes are written. Paths without `..` stay as they are.
-fn without_dot_segments(path: &str) -> Cow<'_, str> {
-    if !path.contains('%') && !path.contains("..") {
+/// The path that a pod would serve, as nginx matches it: decoded, without `.`, `..` and empty segments.
+/// Otherwise `//admin` and `/%61dmin` would miss a rule that guards `/admin`.
+fn normal_path(path: &str) -> Cow<'_, str> {
+    let is_odd = path.contains('%') || path.contains("/.") || path.contains("//");
+    if !is_odd || !path.starts_with('/') {
         return path.into();
     }
-    let escapes = [("%2e", "."), ("%2E", "."), ("%2f", "/"), ("%2F", "/")];
-    let decoded = escapes.iter().fold(path.to_owned(), |text, (from, to)| text.replace(from, to));
-    if !decoded.split('/').any(|segment| segment == "..") {
-        return path.into();
-    }
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
     let mut kept = Vec::new();
     for segment in decoded.split('/') {
         match segment {
@@ -201,108 +207,4 @@ fn without_dot_segments(path: &str) -> Cow<'_, str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dot_segments_do_not_lead_out_of_a_prefix() {
-        let mut routes = Routes::default();
-        routes.add(&Host::Any, Path::prefix("/public"), ());
-        for (path, matches) in [
-            ("/public/../admin", false),
-            ("/public/%2e%2E/admin", false),
-            ("/public/..%2fadmin", false),
-            ("/public//./../admin", false),
-            ("/public/..", false),
-            ("/public/a/../b", true),
-            ("/public/a..b/c%2Fd", true),
-            ("/../../public/", true),
-        ] {
-            assert_eq!(routes.find("a", path).is_some(), matches, "{path}");
-        }
-    }
-
-    /// The table of Kubernetes' documentation: path type, path, request, whether it matches.
-    #[test]
-    fn paths_match_as_documented() {
-        for (kind, path, request, expected) in [
-            ("Prefix", "/", "/any/path", true),
-            ("Exact", "/foo", "/foo", true),
-            ("Exact", "/foo", "/bar", false),
-            ("Exact", "/foo", "/foo/", false),
-            ("Exact", "/foo/", "/foo", false),
-            ("Prefix", "/foo", "/foo", true),
-            ("Prefix", "/foo", "/foo/", true),
-            ("Prefix", "/foo/", "/foo", true),
-            ("Prefix", "/foo/", "/foo/", true),
-            ("Prefix", "/aaa/bb", "/aaa/bbb", false),
-            ("Prefix", "/aaa/bbb", "/aaa/bbb", true),
-            ("Prefix", "/aaa/bbb/", "/aaa/bbb", true),
-            ("Prefix", "/aaa/bbb", "/aaa/bbb/", true),
-            ("Prefix", "/aaa/bbb", "/aaa/bbb/ccc", true),
-            ("Prefix", "/aaa/bbb", "/aaa/bbbxyz", false),
-            ("Prefix", "/aaa", "/ccc", false),
-        ] {
-            let rule =
-                if kind == "Exact" { Path::Exact(path.to_owned()) } else { Path::prefix(path) };
-            assert_eq!(rule.matches(request), expected, "{kind} {path}: {request}");
-        }
-    }
-
-    #[test]
-    fn most_specific_rule_wins_whatever_the_order() {
-        let mut rules = vec![
-            ("", Path::prefix("/"), "any /"),
-            ("shop.example", Path::prefix("/"), "shop /"),
-            ("shop.example", Path::prefix("/api"), "shop /api"),
-            ("shop.example", Path::prefix("/api/v1"), "shop /api/v1"),
-            ("shop.example", Path::Exact("/api/v1".to_owned()), "shop =/api/v1"),
-            ("*.example", Path::prefix("/api"), "*.example /api"),
-            ("", Path::prefix("/only-any"), "any /only-any"),
-        ];
-        for _ in 0..rules.len() {
-            rules.rotate_left(1);
-            let mut routes = Routes::default();
-            for (host, path, target) in rules.clone() {
-                assert!(routes.add(&Host::parse(host), path, target));
-            }
-            routes.add_default(&Host::Any, "default");
-            for (host, path, expected) in [
-                ("shop.example", "/", "shop /"),
-                ("SHOP.example.", "/x", "shop /"),
-                ("shop.example", "/api/v2", "shop /api"),
-                ("shop.example", "/api/v1", "shop =/api/v1"),
-                ("shop.example", "/api/v1/", "shop /api/v1"),
-                ("blog.example", "/api", "*.example /api"),
-                ("blog.example", "/", "any /"),
-                ("a.blog.example", "/api", "any /"),
-                ("example", "/api", "any /"),
-                ("10.0.0.1", "/only-any", "any /only-any"),
-            ] {
-                assert_eq!(routes.find(host, path), Some(&expected), "{host}{path}");
-            }
-        }
-    }
-
-    #[test]
-    fn default_is_used_only_if_no_rule_matches() {
-        let mut routes = Routes::default();
-        assert!(routes.is_empty() && routes.find("a", "/").is_none());
-        assert!(routes.add(&Host::parse("a.example"), Path::prefix("/a"), "a"));
-        assert!(!routes.add(&Host::parse("a.example"), Path::prefix("/a/"), "later"));
-        routes.add_default(&Host::Any, "first default");
-        routes.add_default(&Host::Any, "second default");
-        routes.add_default(&Host::parse("a.example"), "default of a");
-        assert_eq!(routes.find("a.example", "/a"), Some(&"a"));
-        assert_eq!(routes.find("a.example", "/b"), Some(&"default of a"));
-        assert_eq!(routes.find("b.example", "/a"), Some(&"first default"));
-    }
-
-    #[test]
-    fn wildcard_covers_one_label() {
-        let covers = |a: &str, b: &str| Host::parse(a).covers(&Host::parse(b));
-        assert!(covers("*.example", "a.example") && covers("", "a") && covers("a", "A"));
-        assert!(!covers("*.example", "a.b.example") && !covers("*.example", "example"));
-        assert!(!covers("a.example", "*.example") && covers("*.example", "*.example"));
-    }
-}
+mod tests;

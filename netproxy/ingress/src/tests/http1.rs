@@ -235,3 +235,15 @@ async fn http_is_redirected_where_the_ingress_has_tls() {
     assert_eq!(status, StatusCode::PERMANENT_REDIRECT);
     assert_eq!(headers["location"], "https://shop.example/cart?id=1");
 }
+
+#[tokio::test]
+async fn closed_ingress_reaches_no_pod() {
+    let mut setup = Setup::default();
+    setup.settings.is_closed = true;
+    let world = World::start(&[pod(echo).await], setup).await;
+    let (status, _, body) = world.get("/").await;
+    assert!(
+        status == StatusCode::SERVICE_UNAVAILABLE && body.contains("restricts access"),
+        "{body}"
+    );
+}
