@@ -11,6 +11,8 @@
 //!
 //! Queries over UDP to the node's own server are not tracked. The kernel would otherwise keep sending
 //! a client's next queries to the socket that is gone.
+//!
+//! Both addresses are the node's own, and policies take them for CoreDNS. So pods reach only port 53 there.
 
 use std::{fmt::Write, net::IpAddr};
 
@@ -62,8 +64,8 @@ impl Fallback {
 
     /// The commands that replace the table.
     pub fn rules(&self) -> String {
-        let mut chains: [Vec<String>; 4] = Default::default();
-        let [prerouting, output, nat, others] = &mut chains;
+        let mut chains: [Vec<String>; 5] = Default::default();
+        let [input, prerouting, output, nat, others] = &mut chains;
         for family in Family::ALL {
             let ip = if family == Family::V4 { "ip" } else { "ip6" };
             let servers: Vec<IpAddr> =
@@ -78,6 +80,14 @@ impl Fallback {
                 nat.push(format!(
                     "{ip} saddr {all} {ip} daddr {here} {ports} dnat {ip} to {server}"
                 ));
+                let both = list(servers.iter().copied().chain(own.iter().map(IpNet::network)));
+                if input.is_empty() {
+                    input.extend([
+                        format!("{ports} accept"),
+                        "ct direction reply accept".to_owned(),
+                    ]);
+                }
+                input.push(format!("{ip} saddr {all} {ip} daddr {both} iifname != \"lo\" drop"));
             }
             let addresses = self.others.iter().copied().filter(|a| Family::of(*a) == family);
             let Some(target) = any_of(&addresses.collect::<Vec<_>>()) else { continue };
@@ -92,6 +102,7 @@ impl Fallback {
             others.push(format!("meta nfproto {} dnat {ip} to {target}", protocol(family)));
         }
         let heads = [
+            ("input", Some("type filter hook input priority filter; policy accept;")),
             ("prerouting", Some("type filter hook prerouting priority raw; policy accept;")),
             ("output", Some("type filter hook output priority raw; policy accept;")),
             ("nat-prerouting", Some("type nat hook prerouting priority dstnat; policy accept;")),
@@ -225,6 +236,12 @@ mod tests {
               type nat hook prerouting priority dstnat; policy accept;
               ip saddr { 10.42.0.0/16 } ip daddr { 10.42.0.0 } meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
             }
+            add chain inet kontiki-dns input {
+              type filter hook input priority filter; policy accept;
+              meta l4proto { tcp, udp } th dport 53 accept
+              ct direction reply accept
+              ip saddr { 10.42.0.0/16 } ip daddr { 10.43.0.10, 10.42.0.0 } iifname != "lo" drop
+            }
         "#]]
         .assert_eq(&fallback(&[node("n1", true, &["10.42.0.0/24"])], "n1").rules());
     }
@@ -261,6 +278,13 @@ mod tests {
               type filter hook prerouting priority raw; policy accept;
               ip daddr { 10.43.0.10 } ip saddr { 10.42.0.0/24 } udp dport 53 socket wildcard 0 notrack
               ip6 daddr { fd43::a } ip6 saddr { fd42:0:0:1::/64 } udp dport 53 socket wildcard 0 notrack
+            }
+            add chain inet kontiki-dns input {
+              type filter hook input priority filter; policy accept;
+              meta l4proto { tcp, udp } th dport 53 accept
+              ct direction reply accept
+              ip saddr { 10.42.0.0/16 } ip daddr { 10.43.0.10, 10.42.0.0 } iifname != "lo" drop
+              ip6 saddr { fd42::/48 } ip6 daddr { fd43::a, fd42:0:0:1:: } iifname != "lo" drop
             }
         "#]].assert_eq(&fallback(&nodes, "n1").rules());
     }

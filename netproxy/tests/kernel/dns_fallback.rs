@@ -158,3 +158,22 @@ fn only_pods_reach_the_address_for_other_nodes() {
         assert!(send("10.42.1.7:0"), "a pod of another node");
     });
 }
+
+#[test]
+fn pods_reach_no_other_port_of_the_node_at_the_dns_address() {
+    inside(|| {
+        let _world = World::new();
+        let output = Command::new("bash").args(["-c", SETUP]).output().expect("bash starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let _kubelet = within("node", || TcpListener::bind("[::]:10250")).expect("a free port");
+        let reaches = |address: &str| {
+            let address = address.parse().expect("an address");
+            within("pod1", || TcpStream::connect_timeout(&address, 10 * TIMEOUT)).is_ok()
+        };
+        let at_dns = ["10.43.0.10:10250", "[fd43::a]:10250"];
+        assert_eq!(at_dns.map(reaches), [true; 2], "without the rules");
+        write_rules("node", "n1");
+        assert_eq!(at_dns.map(reaches), [false; 2]);
+        assert!(reaches("10.99.0.11:10250"), "the node's own address");
+    });
+}
