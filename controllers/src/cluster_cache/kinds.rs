@@ -298,12 +298,16 @@ VolumeAttributesClass      "storage.k8s.io" "v1" "volumeattributesclasses" false
 volume_attributes_classes [];
 }
 metadata {
+APIService                 "apiregistration.k8s.io" "v1" "apiservices" false;
 ClusterRoleBinding         "rbac.authorization.k8s.io" "v1" "clusterrolebindings" false;
 CSINode                    "storage.k8s.io" "v1" "csinodes" false;
 CSIStorageCapacity         "storage.k8s.io" "v1" "csistoragecapacities" true;
 DeviceClass                "resource.k8s.io" "v1" "deviceclasses" false;
 FlowSchema                 "flowcontrol.apiserver.k8s.io" "v1" "flowschemas" false;
 LimitRange                 "" "v1" "limitranges" true;
+MutatingAdmissionPolicy "admissionregistration.k8s.io" "v1" "mutatingadmissionpolicies" false;
+MutatingAdmissionPolicyBinding "admissionregistration.k8s.io" "v1" "mutatingadmissionpolicybindings" false;
+MutatingWebhookConfiguration "admissionregistration.k8s.io" "v1" "mutatingwebhookconfigurations" false;
 NetworkPolicy              "networking.k8s.io" "v1" "networkpolicies" true;
 PodTemplate                "" "v1" "podtemplates" true;
 PriorityClass              "scheduling.k8s.io" "v1" "priorityclasses" false;
@@ -313,6 +317,9 @@ Role                       "rbac.authorization.k8s.io" "v1" "roles" true;
 RoleBinding                "rbac.authorization.k8s.io" "v1" "rolebindings" true;
 RuntimeClass               "node.k8s.io" "v1" "runtimeclasses" false;
 ServiceAccount             "" "v1" "serviceaccounts" true;
+ValidatingAdmissionPolicy "admissionregistration.k8s.io" "v1" "validatingadmissionpolicies" false;
+ValidatingAdmissionPolicyBinding "admissionregistration.k8s.io" "v1" "validatingadmissionpolicybindings" false;
+ValidatingWebhookConfiguration "admissionregistration.k8s.io" "v1" "validatingwebhookconfigurations" false;
 }
 }
 
@@ -334,6 +341,18 @@ mod tests {
 /apis/apps/v1/namespaces/default/deployments
 /apis/discovery.k8s.io/v1/endpointslices"#]]
         .assert_eq(&paths.join("\n"));
+    }
+
+    #[test]
+    fn garbage_collector_knows_all_that_can_have_an_owner() {
+        let catalogue = kontiki_api::catalogue::Catalogue::builtin();
+        let missing = catalogue.resources().iter().filter(|row| {
+            // Events expire, and upstream does not collect them either.
+            ["list", "watch", "delete"].iter().all(|verb| row.supports(None, verb))
+                && row.resource != "events"
+                && Kind::from_reference(&row.api_version(), &row.kind).is_none()
+        });
+        assert_eq!(missing.map(|row| row.kind.to_string()).collect::<Vec<_>>(), [""; 0]);
     }
 
     #[test]
