@@ -1,6 +1,6 @@
 //! gRPC services on Unix sockets.
 
-use std::{fs, io, os::unix::fs::DirBuilderExt, path::Path, time::Duration};
+use std::{error::Error as _, fs, io, os::unix::fs::DirBuilderExt, path::Path, time::Duration};
 
 use hyper_util::rt::TokioIo;
 use tokio::{
@@ -57,7 +57,13 @@ pub(crate) async fn within<T>(
     let outcome = timeout(limit, call).await.unwrap_or_else(|_| {
         Err(Status::deadline_exceeded(format!("no response within {} s", limit.as_secs())))
     });
-    outcome.map(Response::into_inner)
+    outcome.map(Response::into_inner).map_err(|status| match status.code() {
+        // Only an error on this side has a source. The peer has refused nothing, and may be half done.
+        Code::Unknown | Code::Internal if status.source().is_some() => {
+            Status::unavailable(status.message())
+        }
+        _ => status,
+    })
 }
 
 /// A failed call in the words of gRPC in Go, which users know from events.
@@ -85,5 +91,20 @@ pub(crate) fn code_name(code: Code) -> &'static str {
         Code::Unavailable => "Unavailable",
         Code::DataLoss => "DataLoss",
         Code::Unauthenticated => "Unauthenticated",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn broken_connection_is_no_refusal() {
+        let broken = Status::from_error(Box::new(io::Error::other("transport error")));
+        let refused = Status::unknown("no such disk");
+        for (status, code) in [(broken, Code::Unavailable), (refused, Code::Unknown)] {
+            let outcome = within::<()>(Duration::from_secs(1), async { Err(status) }).await;
+            assert_eq!(outcome.unwrap_err().code(), code);
+        }
     }
 }

@@ -4,6 +4,7 @@
 pub mod cgroup;
 pub mod cgroup_settings;
 pub mod fit;
+pub mod host_ports;
 pub mod huge_pages;
 pub mod quantity;
 pub mod reserved;

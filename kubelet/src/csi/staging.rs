@@ -12,7 +12,7 @@ use super::{
     selinux, volume_data,
 };
 use crate::volumes::{
-    filesystem::{unmount_and_remove, unmount_and_remove_empty},
+    filesystem::{is_mount_point, unmount_and_remove, unmount_and_remove_empty},
     in_background,
     ownership::group,
 };
@@ -43,6 +43,7 @@ pub(super) async fn stage(one: &PodVolume<'_>, pod: &Pod) -> Result<(), String> 
     } else {
         volume_data::staged(volume, selinux.as_deref())
     };
+    let was_staged = volume_data::exists(&data_folder);
     let (folder, staging) = (data_folder.clone(), path.clone());
     in_background(move || {
         create_directory(&staging)?;
@@ -61,7 +62,12 @@ pub(super) async fn stage(one: &PodVolume<'_>, pod: &Pod) -> Result<(), String> 
         volume_context: volume.attributes.clone(),
     };
     let Err(error) = client.node_stage_volume(request).await else { return Ok(()) };
-    if error.is_final() {
+    // Pods may use what an earlier call has staged, and what is mounted only the driver can undo.
+    let mounted = path.clone();
+    if error.is_final()
+        && !was_staged
+        && in_background(move || is_mount_point(&mounted)).await == Ok(false)
+    {
         let removed = remove(one).await;
         removed.unwrap_or_else(|problem| tracing::debug!("{}: {problem}", path.display()));
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use tokio::{
     fs::File,
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader, Take},
     sync::mpsc,
     time::timeout,
 };
@@ -92,7 +92,7 @@ impl LineFilter {
 
 /// An open log file with its read position.
 struct LogFile {
-    reader: BufReader<File>,
+    reader: BufReader<Take<File>>,
     inode: u64,
     /// An incomplete last line.
     line: Vec<u8>,
@@ -101,7 +101,7 @@ struct LogFile {
 impl LogFile {
     async fn new(file: File) -> std::io::Result<LogFile> {
         let inode = file.metadata().await?.ino();
-        Ok(LogFile { reader: BufReader::new(file), inode, line: Vec::new() })
+        Ok(LogFile { reader: BufReader::new(file.take(u64::MAX)), inode, line: Vec::new() })
     }
 
     /// Sends all complete lines to the output. Returns whether to continue.
@@ -145,12 +145,17 @@ where
     // Watch before the first read, so that no line is missed.
     let watch = follow.then(|| DirectoryWatch::new(&directory));
     let mut file = File::open(&log).await?;
+    let length = file.metadata().await?.len();
     let start = match options.tail_lines {
-        Some(lines) => start_of_tail(&mut file, lines).await?,
+        Some(lines) => start_of_tail(&mut file, length, lines).await?,
         None => 0,
     };
     file.seek(SeekFrom::Start(start)).await?;
     let mut source = LogFile::new(file).await?;
+    if !follow {
+        // Lines that come meanwhile would be more than were asked for.
+        source.reader.get_mut().set_limit(length - start);
+    }
     let mut selection = LineFilter::new(options);
     let mut is_last_pass = false;
     loop {
@@ -181,8 +186,7 @@ where
 }
 
 /// The offset of the last `lines` lines.
-async fn start_of_tail(file: &mut File, lines: u64) -> std::io::Result<u64> {
-    let length = file.metadata().await?.len();
+async fn start_of_tail(file: &mut File, length: u64, lines: u64) -> std::io::Result<u64> {
     if lines == 0 {
         return Ok(length);
     }
@@ -210,87 +214,4 @@ async fn start_of_tail(file: &mut File, lines: u64) -> std::io::Result<u64> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LOG: &str = "2026-11-20T10:00:00Z stdout F one\n\
-        2026-11-20T10:00:01Z stderr P tw\n\
-        2026-11-20T10:00:01Z stderr F o\n\
-        2026-11-20T10:00:02Z stdout F three\n";
-
-    #[tokio::test]
-    async fn output_need_not_be_utf8() {
-        let dir = tempfile::tempdir().unwrap();
-        let log = dir.path().join("0.log");
-        std::fs::write(&log, b"2026-11-20T10:00:00Z stdout F caf\xe9 \xff\n").unwrap();
-        for (limit_bytes, expected) in [(None, &b"caf\xe9 \xff\n"[..]), (Some(4), b"caf\xe9")] {
-            let (sender, mut receiver) = mpsc::channel(100);
-            let options = LogOptions { limit_bytes, ..LogOptions::default() };
-            read(log.clone(), options, sender, async || false).await.unwrap();
-            assert_eq!(receiver.recv().await.unwrap(), expected);
-        }
-    }
-
-    #[tokio::test]
-    async fn follower_reads_all_lines_across_rotation() {
-        let line = |text: &str| format!("2026-11-20T10:00:00Z stdout F {text}\n");
-        let dir = tempfile::tempdir().unwrap();
-        let [log, old] = ["0.log", "0.log.1"].map(|name| dir.path().join(name));
-        std::fs::write(&log, line("one")).unwrap();
-        let mut source = LogFile::new(File::open(&log).await.unwrap()).await.unwrap();
-        let (sender, mut receiver) = mpsc::channel(100);
-        let mut selection = LineFilter::new(LogOptions::default());
-        assert!(source.forward_lines(&mut selection, &sender).await.unwrap());
-        assert!(source.next_after_rotation(&log).await.is_none());
-        // The container still writes to the renamed log until it opens the new one.
-        std::fs::rename(&log, &old).unwrap();
-        assert!(
-            source.next_after_rotation(&log).await.is_none(),
-            "the new file does not exist yet"
-        );
-        std::fs::write(&old, line("one") + &line("two")).unwrap();
-        std::fs::write(&log, line("three")).unwrap();
-        let is_alive = async || false;
-        let follow = LogOptions { follow: true, ..LogOptions::default() };
-        assert!(source.next_after_rotation(&log).await.is_some());
-        assert!(source.forward_lines(&mut selection, &sender).await.unwrap());
-        read(log, follow, sender, is_alive).await.unwrap();
-        let mut seen = Vec::new();
-        while let Some(part) = receiver.recv().await {
-            seen.extend_from_slice(&part);
-        }
-        assert_eq!(String::from_utf8(seen).unwrap(), "one\ntwo\nthree\n");
-    }
-
-    async fn check(options: LogOptions, expected: &str) {
-        let dir = tempfile::tempdir().unwrap();
-        let log = dir.path().join("0.log");
-        std::fs::write(&log, LOG).unwrap();
-        let (sender, mut receiver) = mpsc::channel(100);
-        read(log, options, sender, || async { false }).await.unwrap();
-        let mut text = String::new();
-        while let Some(part) = receiver.recv().await {
-            text.push_str(std::str::from_utf8(&part).unwrap());
-        }
-        assert_eq!(text, expected);
-    }
-
-    #[tokio::test]
-    async fn log_options_are_applied() {
-        let all = LogOptions::default();
-        check(all.clone(), "one\ntwo\nthree\n").await;
-        check(LogOptions { tail_lines: Some(1), ..all.clone() }, "three\n").await;
-        check(LogOptions { tail_lines: Some(0), ..all.clone() }, "").await;
-        check(LogOptions { tail_lines: Some(99), ..all.clone() }, "one\ntwo\nthree\n").await;
-        check(LogOptions { limit_bytes: Some(6), ..all.clone() }, "one\ntw").await;
-        check(LogOptions { stream: Some("stderr".to_owned()), ..all.clone() }, "two\n").await;
-        let since = Some("2026-11-20T10:00:02Z".parse().unwrap());
-        check(LogOptions { since, ..all.clone() }, "three\n").await;
-        check(
-            LogOptions { timestamps: true, ..all.clone() },
-            "2026-11-20T10:00:00Z one\n2026-11-20T10:00:01Z two\n2026-11-20T10:00:02Z three\n",
-        )
-        .await;
-        check(LogOptions { follow: true, ..all }, "one\ntwo\nthree\n").await;
-    }
-}
+mod tests;

@@ -18,7 +18,7 @@ use crate::{
         spec::{PodExt, is_terminal},
         worker_state::Eviction,
     },
-    resources::{Amounts, fit, huge_pages, quantity, resizable},
+    resources::{Amounts, fit, host_ports, huge_pages, quantity, resizable},
 };
 
 /// The pods whose admission or resize waits for resources, by uid.
@@ -130,6 +130,10 @@ pub fn admit(context: &Context, inbox: &Inbox, pod: &Pod, has_run: bool) -> Admi
 fn make_room(context: &Context, pod: &Pod) -> Admission {
     let (holders, node) = (holders(context, pod), allocatable(context));
     let all: Vec<&Pod> = holders.iter().map(|holder| &*holder.pod).collect();
+    if host_ports::are_taken(pod, &all) {
+        let (reason, message) = host_ports::REJECTION;
+        return Admission::Rejected { reason: reason.to_owned(), message: message.to_owned() };
+    }
     let shortages = fit::shortages(pod, &all, &node);
     let Some(first) = shortages.first() else { return Admission::Admitted };
     let staying: Vec<&Pod> =

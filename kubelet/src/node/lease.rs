@@ -53,11 +53,15 @@ async fn renew(context: &Context, nodes: &Store<Node>) -> Result<(), Error> {
     let key = ObjectKey::new(NAMESPACE, name);
     let now = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
     let seconds = duration_seconds(context.options.lease_duration);
-    let patch = json!({ "spec": {
+    let mut patch = json!({ "spec": {
         "holderIdentity": name,
         "leaseDurationSeconds": seconds,
         "renewTime": now,
     }});
+    // The Lease may be older than the Node, or than this process's knowledge of it.
+    if let Some(owners) = owners(name, nodes) {
+        patch["metadata"] = json!({ "ownerReferences": owners });
+    }
     match context.client.patch::<Lease>(&key, Patch::Merge(patch)).await {
         Err(error) if error.is_not_found() => {
             context.client.create(&lease(context, nodes)).await.map(drop)
@@ -79,17 +83,20 @@ fn lease(context: &Context, nodes: &Store<Node>) -> Lease {
     };
     lease.metadata.name = Some(name.clone());
     lease.metadata.namespace = Some(NAMESPACE.to_owned());
-    let node = nodes.get(&ObjectKey::new("", name));
-    lease.metadata.owner_references = node.map(|node| {
+    lease.metadata.owner_references = owners(name, nodes);
+    lease
+}
+
+fn owners(name: &str, nodes: &Store<Node>) -> Option<Vec<OwnerReference>> {
+    nodes.get(&ObjectKey::new("", name)).map(|node| {
         vec![OwnerReference {
             api_version: "v1".to_owned(),
             kind: "Node".to_owned(),
-            name: name.clone(),
+            name: name.to_owned(),
             uid: node.uid().to_owned(),
             ..OwnerReference::default()
         }]
-    });
-    lease
+    })
 }
 
 /// At least one second, the smallest unit of the API.

@@ -204,6 +204,36 @@ async fn volume_is_staged_again_after_a_failed_unstage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_stage_leaves_a_volume_that_is_in_use() {
+    let mut node = TestNode::start("stg").await;
+    let api = node.api.clone();
+    policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
+    let (driver, tasks) = serve(&node, |_| {});
+    provision(&api, "v4", "Filesystem", "64Mi");
+    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v4"}}]);
+    let first = pod(&node, "default", "first", web(&claim));
+    api.wait("the first pod to be ready", |api| ready(api, &first)).await;
+    // The next kubelet does not know that the volume is staged.
+    node.stop_agent().await;
+    for _ in 0..20 {
+        driver.faults().add("NodeStageVolume", Fault::Error(tonic::Code::Internal));
+    }
+    node.start_agent().await;
+    let second = pod(&node, "default", "second", web(&claim));
+    let count = |call: &str| steps(&driver).iter().filter(|seen| *seen == call).count();
+    node.eventually("two failed calls", async || count("NodeStageVolume v4") >= 3).await;
+    let staged = node.dir().join(format!("plugins/kubernetes.io/csi/{DRIVER}"));
+    let mut staged = std::fs::read_dir(staged).unwrap().map(|entry| entry.unwrap().path());
+    assert!(staged.any(|folder| folder.join("globalmount/made").exists()), "it is unmounted");
+    delete(&api, &second).await;
+    delete(&api, &first).await;
+    node.eventually("the volume to be unstaged", async || count("NodeUnstageVolume v4") > 0).await;
+    node.assert_nothing_left().await;
+    tasks.stop().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_starts_although_its_driver_died_in_the_middle() {
     let node = TestNode::start("die").await;
     let api = node.api.clone();

@@ -17,7 +17,10 @@ use kontiki_plugins::pod_resources::{
     pod_resources_lister_client::PodResourcesListerClient,
 };
 
-use crate::harness::{TestNode, phase, pod, ready};
+use crate::{
+    fake_api::FakeApi,
+    harness::{TestNode, phase, pod, ready},
+};
 
 /// A pod whose container holds so many mebibytes.
 fn spec(mebibytes: &str, limits: &Value) -> Value {
@@ -67,8 +70,18 @@ async fn pods_that_do_not_fit_are_rejected_unless_critical() {
     node.options().pod_pids_limit = Some(100);
     node.start_agent().await;
     let small = spec("1", &json!({ "memory": "64Mi" }));
-    let kept = running(&node, "kept", small.clone()).await;
+    let mut with_port = small.clone();
+    with_port["containers"][0]["ports"] = json!([{ "containerPort": 80, "hostPort": 28093 }]);
+    let kept = running(&node, "kept", with_port.clone()).await;
     assert_eq!(cgroup(&node, &kept, "pids", "../pids.max"), "100");
+    let twin = pod(&node, "default", "twin", with_port);
+    assert_eq!(failed(&node, &twin).await["reason"], "NodePorts");
+    let owner = |api: &FakeApi| {
+        let lease =
+            api.get("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/fit")?;
+        (lease["metadata"]["ownerReferences"][0]["kind"] == "Node").then_some(())
+    };
+    node.api.wait("the Lease to belong to the Node", owner).await;
     // Few machines have a pool of huge pages, but the volume needs none.
     let mut idle = spec("1", &json!({ "hugepages-2Mi": "0" }));
     idle["volumes"] = json!([{ "name": "pages", "emptyDir": { "medium": "HugePages" } }]);
@@ -93,7 +106,7 @@ async fn pods_that_do_not_fit_are_rejected_unless_critical() {
     running(&node, "critical", critical).await;
     assert_eq!(failed(&node, &path("idle")).await["reason"], "Preempting");
     assert!(ready(&node.api, &path("kept")).is_some());
-    remove(&node, &["kept", "idle", "large", "third", "critical"]).await;
+    remove(&node, &["kept", "twin", "idle", "large", "third", "critical"]).await;
     node.assert_nothing_left().await;
     node.stop().await;
 }
