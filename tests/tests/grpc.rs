@@ -5,8 +5,9 @@ use std::{fs, path::Path, process::Command};
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_json::Value;
+use kontiki_testkit::programs;
 use kontiki_tests::{
-    command::{kontiki_binary, run, run_kontiki},
+    command::{run, run_kontiki},
     server::Server,
 };
 
@@ -15,7 +16,7 @@ const AUDIT_POLICY: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n\
 
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_python_client_works() -> Result<()> {
-    let python = kontiki_testkit::programs::python()?;
+    let python = programs::python()?;
     let folder = tempfile::tempdir()?;
     let path = |name: &str| folder.path().join(name).display().to_string();
     fs::write(path("tokens"), "ann-token,ann,1\n")?;
@@ -59,7 +60,7 @@ async fn generated_python_client_works() -> Result<()> {
 async fn bench_measures_both_protocols() -> Result<()> {
     let mut server = Server::new("one")?;
     server.start_ready().await?;
-    let mut command = Command::new(kontiki_binary()?.with_file_name("kontiki-bench"));
+    let mut command = Command::new(programs::built("kontiki-bench")?);
     command
         .args(["api", "--grpc", "--clients=2", "--pods=10", "--creates=4", "--gets=4", "--lists=2"])
         .args(["--watchers=2", "--watched-writes=4", "--server", &server.address()])

@@ -4,7 +4,8 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use kontiki_json::Value;
-use kontiki_tests::{cluster::Cluster, command::kontiki_binary, eventually};
+use kontiki_testkit::programs;
+use kontiki_tests::{cluster::Cluster, eventually};
 
 const PODS: u64 = 500;
 
@@ -18,7 +19,7 @@ async fn succeeded(cluster: &Cluster, witness: usize) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn job_counts_each_of_500_pods_once_through_three_leader_changes() -> Result<()> {
     let mut cluster = Cluster::start().await?;
-    let generator = kontiki_binary()?.with_file_name("kontiki-bench");
+    let generator = programs::built("kontiki-bench")?;
     let mut command = tokio::process::Command::new(generator);
     command
         .args(["workloads", "--kinds=job", "--parallelism=25", "--nodes=5"])

@@ -47,7 +47,8 @@ pub(super) fn run(
         run_command(bench().args(["addresses", "--kontiki"]).arg(&product))
     })?;
     timings.step("chaos scenarios", || {
-        run_command(chaos(environment, &product).arg("--all"))?;
+        // Scenarios mostly wait: one after the other they take three times as long.
+        run_command(chaos(environment, &product).args(["--all", "--jobs=3", "--load=30"]))?;
         // `--all` leaves this one out for a binary without failpoints, as the one that ships is.
         let debug = Profile::Dev.binary(environment, "kontiki");
         run_command(chaos(environment, &debug).args(["failpoints", "--load=20"]))
