@@ -35,6 +35,7 @@ mod node_usage;
 mod openapi;
 pub mod options;
 pub mod pipeline;
+mod pod_conditions;
 mod quota;
 mod rbac_compiler;
 pub mod request_annotations;

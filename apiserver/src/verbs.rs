@@ -5,6 +5,7 @@ pub mod apply;
 pub mod create;
 pub mod delete;
 pub mod delete_collection;
+mod depth;
 pub mod field_manager;
 pub mod get;
 pub mod list;

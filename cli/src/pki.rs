@@ -193,18 +193,26 @@ pub(crate) struct ServerNames {
     pub(crate) domain: String,
 }
 
+impl ServerNames {
+    /// The DNS names in the API server's certificate.
+    pub(crate) fn of_api(&self) -> Vec<String> {
+        let own = ["localhost", "kubernetes", "kubernetes.default", API_SERVER_NAME];
+        let mut names = self.names.clone();
+        names.push(self.node.clone());
+        names.extend(own.map(str::to_owned));
+        names.push(format!("{API_SERVER_NAME}.{}", self.domain));
+        names.sort();
+        names.dedup();
+        names
+    }
+}
+
 impl ServerIdentities {
     /// Issues the certificates of a server.
     pub(crate) fn issue(secrets: &Secrets, server: &ServerNames) -> Result<ServerIdentities> {
         let (cluster, store) = (secrets.cluster.signer(), secrets.store.signer());
         let front_proxy = secrets.front_proxy.signer();
-        let own = ["localhost", "kubernetes", "kubernetes.default", API_SERVER_NAME];
-        let mut names = server.names.clone();
-        names.push(server.node.clone());
-        names.extend(own.map(str::to_owned));
-        names.push(format!("{API_SERVER_NAME}.{}", server.domain));
-        names.sort();
-        names.dedup();
+        let names = server.of_api();
         let mut addresses = server.addresses.clone();
         addresses.sort();
         addresses.dedup();

@@ -21,6 +21,7 @@ mod components;
 mod controller_history;
 mod foundation;
 mod membership;
+mod node_names;
 mod operations;
 mod rotation;
 mod services;
@@ -153,6 +154,7 @@ impl Running {
             let fingerprint = keys.secrets().await.fingerprint()?;
             tokens::ensure(&own_client(&self.api), folder, &fingerprint).await?;
         }
+        tokens::hash_when_possible(own_client(&self.api), store.clone(), tasks);
         let others = self.follow_servers(folder, prepared);
         if config.with_agent {
             self.start_node(config, prepared, others)?;

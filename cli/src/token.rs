@@ -36,7 +36,7 @@ impl Role {
     /// The group of the token's user.
     pub(crate) fn group(self) -> &'static str {
         match self {
-            Role::Server => "system:bootstrappers:kontiki:server",
+            Role::Server => kontiki_access::authn::bootstrap_token::SERVER_GROUP,
             Role::Agent => "system:bootstrappers:kontiki:agent",
         }
     }

@@ -31,7 +31,8 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// | 2 | CustomResourceDefinitions and custom resources |
 /// | 3 | conversion webhooks: definitions whose versions differ in more than their names; definitions are stored compressed; a second address family |
 /// | 4 | the keyring: rotated keys and certificate authorities; encrypted Secrets |
-pub const DATA_LEVEL: u32 = 4;
+/// | 5 | join tokens of servers whose Secrets have only a hash |
+pub const DATA_LEVEL: u32 = 5;
 
 /// The numbers by which members know what others understand.
 #[derive(Clone, Copy, Debug)]

@@ -61,6 +61,11 @@ impl Server {
         self
     }
 
+    /// Removes a flag for the next start.
+    pub fn remove_flag(&mut self, flag: &str) {
+        self.extra.retain(|given| given != flag);
+    }
+
     /// Its name.
     pub fn name(&self) -> &str {
         &self.name

@@ -8,7 +8,7 @@ mod restores;
 mod tokens;
 
 use anyhow::{Result, ensure};
-use kontiki_tests::{cluster::Cluster, server::Server};
+use kontiki_tests::{cluster::Cluster, eventually, server::Server};
 
 use self::{calls::rotate, load::Load};
 
@@ -68,4 +68,28 @@ async fn nothing_is_rotated_before_all_servers_know_how() -> Result<()> {
     let left = server.kontiki(&["token", "list"])?.success()?;
     ensure!(before.contains("agent") && !left.contains("agent") && left.contains("server"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_token_is_hashed_once_all_servers_know_how() -> Result<()> {
+    let is_readable = |server: &Server| -> Result<bool> {
+        let secrets = server.kontiki(&["get", "secrets", "-n", "kube-system", "-o", "json"])?;
+        // That of the agents' token stays.
+        Ok(secrets.success()?.matches("\"token-secret\"").count() > 1)
+    };
+    let mut server = Server::new("one")?.with(&["--cluster-version=4"]);
+    server.start_ready().await?;
+    let token = server.token("server").await?;
+    server.token("agent").await?;
+    ensure!(is_readable(&server)?, "servers of the former release need the token itself");
+    server.kill()?;
+    server.remove_flag("--cluster-version=4");
+    server.start_ready().await?;
+    eventually("the token to be hashed", || async {
+        ensure!(!is_readable(&server)?, "it is still in its Secret");
+        Ok(())
+    })
+    .await?;
+    let join = [format!("--join={}", server.address()), format!("--token={}", token.trim())];
+    Server::new("two")?.with(&[&join[0], &join[1]]).start_ready().await
 }

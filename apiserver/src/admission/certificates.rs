@@ -1,7 +1,10 @@
 //! Restrictions on CertificateSigningRequests.
 
 use kontiki_access::authz;
-use kontiki_api::{Status, user::MASTERS};
+use kontiki_api::{
+    Status,
+    user::{MASTERS, NODE_PREFIX},
+};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -108,8 +111,8 @@ impl Plugin for CertificateSubjectRestriction {
             return Ok(());
         }
         let request = spec["request"].as_str().unwrap_or_default();
-        let organizations = organizations(request).map_err(|why| attributes.forbidden(&why))?;
-        if organizations.iter().any(|organization| organization == MASTERS) {
+        let subject = subject(request).map_err(|why| attributes.forbidden(&why))?;
+        if subject.organizations.iter().any(|organization| organization == MASTERS) {
             return Err(attributes.forbidden(&format!(
                 "use of {SIGNER} signer with {MASTERS} group is not allowed"
             )));
@@ -118,8 +121,32 @@ impl Plugin for CertificateSubjectRestriction {
     }
 }
 
-/// The organizations in the subject of a base64-encoded PEM request.
-fn organizations(request: &str) -> Result<Vec<String>, String> {
+/// A node asks for the certificates of a kubelet only in its own name.
+pub(super) fn check_of_node(attributes: &Attributes<'_>, node: &str) -> Result<(), Status> {
+    const SIGNERS: [&str; 2] =
+        ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
+    let spec = &attributes.object["spec"];
+    let signer = spec["signerName"].as_str().unwrap_or_default();
+    if !is_request(attributes, Operation::Create, "") || !SIGNERS.contains(&signer) {
+        return Ok(());
+    }
+    let request = spec["request"].as_str().unwrap_or_default();
+    let subject = subject(request).map_err(|why| attributes.forbidden(&why))?;
+    let own = format!("{NODE_PREFIX}{node}");
+    if subject.common_names == [own.as_str()] {
+        return Ok(());
+    }
+    Err(attributes.forbidden(&format!("can only create a node CSR with CN={own}")))
+}
+
+/// The user and groups that a request asks for.
+struct Subject {
+    common_names: Vec<String>,
+    organizations: Vec<String>,
+}
+
+/// The subject of a base64-encoded PEM request.
+fn subject(request: &str) -> Result<Subject, String> {
     use base64::Engine as _;
     use x509_parser::prelude::FromDer as _;
 
@@ -132,8 +159,13 @@ fn organizations(request: &str) -> Result<Vec<String>, String> {
         x509_parser::certification_request::X509CertificationRequest::from_der(&pem.contents)
             .map_err(|error| failed(&error))?;
     let subject = &request.certification_request_info.subject;
-    let all = subject.iter_organization().filter_map(|attribute| attribute.as_str().ok());
-    Ok(all.map(str::to_owned).collect())
+    let text = |attribute: &x509_parser::x509::AttributeTypeAndValue<'_>| {
+        attribute.as_str().unwrap_or_default().to_owned()
+    };
+    Ok(Subject {
+        common_names: subject.iter_common_name().map(text).collect(),
+        organizations: subject.iter_organization().map(text).collect(),
+    })
 }
 
 #[cfg(test)]
@@ -148,7 +180,7 @@ mod tests {
         let key = rcgen::KeyPair::generate().unwrap();
         let pem = params.serialize_request(&key).unwrap().pem().unwrap();
         let request = base64::engine::general_purpose::STANDARD.encode(pem);
-        assert_eq!(organizations(&request).unwrap(), ["system:masters"]);
-        assert!(organizations("AAAA").is_err());
+        assert_eq!(subject(&request).unwrap().organizations, ["system:masters"]);
+        assert!(subject("AAAA").is_err());
     }
 }

@@ -1,14 +1,15 @@
 //! The chain of admission plugins: upstream's names and order, switched by flags.
 
 use kontiki_api::Status;
+use kontiki_json::Value;
 
 use super::{
     Attributes, DynPlugin, Operation, certificates, conversion_level, default_ingress_class,
     default_toleration_seconds, device_access, limit_ranger, namespace_lifecycle, node_restriction,
-    optional, pod_security,
+    optional, pod_security, pod_topology_labels,
     policies::Policies,
-    policy_params, priority, rbac_escalation, runtime_class, service_account, storage,
-    taint_nodes_by_condition,
+    policy_params, priority, rbac_escalation, runtime_class, server_tokens, service_account,
+    storage, taint_nodes_by_condition,
     webhooks::{Calls, Webhooks},
 };
 use crate::{cluster_reader::ClusterReader, webhook_client::Network};
@@ -38,6 +39,8 @@ const fn without_effect(name: &'static str) -> Registration {
 
 /// Implemented by [`crate::quota`], in the write itself.
 const RESOURCE_QUOTA: &str = "ResourceQuota";
+/// Also concerns Bindings, which plugins do not see.
+const POD_TOPOLOGY_LABELS: &str = "PodTopologyLabels";
 /// Implemented by [`Policies`], which have a state of their own.
 const MUTATING_POLICY: &str = "MutatingAdmissionPolicy";
 const VALIDATING_POLICY: &str = "ValidatingAdmissionPolicy";
@@ -55,6 +58,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &policy_params::PolicyParams),
     enabled("", &device_access::DeviceAccess),
     enabled("", &conversion_level::ConversionLevel),
+    enabled("", &server_tokens::ServerTokens),
     enabled("TaintNodesByCondition", &taint_nodes_by_condition::TaintNodesByCondition),
     disabled("AlwaysPullImages", &optional::AlwaysPullImages),
     enabled("PodSecurity", &pod_security::PodSecurity),
@@ -70,7 +74,7 @@ static PLUGINS: &[Registration] = &[
     without_effect("ClusterTrustBundleAttest"),
     enabled("CertificateSubjectRestriction", &certificates::CertificateSubjectRestriction),
     enabled("DefaultIngressClass", &default_ingress_class::DefaultIngressClass),
-    without_effect("PodTopologyLabels"),
+    enabled(POD_TOPOLOGY_LABELS, &pod_topology_labels::PodTopologyLabels),
     disabled("DenyServiceExternalIPs", &optional::DenyServiceExternalIps),
     without_effect(MUTATING_POLICY),
     without_effect(MUTATING_WEBHOOK),
@@ -104,6 +108,7 @@ pub struct Chain {
     validating: Option<Policies>,
     validating_webhooks: Option<Webhooks>,
     charges: bool,
+    labels_bindings: bool,
 }
 
 impl Chain {
@@ -135,6 +140,7 @@ impl Chain {
             validating: is_enabled(VALIDATING_POLICY).then(Policies::validating),
             validating_webhooks: is_enabled(VALIDATING_WEBHOOK).then(Webhooks::validating),
             charges: is_enabled(RESOURCE_QUOTA),
+            labels_bindings: is_enabled(POD_TOPOLOGY_LABELS),
         })
     }
 
@@ -209,10 +215,27 @@ impl Chain {
             // They cannot change anything, but refuse the deletion.
             webhooks.mutate(cluster, attributes, &mut Calls::default()).await?;
         }
+        self.validate_built_in(cluster, attributes).await?;
+        self.validate_extensions(cluster, attributes).await
+    }
+
+    /// Runs validating admission without policies and webhooks.
+    pub(crate) async fn validate_built_in(
+        &self,
+        cluster: ClusterReader<'_>,
+        attributes: &Attributes<'_>,
+    ) -> Result<(), Status> {
         for plugin in &self.plugins {
             plugin.validate(cluster, attributes).await?;
         }
-        self.validate_extensions(cluster, attributes).await
+        Ok(())
+    }
+
+    /// Gives a Binding the labels that its pod gets from the node.
+    pub(crate) fn label_binding(&self, cluster: ClusterReader<'_>, binding: &mut Value) {
+        if self.labels_bindings {
+            pod_topology_labels::label_binding(cluster, binding);
+        }
     }
 
     /// Whether there are policies with bindings, or webhooks.

@@ -6,10 +6,12 @@ mod volumes;
 use kontiki_api::{Status, meta, user::NODE_PREFIX};
 use kontiki_json::Value;
 
-use super::{Attributes, Operation, Plugin};
+use super::{
+    Attributes, Operation, Plugin, certificates,
+    mirror_pods::{self, ANNOTATION as MIRROR},
+};
 use crate::cluster_reader::ClusterReader;
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 /// Labels of `kubernetes.io` that kubelets may set.
 const KUBELET_LABELS: [&str; 12] = [
     "beta.kubernetes.io/arch",
@@ -40,6 +42,9 @@ impl Plugin for NodeRestriction {
             ("", "persistentvolumeclaims") => volumes::check_claim(attributes, node),
             ("", "persistentvolumes") => volumes::check_volume(attributes, node),
             ("", "pods") => check_pod(cluster, attributes, node).await,
+            ("certificates.k8s.io", "certificatesigningrequests") => {
+                certificates::check_of_node(attributes, node)
+            }
             ("coordination.k8s.io", "leases") if attributes.name != node => Err(attributes
                 .forbidden("can only access node lease with the same name as the requesting node")),
             ("resource.k8s.io", "resourceslices") => check_resource_slice(attributes, node),
@@ -160,7 +165,7 @@ async fn check_pod(
         Operation::Create if !bound_to(attributes.object) => Err(attributes.forbidden(&format!(
             "node {node:?} can only create pods with spec.nodeName set to itself"
         ))),
-        Operation::Create => Ok(()),
+        Operation::Create => mirror_pods::check_of_node(cluster, attributes, node).await,
         Operation::Update if attributes.old.is_none_or(|old| !bound_to(old)) => Err(attributes
             .forbidden(&format!(
                 "node {node:?} can only update pod status for pods with spec.nodeName set to itself"

@@ -5,10 +5,12 @@ use std::{sync::Arc, time::Duration};
 use kontiki_api::{Status, meta, names};
 use kontiki_json::{Value, json};
 
-use super::{Attributes, Operation, Plugin};
+use super::{
+    Attributes, Operation, Plugin,
+    mirror_pods::{self, ANNOTATION as MIRROR},
+};
 use crate::{cache::object::Object, cluster_reader::ClusterReader, storage::object_key};
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Validity of the token; `token.rs` recognizes default tokens by it.
 const TOKEN_SECONDS: i64 = 3607;
@@ -23,11 +25,11 @@ impl Plugin for ServiceAccount {
         cluster: ClusterReader<'_>,
         attributes: &mut Attributes<'_>,
     ) -> Result<(), Status> {
-        if !attributes.is(Operation::Create, "", "pods")
-            || meta::annotation(attributes.object, MIRROR).is_some()
-            || !attributes.object["spec"].is_object()
-        {
+        if !attributes.is(Operation::Create, "", "pods") || !attributes.object["spec"].is_object() {
             return Ok(());
+        }
+        if meta::annotation(attributes.object, MIRROR).is_some() {
+            return mirror_pods::check_credentials(attributes);
         }
         let spec = &mut attributes.object["spec"];
         let name = [&spec["serviceAccountName"], &spec["serviceAccount"]]
@@ -46,6 +48,17 @@ impl Plugin for ServiceAccount {
         let suffix = names::generate("kube-api-access-", |bound| rand::random_range(0..bound));
         apply(&mut attributes.object["spec"], &account.value(), &suffix);
         Ok(())
+    }
+
+    async fn validate(
+        &self,
+        _: ClusterReader<'_>,
+        attributes: &Attributes<'_>,
+    ) -> Result<(), Status> {
+        // A webhook may have added something since.
+        let is_new_mirror = attributes.is(Operation::Create, "", "pods")
+            && meta::annotation(attributes.object, MIRROR).is_some();
+        if is_new_mirror { mirror_pods::check_credentials(attributes) } else { Ok(()) }
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::{FutureExt, StreamExt};
 use http::{HeaderValue, Response};
 use http_body_util::BodyDataStream;
-use kontiki_access::audit::{Record, ResponseInfo, Stage};
+use kontiki_access::audit::{Record, Request, ResponseInfo, Stage};
+use kontiki_api::Status;
 
 use super::{Flow, StageFuture};
 use crate::{
@@ -26,6 +27,17 @@ pub(super) fn received<'a>(
         context.audit = Some(record);
     }
     async { Ok(Flow::Continue) }.boxed()
+}
+
+/// Writes the only event of a request whose credentials were refused. It has no user, and upstream's stage.
+pub(super) fn unauthenticated(state: &ServerState, context: &RequestContext, refusal: &Status) {
+    let Some(log) = state.audit.as_ref().filter(|_| refusal.code == 401) else { return };
+    let no_user = Arc::default();
+    let request = Request { user: &no_user, ..context.audit_info() };
+    if let Some(record) = Record::begin(log, &request) {
+        let answer = ResponseInfo { code: refusal.code, body: Some(refusal.encode().into()) };
+        record.log_stage(Stage::ResponseStarted, &request, Some(&answer));
+    }
 }
 
 /// Writes `ResponseComplete`, for a stream when it ends.

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use kontiki_access::authn::{Credentials, bearer};
 use kontiki_api::{Status, user::UserInfo};
 
-use super::{Flow, StageFuture};
+use super::{Flow, StageFuture, audit};
 use crate::{
     request_context::{RequestContext, Source},
     server_state::ServerState,
@@ -23,7 +23,8 @@ pub(super) fn run<'a>(
             async { Ok(Flow::Continue) }.boxed()
         }
         Err(refusal) => async move {
-            context.user = authenticate_after_catch_up(state, context, refusal).await?;
+            let user = authenticate_after_catch_up(state, context, refusal).await;
+            context.user = user.inspect_err(|why| audit::unauthenticated(state, context, why))?;
             bearer::remove_from_subprotocols(&mut context.parts.headers);
             Ok(Flow::Continue)
         }

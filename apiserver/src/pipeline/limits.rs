@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt;
 use http::{Response, StatusCode, header};
 use kontiki_access::{query::Query, request_info::RequestInfo};
-use kontiki_api::{Status, user::MASTERS};
+use kontiki_api::{Status, duration, user::MASTERS};
 
 use super::{Flow, StageFuture};
 use crate::{
@@ -30,35 +30,21 @@ pub(super) fn deadline(state: &ServerState, context: &RequestContext) -> Option<
         }
     }
     // Read from the raw query: the first stage has not run yet.
-    let asked =
-        uri.query().and_then(|raw| Query::parse(raw).non_empty("timeout").and_then(parse_duration));
+    let asked = uri.query().and_then(|raw| asked_timeout(&Query::parse(raw)).ok().flatten());
     let limit = state.options.request_timeout;
     Some(asked.map_or(limit, |asked| asked.min(limit)))
 }
 
-/// Reads a duration such as `30s`, `1m30s` or `500ms`.
-fn parse_duration(text: &str) -> Option<Duration> {
-    let mut total = 0.0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        total += number
-            * match &rest[..unit] {
-                "ms" => 0.001,
-                "s" => 1.0,
-                "m" => 60.0,
-                "h" => 3600.0,
-                _ => return None,
-            };
-        rest = &rest[unit..];
-    }
-    (total > 0.0 && total < 1e9).then(|| Duration::from_secs_f64(total))
+/// The timeout in a query; `None` if there is none, or it is not positive.
+fn asked_timeout(query: &Query) -> Result<Option<Duration>, Status> {
+    let Some(text) = query.non_empty("timeout") else { return Ok(None) };
+    let asked = duration::parse(text).map_err(|error| {
+        Status::bad_request(format!("invalid timeout specified in the request URL - {error}"))
+    })?;
+    Ok(Duration::try_from(asked).ok().filter(|asked| !asked.is_zero()))
 }
 
-/// Refuses a request whose `Content-Length` is over the limit.
+/// Refuses a request whose `Content-Length` is over the limit, or whose timeout is invalid.
 pub(super) fn run<'a>(_: &'a Arc<ServerState>, context: &'a mut RequestContext) -> StageFuture<'a> {
     let outcome = check_length(context);
     async { outcome }.boxed()
@@ -69,6 +55,7 @@ fn check_length(context: &mut RequestContext) -> Result<Flow, Status> {
         // Long-running requests stream their body.
         return Ok(Flow::Continue);
     }
+    asked_timeout(&context.query)?;
     let length = context.header(header::CONTENT_LENGTH).parse::<usize>().unwrap_or(0);
     if length > BODY_BYTES_MAX {
         let limit = format!("limit is {BODY_BYTES_MAX}");
@@ -111,10 +98,13 @@ mod tests {
 
     #[test]
     fn durations_have_go_syntax() {
-        assert_eq!(parse_duration("30s"), Some(Duration::from_secs(30)));
-        assert_eq!(parse_duration("1m30s"), Some(Duration::from_secs(90)));
-        assert_eq!(parse_duration("500ms"), Some(Duration::from_millis(500)));
-        assert_eq!(parse_duration("0s"), None);
-        assert_eq!(parse_duration("x"), None);
+        let asked = |text: &str| asked_timeout(&Query::parse(&format!("timeout={text}")));
+        assert_eq!(asked("1m30s").unwrap(), Some(Duration::from_secs(90)));
+        assert_eq!(asked("500us").unwrap(), Some(Duration::from_micros(500)));
+        for unlimited in ["", "0s", "-1s"] {
+            assert_eq!(asked(unlimited).unwrap(), None);
+        }
+        let message = "invalid timeout specified in the request URL - time: invalid duration \"x\"";
+        assert_eq!(asked("x").unwrap_err().message, message);
     }
 }

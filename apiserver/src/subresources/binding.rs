@@ -12,6 +12,7 @@ use super::{ServeFuture, policies};
 use crate::{
     admission::Operation,
     cache::ObjectRef,
+    pod_conditions,
     request_context::RequestContext,
     response::{self, Body},
     server_state::ServerState,
@@ -46,6 +47,7 @@ async fn run(
         return Err(Status::bad_request("name is required"));
     }
     validate(&binding, &name)?;
+    state.admission.label_binding(state.reader(), &mut binding);
     policies::check(state, context, Operation::Create, dry_run, &mut binding).await?;
     let writer = context.writer(dry_run);
     let target = ObjectRef { resource: &resource, namespace: &context.info.namespace, name: &name };
@@ -117,25 +119,14 @@ fn bind(pod: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
             meta::set_annotation(&mut pod, key, value.as_str().unwrap_or_default());
         }
     }
-    set_scheduled(&mut pod, now);
+    for (key, value) in meta::labels(binding).into_iter().flatten() {
+        meta::set_label(&mut pod, key, value.as_str().unwrap_or_default());
+    }
+    pod_conditions::set_true(&mut pod, json!({"type": "PodScheduled"}), now);
+    if let Some(status) = pod["status"].as_object_mut() {
+        status.shift_remove("nominatedNodeName");
+    }
     Ok(pod)
-}
-
-fn set_scheduled(pod: &mut Value, now: &str) {
-    if !pod["status"].is_object() {
-        pod["status"] = json!({});
-    }
-    let conditions = &mut pod["status"]["conditions"];
-    if !conditions.is_array() {
-        *conditions = json!([]);
-    }
-    if let Some(list) = conditions.as_array_mut() {
-        list.retain(|condition| condition["type"] != "PodScheduled");
-        list.push(json!({
-        "lastProbeTime": null, "lastTransitionTime": now, "status": "True",
-        "type": "PodScheduled",
-        }));
-    }
 }
 
 #[cfg(test)]

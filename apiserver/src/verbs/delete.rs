@@ -24,6 +24,7 @@ use super::{
 use crate::{
     admission::{Attributes, Operation},
     cache::ObjectRef,
+    pod_conditions,
     request_context::RequestContext,
     response::{self, Body},
     server_state::ServerState,
@@ -102,7 +103,12 @@ pub async fn delete(
         old: current_object.object.as_ref(),
         writer,
     };
-    state.admission.validate(state.reader(), &attributes).await?;
+    if options.evicts {
+        // Policies and webhooks have seen the Eviction itself.
+        state.admission.validate_built_in(state.reader(), &attributes).await?;
+    } else {
+        state.admission.validate(state.reader(), &attributes).await?;
+    }
     let mut gone = false;
     let stored = stored::guaranteed_update_from(state, writer, target, current_object, |current| {
         let row = &target.resource.row;
@@ -110,7 +116,15 @@ pub async fn delete(
             return Err(Status::not_found(&row.group, &row.resource, target.name));
         };
         check_preconditions(target, current, options)?;
-        let change = decide(target, current, options, writer);
+        let change = if options.evicts {
+            let marked = pod_conditions::evicted(current, &meta::time(writer.now));
+            match decide(target, &marked, options, writer) {
+                Change::Keep => Change::Put(marked),
+                change => change,
+            }
+        } else {
+            decide(target, current, options, writer)
+        };
         gone = matches!(change, Change::Remove(_));
         Ok(change)
     })

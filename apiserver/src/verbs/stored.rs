@@ -206,6 +206,7 @@ async fn write(
         Change::Keep => (None, None),
     };
     let (old, created) = (current.object.as_ref(), current.object.is_none());
+    new.map_or(Ok(()), |new| super::depth::check(new, old))?;
     let (reserve, release) = changed_reservations(strategy, old, new);
     let value: Option<Bytes> = match new {
         Some(new) => Some(state.converters.seal(target.resource, new, &writer.seat).await?.into()),

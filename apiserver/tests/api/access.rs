@@ -148,8 +148,7 @@ async fn node_reads_only_secrets_of_its_pods() {
             "volumes": [{"name": "v", "secret": {"secretName": "other"}}],
         },
     });
-    node.create("/api/v1/namespaces/default/pods", &mirror).await.ok();
-    admin.get("/api/v1/namespaces/default/pods/m").await.ok();
+    assert_eq!(node.create("/api/v1/namespaces/default/pods", &mirror).await.code, 403);
     assert_eq!(node.get(&format!("{secrets}/other")).await.code, 403);
     let tokens = format!("{accounts}/default/token");
     let refused = node.create(&tokens, &json!({})).await.refusal();

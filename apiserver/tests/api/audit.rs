@@ -3,7 +3,10 @@
 use kontiki_access::audit::{self, Policy, Rotation};
 use kontiki_json::{Value, json};
 
-use crate::support::{CONFIG_MAPS, Cluster, config_map};
+use crate::{
+    sockets::ask,
+    support::{CONFIG_MAPS, Cluster, config_map},
+};
 
 const POLICY: &str = r#"
 apiVersion: audit.k8s.io/v1
@@ -79,5 +82,21 @@ async fn audit_log_follows_policy() {
             "resource": "configmaps", "namespace": "default", "apiVersion": "v1",
         })
     );
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn refused_credentials_are_logged() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit.log");
+    let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
+    let policy = Policy::parse(policy).unwrap();
+    let options = audit::Options { policy, path: path.clone(), rotation: Rotation::default() };
+    let cluster = Cluster::start_with(|all| all.audit = Some(options)).await;
+    let address = cluster.listen().await;
+    assert_eq!(ask(&cluster, address, None, CONFIG_MAPS, Some("revoked")).await.0, 401);
+    let log = std::fs::read_to_string(&path).unwrap();
+    assert_eq!(lines(&log, ""), ["Metadata ResponseStarted list configmaps 401 -"]);
+    assert!(!log.contains("revoked"));
     cluster.stop().await;
 }

@@ -101,3 +101,54 @@ async fn labelling_a_role_needs_its_rights() {
     assert!(refused.contains("RBAC permissions not currently held"), "{refused}");
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn rights_to_secrets_do_not_lead_to_a_server_token() {
+    const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+    let cluster = Cluster::start().await;
+    cluster.store.wait_cluster_version(kontiki_raft::DATA_LEVEL).await;
+    // It may read and write all Secrets.
+    let (admin, eve) = (cluster.admin(), cluster.user("system:kube-controller-manager", &[]));
+    let group = |role: &str| format!("system:bootstrappers:kontiki:{role}");
+    let token = |id: &str, role: &str| {
+        json!({
+            "metadata": {"name": format!("bootstrap-token-{id}")},
+            "type": "bootstrap.kubernetes.io/token",
+            "stringData": {
+                "token-id": id, "token-secret": "0123456789abcdef",
+                "usage-bootstrap-authentication": "true", "auth-extra-groups": group(role),
+            },
+        })
+    };
+    admin.create(SECRETS, &token("server", "server")).await.ok();
+    let server = format!("{SECRETS}/bootstrap-token-server");
+    assert_eq!(eve.get(&server).await.ok()["data"].get("token-secret"), None);
+    let review = json!({"spec": {"token": "server.0123456789abcdef"}});
+    let review = admin.create("/apis/authentication.k8s.io/v1/tokenreviews", &review).await.ok();
+    assert_eq!(review["status"]["user"]["username"], "system:bootstrap:server");
+
+    assert_eq!(eve.create(SECRETS, &token("second", "server")).await.code, 403);
+    eve.create(SECRETS, &token("worker", "agent")).await.ok();
+    let promoted = json!({"stringData": {"auth-extra-groups": format!(" {}", group("server"))}});
+    assert_eq!(eve.merge(&format!("{SECRETS}/bootstrap-token-worker"), &promoted).await.code, 403);
+    let known = json!({"stringData": {"token-secret": "aaaaaaaaaaaaaaaa"}});
+    assert_eq!(eve.merge(&server, &known).await.code, 403);
+    eve.merge(&server, &json!({"metadata": {"labels": {"a": "b"}}})).await.ok();
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn what_is_stored_can_be_read_in_a_list() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    // The managedFields have the same fields, four levels deeper.
+    for (levels, code) in [(120, 201), (121, 400)] {
+        let data = (2..levels).fold(json!({}), |inner, _| json!({"a": inner}));
+        let object = json!({"metadata": {"generateName": "r"}, "revision": 1, "data": data});
+        let answer = admin.create(REVISIONS, &object).await;
+        assert_eq!(answer.code, code, "{}", answer.refusal());
+    }
+    assert_eq!(admin.get(REVISIONS).await.ok()["items"].as_array().map(Vec::len), Some(1));
+    cluster.stop().await;
+}

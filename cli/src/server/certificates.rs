@@ -30,7 +30,7 @@ pub(super) struct Certificates {
     pub(super) identities: ServerIdentities,
     /// Locked while certificates are replaced or written.
     secrets: Mutex<Secrets>,
-    server: ServerNames,
+    pub(super) server: ServerNames,
     pki: Folder,
     folder: PathBuf,
     api_address: SocketAddr,

@@ -108,7 +108,7 @@ impl BaseServer {
             store: self.store.clone(),
             keys: self.keys.clone(),
             cluster: prepared.state.cluster.clone(),
-            addresses: self.node_addresses.clone(),
+            names: self.certificates.server.clone(),
         }
     }
 

@@ -2,10 +2,7 @@
 //!
 //! Requests are authenticated already; authorization is here.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -16,13 +13,13 @@ use kontiki_apiserver::{Body, Extension};
 use kontiki_raft::{Member, MemberId, MemberStatus, Revision, Store, backup::Attachment};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::rotation::ServerKeys;
+use super::{node_names::Reserved, rotation::ServerKeys};
 use crate::{
-    config::{CLUSTER_ATTACHMENT, ClusterSettings, is_subdomain},
+    config::{CLUSTER_ATTACHMENT, ClusterSettings},
     join::wire::{
         self, AgentReply, AgentRequest, ServerReply, ServerRequest, rotation::Announcement,
     },
-    pki::node_requests,
+    pki::{ServerNames, node_requests},
     token::Role,
 };
 
@@ -34,8 +31,8 @@ pub(crate) struct Operations {
     pub(crate) store: Store,
     pub(super) keys: Arc<ServerKeys>,
     pub(crate) cluster: ClusterSettings,
-    /// This server's addresses of both families. Those of members are the advertised ones only.
-    pub(crate) addresses: Vec<IpAddr>,
+    /// What this server's certificates have.
+    pub(super) names: ServerNames,
 }
 
 impl Extension for Operations {
@@ -149,26 +146,16 @@ impl Operations {
     }
 
     async fn join_agent(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
-        tracing::info!("agent {} joins", request.node_name);
+        tracing::info!("agent {:?} joins", request.node_name);
         self.sign(request).await
     }
 
-    /// Signs a node's certificates. Names and addresses of API servers are refused, because the node
-    /// could impersonate one.
+    /// Signs a node's certificates.
     async fn sign(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
-        let name = &request.node_name;
-        let reserved = name == "localhost" || name.starts_with("kubernetes");
-        if !is_subdomain(name) || reserved {
-            return Err(Status::bad_request(format!("invalid node name {name:?}")));
-        }
-        let members = self.store.members();
-        let is_taken = |address: &&IpAddr| is_of_server(&members, &self.addresses, **address);
-        if let Some(taken) = request.addresses.iter().find(is_taken) {
-            return Err(Status::bad_request(format!(
-                "{taken} is the address of a server of this cluster; name the agent's own with \
-                 --node-ip"
-            )));
-        }
+        let (name, members) = (&request.node_name, self.store.members());
+        let services = &self.cluster.service_cidr;
+        let reserved = Reserved { own: &self.names, members: &members, services };
+        reserved.check(name, &request.addresses).map_err(Status::bad_request)?;
         let secrets = self.keys.secrets().await;
         let authority = secrets.cluster.signer();
         let (client, serving) = node_requests(name, &request.addresses);
@@ -186,7 +173,7 @@ impl Operations {
     }
 
     async fn join_server(&self, request: &ServerRequest) -> ServerReply {
-        tracing::info!("server {} joins", request.name);
+        tracing::info!("server {:?} joins", request.name);
         ServerReply {
             secrets: self.keys.secrets().await,
             servers: servers(&self.store.members()),
@@ -211,7 +198,7 @@ impl Operations {
             client_address: member.client_address,
             voter: false,
         };
-        tracing::info!("adding member {} ({})", member.id, member.name);
+        tracing::info!("adding member {} ({:?})", member.id, member.name);
         self.store.add_member(member).await.map_err(|error| of_store(&error))
     }
 
@@ -336,14 +323,6 @@ pub(super) fn servers(members: &[Member]) -> Vec<String> {
     servers
 }
 
-/// Loopback addresses are ignored: nodes and servers of a test cluster share them.
-fn is_of_server(members: &[Member], own: &[IpAddr], address: IpAddr) -> bool {
-    let advertised = |member: &Member| {
-        member.api_address.parse::<SocketAddr>().is_ok_and(|api| api.ip() == address)
-    };
-    !address.is_loopback() && (own.contains(&address) || members.iter().any(advertised))
-}
-
 fn member_id(text: &str) -> Result<MemberId, Status> {
     u64::from_str_radix(text, 16)
         .map(MemberId)
@@ -410,25 +389,5 @@ mod tests {
         assert_eq!(refusal.code, 403);
         assert!(refusal.message.contains("join as an agent, not as a server"));
         assert!(allow_server(&user("system:authenticated")).is_err());
-    }
-
-    #[test]
-    fn addresses_of_servers_are_refused_except_loopback() {
-        let member = |api: &str| Member {
-            id: MemberId(1),
-            name: "a".to_owned(),
-            peer_address: String::new(),
-            api_address: api.to_owned(),
-            client_address: String::new(),
-            voter: true,
-        };
-        let members = [member("10.0.0.1:6443"), member("127.0.0.1:6443"), member("")];
-        let own = ["10.0.0.1", "fd99::1"].map(|address| address.parse().unwrap());
-        for (address, expected) in
-            [("10.0.0.1", true), ("fd99::1", true), ("10.0.0.2", false), ("127.0.0.1", false)]
-        {
-            assert_eq!(is_of_server(&members, &own, address.parse().unwrap()), expected);
-        }
-        assert_eq!(servers(&members), ["10.0.0.1:6443", "127.0.0.1:6443"]);
     }
 }

@@ -3,13 +3,18 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_access::authn::bootstrap_token::HASHED_LEVEL;
+use kontiki_base::{
+    backoff::Backoff,
+    tasks::{TaskKind, Tasks, error_chain},
+};
 use kontiki_client::Client;
+use kontiki_raft::Store;
 
 use crate::{
     files,
     join::state::DataFolder,
-    token::{Role, Token},
+    token::{Role, Token, stored},
 };
 
 /// Creates the tokens that have no file yet. If the file exists, the token is not created again, so that
@@ -25,6 +30,34 @@ pub(super) async fn ensure(client: &Client, folder: &DataFolder, fingerprint: &s
             .await
             .with_context(|| format!("cannot create the {role} token"))?;
         files::write_private(&path, &format!("{token}\n"))?;
+    }
+    Ok(())
+}
+
+/// Has the server tokens of earlier releases and of their backups replaced by hashes, once all servers
+/// accept these.
+pub(super) fn hash_when_possible(client: Client, store: Store, tasks: &Tasks) {
+    let work = async move {
+        store.wait_cluster_version(HASHED_LEVEL).await;
+        let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
+        while let Err(error) = hash_readable(&client).await {
+            if backoff.failures() == 8 {
+                tracing::warn!("Secrets may still have join tokens of servers: {error:#}");
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    };
+    let work = tasks.shutdown().run_until_cancelled_owned(work);
+    tasks.spawn_infallible(TaskKind::logged("hashing of join tokens"), async {
+        work.await;
+    });
+}
+
+async fn hash_readable(client: &Client) -> Result<()> {
+    for token in stored::list(client).await? {
+        if token.role == Role::Server && token.is_readable {
+            stored::rewrite(client, &token.id).await?;
+        }
     }
     Ok(())
 }

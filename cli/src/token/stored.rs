@@ -2,7 +2,9 @@
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Secret;
-use kontiki_client::{Client, DeleteOptions, ListOptions, ObjectKey};
+use kontiki_access::authn::bootstrap_token::SECRET_KEY;
+use kontiki_client::{Client, DeleteOptions, ListOptions, ObjectKey, Patch};
+use kontiki_json::json;
 
 use super::{NAMESPACE, Role, SECRET_TYPE};
 
@@ -12,6 +14,8 @@ pub(crate) struct Stored {
     pub(crate) role: Role,
     /// RFC 3339; `None` if it does not expire.
     pub(crate) expiration: Option<String>,
+    /// Whether its Secret has the private part itself, not a hash.
+    pub(crate) is_readable: bool,
 }
 
 /// All bootstrap tokens with which a machine can join.
@@ -28,13 +32,23 @@ fn read(secret: &Secret) -> Option<Stored> {
         id: secret.metadata.name.as_ref()?.strip_prefix("bootstrap-token-")?.to_owned(),
         role: [Role::Server, Role::Agent].into_iter().find(has)?,
         expiration: text("expiration").filter(|text| !text.is_empty()),
+        is_readable: text(SECRET_KEY).is_some(),
     })
+}
+
+fn key(id: &str) -> ObjectKey {
+    ObjectKey::new(NAMESPACE, format!("bootstrap-token-{id}"))
+}
+
+/// Writes the Secret of a token again, so that the API server stores it as it would a new one.
+pub(crate) async fn rewrite(client: &Client, id: &str) -> Result<()> {
+    client.patch::<Secret>(&key(id), Patch::Merge(json!({}))).await?;
+    Ok(())
 }
 
 /// Deletes a token. Returns whether it existed.
 pub(crate) async fn delete(client: &Client, id: &str) -> Result<bool> {
-    let key = ObjectKey::new(NAMESPACE, format!("bootstrap-token-{id}"));
-    match client.delete::<Secret>(&key, &DeleteOptions::default()).await {
+    match client.delete::<Secret>(&key(id), &DeleteOptions::default()).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_not_found() => Ok(false),
         Err(error) => Err(error.into()),

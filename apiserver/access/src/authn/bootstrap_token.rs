@@ -1,14 +1,55 @@
 //! Bootstrap tokens: `ID.SECRET`, stored in Secrets of type `bootstrap.kubernetes.io/token` in
 //! kube-system.
+//!
+//! A token with which a server can join gets the cluster's private keys. Its Secret has only a hash,
+//! because many programs may read all Secrets.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::{meta, user::UserInfo};
 use kontiki_json::Value;
+use sha2::{Digest, Sha256};
 
 use crate::object_reader::{ObjectReader, read};
 
 const BOOTSTRAPPERS: &str = "system:bootstrappers";
+const TYPE: &str = "bootstrap.kubernetes.io/token";
+
+/// The group of tokens with which a server can join.
+pub const SERVER_GROUP: &str = "system:bootstrappers:kontiki:server";
+/// The cluster version from which all servers accept a token by its hash.
+pub const HASHED_LEVEL: u32 = 5;
+/// The key of a Secret that has the private part of the token.
+pub const SECRET_KEY: &str = "token-secret";
+/// The key that has its hash instead.
+const HASH_KEY: &str = "token-secret-sha256";
+
+/// Whether a Secret lets a server join.
+pub fn is_of_server(object: &Value) -> bool {
+    object["type"] == TYPE
+        && meta::namespace(object) == "kube-system"
+        && data(object, "auth-extra-groups").split(',').any(|group| group.trim() == SERVER_GROUP)
+}
+
+/// Replaces the private part of a token in its Secret by a hash.
+pub fn hash_secret(object: &mut Value) {
+    let secret = data(object, SECRET_KEY);
+    if let Some(data) = object["data"].as_object_mut().filter(|_| !secret.is_empty()) {
+        data.shift_remove(SECRET_KEY);
+        data.insert(HASH_KEY, STANDARD.encode(hash(&secret)).into());
+        data.sort_keys();
+    }
+}
+
+/// A secret is 82 random bits, so it needs neither salt nor a slow function.
+fn hash(secret: &str) -> String {
+    STANDARD.encode(Sha256::digest(secret))
+}
+
+fn data(object: &Value, key: &str) -> String {
+    let encoded = object["data"][key].as_str().unwrap_or_default();
+    String::from_utf8(STANDARD.decode(encoded).unwrap_or_default()).unwrap_or_default()
+}
 
 /// The user of a bootstrap token that exists, has not expired and may be used to authenticate.
 pub fn user_of(token: &str, now: Timestamp, objects: &dyn ObjectReader) -> Option<UserInfo> {
@@ -29,14 +70,12 @@ fn is_lowercase_alphanumeric(text: &str) -> bool {
 }
 
 fn user_of_secret(object: &Value, id: &str, secret: &str, now: Timestamp) -> Option<UserInfo> {
-    if object["type"] != "bootstrap.kubernetes.io/token" || meta::is_deleting(object) {
+    if object["type"] != TYPE || meta::is_deleting(object) {
         return None;
     }
-    let data = |field: &str| {
-        let encoded = object["data"][field].as_str().unwrap_or_default();
-        String::from_utf8(STANDARD.decode(encoded).unwrap_or_default()).unwrap_or_default()
-    };
-    let matches = constant_time_eq(data("token-secret").as_bytes(), secret.as_bytes());
+    let data = |key: &str| data(object, key);
+    let matches = constant_time_eq(data(SECRET_KEY).as_bytes(), secret.as_bytes())
+        || constant_time_eq(data(HASH_KEY).as_bytes(), hash(secret).as_bytes());
     if !matches || data("token-id") != id || data("usage-bootstrap-authentication") != "true" {
         return None;
     }
@@ -78,6 +117,17 @@ mod tests {
             data[*field] = STANDARD.encode(value).into();
         }
         json!({"type": "bootstrap.kubernetes.io/token", "metadata": {"name": "x"}, "data": data})
+    }
+
+    #[test]
+    fn hash_accepts_only_its_token() {
+        let (mut object, now) = (secret(&[]), Timestamp::UNIX_EPOCH);
+        hash_secret(&mut object);
+        assert_eq!(object["data"].get(SECRET_KEY), None);
+        assert!(user_of_secret(&object, "abcdef", "0123456789abcdef", now).is_some());
+        for other in ["0123456789abcdee", &data(&object, HASH_KEY)] {
+            assert_eq!(user_of_secret(&object, "abcdef", other, now), None);
+        }
     }
 
     #[test]

@@ -78,13 +78,13 @@ fn convert_to_v2(schema: &mut Map) {
 fn add_object_fields(schema: &mut Map) {
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     properties["apiVersion"] = json!({
-        "description": "The version of the schema that the object has.",
+        "description": "APIVersion defines which version of its schema the object has.",
         "type": "string",
     });
     properties["kind"] = json!({"description": "The type of the object.", "type": "string"});
     properties["metadata"] = json!({
         "allOf": [{"$ref": format!("{}{}", schemas::REFERENCE, schemas::OBJECT_META)}],
-        "description": "Standard metadata of objects.",
+        "description": "Standard object's metadata.",
     });
 }
 

@@ -177,7 +177,10 @@ impl<'a> Endpoint<'a> {
         });
         self.set_request_body(&mut operation, &mut parameters, body, verb);
         self.set_response(&mut operation, answer);
-        operation["parameters"] = parameters.into();
+        // Go's types drop an empty list, so the document would not survive a round trip.
+        if !parameters.is_empty() {
+            operation["parameters"] = parameters.into();
+        }
         operation
     }
 

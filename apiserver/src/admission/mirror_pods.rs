@@ -1,0 +1,113 @@
+//! What a mirror pod may not name. Its node writes it, so it must lead to no other object.
+
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use kontiki_api::{Object, Status, meta, pod_references::PodReferences};
+use kontiki_json::Value;
+
+use super::Attributes;
+use crate::cluster_reader::ClusterReader;
+
+pub(super) const ANNOTATION: &str = "kubernetes.io/config.mirror";
+
+fn typed(attributes: &Attributes<'_>) -> Result<Pod, Status> {
+    Pod::from_value(attributes.object.clone())
+        .map_err(|error| attributes.forbidden(&format!("cannot read the mirror pod: {error}")))
+}
+
+fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
+}
+
+fn projects_token(volume: &Volume) -> bool {
+    let mut sources = volume.projected.iter().flat_map(|all| all.sources.iter().flatten());
+    sources.any(|source| source.service_account_token.is_some())
+}
+
+/// No user may create a mirror pod with credentials.
+pub(super) fn check_credentials(attributes: &Attributes<'_>) -> Result<(), Status> {
+    let pod = typed(attributes)?;
+    let references = PodReferences::of_pod(&pod);
+    let what = if !references.service_accounts.is_empty() {
+        "reference service accounts"
+    } else if !references.secrets.is_empty() {
+        "reference secrets"
+    } else if volumes(&pod).any(projects_token) {
+        "use ServiceAccountToken volume projections"
+    } else {
+        return Ok(());
+    };
+    Err(attributes.forbidden(&format!("a mirror pod may not {what}")))
+}
+
+/// A node's mirror pod names no object but its Node.
+pub(super) async fn check_of_node(
+    cluster: ClusterReader<'_>,
+    attributes: &Attributes<'_>,
+    node: &str,
+) -> Result<(), Status> {
+    let owners = attributes.object["metadata"]["ownerReferences"].as_array();
+    let owners = owners.map(Vec::as_slice).unwrap_or_default();
+    if let Some(what) = owners_problem(owners, node) {
+        return Err(attributes.forbidden(&format!("node {node:?} {what}")));
+    }
+    if let [owner] = owners {
+        let found = cluster.get_latest("", "nodes", "", node).await?;
+        let found = found.ok_or_else(|| Status::not_found("", "nodes", node))?.value();
+        let (expected, got) = (meta::uid(&found), owner["uid"].as_str().unwrap_or_default());
+        if expected != got {
+            let why = format!("node {node} UID mismatch: expected {expected} got {got}");
+            return Err(attributes.forbidden(&why));
+        }
+    }
+    match referenced(&typed(attributes)?) {
+        Some(what) => Err(attributes
+            .forbidden(&format!("node {node:?} can not create pods that reference {what}"))),
+        None => Ok(()),
+    }
+}
+
+/// Upstream also refuses a pod without an owner, which is what agents of Kontiki create.
+fn owners_problem(owners: &[Value], node: &str) -> Option<&'static str> {
+    let is_node =
+        |one: &Value| one["apiVersion"] == "v1" && one["kind"] == "Node" && one["name"] == node;
+    match owners {
+        [] => None,
+        [_, _, ..] => Some("can only create pods with a single owner reference set to itself"),
+        [one] if !is_node(one) => {
+            Some("can only create pods with an owner reference set to itself")
+        }
+        [one] if one["controller"] != true => {
+            Some("can only create pods with a controller owner reference set to itself")
+        }
+        [one] if one["blockOwnerDeletion"] == true => {
+            Some("must not set blockOwnerDeletion on an owner reference")
+        }
+        [_] => None,
+    }
+}
+
+/// The first resource of which the pod names an object.
+fn referenced(pod: &Pod) -> Option<&'static str> {
+    let references = PodReferences::of_pod(pod);
+    let claims = pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_ref());
+    let of_pod = [
+        (!references.service_accounts.is_empty(), "serviceaccounts"),
+        (!references.secrets.is_empty(), "secrets"),
+        (!references.config_maps.is_empty(), "configmaps"),
+        (claims.is_some_and(|claims| !claims.is_empty()), "resourceclaims"),
+    ];
+    let of_volume = |volume: &Volume| {
+        let sources = || volume.projected.iter().flat_map(|all| all.sources.iter().flatten());
+        [
+            (volume.csi.is_some(), "csidrivers (via CSI volumes)"),
+            (volume.glusterfs.is_some(), "endpoints (via glusterFS volumes)"),
+            (volume.persistent_volume_claim.is_some(), "persistentvolumeclaims"),
+            (volume.ephemeral.is_some(), "persistentvolumeclaims (via ephemeral volumes)"),
+            (projects_token(volume), "serviceaccounts (via projected volumes)"),
+            (sources().any(|one| one.cluster_trust_bundle.is_some()), "clustertrustbundles"),
+            (sources().any(|one| one.pod_certificate.is_some()), "podcertificates"),
+        ]
+    };
+    let mut all = of_pod.into_iter().chain(volumes(pod).flat_map(of_volume));
+    all.find_map(|(is_named, resource)| is_named.then_some(resource))
+}

@@ -1,0 +1,71 @@
+//! A token with which a server can join gets the cluster's private keys. So the right to read Secrets
+//! does not show one, and the right to write Secrets does not make one.
+
+use kontiki_access::{authn::bootstrap_token, authz};
+use kontiki_api::{Status, user::MASTERS};
+
+use super::{Attributes, Operation, Plugin};
+use crate::cluster_reader::ClusterReader;
+
+pub(super) struct ServerTokens;
+
+fn writes_token(attributes: &Attributes<'_>) -> bool {
+    let writes = |operation| attributes.is(operation, "", "secrets");
+    (writes(Operation::Create) || writes(Operation::Update))
+        && bootstrap_token::is_of_server(attributes.object)
+}
+
+impl Plugin for ServerTokens {
+    async fn mutate(
+        &self,
+        cluster: ClusterReader<'_>,
+        attributes: &mut Attributes<'_>,
+    ) -> Result<(), Status> {
+        let is_fixed = attributes.old.is_some_and(|old| old["immutable"] == true);
+        if writes_token(attributes)
+            && !is_fixed
+            && cluster.storage.backend().data_level() >= bootstrap_token::HASHED_LEVEL
+        {
+            bootstrap_token::hash_secret(attributes.object);
+        }
+        Ok(())
+    }
+
+    async fn validate(
+        &self,
+        cluster: ClusterReader<'_>,
+        attributes: &Attributes<'_>,
+    ) -> Result<(), Status> {
+        let is_same = |old: &kontiki_json::Value| old["data"] == attributes.object["data"];
+        if !writes_token(attributes)
+            || attributes.old.is_some_and(is_same)
+            || is_administrator(cluster, attributes)
+        {
+            return Ok(());
+        }
+        Err(attributes.forbidden(&format!(
+            "a token with the group {} gets the cluster's private keys, so only a user who may \
+             impersonate the group {MASTERS} can write one",
+            bootstrap_token::SERVER_GROUP
+        )))
+    }
+}
+
+/// Whether the user can get the keys anyway.
+fn is_administrator(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> bool {
+    let user = &attributes.writer.user;
+    user.in_group(MASTERS)
+        || cluster.allows(&authz::Attributes {
+            user,
+            verb: "impersonate",
+            is_resource: true,
+            namespace: "",
+            group: "",
+            resource: "groups",
+            subresource: "",
+            name: MASTERS,
+            label_selector: "",
+            field_selector: "",
+            path: "",
+        })
+}
