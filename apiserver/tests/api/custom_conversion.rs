@@ -152,10 +152,12 @@ async fn managers_that_use_different_versions_own_the_same_fields() {
     let both = apply(V2, "fieldManager=new", json!({"color": "red"})).await.ok();
     assert_eq!(both["spec"], json!({"color": "red", "diameter": 2}));
     let owned = both["metadata"]["managedFields"].as_array().unwrap().iter();
-    let owned: Vec<String> = owned
+    let mut owned: Vec<String> = owned
         .filter(|entry| entry["operation"] == "Apply")
         .map(|entry| format!("{} {}", entry["manager"], entry["fieldsV1"]["f:spec"]))
         .collect();
+    // Entries are in the order of their seconds.
+    owned.sort();
     assert_eq!(owned, [r#""new" {"f:color":{}}"#, r#""old" {"f:size":{}}"#]);
     cluster.stop().await;
 }
