@@ -390,4 +390,17 @@ mod tests {
         assert!(refusal.message.contains("join as an agent, not as a server"));
         assert!(allow_server(&user("system:authenticated")).is_err());
     }
+
+    #[test]
+    fn servers_are_the_members_with_an_api_address() {
+        let members = ["127.0.0.1:6443", "", "10.0.0.1:6443"].map(|api| Member {
+            id: MemberId(1),
+            name: "a".to_owned(),
+            peer_address: String::new(),
+            api_address: api.to_owned(),
+            client_address: String::new(),
+            voter: true,
+        });
+        assert_eq!(servers(&members), ["10.0.0.1:6443", "127.0.0.1:6443"]);
+    }
 }

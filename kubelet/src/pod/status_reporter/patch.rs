@@ -47,8 +47,7 @@ pub(super) fn includes(patch: &Value, part: &Value) -> bool {
     part.as_object().into_iter().flatten().all(|(field, change)| {
         match (field.as_str(), patch.get(field).and_then(Value::as_array), change.as_array()) {
             ("conditions" | "podIPs" | "hostIPs", Some(all), Some(some)) => {
-                let names = |one: &Value| (one["type"].clone(), one["ip"].clone());
-                some.iter().all(|one| all.iter().any(|other| names(other) == names(one)))
+                some.iter().all(|one| all.contains(one))
             }
             _ => patch.get(field).is_some(),
         }

@@ -72,3 +72,14 @@ fn readiness_that_another_client_took_is_restored() {
     reporter.update_api_status(&running(8, "False", None));
     assert!(reporter.next_write().is_some(), "the same write, seen by the watch");
 }
+
+#[test]
+fn patch_with_a_wrong_base_is_followed_by_another() {
+    let mut reporter = StatusReporter::new(&running(5, "False", None));
+    reporter.desired = running(0, "True", None).status;
+    // The patch did not remove a reason that the reporter had not seen.
+    let conditions = json!([{ "type": "Ready", "status": "True", "reason": "Stale" }]);
+    let stored = json!({ "phase": "Running", "conditions": conditions });
+    assert!(writes_again(&mut reporter, with_status(7, &stored)));
+    assert!(!writes_again(&mut reporter, with_status(8, &stored)), "the server insists");
+}
