@@ -1,6 +1,6 @@
 //! TLS configurations made from identities and roots of trust.
 //!
-//! Every connection between parts of a cluster is mutual TLS on rustls with ring. An [`Identity`]
+//! Every connection between parts of a cluster is mutual TLS on rustls with aws-lc. An [`Identity`]
 //! is a certificate chain with its key; [`Roots`] are trusted authorities.
 
 pub mod insecure;
@@ -11,7 +11,9 @@ use std::{path::Path, sync::Arc};
 use rustls::{
     ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{
+        WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+    },
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
@@ -107,9 +109,9 @@ impl Roots {
     }
 }
 
-/// Makes ring the process's provider. Harmless when called again.
+/// Makes aws-lc the process's provider. Harmless when called again.
 pub fn install_provider() {
-    let _ = ring::default_provider().install_default();
+    let _ = aws_lc_rs::default_provider().install_default();
 }
 
 /// How a server handles client certificates.
@@ -205,9 +207,9 @@ pub trait ChainVerifier: std::fmt::Debug + Send + Sync {
     ) -> Result<(), rustls::Error>;
 }
 
-/// A verifier of servers that uses `chain` for certificates and ring for signatures.
+/// A verifier of servers that uses `chain` for certificates and aws-lc for signatures.
 pub fn verifier(chain: impl ChainVerifier + 'static) -> Arc<dyn ServerCertVerifier> {
-    let algorithms = ring::default_provider().signature_verification_algorithms;
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
     Arc::new(ServerVerifier { chain, algorithms })
 }
 

@@ -2,12 +2,13 @@
 //!
 //! Requests go to one server over one HTTP/2 connection until it fails, and then to the next. The
 //! connection is probed, because a server that lost power closes nothing: a dead connection is
-//! detected within 1.5 s, even if it only has idle watches. [`connector`] has the limits.
+//! detected within 1.5 s, even if it only has idle watches. [`patience`] has the limits.
 //!
 //! A server has also failed if it answers 503, or 401: with a wrong clock it takes valid credentials
 //! for expired ones.
 
 mod connector;
+mod patience;
 mod route;
 
 use std::{
@@ -30,7 +31,10 @@ use tokio_rustls::TlsConnector;
 
 pub use route::{Proxy, Route};
 
-use self::connector::{PATIENT_TIMEOUT, Pool, SERVER_TIMEOUT, pool};
+use self::{
+    connector::{Pool, pool},
+    patience::{LEVELS, Patience},
+};
 use crate::{Body, Client, metrics::counted};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -109,26 +113,21 @@ impl Client {
 
     fn assemble(servers: ServerList, config: rustls::ClientConfig, route: Route) -> Client {
         let (tls, route) = (TlsConnector::from(Arc::new(config)), Arc::new(route));
-        let pools = Arc::new(Pools {
-            one_of_several: pool(tls.clone(), route.clone(), SERVER_TIMEOUT),
-            only_server: pool(tls, route.clone(), PATIENT_TIMEOUT),
-        });
-        Client::new(FailOver { pools, servers, route })
+        let patience = Arc::new(Patience::new(servers.clone()));
+        let pool = |level| pool(tls.clone(), route.clone(), patience.clone(), level);
+        let pools = (0..LEVELS.len()).map(pool).collect();
+        Client::new(FailOver { pools, patience, servers, route })
     }
 }
 
 /// Sends each request to the current server, and to the others if it fails.
 #[derive(Clone)]
 struct FailOver {
-    pools: Arc<Pools>,
+    /// One for each level, because the time limits of a pool are fixed.
+    pools: Arc<[Pool]>,
+    patience: Arc<Patience>,
     servers: ServerList,
     route: Arc<Route>,
-}
-
-/// A pool's time limits are fixed, and the number of servers is not.
-struct Pools {
-    one_of_several: Pool,
-    only_server: Pool,
 }
 
 impl tower::Service<Request<Body>> for FailOver {
@@ -160,7 +159,7 @@ impl FailOver {
         let (mut failures, mut unauthorized) = (Vec::new(), None);
         let servers = self.servers.in_order();
         let last = servers.len().saturating_sub(1);
-        let pool = if last == 0 { &self.pools.only_server } else { &self.pools.one_of_several };
+        let pool = &self.pools[self.patience.level()];
         for (attempt, (index, server)) in servers.into_iter().enumerate() {
             let request = addressed(&parts, &server, &self.route, body.clone())?;
             match counted(&server, parts.method.clone(), pool.request(request)).await {

@@ -80,9 +80,9 @@ impl Cluster {
     async fn stalling(&self, server: SocketAddr) -> (SocketAddr, watch::Sender<bool>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (stall, mut stalled) = watch::channel(true);
-        let relay = async move {
-            let (mut from_client, mut to_client) = listener.accept().await?.0.into_split();
+        let (stall, stalled) = watch::channel(true);
+        let relay = move |client: TcpStream, mut stalled: watch::Receiver<bool>| async move {
+            let (mut from_client, mut to_client) = client.into_split();
             let (mut from_server, mut to_server) = TcpStream::connect(server).await?.into_split();
             let answers = async {
                 let mut buffer = [0; 4096];
@@ -96,7 +96,13 @@ impl Cluster {
         };
         let shutdown = self.tasks.shutdown();
         self.tasks.spawn_infallible(TaskKind::logged("test relay"), async move {
-            shutdown.run_until_cancelled(relay).await;
+            let mut relays = tokio::task::JoinSet::new();
+            let accept = async {
+                while let Ok((client, _)) = listener.accept().await {
+                    relays.spawn(relay(client, stalled.clone()));
+                }
+            };
+            shutdown.run_until_cancelled(accept).await;
         });
         (address, stall)
     }
@@ -165,7 +171,6 @@ async fn only_server_is_waited_for_when_it_is_slow() {
     let (server, _power) = cluster.server("slow").await;
     let (address, stall) = cluster.stalling(server).await;
     let client = cluster.client(&[address]);
-    // The relay takes one connection, so that must outlast a slow handshake and a slow probe.
     for _ in ["handshake", "probe"] {
         stall.send_replace(true);
         let recover = async {
@@ -186,6 +191,25 @@ async fn slow_server_is_left_if_there_is_another() {
     let (second, _second_stall) = cluster.stalling(server).await;
     let error = cluster.client(&[first, second]).get::<ConfigMap>("a", "x").await.unwrap_err();
     assert_eq!(error.to_string().matches("no connection within 1s").count(), 2, "{error}");
+    cluster.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn servers_get_more_time_when_all_are_slow() {
+    let cluster = Cluster::new();
+    let (server, _power) = cluster.server("slow").await;
+    let (first, first_stall) = cluster.stalling(server).await;
+    let (second, second_stall) = cluster.stalling(server).await;
+    let client = cluster.client(&[first, second]);
+    client.get::<ConfigMap>("a", "x").await.unwrap_err();
+    let recover = async {
+        // Longer than the first limits of both servers together.
+        tokio::time::sleep(Duration::from_millis(2500)).await;
+        first_stall.send_replace(false);
+        second_stall.send_replace(false);
+    };
+    let (object, ()) = tokio::join!(client.get::<ConfigMap>("a", "x"), recover);
+    assert_eq!(object.unwrap().metadata.name.as_deref(), Some("slow"));
     cluster.tasks.stop().await;
 }
 

@@ -8,6 +8,7 @@ request of each kind fails. While FOLDER/full exists, second parts are refused. 
 and ends with its input.
 """
 
+import base64
 import hashlib
 import hmac
 import http.server
@@ -96,6 +97,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         needed = {name.lower() for name in self.headers if name.lower().startswith("x-amz-")}
         require(needed | {"host"} <= set(names), 403, "AccessDenied")
         require(self.headers["x-amz-content-sha256"] == sha256(body), 400, "BadDigest")
+        if self.command == "PUT":
+            digest = base64.b64encode(hashlib.md5(body).digest()).decode()
+            require(self.headers["content-md5"] == digest, 400, "InvalidRequest")
         pairs = sorted((quote(name, ""), quote(value, "")) for name, value in query.items())
         lines = [self.command, quote(path), "&".join(map("=".join, pairs))]
         lines += [f"{name}:{self.headers[name]}" for name in sorted(names)]

@@ -49,7 +49,7 @@ impl Environment {
     pub(crate) fn in_clone(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new(program);
         command.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
-        // `cargo xtask` sets these for xtask. Build scripts such as ring's depend on them: they, and all
+        // `cargo xtask` sets these for xtask. Build scripts such as aws-lc-sys's depend on them: they, and all
         // that uses them, would be compiled again at each change between xtask and plain cargo.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();

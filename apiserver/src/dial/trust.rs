@@ -151,6 +151,10 @@ pub fn go_error(error: &io::Error) -> String {
         CertificateError::UnknownIssuer | CertificateError::Other(_) => {
             "certificate signed by unknown authority".to_owned()
         }
+        CertificateError::BadSignature => {
+            "a signature is wrong, or is by an RSA key of less than 2048 bits, which is refused"
+                .to_owned()
+        }
         CertificateError::NotValidForNameContext { expected, presented } => {
             wrong_name(&expected.to_str(), presented)
         }

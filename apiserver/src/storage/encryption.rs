@@ -7,8 +7,8 @@
 //! The cipher is ChaCha20-Poly1305 with a random nonce. The header and the object's key in the store
 //! are authenticated, so a value that is copied to another key cannot be decrypted.
 
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::envelope::{self, KEY_ID};
 

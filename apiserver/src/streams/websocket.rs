@@ -63,7 +63,8 @@ pub fn accept(headers: &HeaderMap, protocol: &str) -> Result<Response<Body>, Sta
 fn signature(key: &str) -> String {
     let text = format!("{key}{GUID}");
     // RFC 6455 requires SHA-1; this is not for security.
-    let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes());
+    let digest =
+        aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes());
     STANDARD.encode(digest)
 }
 

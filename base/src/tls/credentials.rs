@@ -6,7 +6,7 @@ use arc_swap::ArcSwap;
 use rustls::{
     SignatureScheme,
     client::ResolvesClientCert,
-    crypto::ring,
+    crypto::aws_lc_rs,
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
@@ -100,7 +100,7 @@ impl std::fmt::Debug for Credentials {
 fn parse(identity: &Identity) -> Result<CertifiedKey, Error> {
     let (chain, key) = identity.parse()?;
     let refused = |reason: String| Error::Config(reason);
-    let key = ring::sign::any_supported_type(&key).map_err(|e| refused(e.to_string()))?;
+    let key = aws_lc_rs::sign::any_supported_type(&key).map_err(|e| refused(e.to_string()))?;
     let (_, certificate) =
         X509Certificate::from_der(&chain[0]).map_err(|e| refused(format!("certificate: {e}")))?;
     let own = key.public_key();

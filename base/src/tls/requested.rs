@@ -6,7 +6,7 @@ use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, RootCertStore,
     SignatureScheme,
     client::danger::HandshakeSignatureValid,
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key},
+    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key},
     pki_types::{
         CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
     },
@@ -17,7 +17,7 @@ use x509_parser::{certificate::X509CertificateParser, nom::Parser as _};
 
 /// Requests client certificates, with these roots as a hint.
 pub(super) fn verifier(roots: &RootCertStore) -> Arc<dyn ClientCertVerifier> {
-    let algorithms = ring::default_provider().signature_verification_algorithms;
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
     Arc::new(Requested { hints: roots.subjects(), algorithms })
 }
 
@@ -151,7 +151,7 @@ mod tests {
         version: &'static SupportedProtocolVersion,
     ) -> Result<CertificateDer<'static>, std::io::Error> {
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-        let key = ring::sign::any_supported_type(&key).unwrap();
+        let key = aws_lc_rs::sign::any_supported_type(&key).unwrap();
         let shown = CertifiedKey::new(certificates(chain).unwrap(), key);
         let config = ClientConfig::builder_with_protocol_versions(&[version])
             .with_root_certificates(server.roots.store().unwrap())

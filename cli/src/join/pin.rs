@@ -9,7 +9,7 @@ use kontiki_base::{
 use rustls::{
     CertificateError, ClientConfig, Error, RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
@@ -19,7 +19,7 @@ use crate::pki::API_SERVER_NAME;
 /// refused, so that a node cannot collect tokens.
 pub(crate) fn client_config(ca_fingerprint: &str) -> Result<ClientConfig, Error> {
     tls::install_provider();
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = Pinned { fingerprint: ca_fingerprint.to_owned(), provider: provider.clone() };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
@@ -94,8 +94,10 @@ mod tests {
         let request = CertificateRequest::serving("x", names, vec![], Usage::Server);
         let identity = authority.issue(&request).unwrap();
         let chain = tls::certificates(&identity.chain_pem).unwrap();
-        let pinned =
-            Pinned { fingerprint: pin.to_owned(), provider: Arc::new(ring::default_provider()) };
+        let pinned = Pinned {
+            fingerprint: pin.to_owned(),
+            provider: Arc::new(aws_lc_rs::default_provider()),
+        };
         pinned
             .verify_chain(&chain[0], &chain[1..], &[], UnixTime::now())
             .map_err(|error| error.to_string())

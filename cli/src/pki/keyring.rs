@@ -8,12 +8,12 @@
 use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use base64::{Engine, engine::general_purpose::STANDARD};
-use kontiki_apiserver::storage::{Keys, encryption::DataKey};
-use ring::{
+use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce},
     hkdf::{HKDF_SHA256, Salt},
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
+use kontiki_apiserver::storage::{Keys, encryption::DataKey};
 use serde::{Deserialize, Serialize};
 
 use super::{Root, Secrets};

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use ring::digest::{Context as Digest, SHA256};
+use aws_lc_rs::digest::{Context as Digest, SHA256};
 use rustix::fs::{AtFlags, CWD, linkat};
 
 use super::{

@@ -1,4 +1,4 @@
-//! Opens connections to servers, and decides how long a server may keep silent.
+//! Opens connections to servers, and reports those that fail.
 //!
 //! A machine that is gone and a server that is slow look different: the kernel of a slow server still
 //! acknowledges packets. Leaving a slow server helps only if there is another one to ask.
@@ -7,7 +7,7 @@ use std::{
     future::Future,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -22,30 +22,36 @@ use rustls::pki_types::ServerName;
 use tokio::{net::TcpStream, time::Instant};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::{BoxError, Route};
+use super::{
+    BoxError, Route,
+    patience::{Failure, LEVELS, Patience},
+};
 
 /// How often an open connection is probed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a machine may take to accept a connection or to acknowledge a packet.
-const MACHINE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a server may take for its handshake or a probe if another server can be asked.
-pub(super) const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for the only server, and for handshakes through a proxy. It is client-go's limit for TLS.
-pub(super) const PATIENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The least time for handshakes through a proxy. It is client-go's limit for TLS.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for a packet's acknowledgement, as a multiple of what the connection took to open.
+const ROUND_TRIPS: u32 = 4;
 
 /// Open connections, one to each server that was used.
 pub(super) type Pool = legacy::Client<Connector, Full<Bytes>>;
 
-/// A pool whose servers have `patience` to finish a handshake and to answer a probe.
-pub(super) fn pool(tls: TlsConnector, route: Arc<Route>, patience: Duration) -> Pool {
+/// A pool with the limits of one level.
+pub(super) fn pool(
+    tls: TlsConnector,
+    route: Arc<Route>,
+    patience: Arc<Patience>,
+    level: usize,
+) -> Pool {
     legacy::Client::builder(TokioExecutor::new())
         .http2_only(route.is_direct())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
         .http2_keep_alive_interval(PROBE_INTERVAL)
-        .http2_keep_alive_timeout(patience)
+        .http2_keep_alive_timeout(LEVELS[level].server)
         .http2_keep_alive_while_idle(true)
-        .build(Connector { tls, route, patience })
+        .build(Connector { tls, route, patience, level })
 }
 
 /// Opens TLS connections.
@@ -53,7 +59,8 @@ pub(super) fn pool(tls: TlsConnector, route: Arc<Route>, patience: Duration) -> 
 pub(super) struct Connector {
     tls: TlsConnector,
     route: Arc<Route>,
-    patience: Duration,
+    patience: Arc<Patience>,
+    level: usize,
 }
 
 impl tower::Service<Uri> for Connector {
@@ -67,34 +74,50 @@ impl tower::Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let this = self.clone();
-        Box::pin(async move { this.open(&uri).await })
+        Box::pin(async move {
+            let server = uri.authority().map(ToString::to_string).unwrap_or_default();
+            let stream = this.open(&uri).await.inspect_err(|error| {
+                let failure =
+                    if error.is::<TooSlow>() { Failure::Silent } else { Failure::Refused };
+                this.patience.failed(&server, this.level, failure);
+            })?;
+            let stream = TokioIo::new(stream);
+            Ok(Connection { stream, server, heard: Instant::now(), opened_by: this })
+        })
     }
 }
 
 impl Connector {
-    async fn open(&self, uri: &Uri) -> Result<Connection, BoxError> {
+    async fn open(&self, uri: &Uri) -> Result<TlsStream<TcpStream>, BoxError> {
         let host = uri.host().ok_or("the server's address has no host")?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let start = Instant::now();
+        let (start, limits) = (Instant::now(), LEVELS[self.level]);
         let (stream, limit) = match &self.route.proxy {
             Some(proxy) => {
-                (within(start, PATIENT_TIMEOUT, proxy.connect(uri.clone())).await?, PATIENT_TIMEOUT)
+                let limit = limits.server.max(PROXY_TIMEOUT);
+                (within(start, limit, proxy.connect(uri.clone())).await?, limit)
             }
             None => {
                 let connect = TcpStream::connect((host, uri.port_u16().unwrap_or(443)));
-                (within(start, MACHINE_TIMEOUT, connect).await?, self.patience)
+                (within(start, limits.machine, connect).await?, limits.server)
             }
         };
         stream.set_nodelay(true)?;
-        if self.patience > MACHINE_TIMEOUT {
-            // The kernel ends the connection if a probe is not even acknowledged.
-            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(MACHINE_TIMEOUT))?;
+        if limits.server > limits.machine {
+            // The kernel ends the connection if a probe is not even acknowledged. The limits also grow
+            // while the network is down, so it is the measured time that tells a slow link.
+            let silence = (start.elapsed() * ROUND_TRIPS).clamp(LEVELS[0].machine, limits.machine);
+            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(silence))?;
         }
         let name = self.route.server_name.clone().unwrap_or_else(|| host.to_owned());
         let handshake = self.tls.connect(ServerName::try_from(name)?, stream);
-        Ok(Connection(TokioIo::new(within(start, limit, handshake).await?)))
+        within(start, limit, handshake).await
     }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("no connection within {0:?}")]
+struct TooSlow(Duration);
 
 /// Runs one step of opening a connection, until `limit` after the start of the first step.
 async fn within<T, E: Into<BoxError>>(
@@ -103,16 +126,33 @@ async fn within<T, E: Into<BoxError>>(
     step: impl Future<Output = Result<T, E>>,
 ) -> Result<T, BoxError> {
     let outcome = tokio::time::timeout_at(start + limit, step).await;
-    outcome.map_err(|_| format!("no connection within {limit:?}"))?.map_err(Into::into)
+    outcome.map_err(|_| TooSlow(limit))?.map_err(Into::into)
 }
 
 /// An open TLS connection.
-pub(super) struct Connection(TokioIo<TlsStream<TcpStream>>);
+pub(super) struct Connection {
+    stream: TokioIo<TlsStream<TcpStream>>,
+    server: String,
+    /// When the server last sent something.
+    heard: Instant,
+    opened_by: Connector,
+}
+
+/// Hyper tells only the requests why it has closed a connection, and a watch has long had its response.
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let Connector { patience, level, route, .. } = &self.opened_by;
+        // Only HTTP/2 has probes.
+        if route.is_direct() && self.heard.elapsed() >= LEVELS[0].server {
+            patience.failed(&self.server, *level, Failure::Silent);
+        }
+    }
+}
 
 impl legacy::connect::Connection for Connection {
     fn connected(&self) -> Connected {
         // Servers of earlier releases select no protocol. They use HTTP/2.
-        let (_, session) = self.0.inner().get_ref();
+        let (_, session) = self.stream.inner().get_ref();
         match session.alpn_protocol() {
             Some(b"http/1.1") => Connected::new(),
             _ => Connected::new().negotiated_h2(),
@@ -126,7 +166,11 @@ impl hyper::rt::Read for Connection {
         cx: &mut Context<'_>,
         buffer: hyper::rt::ReadBufCursor<'_>,
     ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        if read.is_ok() {
+            self.heard = Instant::now();
+        }
+        Poll::Ready(read)
     }
 }
 
@@ -136,14 +180,14 @@ impl hyper::rt::Write for Connection {
         cx: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<std::io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buffer)
+        Pin::new(&mut self.stream).poll_write(cx, buffer)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

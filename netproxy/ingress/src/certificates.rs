@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kontiki_base::tls::{self, peer::Validity};
 use rustls::{
     ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -40,7 +40,7 @@ impl Certificates {
         let key = rcgen::KeyPair::generate().map_err(|e| invalid(&e))?;
         let certificate = parameters.self_signed(&key).map_err(|e| invalid(&e))?;
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        let key = ring::sign::any_supported_type(&key).map_err(|e| invalid(&e))?;
+        let key = aws_lc_rs::sign::any_supported_type(&key).map_err(|e| invalid(&e))?;
         let fallback = Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key));
         Ok(Certificates { by_host: ArcSwap::default(), fallback })
     }
@@ -70,7 +70,7 @@ pub(crate) fn server_config(
     tls::install_provider();
     let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(certificates);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    config.ticketer = ring::Ticketer::new()?;
+    config.ticketer = aws_lc_rs::Ticketer::new()?;
     Ok(config)
 }
 
@@ -84,7 +84,8 @@ pub(crate) fn read(secret: &Secret) -> Result<(Arc<CertifiedKey>, Option<u64>), 
     let chain = tls::certificates(field("tls.crt")?).map_err(|e| Invalid(e.to_string()))?;
     let key = PrivateKeyDer::from_pem_slice(field("tls.key")?.as_bytes())
         .map_err(|_| Invalid("tls.key is no private key in PEM".to_owned()))?;
-    let key = ring::sign::any_supported_type(&key).map_err(|e| Invalid(format!("tls.key: {e}")))?;
+    let key =
+        aws_lc_rs::sign::any_supported_type(&key).map_err(|e| Invalid(format!("tls.key: {e}")))?;
     let expiry = Validity::of_certificate(&chain[0]).map(|validity| validity.not_after.as_secs());
     let certified = CertifiedKey::new(chain, key);
     certified.keys_match().map_err(|_| Invalid("tls.key is not the key of tls.crt".to_owned()))?;

@@ -6,7 +6,7 @@ use kontiki_base::tls::{self, ChainVerifier, ClientCertificates, Trust};
 use rustls::{
     ClientConfig, Error, ServerConfig,
     client::verify_server_cert_signed_by_trust_anchor,
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, UnixTime},
     server::ParsedCertificate,
 };
@@ -24,7 +24,7 @@ pub(super) fn server(peer: &PeerTls) -> Result<ServerConfig, tls::Error> {
 pub(super) fn client(peer: &PeerTls) -> Result<ClientConfig, tls::Error> {
     let roots = peer.identity.trust(&peer.roots)?;
     let mut config = tls::renewable_client_config(&peer.roots, &peer.identity, ALPN)?;
-    let verifier = ByAuthority { roots, provider: ring::default_provider() };
+    let verifier = ByAuthority { roots, provider: aws_lc_rs::default_provider() };
     config.dangerous().set_certificate_verifier(tls::verifier(verifier));
     Ok(config)
 }

@@ -1,17 +1,13 @@
 //! What the tests with a client library have in common.
 
 use anyhow::Result;
-use etcd_client::{Certificate, Client, ConnectOptions, Error, Identity, TlsOptions};
+use etcd_client::{Channel, Client, ConnectOptions, Error};
 use kontiki_tests::server::Server;
 
 /// A client with the credentials that kube-apiserver needs: an authority and a certificate.
 pub(crate) async fn connect(server: &Server) -> Result<Client> {
-    let file = |name: &str| std::fs::read(server.data_dir().join("pki/store").join(name));
-    let tls = TlsOptions::new()
-        .ca_certificate(Certificate::from_pem(file("ca.crt")?))
-        .identity(Identity::from_pem(file("client.crt")?, file("client.key")?));
-    let options = ConnectOptions::new().with_tls(tls).with_require_leader(true);
-    Ok(Client::connect([format!("https://{}", server.store_address())], Some(options)).await?)
+    let options = ConnectOptions::new().with_require_leader(true);
+    Ok(Client::from_channel(Channel::Tonic(server.store()?), Some(options)).await?)
 }
 
 /// Code and text of an error.

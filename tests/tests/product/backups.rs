@@ -3,7 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use kontiki_tests::{cluster::Cluster, command::run_kontiki, server::Server};
+use kontiki_tests::{
+    cluster::Cluster,
+    command::{self, run_kontiki},
+    server::Server,
+};
 
 use super::manifests::config_map;
 
@@ -28,6 +32,7 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (backup, passphrase) = (folder.path().join("backup"), folder.path().join("passphrase"));
     std::fs::write(&passphrase, "correct horse battery\n")?;
+    server.kontiki(&["rotate", "tokens", "--agent"])?.success()?;
     let with = ["--passphrase-file", text(&passphrase)?];
     let save = ["snapshot", "save", text(&backup)?];
     server.kontiki(&[save.as_slice(), &with].concat())?.success()?;
@@ -36,7 +41,7 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     ensure!(again.contains("exists already"), "{again}");
     let status = run_kontiki(&["snapshot", "status", text(&backup)?])?.success()?;
     ensure!(status.contains("Cluster keys:") && status.contains("encrypted"), "{status}");
-    let token = server.token("server").await?;
+    let (old, old_agent) = (server.token("server").await?, server.token("agent").await?);
 
     // The server and its folder are gone; another one takes its place.
     server.kill()?;
@@ -51,9 +56,13 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     let found = config_maps(&server)?;
     ensure!(found.contains("configmap/saved") && !found.contains("later"), "{found}");
     create(&server, "afterwards")?;
-    // The keys are the same, and so is the token, which the store holds.
+    // The keys are the same. The tokens are not: they may have been revoked since the backup.
     ensure!(std::fs::metadata(data.join("pki/ca.key"))?.len() > 0);
-    let join = server.address();
+    let (join, token) = (server.address(), server.token("server").await?);
+    ensure!(server.token("agent").await? != old_agent);
+    let refused = Server::new("two")?.with(&["--join", &join, "--token", &old]);
+    let refusal = command::run(refused.command()?, None)?.failure()?;
+    ensure!(refusal.contains("does not accept the token"), "{refusal}");
     let mut second = Server::new("two")?.with(&["--join", &join, "--token", &token]);
     second.start_ready().await?;
     ensure!(config_maps(&second)?.contains("configmap/afterwards"));

@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, fs, net::IpAddr, sync::OnceLock, time::Duration};
 
 use anyhow::{Context, Result};
-use etcd_client::{Certificate, TlsOptions};
 use http::Method;
 use kontiki_base::tls::{Identity, Roots};
 use kontiki_chaos::cluster::API_PORT;
 use kontiki_client::{Client, ConnectOptions, ServerList, client::Reply};
 use kontiki_json::Value;
 use parking_lot::Mutex;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
 use super::{DATA_DIR, Testbed};
 
@@ -20,7 +20,7 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// watches.
 #[derive(Default)]
 pub(super) struct Clients {
-    credentials: OnceLock<(Roots, Identity, TlsOptions)>,
+    credentials: OnceLock<(Roots, Identity, ClientTlsConfig)>,
     kubernetes: Mutex<BTreeMap<(IpAddr, usize), Client>>,
     etcd: Mutex<BTreeMap<(IpAddr, usize), etcd_client::Client>>,
 }
@@ -37,9 +37,10 @@ impl Testbed {
     pub(super) fn load_credentials(&self, server: &str) -> Result<()> {
         let pki = self.path(server, DATA_DIR)?.join("pki");
         let file = |name: &str| fs::read(pki.join("store").join(name));
-        let store = TlsOptions::new()
-            .ca_certificate(Certificate::from_pem(file("ca.crt")?))
-            .identity(etcd_client::Identity::from_pem(file("client.crt")?, file("client.key")?));
+        let store =
+            ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file("ca.crt")?)).identity(
+                tonic::transport::Identity::from_pem(file("client.crt")?, file("client.key")?),
+            );
         let admin = Identity::load(&pki.join("admin.crt"), &pki.join("admin.key"))?;
         let roots = Roots::load(&pki.join("ca.crt"))?;
         self.clients.credentials.get_or_init(|| (roots, admin, store));
@@ -68,14 +69,16 @@ impl Testbed {
             return Ok(Box::new(client.clone()));
         }
         let tls = self.clients.credentials.get().context("no credentials")?.2.clone();
-        let options = etcd_client::ConnectOptions::new()
-            .with_tls(tls)
-            // As the watches of kube-apiserver.
-            .with_require_leader(connection > 0)
-            .with_connect_timeout(Duration::from_secs(1))
-            .with_keep_alive(Duration::from_secs(1), Duration::from_secs(6));
-        let connect =
-            etcd_client::Client::connect([format!("https://{address}:2379")], Some(options));
+        let endpoint = Endpoint::from_shared(format!("https://{address}:2379"))?
+            .tls_config(tls)?
+            .connect_timeout(Duration::from_secs(1))
+            .keep_alive_while_idle(true)
+            .http2_keep_alive_interval(Duration::from_secs(1))
+            .keep_alive_timeout(Duration::from_secs(6));
+        // As the watches of kube-apiserver.
+        let options = etcd_client::ConnectOptions::new().with_require_leader(connection > 0);
+        let channel = etcd_client::Channel::Tonic(endpoint.connect_lazy());
+        let connect = etcd_client::Client::from_channel(channel, Some(options));
         let client = Box::pin(connect).await?;
         self.clients.etcd.lock().insert((address, connection), client.clone());
         Ok(Box::new(client))

@@ -1,7 +1,7 @@
 //! Validation of TLS key pairs, with the messages of Go's `tls.X509KeyPair`.
 
 use rustls::{
-    crypto::ring::sign::any_supported_type,
+    crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::CertifiedKey,
 };

@@ -1,12 +1,12 @@
 //! Takes a backup with the attachments of `kontiki snapshot save`.
 
 use anyhow::{Context, Result};
+use aws_lc_rs::digest::{self, Digest, SHA256};
 use bytes::Bytes;
 use kontiki_raft::{
     Store,
     backup::{Attachment, Backup},
 };
-use ring::digest::{self, Digest, SHA256};
 use tokio::sync::Mutex;
 
 use crate::{

@@ -6,6 +6,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -16,6 +17,7 @@ use kontiki_base::{
     backoff::Backoff,
     tls::{self, Roots},
 };
+use md5::{Digest, Md5};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -91,6 +93,8 @@ impl Client {
             }
             if method == Method::PUT || method == Method::POST {
                 request = request.header(header::CONTENT_LENGTH, body.len());
+                // Buckets with Object Lock refuse uploads without it.
+                request = request.header("content-md5", STANDARD.encode(Md5::digest(&body)));
             }
             let exchange = self.exchange(tls.as_ref(), request.body(Full::new(body.clone()))?);
             let outcome = match tokio::time::timeout(limit, Box::pin(exchange)).await {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::{digest, hmac};
 use jiff::Timestamp;
 use kontiki_client::client::escape;
-use ring::{digest, hmac};
 
 use super::credentials::Credentials;
 

@@ -1,0 +1,138 @@
+//! How long servers may keep silent.
+//!
+//! Short limits make fail-over fast. But when every server misses them, the servers, the link or this
+//! machine are slow, and giving up only adds work. So the limits then grow, and shrink again in calm times.
+
+use std::{collections::HashMap, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::ServerList;
+
+/// The time limits of one level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Limits {
+    /// How long a machine may take to accept a connection or to acknowledge a packet.
+    pub(super) machine: Duration,
+    /// How long its server may take for a handshake or a probe.
+    pub(super) server: Duration,
+}
+
+const fn limits(machine: u64, server: u64) -> Limits {
+    Limits { machine: Duration::from_secs(machine), server: Duration::from_secs(server) }
+}
+
+/// The limits, from the shortest. Servers get more time first, so that a machine without power is still
+/// noticed at once.
+pub(super) const LEVELS: [Limits; 5] =
+    [limits(1, 1), limits(1, 4), limits(1, 10), limits(3, 15), limits(8, 30)];
+/// The lowest level for the only server, which cannot be left. It has client-go's limit for TLS.
+const ONLY_SERVER: usize = 2;
+/// The time within which all servers have to fail for the limits to grow.
+const TOGETHER: Duration = Duration::from_secs(45);
+/// The time without a time-out after which they shrink by one level.
+const CALM: Duration = Duration::from_mins(5);
+
+/// How a connection has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// A limit has passed.
+    Silent,
+    /// For another reason, as when no process listens.
+    Refused,
+}
+
+/// The level in use, and what it follows from.
+pub(super) struct Patience {
+    servers: ServerList,
+    state: Mutex<State>,
+}
+
+struct State {
+    level: usize,
+    calm_since: Instant,
+    /// When servers last failed at this level.
+    failed: HashMap<String, Instant>,
+}
+
+impl Patience {
+    pub(super) fn new(servers: ServerList) -> Patience {
+        let state = State { level: 0, calm_since: Instant::now(), failed: HashMap::new() };
+        Patience { servers, state: Mutex::new(state) }
+    }
+
+    /// The index in [`LEVELS`] for new requests.
+    pub(super) fn level(&self) -> usize {
+        let mut state = self.state.lock();
+        while state.level > 0 && state.calm_since.elapsed() >= CALM {
+            state.level -= 1;
+            state.calm_since += CALM;
+        }
+        let is_alone = self.servers.servers.read().len() == 1;
+        state.level.max(if is_alone { ONLY_SERVER } else { 0 })
+    }
+
+    /// Notes that a connection with the limits of `level` has failed.
+    pub(super) fn failed(&self, server: &str, level: usize, failure: Failure) {
+        // Watches stay on the connections of earlier levels.
+        if level < self.level() {
+            return;
+        }
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        state.failed.retain(|_, at| now - *at < TOGETHER);
+        state.failed.insert(server.to_owned(), now);
+        if failure == Failure::Refused {
+            return;
+        }
+        state.calm_since = now;
+        if self.servers.servers.read().iter().all(|server| state.failed.contains_key(server)) {
+            state.level = (level + 1).min(LEVELS.len() - 1);
+            state.failed.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Failure::*, *};
+
+    fn patience(servers: &[&str]) -> Patience {
+        Patience::new(ServerList::new(servers.iter().map(|one| (*one).to_owned()).collect()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn limits_grow_only_when_all_servers_fail_and_one_is_silent() {
+        for (failures, expected) in [
+            (&[("a", 0, Silent), ("a", 0, Silent)][..], 0),
+            (&[("a", 0, Refused), ("b", 0, Refused)], 0),
+            (&[("a", 0, Refused), ("b", 0, Silent)], 1),
+            (&[("a", 0, Silent), ("b", 0, Silent), ("a", 0, Silent), ("b", 0, Silent)], 1),
+            (&[("a", 0, Silent), ("b", 0, Silent), ("a", 1, Silent), ("b", 1, Silent)], 2),
+        ] {
+            let patience = patience(&["a", "b"]);
+            for (server, level, failure) in failures {
+                patience.failed(server, *level, *failure);
+            }
+            assert_eq!(patience.level(), expected, "{failures:?}");
+        }
+        let patience = patience(&["a", "b"]);
+        patience.failed("a", 0, Silent);
+        tokio::time::advance(TOGETHER).await;
+        patience.failed("b", 0, Silent);
+        assert_eq!(patience.level(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn limits_shrink_in_calm_times() {
+        let patience = patience(&["a"]);
+        for expected in [2, 3, 4, 4] {
+            assert_eq!(patience.level(), expected);
+            patience.failed("a", expected, Silent);
+        }
+        for expected in [3, 2, 2] {
+            tokio::time::advance(CALM).await;
+            assert_eq!(patience.level(), expected);
+        }
+    }
+}
