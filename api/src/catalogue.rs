@@ -12,7 +12,7 @@ use std::{borrow::Cow, collections::HashMap, sync::Arc};
 use kontiki_json::Value;
 
 pub use custom_schema::{CustomSchema, ObjectSchema};
-pub use group_version::{GroupKind, GroupResource, GroupVersion};
+pub use group_version::{GroupKind, GroupResource, GroupVersion, version_rank};
 
 /// A name that is compiled in or comes from a custom resource.
 pub type Name = Cow<'static, str>;

@@ -55,6 +55,44 @@ pub fn parse(text: &str) -> Result<SignedDuration, String> {
     Ok(if text.starts_with('-') { -duration } else { duration })
 }
 
+/// Parses a string with `format: duration`: Go's form, or numbers with words such as `3 weeks`.
+/// Other words are skipped.
+pub fn parse_words(text: &str) -> Option<SignedDuration> {
+    const SECOND: i64 = 1_000_000_000;
+    /// Abbreviations, the beginning of the word, and nanoseconds.
+    const WORDS: [(&[&str], &str, i64); 8] = [
+        (&["ns"], "nano", 1),
+        (&["us", "µs"], "micro", 1_000),
+        (&["ms"], "milli", 1_000_000),
+        (&["s"], "sec", SECOND),
+        (&["m"], "min", 60 * SECOND),
+        (&["h", "hr"], "hour", 3600 * SECOND),
+        (&["d"], "day", 86_400 * SECOND),
+        (&["w", "wk"], "week", 604_800 * SECOND),
+    ];
+    if let Ok(duration) = parse(text) {
+        return Some(duration);
+    }
+    let (mut total, mut rest) = (None, text);
+    while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
+        let (number, after) = split_where(&rest[start..], |c| !c.is_ascii_digit());
+        let after = after.trim_start_matches(|c: char| c.is_ascii_whitespace());
+        let (word, after) = split_where(after, |c| !c.is_ascii_alphabetic() && c != 'µ');
+        rest = after;
+        if word.is_empty() {
+            continue;
+        }
+        let (number, word): (i64, _) = (number.parse().ok()?, word.to_lowercase());
+        let unit =
+            WORDS.iter().find(|(short, long, _)| short.contains(&&*word) || word.starts_with(long));
+        if let Some((_, _, unit)) = unit {
+            // Go's numbers wrap around too.
+            total = Some(number.wrapping_mul(*unit).wrapping_add(total.unwrap_or(0)));
+        }
+    }
+    total.map(SignedDuration::from_nanos)
+}
+
 /// Formats a duration as Go does.
 pub fn format(duration: Duration) -> String {
     const HOUR: u64 = 3600;
@@ -123,6 +161,15 @@ mod tests {
             let text = format(Duration::from_nanos(nanoseconds));
             assert_eq!(text, expected);
             assert_eq!(parse(&text).map(|parsed| parsed.as_nanos()), Ok(nanoseconds.into()));
+        }
+    }
+
+    #[test]
+    fn words_are_units_too() {
+        for (text, hours) in
+            [("1h", Some(1)), ("1d2h", Some(26)), ("2 Weeks, 3 cats", Some(336)), ("3 cats", None)]
+        {
+            assert_eq!(parse_words(text), hours.map(SignedDuration::from_hours), "{text}");
         }
     }
 }

@@ -139,12 +139,29 @@ pub fn in_scope(quota: &Value, evaluator: Evaluator<'_>, object: &Value) -> bool
     let scopes = spec["scopes"].as_array().into_iter().flatten();
     let selected = spec["scopeSelector"]["matchExpressions"].as_array().into_iter().flatten();
     let holds = |scope: &Value, expression: &Value| {
-        evaluator.is_core("pods")
-            && pods::in_scope(object, scope.as_str().unwrap_or_default(), expression)
+        let scope = scope.as_str().unwrap_or_default();
+        if evaluator.is_core("persistentvolumeclaims") {
+            return storage::in_scope(object, scope, expression);
+        }
+        evaluator.is_core("pods") && pods::in_scope(object, scope, expression)
     };
     let exists = kontiki_json::json!({"operator": "Exists"});
     scopes.into_iter().all(|scope| holds(scope, &exists))
         && selected.into_iter().all(|expression| holds(&expression["scopeName"], expression))
+}
+
+/// Whether the name of a class, or its absence, fulfils the expression of a scope.
+fn matches_class(class: Option<&str>, expression: &Value) -> bool {
+    let class = class.filter(|class| !class.is_empty());
+    let values = expression["values"].as_array();
+    let named = values.is_some_and(|all| all.iter().any(|value| value.as_str() == class));
+    match expression["operator"].as_str() {
+        Some("Exists") => class.is_some(),
+        Some("DoesNotExist") => class.is_none(),
+        Some("In") => class.is_some() && named,
+        Some("NotIn") => class.is_none() || !named,
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -204,6 +204,11 @@ impl Caches {
         self.custom.versions(group, resource)
     }
 
+    /// Whether the definition of a custom resource is being deleted.
+    pub fn is_terminating(&self, row: &catalogue::ApiResource) -> bool {
+        self.custom.is_terminating(&row.group, &row.resource)
+    }
+
     /// The names of definitions that have had objects since this server started.
     pub fn used_definitions(&self) -> watch::Receiver<BTreeSet<String>> {
         self.custom.used()

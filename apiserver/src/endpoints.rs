@@ -9,6 +9,7 @@ use kontiki_api::Status;
 use kontiki_base::CancellationToken;
 use kontiki_json::{Value, json};
 use kontiki_raft::types::{Delete, KeyRange, Op, Put, RangeRequest, Txn};
+use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
     cache::ObjectRef,
@@ -26,7 +27,7 @@ const NAMESPACE: &str = "default";
 /// Time to live of a server's key.
 const ALIVE_FOR: Duration = Duration::from_secs(15);
 /// How often a server renews its key.
-const RENEW_EVERY: Duration = Duration::from_secs(7);
+const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// The Service.
 pub(crate) fn service(options: &Options) -> Value {
@@ -62,12 +63,25 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
     // Without a quorum a write would hold up the end of the process.
     tokio::select! { biased;
         () = shutdown.cancelled() => {}
+        () = renew(&state) => {}
         () = keep(&state) => {}
     }
     let key = own_key(&state);
     let gone = Txn::of([Op::Delete(Delete::new(KeyRange::key(key)))]);
     // If this fails, the lease expires.
     let _ = tokio::time::timeout(Duration::from_secs(1), state.storage.backend().txn(gone)).await;
+}
+
+/// Apart from [`keep`], whose rounds are long on a slow server and begin with each key of another.
+async fn renew(state: &ServerState) {
+    let mut ticks = tokio::time::interval_at(Instant::now() + RENEW_EVERY, RENEW_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        if let Err(status) = announce(state).await {
+            tracing::debug!("cannot renew the key of this API server: {}", status.message);
+        }
+    }
 }
 
 async fn keep(state: &ServerState) {
@@ -83,11 +97,7 @@ async fn keep(state: &ServerState) {
         }
         tokio::select! { biased;
             _ = changed.changed() => {}
-            () = tokio::time::sleep(RENEW_EVERY) => {
-                if let Err(status) = announce(state).await {
-                    tracing::debug!("cannot renew the key of this API server: {}", status.message);
-                }
-            }
+            () = tokio::time::sleep(RENEW_EVERY) => {}
         }
     }
 }

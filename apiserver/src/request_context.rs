@@ -49,6 +49,10 @@ pub enum Source {
     },
 }
 
+/// Marks a request that was translated from another protocol.
+#[derive(Clone, Copy, Debug)]
+pub struct ThroughGateway;
+
 /// A request in the pipeline.
 pub struct RequestContext {
     /// Method, URI, headers and extensions.
@@ -216,6 +220,14 @@ impl RequestContext {
             Source::InProcess { .. } => self.parts.extensions.get().copied(),
             Source::Network { .. } => None,
         }
+    }
+
+    /// Whether the caller may count on what the first releases repeated and Kubernetes does not: the
+    /// type in each item of a list, and the columns in each event of a table. The commands of those
+    /// releases send no user agent, and gRPC has promised whole objects.
+    pub fn expects_repetition(&self) -> bool {
+        self.header(http::header::USER_AGENT).is_empty()
+            || self.parts.extensions.get::<ThroughGateway>().is_some()
     }
 
     /// A header as text; empty if absent or not text.

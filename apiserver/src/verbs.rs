@@ -11,6 +11,7 @@ pub mod get;
 pub mod list;
 pub mod metadata;
 pub mod negotiation;
+mod node_view;
 pub mod options;
 pub mod patch;
 pub mod request_body;

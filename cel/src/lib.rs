@@ -31,7 +31,7 @@ pub use environment::Environment;
 pub use estimate::Sizes;
 pub use eval::Variables;
 pub use issue::Issues;
-pub use library::patterns::compile as compile_pattern;
+pub use library::patterns::{compile as compile_pattern, refused_by_go};
 pub use meter::Error;
 pub use program::{Evaluation, Program};
 pub use types::{Declared, Native, Type, declared};

@@ -66,6 +66,22 @@ fn with_group(f: &mut fmt::Formatter<'_>, name: &str, group: &str) -> fmt::Resul
     if group.is_empty() { Ok(()) } else { write!(f, ".{group}") }
 }
 
+/// `v2` before `v1` before `v2beta1` before `v1alpha1` before other names.
+pub fn version_rank(version: &str) -> (std::cmp::Reverse<(u8, u64, u64)>, &str) {
+    (std::cmp::Reverse(parse_version(version).unwrap_or_default()), version)
+}
+
+fn parse_version(version: &str) -> Option<(u8, u64, u64)> {
+    let rest = version.strip_prefix('v')?;
+    let stages = [("alpha", 1), ("beta", 2)];
+    for (name, stage) in stages {
+        if let Some((major, minor)) = rest.split_once(name) {
+            return Some((stage, major.parse().ok()?, minor.parse().ok()?));
+        }
+    }
+    Some((3, rest.parse().ok()?, 0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

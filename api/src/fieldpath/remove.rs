@@ -8,7 +8,8 @@ use super::{
     type_ref::{Atom, TypeRef},
 };
 
-/// The object without the fields of a set. Maps and lists that become empty are null.
+/// The object without the fields of a set. A map or list that loses all its entries is null at the
+/// top, and stays as an empty one below it.
 pub fn remove_items(type_ref: TypeRef<'_>, object: &Value, fields: &Set) -> Value {
     match (type_ref.atom(object), object) {
         (Atom::Scalar, value) => value.clone(),
@@ -23,7 +24,7 @@ pub fn remove_items(type_ref: TypeRef<'_>, object: &Value, fields: &Set) -> Valu
                 remaining.push(if below.is_empty() {
                     item.clone()
                 } else {
-                    remove_items(items.type_ref(), item, below)
+                    remove_inner(items.type_ref(), item, below)
                 });
             }
             if remaining.is_empty() { Value::Null } else { Value::Array(remaining) }
@@ -39,7 +40,7 @@ pub fn remove_items(type_ref: TypeRef<'_>, object: &Value, fields: &Set) -> Valu
                 let value = if below.is_empty() {
                     value.clone()
                 } else {
-                    remove_items(entries.type_ref(key), value, below)
+                    remove_inner(entries.type_ref(key), value, below)
                 };
                 remaining.insert(key.clone(), value);
             }
@@ -47,6 +48,14 @@ pub fn remove_items(type_ref: TypeRef<'_>, object: &Value, fields: &Set) -> Valu
         }
         // The structure has changed to an atomic one: a field below it stands for all of it.
         _ => Value::Null,
+    }
+}
+
+fn remove_inner(type_ref: TypeRef<'_>, value: &Value, fields: &Set) -> Value {
+    match (remove_items(type_ref, value, fields), value) {
+        (Value::Null, Value::Object(_)) => Value::Object(Map::new()),
+        (Value::Null, Value::Array(_)) => Value::Array(Vec::new()),
+        (remaining, _) => remaining,
     }
 }
 

@@ -1,5 +1,7 @@
 //! JSON patch (RFC 6902).
 
+mod pointer;
+
 use std::borrow::Cow;
 
 use json_patch::{AddOperation, PatchErrorKind, PatchOperation};
@@ -36,6 +38,11 @@ impl JsonPatch {
             if let Some(members) = operation.as_object_mut().filter(|_| has_value) {
                 members.entry("value").or_insert(Value::Null);
             }
+            for name in ["path", "from"] {
+                if let Some(path) = operation[name].as_str().filter(|path| path.contains('~')) {
+                    operation[name] = pointer::with_tildes_escaped(path).into();
+                }
+            }
         }
         let patch: json_patch::Patch = kontiki_json::from_value(operations).map_err(malformed)?;
         if patch.0.len() > OPERATIONS_MAX {
@@ -53,6 +60,7 @@ impl JsonPatch {
         // itself.
         let (mut next, mut copied) = (serde_json::Value::from(&*document), 0);
         for (index, operation) in self.0.0.iter().enumerate() {
+            let operation = &*pointer::with_plain_indices(operation, &next);
             let placed = placed(operation, &next);
             if let (PatchOperation::Copy(_) | PatchOperation::Move(_), Some(value)) =
                 (operation, placed)

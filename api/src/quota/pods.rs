@@ -97,7 +97,7 @@ pub(super) fn in_scope(pod: &Value, scope: &str, expression: &Value) -> bool {
         "NotTerminating" => !terminating,
         "BestEffort" => is_best_effort(spec),
         "NotBestEffort" => !is_best_effort(spec),
-        "PriorityClass" => matches_priority_class(spec["priorityClassName"].as_str(), expression),
+        "PriorityClass" => super::matches_class(spec["priorityClassName"].as_str(), expression),
         "CrossNamespacePodAffinity" => crosses_namespaces(&spec["affinity"]),
         _ => false,
     }
@@ -116,19 +116,6 @@ fn is_best_effort(spec: &Value) -> bool {
         .flat_map(|field| spec[field].as_array().into_iter().flatten());
     has_no_requirements(&spec["resources"])
         && all.into_iter().all(|container| has_no_requirements(&container["resources"]))
-}
-
-fn matches_priority_class(class: Option<&str>, expression: &Value) -> bool {
-    let class = class.filter(|class| !class.is_empty());
-    let values = expression["values"].as_array();
-    let named = values.is_some_and(|all| all.iter().any(|value| value.as_str() == class));
-    match expression["operator"].as_str() {
-        Some("Exists") => class.is_some(),
-        Some("DoesNotExist") => class.is_none(),
-        Some("In") => class.is_some() && named,
-        Some("NotIn") => class.is_none() || !named,
-        _ => false,
-    }
 }
 
 fn crosses_namespaces(affinity: &Value) -> bool {

@@ -32,3 +32,19 @@ pub(super) fn add_usage(claim: &Value, usage: &mut ResourceList) {
         add(SIZE, size);
     }
 }
+
+/// Whether a claim is in a scope. One whose class is being changed counts for both classes.
+pub(super) fn in_scope(claim: &Value, scope: &str, expression: &Value) -> bool {
+    let classes = [
+        &claim["spec"]["volumeAttributesClassName"],
+        &claim["status"]["currentVolumeAttributesClassName"],
+        &claim["status"]["modifyVolumeStatus"]["targetVolumeAttributesClassName"],
+    ];
+    let mut classes = classes.map(Value::as_str).to_vec();
+    classes.retain(|class| class.is_some_and(|class| !class.is_empty()));
+    if classes.is_empty() {
+        classes.push(None);
+    }
+    scope == "VolumeAttributesClass"
+        && classes.into_iter().any(|class| super::matches_class(class, expression))
+}

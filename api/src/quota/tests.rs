@@ -167,3 +167,24 @@ fn claims_are_charged_for_the_devices_of_each_class() {
          gpu.deviceclass.resource.k8s.io/devices=5"
     );
 }
+
+#[test]
+fn claims_are_in_the_scope_of_their_attributes_classes() {
+    let claims = Evaluator { group: "", resource: "persistentvolumeclaims" };
+    for (operator, wanted, current, expected) in [
+        ("In", "gold", "", true),
+        ("In", "silver", "gold", true),
+        ("In", "silver", "", false),
+        ("NotIn", "", "", true),
+        ("Exists", "", "", false),
+    ] {
+        let expression =
+            json!({"scopeName": "VolumeAttributesClass", "operator": operator, "values": ["gold"]});
+        let quota = json!({"spec": {"scopeSelector": {"matchExpressions": [expression]}}});
+        let claim = json!({
+            "spec": {"volumeAttributesClassName": wanted},
+            "status": {"currentVolumeAttributesClassName": current},
+        });
+        assert_eq!(in_scope(&quota, claims, &claim), expected, "{operator} {wanted} {current}");
+    }
+}

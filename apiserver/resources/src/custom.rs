@@ -14,7 +14,7 @@ use std::{borrow::Cow, fmt::Debug, sync::Arc};
 use kontiki_api::{
     catalogue::{
         ApiResource, CustomSchema, GroupVersion, Name, ScalePaths, Scope, SelectableField,
-        Subresource,
+        Subresource, version_rank,
     },
     meta,
 };
@@ -99,13 +99,28 @@ fn row(definition: &Value, version: &Value, stored: &Name) -> ApiResource {
             .then(|| GroupVersion { group: group.clone(), version: stored.clone() }),
         deprecation_warning: warning.then(|| match version["deprecationWarning"].as_str() {
             Some(text) => text.to_owned().into(),
-            None => format!("{group}/{own} {kind} is deprecated").into(),
+            None => {
+                let instead =
+                    successor(spec, &own).map(|next| format!("; use {group}/{next} {kind}"));
+                format!("{group}/{own} {kind} is deprecated{}", instead.unwrap_or_default()).into()
+            }
         }),
         schema: None,
         group,
         version: own,
         kind,
     }
+}
+
+/// The latest version that can be used instead of a deprecated one.
+fn successor<'a>(spec: &'a Value, deprecated: &str) -> Option<&'a str> {
+    let versions = spec["versions"].as_array()?.iter();
+    let usable =
+        versions.filter(|version| version["served"] == true && version["deprecated"] != true);
+    let latest = usable
+        .filter_map(|version| version["name"].as_str())
+        .min_by_key(|name| version_rank(name))?;
+    (version_rank(latest) < version_rank(deprecated)).then_some(latest)
 }
 
 fn subresource_rows(subresources: &Value, kind: &Name) -> Vec<Subresource> {

@@ -6,7 +6,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use arc_swap::ArcSwap;
@@ -49,6 +52,8 @@ type Definitions = BTreeMap<Arc<str>, Arc<Definition>>;
 struct Definition {
     /// What its rows and schemas depend on.
     source: String,
+    /// Not part of the source: watches go on while the objects are deleted.
+    is_terminating: AtomicBool,
     versions: Vec<Arc<Resource>>,
 }
 
@@ -61,6 +66,12 @@ impl CustomResources {
 
     pub(super) fn find(&self, group: &str, version: &str, name: &str) -> Option<Arc<Resource>> {
         self.versions(group, name).into_iter().find(|served| served.row.version == version)
+    }
+
+    pub(super) fn is_terminating(&self, group: &str, resource: &str) -> bool {
+        let table = self.table.load();
+        let found = table.definitions.get(format!("{resource}.{group}").as_str());
+        found.is_some_and(|definition| definition.is_terminating.load(Ordering::Relaxed))
     }
 
     pub(super) fn catalogue(&self, builtin: &[Arc<Resource>]) -> Arc<Catalogue> {
@@ -169,10 +180,12 @@ pub(super) async fn swap(
     };
     let value = object.value();
     let present = caches.custom.table.load().definitions.get(name).cloned();
-    if present.is_none_or(|present| present.source != source(&value)) {
-        let served = serve(caches, storage, object, &value, revision).await?;
-        caches.custom.replace(name, Some(served));
+    if let Some(present) = present.filter(|present| present.source == source(&value)) {
+        present.is_terminating.store(meta::is_deleting(&value), Ordering::Relaxed);
+        return Ok(());
     }
+    let served = serve(caches, storage, object, &value, revision).await?;
+    caches.custom.replace(name, Some(served));
     Ok(())
 }
 
@@ -194,7 +207,8 @@ async fn serve(
             resource.cache.reset(objects, revision);
         }
     }
-    Ok(Definition { source: source(definition), versions })
+    let is_terminating = meta::is_deleting(definition).into();
+    Ok(Definition { source: source(definition), is_terminating, versions })
 }
 
 /// Whether no built-in resource has this place.
@@ -241,7 +255,8 @@ fn source(definition: &Value) -> String {
     format!(
         "{} {} {} {} {}",
         meta::uid(definition),
-        meta::generation(definition),
+        // The deletion counts as a generation, and changes no schema.
+        meta::generation(definition) - i64::from(meta::is_deleting(definition)),
         definition["status"]["acceptedNames"],
         custom::status::is_true(definition, "Established"),
         custom::is_served_for_deletion(definition),

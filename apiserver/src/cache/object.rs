@@ -80,6 +80,19 @@ impl Object {
         }
     }
 
+    /// The same object with other JSON, for one response.
+    #[must_use]
+    pub fn shown_as(&self, value: &Value) -> Object {
+        Object {
+            key: self.key.clone(),
+            json: Json::Plain { json: value.to_vec().into(), slot: 0 },
+            revision: self.revision,
+            labels: self.labels.clone(),
+            fields: self.fields.clone(),
+            row: self.row.clone(),
+        }
+    }
+
     /// JSON as clients get it.
     pub fn json(&self) -> Bytes {
         self.json.with_revision(self.revision)

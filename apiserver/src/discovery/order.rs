@@ -3,6 +3,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use kontiki_api::catalogue::version_rank;
+
 /// A version of a group with the priorities of both.
 pub(super) struct Entry<'a> {
     pub(super) group: &'a str,
@@ -24,28 +26,12 @@ pub(super) fn sorted(entries: &[Entry<'_>]) -> Vec<(String, Vec<String>)> {
         versions.iter().map(place).min()
     });
     let names = |(group, mut versions): (&str, Vec<&Entry<'_>>)| {
-        versions.sort_by_key(|one| (Reverse(one.priority.1), rank(one.version)));
+        versions.sort_by_key(|one| (Reverse(one.priority.1), version_rank(one.version)));
         let mut versions: Vec<String> = versions.iter().map(|one| one.version.to_owned()).collect();
         versions.dedup();
         (group.to_owned(), versions)
     };
     groups.into_iter().map(names).collect()
-}
-
-/// `v2` before `v1` before `v2beta1` before `v1alpha1` before other names.
-fn rank(version: &str) -> (Reverse<(u8, u64, u64)>, &str) {
-    (Reverse(parse(version).unwrap_or_default()), version)
-}
-
-fn parse(version: &str) -> Option<(u8, u64, u64)> {
-    let rest = version.strip_prefix('v')?;
-    let stages = [("alpha", 1), ("beta", 2)];
-    for (name, stage) in stages {
-        if let Some((major, minor)) = rest.split_once(name) {
-            return Some((stage, major.parse().ok()?, minor.parse().ok()?));
-        }
-    }
-    Some((3, rest.parse().ok()?, 0))
 }
 
 #[cfg(test)]

@@ -16,7 +16,10 @@ use http_body_util::combinators::UnsyncBoxBody;
 use kontiki_base::https::RequestBody;
 
 use super::{Connection, Port, handle};
-use crate::response::{Body, BodyError};
+use crate::{
+    request_context::ThroughGateway,
+    response::{Body, BodyError},
+};
 
 /// The body of a gateway's response, which may have trailers.
 pub type GatewayBody = UnsyncBoxBody<Bytes, BodyError>;
@@ -62,6 +65,7 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let source = self.port.source(&self.connection, &mut request);
+        request.extensions_mut().insert(ThroughGateway);
         let state = self.port.state.clone();
         Box::pin(async move { Ok(handle(state, source, request).await) })
     }

@@ -96,7 +96,7 @@ async fn write_status(state: &ServerState, policy: &Value) -> Result<(), Status>
     let modified = update::modify(state, &writer, target, Subresource::Status, |current| {
         let spec: ValidatingAdmissionPolicySpec = kontiki_json::from_value(current["spec"].clone())
             .map_err(|error| Status::internal_error(&error.to_string()))?;
-        let warnings = expressions::type_check(&spec, &state.catalogue);
+        let warnings = expressions::type_check(&spec, &state.caches.catalogue());
         let mut checked = json!({});
         if !warnings.is_empty() {
             let shown = |warning: expressions::Warning| json!({"fieldRef": warning.field, "warning": warning.text});

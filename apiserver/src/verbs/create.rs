@@ -43,12 +43,7 @@ pub async fn create(
     resource: &Resource,
     mut object: Value,
 ) -> Result<StoredObject, Status> {
-    // Upstream checks this in the storage layer, which a dry run does not reach.
-    if !writer.dry_run && !meta::resource_version(&object).is_empty() {
-        return Err(Status::bad_request(
-            "resourceVersion should not be set on objects to be created",
-        ));
-    }
+    check_definition(state, resource, meta::name(&object))?;
     if meta::name(&object).is_empty()
         && meta::text(&object, "generateName").is_empty()
         && resource.strategy.generates_missing_name()
@@ -71,6 +66,16 @@ pub async fn create(
     }
     let row = &resource.row;
     Err(Status::generate_name_conflict(&row.group, &row.resource, meta::name(&object)))
+}
+
+/// Refuses new objects of a definition in deletion, which would never be emptied otherwise.
+fn check_definition(state: &ServerState, resource: &Resource, name: &str) -> Result<(), Status> {
+    let row = &resource.row;
+    if row.schema.is_some() && state.caches.is_terminating(row) {
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(&row.group, &row.resource, name, why));
+    }
+    Ok(())
 }
 
 /// Defaults and mutating admission, which may change the name, but not the namespace. Returns the
@@ -145,6 +150,12 @@ async fn write_new(
 ) -> Result<StoredObject, Status> {
     let row = &target.resource.row;
     validate(state, writer, target, &mut object).await?;
+    // Upstream checks this in the storage layer, which a dry run does not reach.
+    if !writer.dry_run && !meta::resource_version(&object).is_empty() {
+        return Err(Status::bad_request(
+            "resourceVersion should not be set on objects to be created",
+        ));
+    }
     meta::set(&mut object, "managedFields", managed);
     // A write fails only if the name is taken, so the object is not needed for a second one.
     let mut new = Some(Change::Put(object));

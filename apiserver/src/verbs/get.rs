@@ -9,7 +9,7 @@ use kontiki_api::{
 };
 use kontiki_raft::types::Revision;
 
-use super::{negotiation, response_body};
+use super::{negotiation, node_view::NodeView, response_body};
 use crate::{
     cache::Resource, request_context::RequestContext, response::Body, server_state::ServerState,
     storage::object_key,
@@ -35,6 +35,10 @@ pub(super) async fn serve(
         object
     } else {
         state.converters.object(&resource, object, &context.seat).await?
+    };
+    let object = match NodeView::of(context, &resource, None) {
+        Some(view) => view.show(object),
+        None => object,
     };
     response_body::object(StatusCode::OK, &resource, object.json(), format, &context.query)
 }

@@ -4,6 +4,7 @@
 //! never in memory as a whole. Pages after the first are read from the store at the revision of the
 //! first.
 
+mod json_body;
 mod protobuf_body;
 
 use std::sync::Arc;
@@ -18,16 +19,18 @@ use kontiki_raft::types::{KeyRange, KeyValue, Revision};
 use kontiki_resources::protobuf;
 use serde::{Deserialize, Serialize};
 
+use self::json_body::Chunks;
 use super::{
     get,
     negotiation::{self, Encoding, Form, NegotiatedFormat},
+    node_view::NodeView,
     response_body,
     selection::Selection,
 };
 use crate::{
     cache::{Resource, object::Object},
     request_context::RequestContext,
-    response::{self, Body, BodyError},
+    response::{self, Body},
     server_state::ServerState,
     storage::backend::BackendError,
 };
@@ -96,13 +99,16 @@ pub(super) async fn serve(
     let resource = context.resource()?.clone();
     let request = read_request(state, context, &resource).await?;
     let resource = get::renewed(state, &resource)?;
-    let page = match request.exact {
+    let mut page = match request.exact {
         Some(revision) => from_store(state, context, &resource, &request, revision).await?,
         None if converts(context, &resource) => {
             converted(state, context, &resource, &request).await?
         }
         None => from_cache(state, &resource, &request),
     };
+    if let Some(view) = NodeView::of(context, &resource, Some(&request.selection)) {
+        page.objects = Box::new(page.objects.map(move |pod| view.show(pod)));
+    }
     respond(context, &resource, page, format)
 }
 
@@ -338,7 +344,9 @@ fn respond(
             let head = format!(
                 r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{metadata},"items":["#
             );
-            Chunks::new(head, Box::new(page.objects.map(|object| object.json())))
+            let chunks = Chunks::new(head, Box::new(page.objects.map(|object| object.json())));
+            let keeps_type = row.schema.is_some() || context.expects_repetition();
+            if keeps_type { chunks } else { chunks.without_type(&row.kind, &version) }
         }
         Form::Metadata => {
             let meta = format.meta;
@@ -368,59 +376,6 @@ fn respond(
         return response_body::encode(StatusCode::OK, whole.freeze(), format);
     }
     Ok(response::typed(StatusCode::OK, "application/json", chunks.into_body()))
-}
-
-/// The JSON of a list in chunks.
-struct Chunks {
-    head: Option<String>,
-    items: Items,
-    first: bool,
-    done: bool,
-}
-
-/// The encoded items of a list.
-type Items = Box<dyn Iterator<Item = Bytes> + Send>;
-
-impl Chunks {
-    fn new(head: String, items: Items) -> Chunks {
-        Chunks { head: Some(head), items, first: true, done: false }
-    }
-
-    /// A list of one chunk is sent with its length.
-    fn into_body(mut self) -> Body {
-        match self.next() {
-            Some(Ok(first)) if self.done => Body::full(first),
-            first => Body::stream(futures::stream::iter(first.into_iter().chain(self))),
-        }
-    }
-}
-
-impl Iterator for Chunks {
-    type Item = Result<Bytes, BodyError>;
-
-    fn next(&mut self) -> Option<Result<Bytes, BodyError>> {
-        if self.done {
-            return None;
-        }
-        let mut chunk = BytesMut::new();
-        if let Some(head) = self.head.take() {
-            chunk.extend_from_slice(head.as_bytes());
-        }
-        while chunk.len() < CHUNK_BYTES {
-            let Some(item) = self.items.next() else {
-                chunk.extend_from_slice(b"]}\n");
-                self.done = true;
-                break;
-            };
-            if !std::mem::take(&mut self.first) {
-                chunk.extend_from_slice(b",");
-            } else {
-                chunk.reserve(CHUNK_BYTES.min(4 * item.len()));
-            }
-            chunk.extend_from_slice(&item);
-        }
-        Some(Ok(chunk.freeze()))
-    }
 }
 
 #[cfg(test)]

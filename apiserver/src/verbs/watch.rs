@@ -29,6 +29,7 @@ use self::{
 use super::{
     list,
     negotiation::{self, Encoding},
+    node_view::NodeView,
     selection::Selection,
 };
 use crate::{
@@ -88,7 +89,14 @@ pub(super) async fn serve(
         initial_end: start.initial_end,
         expired: start.expired,
         initial: start.initial,
-        encoder: Encoder { resource: resource.clone(), query: context.query.clone(), format },
+        encoder: Encoder {
+            resource: resource.clone(),
+            query: context.query.clone(),
+            format,
+            view: NodeView::of(context, &resource, Some(&selection)),
+            repeats_columns: context.expects_repetition(),
+            has_sent_columns: false.into(),
+        },
         pacing: matches!(context.source, Source::Network { .. }).then(Pacing::default),
         is_drained: false,
         events_sent: metrics::WATCH_EVENTS.with_label_values(&[

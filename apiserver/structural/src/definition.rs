@@ -10,12 +10,14 @@ mod complete;
 mod default_values;
 mod expressions;
 mod extensions;
+mod go_patterns;
 mod keywords;
 mod structure;
 
 use kontiki_api::field::{Error, Errors, Path};
 use kontiki_json::Value;
 
+pub use self::go_patterns::validate_go_patterns;
 use crate::schema::{Format, entries, value_type};
 
 /// Fields of a root schema that are lost when the schema of the status is taken out of it.

@@ -10,7 +10,7 @@ use crate::support::{Caller, Cluster};
 pub(crate) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 pub(crate) const SHIRTS: &str = "/apis/example.com/v1/namespaces/default/shirts";
 
-fn definition() -> Value {
+pub(crate) fn definition() -> Value {
     let spec = json!({"type": "object", "required": ["size"], "properties": {
         "size": {"type": "string"}, "replicas": {"type": "integer", "default": 1, "maximum": 9},
     }});

@@ -171,10 +171,36 @@ fn add<'a>(args: &[Value<'a>], meter: &Meter) -> Outcome<'a> {
         }
         [Value::List(one), Value::List(other)] => {
             meter.output(one.len() + other.len())?;
-            Ok(Value::list(one.iter().chain(other.iter()).collect()))
+            match one.keys() {
+                Some(keys) => merge(one, other, keys, meter),
+                None => Ok(Value::list(one.iter().chain(other.iter()).collect())),
+            }
         }
         _ => Err(Error::NoOverload),
     }
+}
+
+/// The union of sets, or lists in which the items of `other` replace those with the same keys.
+fn merge<'a>(one: &List<'a>, other: &List<'a>, keys: &[String], meter: &Meter) -> Outcome<'a> {
+    let identity = |item: &Value<'a>| match item {
+        Value::Map(fields) if !keys.is_empty() => {
+            Value::list(keys.iter().map(|key| fields.field(key).unwrap_or(Value::Null)).collect())
+        }
+        other => other.clone(),
+    };
+    let mut merged: Vec<_> = one.iter().map(|item| (identity(&item), item)).collect();
+    'items: for item in other.iter() {
+        let new = identity(&item);
+        meter.work(merged.len())?;
+        for (known, place) in &mut merged {
+            if known.equals(&new, meter)? {
+                *place = item;
+                continue 'items;
+            }
+        }
+        merged.push((new, item));
+    }
+    Ok(Value::list(merged.into_iter().map(|(_, item)| item).collect()))
 }
 
 fn subtract<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {

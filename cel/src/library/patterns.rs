@@ -4,6 +4,7 @@ mod translation;
 
 use regex::{Regex, RegexBuilder};
 
+pub use self::translation::refused_by_go;
 use super::{Row, row};
 use crate::{
     cost::Rule,

@@ -17,8 +17,8 @@ pub struct Declared {
     pub max_elements: u64,
     /// Bytes of the smallest such value as JSON.
     pub min_size: u64,
-    /// Whether the order of a list's items has no meaning: it is a set, or its items have keys.
-    pub is_unordered: bool,
+    /// Set if the order of a list's items has no meaning: the fields that identify them, or none for a set.
+    pub list_keys: Option<Arc<[String]>>,
 }
 
 /// The type of a declared value.
@@ -37,7 +37,7 @@ pub enum Shape {
 impl Declared {
     /// A value without a known limit.
     pub fn scalar(scalar: Type) -> Declared {
-        Declared { shape: Shape::Scalar(scalar), max_elements: 0, min_size: 1, is_unordered: false }
+        Declared { shape: Shape::Scalar(scalar), max_elements: 0, min_size: 1, list_keys: None }
     }
 
     /// A list without a limit.
@@ -46,7 +46,7 @@ impl Declared {
             shape: Shape::List(Arc::new(element)),
             max_elements: u64::MAX,
             min_size: 2,
-            is_unordered: false,
+            list_keys: None,
         }
     }
 
@@ -56,7 +56,7 @@ impl Declared {
             shape: Shape::Map(Arc::new(value)),
             max_elements: u64::MAX,
             min_size: 2,
-            is_unordered: false,
+            list_keys: None,
         }
     }
 
@@ -72,7 +72,7 @@ impl Declared {
             shape: Shape::Object(Arc::new(object)),
             max_elements: 0,
             min_size: 2,
-            is_unordered: false,
+            list_keys: None,
         }
     }
 
@@ -136,9 +136,5 @@ impl Declared {
 }
 
 /// The keys of maps. Upstream gives them no length.
-static KEY: Declared = Declared {
-    shape: Shape::Scalar(Type::String),
-    max_elements: 0,
-    min_size: 2,
-    is_unordered: false,
-};
+static KEY: Declared =
+    Declared { shape: Shape::Scalar(Type::String), max_elements: 0, min_size: 2, list_keys: None };

@@ -16,7 +16,7 @@ type Json = kontiki_json::Value;
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum List<'a> {
-    Json { items: &'a [Json], element: Option<&'a Declared>, is_unordered: bool },
+    Json { items: &'a [Json], declared: Option<&'a Declared> },
     Owned(Arc<Vec<Value<'a>>>),
 }
 
@@ -59,14 +59,23 @@ impl<'a> List<'a> {
 
     /// Whether it equals a list with the same items in another order.
     pub(crate) fn is_unordered(&self) -> bool {
-        matches!(self, List::Json { is_unordered: true, .. })
+        self.keys().is_some()
+    }
+
+    /// The fields that identify its items; none for a set, and `None` for an ordinary list.
+    pub(crate) fn keys(&self) -> Option<&'a [String]> {
+        match *self {
+            List::Json { declared, .. } => declared?.list_keys.as_deref(),
+            List::Owned(_) => None,
+        }
     }
 
     /// The item at an index.
     pub fn get(&self, index: usize) -> Option<Value<'a>> {
         match self {
-            List::Json { items, element, .. } => {
-                items.get(index).map(|item| Value::from_json(item, *element))
+            List::Json { items, declared } => {
+                let element = declared.and_then(Declared::element);
+                items.get(index).map(|item| Value::from_json(item, element))
             }
             List::Owned(items) => items.get(index).cloned(),
         }
@@ -135,7 +144,8 @@ impl<'a> Map<'a> {
             Some(value) => value,
             None => fields.get(&escape::unescape(name)?)?,
         };
-        Some(Value::from_json(value, Some(field)))
+        // A declared field that is null counts as absent.
+        (!value.is_null()).then(|| Value::from_json(value, Some(field)))
     }
 
     /// All keys. Fields that an object's type does not declare are hidden.

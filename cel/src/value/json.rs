@@ -5,10 +5,7 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kontiki_json::Value as Json;
 
-use super::{
-    Key, List, Map, Object, Value,
-    time::{self, Moment},
-};
+use super::{Key, List, Map, Object, Value, time::Moment};
 use crate::{
     types::Type,
     types::declared::{Declared, Shape},
@@ -32,11 +29,7 @@ impl<'a> Value<'a> {
             Json::String(text) => {
                 scalar.and_then(|scalar| parsed(text, scalar)).unwrap_or(Value::borrowed(text))
             }
-            Json::Array(items) => {
-                let element = declared.and_then(Declared::element);
-                let is_unordered = declared.is_some_and(|declared| declared.is_unordered);
-                Value::List(List::Json { items, element, is_unordered })
-            }
+            Json::Array(items) => Value::List(List::Json { items, declared }),
             Json::Object(fields) => Value::Map(Map::Json { fields, declared }),
         }
     }
@@ -109,7 +102,10 @@ fn check_names(value: &Value<'_>, expected: &str, errors: &mut Vec<String>) {
 fn parsed<'a>(text: &str, scalar: &Type) -> Option<Value<'a>> {
     match scalar {
         Type::Bytes => BASE64_STANDARD.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),
-        Type::Duration => time::parse_duration(text).map(Value::Duration),
+        Type::Duration => {
+            let duration = kontiki_api::duration::parse_words(text)?;
+            duration.as_nanos().try_into().ok().map(Value::Duration)
+        }
         Type::Timestamp => Moment::parse_date(text).map(Value::Timestamp),
         _ => None,
     }

@@ -8,7 +8,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     NamedRuleWithOperations, ValidatingAdmissionPolicySpec,
 };
 use kontiki_api::Catalogue;
-use kontiki_cel::Declared;
+use kontiki_cel::{Declared, declared::Shape};
 
 use super::{Scope, declared_kind};
 
@@ -32,12 +32,12 @@ pub fn type_check(spec: &ValidatingAdmissionPolicySpec, catalogue: &Catalogue) -
     let params = spec.param_kind.as_ref().and_then(|param| {
         let version = param.api_version.as_deref().unwrap_or_default();
         let (group, version) = version.split_once('/').unwrap_or(("", version));
-        declared_kind(group, version, param.kind.as_deref().unwrap_or_default())
+        declared(catalogue, group, version, param.kind.as_deref().unwrap_or_default())
     });
     let scopes: Vec<(String, Scope)> = kinds(spec, catalogue)
         .into_iter()
         .filter_map(|(group, version, kind)| {
-            let declared = declared_kind(&group, &version, &kind)?;
+            let declared = declared(catalogue, &group, &version, &kind)?;
             let name = format!("{group}/{version}, Kind={kind}");
             Some((name, scope(spec, &declared, params.as_ref())))
         })
@@ -61,6 +61,22 @@ pub fn type_check(spec: &ValidatingAdmissionPolicySpec, catalogue: &Catalogue) -
         }
     }
     warnings
+}
+
+/// The type of a built-in or a custom kind.
+fn declared(catalogue: &Catalogue, group: &str, version: &str, kind: &str) -> Option<Declared> {
+    declared_kind(group, version, kind).or_else(|| {
+        let mut schema = catalogue.kind(group, version, kind)?.schema.as_ref()?.open_api();
+        // Policies see all metadata, the rules of a definition only its names.
+        let metadata = declared_kind("", "v1", "ConfigMap")?;
+        schema["properties"]["metadata"] = kontiki_json::Value::Null;
+        let own = Declared::from_schema(&schema, kind, true)?;
+        let (Shape::Object(own), Shape::Object(other)) = (&own.shape, &metadata.shape) else {
+            return None;
+        };
+        let fields = own.fields.iter().chain(other.fields.get_key_value("metadata"));
+        Some(Declared::fields(kind, fields.map(|(name, field)| (name.as_str(), field.clone()))))
+    })
 }
 
 /// The variables of a policy for objects of one type.

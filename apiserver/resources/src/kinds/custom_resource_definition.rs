@@ -5,7 +5,7 @@ mod versions;
 
 use kontiki_api::{
     field::{Error, Errors, Path},
-    names,
+    meta, names,
 };
 use kontiki_json::{Value, json};
 use kontiki_structural::definition;
@@ -55,7 +55,8 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     },
     allow_unconditional_update: false,
     is_compressed: true,
-    has_spec_finalizers: |object| !status::is_emptied(object),
+    // Its deletion adds a finalizer. From then on only that holds it, so that users can remove it.
+    has_spec_finalizers: |object| !meta::is_deleting(object),
     prepare_for_deletion: |object, context| status::begin_deletion(object, context.now),
     warnings,
     ..SPEC_AND_STATUS
@@ -119,6 +120,7 @@ fn validate(errors: &mut Errors, object: &Field<'_>) {
         errors.validate_enum_text(&scope.path, scope.text(), &["Cluster", "Namespaced"]);
     }
     versions::validate(errors, &spec);
+    validate_new_patterns(errors, object);
     errors.require_fields(&names, &["plural", "singular", "kind", "listKind"]);
     validate_names(errors, &names);
     conversion::validate(errors, &spec.child("conversion"));
@@ -129,6 +131,17 @@ fn validate(errors: &mut Errors, object: &Field<'_>) {
     }
     versions::validate_stored(errors, &object.child("status").child("storedVersions"), &spec);
     errors.extend(validate_approval(object));
+}
+
+/// Earlier releases took some patterns that Go refuses, and their definitions must stay writable.
+fn validate_new_patterns(errors: &mut Errors, object: &Field<'_>) {
+    if object.value["status"]["conditions"].as_array().is_some_and(|all| !all.is_empty()) {
+        return;
+    }
+    for version in object.child("spec").child("versions").items() {
+        let schema = version.child("schema").child("openAPIV3Schema");
+        definition::validate_go_patterns(schema.value, &schema.path, errors);
+    }
 }
 
 fn validate_group(errors: &mut Errors, group: &Field<'_>) {

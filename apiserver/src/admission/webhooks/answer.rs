@@ -136,7 +136,9 @@ fn read_patch(text: &str) -> Result<Option<(JsonPatch, Value)>, String> {
     let undecodable = |error: &dyn std::fmt::Display| {
         format!("received undecodable patch in webhook response: {error}")
     };
-    let bytes = STANDARD.decode(text).map_err(|error| undecodable(&error))?;
+    // Go skips line breaks, which the encoders of Ruby and of shells add.
+    let bytes =
+        STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|error| undecodable(&error))?;
     let operations = Value::parse(&bytes).map_err(|error| undecodable(&error))?;
     if operations.as_array().is_some_and(Vec::is_empty) || operations.is_null() {
         return Ok(None);

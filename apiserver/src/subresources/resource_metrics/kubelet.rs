@@ -28,7 +28,7 @@ pub(super) async fn usage(state: &ServerState, node: &str) -> Option<NodeUsage> 
         return None;
     }
     let usage = ask(state, node).await;
-    usage.inspect_err(|error| tracing::debug!(node, "no resource usage: {}", error.message)).ok()
+    usage.inspect_err(|error| tracing::info!(node, "no resource usage: {}", error.message)).ok()
 }
 
 /// Whether a node has stopped to renew its status. Its kubelet would not answer either.

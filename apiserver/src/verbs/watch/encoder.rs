@@ -1,6 +1,9 @@
 //! Events of a watch in the form and encoding that its client asked for.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
 use kontiki_access::query::Query;
@@ -17,6 +20,7 @@ use crate::{
     },
     verbs::{
         negotiation::{Encoding, Form, NegotiatedFormat},
+        node_view::NodeView,
         response_body,
     },
 };
@@ -26,25 +30,28 @@ pub(super) struct Encoder {
     pub(super) resource: Arc<Resource>,
     pub(super) query: Query,
     pub(super) format: NegotiatedFormat,
+    pub(super) view: Option<NodeView>,
+    pub(super) repeats_columns: bool,
+    pub(super) has_sent_columns: AtomicBool,
 }
 
 impl Encoder {
     /// Changes of objects, one after the other.
     pub(super) fn events(&self, events: &[(EventType, &Event)]) -> Bytes {
+        let is_whole = self.format.form == Form::Object && self.view.is_none();
         if let [(kind, event)] = events
-            && self.format.form == Form::Object
+            && is_whole
             && self.format.encoding == Encoding::Json
             && let Some(line) = event.shared_line(*kind)
         {
             return line;
         }
         let mut out = Vec::new();
-        if self.format.form == Form::Object {
+        if is_whole {
             let lengths = events.iter().map(|(kind, event)| event.object_for(*kind).json_len());
             out.reserve(lengths.sum::<usize>() + events.len() * event::LINE_FRAME_BYTES);
         }
-        let is_shared =
-            self.format.form == Form::Object && self.format.encoding == Encoding::Protobuf;
+        let is_shared = is_whole && self.format.encoding == Encoding::Protobuf;
         for (kind, event) in events {
             if is_shared {
                 out.extend_from_slice(&self.shared_frame(*kind, event));
@@ -65,6 +72,8 @@ impl Encoder {
 
     /// Appends the event of an object.
     pub(super) fn object(&self, out: &mut Vec<u8>, kind: EventType, object: &Object) {
+        let reduced = self.view.as_ref().and_then(|view| view.reduced(object));
+        let object = reduced.as_ref().unwrap_or(object);
         match self.format.form {
             Form::Object => object.with_json(|json| self.frame(out, kind.name(), json)),
             Form::Metadata => {
@@ -125,6 +134,11 @@ impl Encoder {
 
     fn table(&self, objects: &[Value], revision: Revision) -> Value {
         let metadata = json!({"resourceVersion": revision.to_string()});
-        response_body::table(&self.resource, objects, &self.query, &metadata, self.format.meta)
+        let mut table =
+            response_body::table(&self.resource, objects, &self.query, &metadata, self.format.meta);
+        if self.has_sent_columns.swap(true, Ordering::Relaxed) && !self.repeats_columns {
+            table["columnDefinitions"] = Value::Null;
+        }
+        table
     }
 }

@@ -173,22 +173,7 @@ fn is_datetime(text: &str) -> bool {
 
 /// A duration of Go, or numbers with words such as `3 weeks`.
 fn is_duration(text: &str) -> bool {
-    static PARTS: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new("([0-9]+)\\s*([A-Za-zµ]+)").expect("the pattern is valid"));
-    const SHORT: [&str; 11] = ["ns", "us", "µs", "ms", "s", "m", "h", "hr", "d", "w", "wk"];
-    const LONG: [&str; 8] = ["nano", "micro", "milli", "sec", "min", "hour", "day", "week"];
-    if kontiki_api::duration::parse(text).is_ok() {
-        return true;
-    }
-    let mut is_valid = false;
-    for part in PARTS.captures_iter(text) {
-        if part[1].parse::<i64>().is_err() {
-            return false;
-        }
-        let unit = part[2].to_lowercase();
-        is_valid |= SHORT.contains(&&*unit) || LONG.iter().any(|word| unit.starts_with(word));
-    }
-    is_valid
+    kontiki_api::duration::parse_words(text).is_some()
 }
 
 /// `local@domain`, alone or as in `Name <local@domain>`.

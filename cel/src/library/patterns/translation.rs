@@ -50,6 +50,55 @@ pub(super) fn translate(pattern: &str) -> String {
     translated
 }
 
+/// Go's error for a pattern that only Rust's syntax allows.
+pub fn refused_by_go(pattern: &str) -> Option<String> {
+    const COUNT_MAX: u64 = 1000;
+    let error = |what: &str, text: &str| Some(format!("error parsing regexp: {what}: `{text}`"));
+    let mut rest = pattern;
+    // The text from the repetition that came just before.
+    let mut repeated: Option<&str> = None;
+    while let Some(character) = rest.chars().next() {
+        let (start, before) = (rest, repeated.take());
+        if let Some(quoted) = rest.strip_prefix("\\Q") {
+            rest = quoted.split_once("\\E").map_or("", |(_, after)| after);
+        } else if rest.starts_with("\\u") || rest.starts_with("\\U") {
+            return error("invalid escape sequence", &rest[..2]);
+        } else if character == '\\' {
+            escape(&mut rest);
+        } else if character == '[' {
+            class(&mut rest, &mut String::new());
+        } else if let Some(after) = rest.strip_prefix("(?") {
+            rest = after.trim_start_matches(['i', 'm', 's', 'U', '-']);
+            if rest.starts_with(['x', 'u', 'R']) {
+                return error(
+                    "invalid or unsupported Perl syntax",
+                    &start[..=start.len() - rest.len()],
+                );
+            }
+        } else if matches!(character, '*' | '+' | '?') || is_repetition(rest) {
+            let length = if character == '{' { rest.find('}')? + 1 } else { 1 };
+            let operator = take(&mut rest, length);
+            if operator
+                .split(['{', ',', '}'])
+                .any(|count| count.parse().is_ok_and(|n: u64| n > COUNT_MAX))
+            {
+                return error("invalid repeat count", operator);
+            }
+            rest = rest.strip_prefix('?').unwrap_or(rest);
+            if let Some(before) = before {
+                return error(
+                    "invalid nested repetition operator",
+                    &before[..before.len() - rest.len()],
+                );
+            }
+            repeated = Some(start);
+        } else {
+            take(&mut rest, character.len_utf8());
+        }
+    }
+    None
+}
+
 fn take<'a>(rest: &mut &'a str, length: usize) -> &'a str {
     let (taken, after) = rest.split_at(length);
     *rest = after;
@@ -140,4 +189,26 @@ fn is_repetition(text: &str) -> bool {
     let (min, max) = inner.split_once(',').unwrap_or((inner, ""));
     let are_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     !min.is_empty() && are_digits(min) && are_digits(max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_go_refuses_is_found() {
+        for (pattern, expected) in [
+            (r"\u00e9", r"invalid escape sequence: `\u`"),
+            ("a{1001}", "invalid repeat count: `{1001}`"),
+            ("a**", "invalid nested repetition operator: `**`"),
+            ("(?ix) a", "invalid or unsupported Perl syntax: `(?ix`"),
+        ] {
+            assert_eq!(refused_by_go(pattern), Some(format!("error parsing regexp: {expected}")));
+        }
+        for pattern in
+            [r"\\u", "a{1,1000}?", "(?i:x)*?", "[**]+", r"\**", r"\Q**\E", "(?:u+)*", "a{,}+"]
+        {
+            assert_eq!(refused_by_go(pattern), None, "{pattern}");
+        }
+    }
 }

@@ -41,8 +41,10 @@ fn declared(schema: &Value, name: &str, is_root: bool, depth: usize) -> Option<D
             let max = schema["maxItems"].as_u64();
             let max_elements = max.unwrap_or((REQUEST_MAX - 2) / (item.min_size + 1));
             let list_type = schema["x-kubernetes-list-type"].as_str();
-            let is_unordered = matches!(list_type, Some("map" | "set"));
-            Some(Declared { max_elements, is_unordered, ..Declared::list(item) })
+            let keys = schema["x-kubernetes-list-map-keys"].as_array().into_iter().flatten();
+            let keys = keys.filter_map(|key| escape(key.as_str()?));
+            let list_keys = matches!(list_type, Some("map" | "set")).then(|| keys.collect());
+            Some(Declared { max_elements, list_keys, ..Declared::list(item) })
         }
         "object" if schema["additionalProperties"].is_object() => {
             let value = inner(&schema["additionalProperties"], &format!("{name}.@elem"))?;
@@ -89,7 +91,7 @@ fn object(
     }
     let object = Object { name: name.to_owned(), fields };
     let shape = Shape::Object(Arc::new(object));
-    Declared { shape, max_elements: 0, min_size, is_unordered: false }
+    Declared { shape, max_elements: 0, min_size, list_keys: None }
 }
 
 /// Adds the fields that every resource has to a schema that does not mention them.
