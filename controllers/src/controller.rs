@@ -79,6 +79,11 @@ pub trait Controller: Send + Sync + 'static {
         None
     }
 
+    /// The documents that only the answers to the query show to be needed.
+    fn follow_up(&self, _cache: &ClusterCache, _key: &Key, _: &Answers) -> BTreeSet<Document> {
+        BTreeSet::new()
+    }
+
     /// What to do next. A pure function: equal arguments give equal plans.
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan;
 }

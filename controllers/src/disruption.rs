@@ -24,7 +24,8 @@ use kontiki_json::{Map, Value, json};
 use crate::{
     action::{Action, Context, EventNote, Plan},
     cluster_cache::{CachedPod, Change, ClusterCache, Delta, Key, PodDisruptionBudget},
-    controller::{Controller, Keys},
+    controller::{Controller, Keys, Query},
+    documents::Answers,
     pods,
 };
 
@@ -32,6 +33,8 @@ pub(crate) use self::stale_condition::StalePodDisruption;
 
 /// How long an allowed eviction may take to delete its pod.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often the scale of custom resources is read: no cache shows its changes.
+const CUSTOM_SCALE_RECHECK: Duration = Duration::from_secs(30);
 
 /// The controller of PodDisruptionBudgets.
 pub(crate) struct DisruptionController;
@@ -77,8 +80,22 @@ impl Controller for DisruptionController {
         keys.extend(cache.pod_disruption_budgets.keys().cloned());
     }
 
+    fn query(&self, cache: &ClusterCache, key: &Key) -> Option<Query> {
+        let budget = cache.pod_disruption_budgets.get(key)?;
+        let pods = cache.pods.in_namespace(&key.namespace);
+        let custom = pods.filter_map(|pod| {
+            let owner = scale::custom(cache, &key.namespace, pods::controller_of(&pod.metadata)?)?;
+            selects(budget, pod).then(|| owner.document())
+        });
+        Some(Query::Documents(custom.collect()))
+    }
+
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
-        plan(cache, key, context.now)
+        let mut plan = plan(cache, key, context.now, context.answers);
+        if !context.answers.is_empty() {
+            plan.recheck(CUSTOM_SCALE_RECHECK);
+        }
+        plan
     }
 }
 
@@ -134,7 +151,7 @@ struct Desired {
 }
 
 /// Updates the status of one budget.
-pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
+pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp, answers: &Answers) -> Plan {
     let Some(budget) = cache.pod_disruption_budgets.get(key) else {
         return Plan::nothing("it does not exist");
     };
@@ -146,7 +163,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
         }
         Err(error) => return fail_safe(budget, &error.to_string(), now),
     };
-    let desired = match desired(cache, budget, &pods) {
+    let desired = match desired(cache, budget, &pods, answers) {
         Ok(desired) => desired,
         Err(reason) => return fail_safe(budget, &reason, now),
     };
@@ -189,9 +206,10 @@ fn desired(
     cache: &ClusterCache,
     budget: &PodDisruptionBudget,
     pods: &[&CachedPod],
+    answers: &Answers,
 ) -> Result<Desired, String> {
     if let Some(max_unavailable) = int_or_string::from_value(&budget.spec()["maxUnavailable"]) {
-        let expected_pods = scale::expected(cache, pods)?;
+        let expected_pods = scale::expected(cache, pods, answers)?;
         let unavailable = share(&max_unavailable, expected_pods)?;
         return Ok(Desired { expected_pods, healthy: (expected_pods - unavailable).max(0) });
     }
@@ -202,7 +220,7 @@ fn desired(
             Ok(Desired { expected_pods, healthy: healthy.into() })
         }
         Some(min_available) => {
-            let expected_pods = scale::expected(cache, pods)?;
+            let expected_pods = scale::expected(cache, pods, answers)?;
             Ok(Desired { expected_pods, healthy: share(&min_available, expected_pods)? })
         }
     }

@@ -18,8 +18,10 @@ mod scale;
 mod selected_pods;
 mod status;
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler};
-use kontiki_api::quantity::Quantity;
+use kontiki_api::{Object, quantity::Quantity};
 
 use self::{behavior::Limits, replicas::Tolerances, scale::Scale, status::Status};
 use crate::{
@@ -27,6 +29,7 @@ use crate::{
     action::{Context, EventNote, Plan, Reconciliation, ReconciliationResult, Report},
     cluster_cache::{Change, ClusterCache, Key, PastScaling},
     controller::{Controller, Keys, Query},
+    documents::{Answers, Document},
     options::AutoscalerOptions,
 };
 
@@ -69,13 +72,16 @@ impl Controller for HorizontalPodAutoscalerController {
 
     fn query(&self, cache: &ClusterCache, key: &Key) -> Option<Query> {
         let scaler = cache.horizontal_pod_autoscalers.get(key)?;
-        let scale = scale::of(cache, scaler).ok()?;
-        let needs_metrics = scale.replicas != 0 && out_of_bounds(scaler, scale.replicas).is_none();
-        let pods = scale.pods.to_text().ok().filter(|pods| needs_metrics && !pods.is_empty())?;
-        let metrics = scaler.spec.metrics.iter().flatten();
-        let documents =
-            metrics.filter_map(|metric| metric::document(&key.namespace, &pods, metric).ok());
-        Some(Query::Documents(documents.collect()))
+        if let Some(custom) = scale::custom(cache, scaler) {
+            return Some(Query::Documents([custom.document()].into()));
+        }
+        metrics_of(cache, scaler, &Answers::new()).map(Query::Documents)
+    }
+
+    fn follow_up(&self, cache: &ClusterCache, key: &Key, answers: &Answers) -> BTreeSet<Document> {
+        let scaler = cache.horizontal_pod_autoscalers.get(key);
+        let scaler = scaler.filter(|scaler| scale::custom(cache, scaler).is_some());
+        scaler.and_then(|scaler| metrics_of(cache, scaler, answers)).unwrap_or_default()
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
@@ -90,7 +96,7 @@ impl Controller for HorizontalPodAutoscalerController {
         plan.recheck(self.options.sync_period);
         let mut status = Status::of(scaler, context.now);
         let mut result = Reconciliation { autoscalers, ..Reconciliation::default() };
-        match scale::of(cache, scaler) {
+        match scale::of(cache, scaler, context.answers) {
             Ok(scale) => {
                 let observed = Observed { cache, scaler, scale, options: &self.options, context };
                 observed.plan(&mut status, &mut result, &mut plan);
@@ -109,6 +115,23 @@ impl Controller for HorizontalPodAutoscalerController {
         plan.report = Some(Box::new(Report::Autoscaler(result)));
         plan
     }
+}
+
+/// The metrics that an autoscaler needs; `None` if it needs none.
+fn metrics_of(
+    cache: &ClusterCache,
+    scaler: &HorizontalPodAutoscaler,
+    answers: &Answers,
+) -> Option<BTreeSet<Document>> {
+    let scale = scale::of(cache, scaler, answers).ok()?;
+    let needs_metrics = scale.replicas != 0 && out_of_bounds(scaler, scale.replicas).is_none();
+    let pods = scale.pods.to_text().ok().filter(|pods| needs_metrics && !pods.is_empty())?;
+    let metrics = scaler.spec.metrics.iter().flatten();
+    Some(
+        metrics
+            .filter_map(|metric| metric::document(scaler.namespace(), &pods, metric).ok())
+            .collect(),
+    )
 }
 
 /// The nearest size between minimum and maximum, and why it is needed; `None` if `current` is one.

@@ -74,11 +74,21 @@ impl Controller for IngressController {
         let Some(ingress) = cache.ingresses.get(key) else {
             return Plan::nothing("it does not exist");
         };
-        let class = ingress::class(ingress).and_then(|name| {
-            cache.ingress_classes.get(&Key::new("", name)).filter(|class| ingress::is_ours(class))
-        });
-        if class.is_none() {
-            return Plan::nothing("nodes do not serve its class");
+        let name = ingress::class(ingress);
+        let class = name.and_then(|name| cache.ingress_classes.get(&Key::new("", name)));
+        if !class.is_some_and(|class| ingress::is_ours(class)) {
+            let mut plan = Plan::nothing("nodes do not serve its class");
+            // Controllers that go by the old annotation need no IngressClass.
+            let named = ingress.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_ref());
+            if let Some(name) = named.filter(|_| class.is_none()) {
+                let message = format!(
+                    "IngressClass {name:?} not found; install its controller, or name a class of \
+                     `kubectl get ingressclass`"
+                );
+                let note = EventNote::warning(&**ingress, "ClassNotFound", message);
+                report_missing(ingress, vec![note], context, &mut plan);
+            }
+            return plan;
         }
         let mut plan = Plan::default();
         let addresses = addresses(cache);
@@ -168,6 +178,15 @@ fn report(cache: &ClusterCache, ingress: &Ingress, context: Context<'_>, plan: &
     plan.notes.extend(invalid);
     let unsupported = annotations::unsupported(ingress);
     plan.notes.extend(unsupported.map(|one| warn("UnsupportedAnnotation", one.to_string())));
+    report_missing(ingress, missing, context, plan);
+}
+
+fn report_missing(
+    ingress: &Ingress,
+    missing: Vec<EventNote>,
+    context: Context<'_>,
+    plan: &mut Plan,
+) {
     let created =
         ingress.metadata.creation_timestamp.as_ref().map_or(Timestamp::MIN, |time| time.0);
     let age = Duration::try_from(context.now.duration_since(created)).unwrap_or_default();
@@ -287,6 +306,16 @@ mod tests {
             status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}
             InvalidAnnotation: annotation kontiki.dev/proxy-body-size: "big" is not a size like 8m
             recheck after 6 s"#]],
+        );
+    }
+
+    #[test]
+    fn event_tells_of_a_class_that_does_not_exist() {
+        check(
+            r#"Ingress shop age=100 {"spec": {"ingressClassName": "nginx"}}"#,
+            &expect![[r#"
+            ClassNotFound: IngressClass "nginx" not found; install its controller, or name a class of `kubectl get ingressclass`
+            because nodes do not serve its class"#]],
         );
     }
 }

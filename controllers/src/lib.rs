@@ -22,6 +22,7 @@ pub mod cluster_cache;
 mod clusterroleaggregation;
 pub mod controller;
 mod cronjob;
+mod custom_scale;
 mod daemonset;
 mod deployment;
 mod devicetainteviction;

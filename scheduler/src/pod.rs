@@ -125,6 +125,8 @@ pub struct PodInfo {
     pub key: PodKey,
     /// Its uid.
     pub uid: Arc<str>,
+    /// The generation of its spec.
+    pub generation: i64,
     /// The node it is bound to.
     pub node_name: Option<Arc<str>>,
     /// The name of its scheduler.
@@ -214,6 +216,7 @@ impl PodInfo {
             extended: claims::extended(spec),
             spread: spread_constraints(spec, &key.namespace, &labels),
             affinity: pod_affinity(spec.affinity.as_deref(), &key.namespace, &labels),
+            generation: pod.metadata.generation.unwrap_or_default(),
             owner: controller_uid(pod),
             images: IMAGES
                 .intern(Some(&containers(spec).filter_map(|c| c.image.clone()).collect())),

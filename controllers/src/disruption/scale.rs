@@ -13,18 +13,24 @@ use kontiki_api::Object;
 
 use crate::{
     cluster_cache::{Cached, CachedPod, ClusterCache, Key, Kind},
+    custom_scale::Scaled,
+    documents::Answers,
     pods,
 };
 
 /// The sum of the scales. Pods without a controller do not count.
-pub(super) fn expected(cache: &ClusterCache, all: &[&CachedPod]) -> Result<i64, String> {
+pub(super) fn expected(
+    cache: &ClusterCache,
+    all: &[&CachedPod],
+    answers: &Answers,
+) -> Result<i64, String> {
     let mut scales: BTreeMap<String, i64> = BTreeMap::new();
     for pod in all {
         let Some(owner) = pods::controller_of(&pod.metadata) else { continue };
         if scales.contains_key(&owner.uid) {
             continue;
         }
-        let Some((uid, scale)) = scale_of(cache, pod.namespace(), owner)? else {
+        let Some((uid, scale)) = scale_of(cache, pod.namespace(), owner, answers)? else {
             return Err(format!("found no controllers for pod {:?}", pod.name()));
         };
         scales.insert(uid, scale);
@@ -32,12 +38,31 @@ pub(super) fn expected(cache: &ClusterCache, all: &[&CachedPod]) -> Result<i64, 
     Ok(scales.values().sum())
 }
 
+/// An owner, if it is an object of a custom resource.
+pub(super) fn custom(
+    cache: &ClusterCache,
+    namespace: &str,
+    owner: &OwnerReference,
+) -> Option<Scaled> {
+    if Kind::from_reference(&owner.api_version, &owner.kind).is_some() {
+        return None;
+    }
+    Scaled::find(cache, (&owner.api_version, &owner.kind), namespace, &owner.name)
+}
+
 /// Uid and scale of the workload of a pod; that of the Deployment if a ReplicaSet belongs to one.
 fn scale_of(
     cache: &ClusterCache,
     namespace: &str,
     owner: &OwnerReference,
+    answers: &Answers,
 ) -> Result<Option<(String, i64)>, String> {
+    if let Some(custom) = custom(cache, namespace, owner) {
+        let scale = custom.scale(answers)?;
+        let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
+        let is_owner = scale["metadata"]["uid"] == owner.uid.as_str();
+        return Ok(is_owner.then(|| (owner.uid.clone(), replicas)));
+    }
     let Some(kind) = Kind::from_reference(&owner.api_version, &owner.kind) else { return Ok(None) };
     let key = Key::new(namespace, owner.name.as_str());
     let replicas = |count: Option<i64>| count.unwrap_or(1);

@@ -264,7 +264,7 @@ impl Metrics<'_> {
         target: &MetricTarget,
         source: &str,
     ) -> Result<(i32, MetricValueStatus, bool), String> {
-        let (scale, tolerances) = (self.observed.scale, self.tolerances());
+        let (scale, tolerances) = (&self.observed.scale, self.tolerances());
         if let Some(share) = &target.average_value {
             let (replicas, share) =
                 replicas::from_share(value, millis(share), scale.status_replicas, tolerances);

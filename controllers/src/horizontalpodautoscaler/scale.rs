@@ -3,25 +3,25 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::{
-    api::autoscaling::v2::HorizontalPodAutoscaler,
-    apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta},
+    api::autoscaling::v2::HorizontalPodAutoscaler, apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use kontiki_api::{
     Object,
     selector::{Labels, Selector, labels},
 };
-use kontiki_json::json;
+use kontiki_json::{Value, json};
 
 use crate::{
     action::{Action, Target, Write},
     cluster_cache::{Cached, ClusterCache, Key, Kind},
+    custom_scale::Scaled,
+    documents::Answers,
 };
 
 /// The scale of one object, as its `scale` subresource has it.
-#[derive(Clone, Copy)]
 pub(super) struct Scale<'a> {
-    kind: Kind,
-    metadata: &'a ObjectMeta,
+    /// The object, in any version.
+    target: Target,
     /// `spec.replicas`.
     pub replicas: i32,
     /// `status.replicas`.
@@ -30,42 +30,80 @@ pub(super) struct Scale<'a> {
 }
 
 /// What selects the pods.
-#[derive(Clone, Copy)]
 pub(super) enum PodSelector<'a> {
     Selector(&'a LabelSelector),
     Labels(&'a BTreeMap<String, String>),
+    /// That of a custom resource, or why it cannot be read.
+    Parsed(Result<Selector, String>),
     None,
 }
 
 impl PodSelector<'_> {
     /// Whether it selects a pod with these labels. An empty one selects none.
-    pub(super) fn matches(self, pod: &impl Labels) -> bool {
+    pub(super) fn matches(&self, pod: &impl Labels) -> bool {
         match self {
             PodSelector::Selector(selector) => {
                 !labels::is_empty(selector) && labels::matches(selector, pod)
             }
             PodSelector::Labels(pairs) => !pairs.is_empty() && labels::contain(pod, pairs),
+            PodSelector::Parsed(parsed) => parsed
+                .as_ref()
+                .is_ok_and(|selector| !selector.is_everything() && selector.matches(pod)),
             PodSelector::None => false,
         }
     }
 
     /// The selector as a request parameter; empty if there is none.
-    pub(super) fn to_text(self) -> Result<String, String> {
+    pub(super) fn to_text(&self) -> Result<String, String> {
         match self {
-            PodSelector::Selector(selector) => Selector::from_typed(Some(selector))
+            PodSelector::Selector(selector) => Selector::from_typed(Some(*selector))
                 .map(|selector| selector.to_string())
                 .map_err(|error| error.to_string()),
-            PodSelector::Labels(pairs) => Ok(Selector::from_map(pairs).to_string()),
+            PodSelector::Labels(pairs) => Ok(Selector::from_map(*pairs).to_string()),
+            PodSelector::Parsed(parsed) => parsed.clone().map(|selector| selector.to_string()),
             PodSelector::None => Ok(String::new()),
         }
     }
+}
+
+/// The target, if it is an object of a custom resource.
+pub(super) fn custom(cache: &ClusterCache, scaler: &HorizontalPodAutoscaler) -> Option<Scaled> {
+    let target = &scaler.spec.scale_target_ref;
+    let kind = (target.api_version.as_deref()?, target.kind.as_str());
+    if Kind::from_reference(kind.0, kind.1).is_some() {
+        return None;
+    }
+    Scaled::find(cache, kind, scaler.namespace(), &target.name)
+}
+
+fn of_custom<'a>(custom: &Scaled, answers: &Answers) -> Result<Scale<'a>, String> {
+    let scale = custom.scale(answers)?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let count = |value: &Value| value.as_i64().and_then(|count| count.try_into().ok()).unwrap_or(0);
+    let selector = Selector::parse(&text(&scale["status"]["selector"]));
+    Ok(Scale {
+        target: Target {
+            resource: custom.resource.clone(),
+            namespace: text(&scale["metadata"]["namespace"]),
+            name: text(&scale["metadata"]["name"]),
+            uid: text(&scale["metadata"]["uid"]),
+            resource_version: String::new(),
+        },
+        replicas: count(&scale["spec"]["replicas"]),
+        status_replicas: count(&scale["status"]["replicas"]),
+        pods: PodSelector::Parsed(selector.map_err(|error| error.to_string())),
+    })
 }
 
 /// Finds the scale of the target, or says why there is none.
 pub(super) fn of<'a>(
     cache: &'a ClusterCache,
     scaler: &HorizontalPodAutoscaler,
+    answers: &Answers,
 ) -> Result<Scale<'a>, String> {
+    if let Some(custom) = custom(cache, scaler) {
+        return of_custom(&custom, answers);
+    }
     let target = &scaler.spec.scale_target_ref;
     let api_version = target.api_version.as_deref().unwrap_or_default();
     let key = Key::new(scaler.namespace(), target.name.as_str());
@@ -116,8 +154,7 @@ fn find<'a, T: Cached>(
     };
     let (replicas, status_replicas, pods) = parts(found);
     Ok(Scale {
-        kind: T::CACHED_KIND,
-        metadata: found.metadata(),
+        target: Target::of(&**found).any_version(),
         replicas: replicas.unwrap_or(1),
         status_replicas: status_replicas.unwrap_or(0),
         pods: pods.unwrap_or(PodSelector::None),
@@ -141,14 +178,7 @@ pub(super) fn group_resource(kind: Kind) -> String {
 impl Scale<'_> {
     /// Writes the number of replicas, whatever version the object has.
     pub(super) fn resize(&self, replicas: i32) -> Action {
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let target = Target {
-            resource: self.kind.resource(),
-            namespace: text(&self.metadata.namespace),
-            name: text(&self.metadata.name),
-            uid: text(&self.metadata.uid),
-            resource_version: String::new(),
-        };
+        let target = self.target.clone();
         let patch = json!({ "spec": { "replicas": replicas } });
         Action::new(Write::Patch { target, subresource: Some("scale"), patch })
     }

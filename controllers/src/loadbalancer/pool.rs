@@ -1,11 +1,11 @@
-//! With a pool: every Service has addresses of its own, one of each family.
+//! With a pool: every Service has one address of each family, which is its own unless it asks to share it.
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc};
 
 use k8s_openapi::api::core::v1::Service;
 use kontiki_api::Object;
 
-use super::{addresses_of, families, ingress, is_managed, is_of_family, outcome::Outcome};
+use super::{addresses_of, families, ingress, is_managed, is_of_family, nodes, outcome::Outcome};
 use crate::{
     AddressRange,
     cluster_cache::{ClusterCache, Key, Kind},
@@ -13,8 +13,16 @@ use crate::{
 };
 
 /// Annotations that ask for addresses, as other load balancers know them.
-const WISHES: [&str; 3] =
-    ["kontiki.dev/load-balancer-ips", "metallb.io/loadBalancerIPs", "kube-vip.io/loadbalancerIPs"];
+const WISHES: [&str; 4] = [
+    "kontiki.dev/load-balancer-ips",
+    "metallb.io/loadBalancerIPs",
+    "metallb.universe.tf/loadBalancerIPs",
+    "kube-vip.io/loadbalancerIPs",
+];
+
+/// Annotations with a key: Services with the same one may ask for the same address.
+const SHARING_KEYS: [&str; 2] =
+    ["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
 
 /// Who has an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +44,10 @@ impl fmt::Display for Holder {
 
 struct Pool<'a> {
     ranges: &'a [AddressRange],
+    /// The first holder of each address.
     holders: BTreeMap<IpAddr, Holder>,
+    /// All Services that have an address from the pool.
+    users: BTreeMap<IpAddr, Vec<&'a Service>>,
 }
 
 /// What each Service gets, in order.
@@ -48,11 +59,12 @@ pub(super) fn assign<'a>(
     if services.is_empty() {
         return Vec::new();
     }
-    let mut pool = Pool { ranges, holders: foreign(cache) };
+    let mut pool = Pool { ranges, holders: foreign(cache), users: BTreeMap::new() };
     for service in services {
-        let holder = Holder::Service(Key::of(&***service));
         for address in current(service).filter(|address| pool.has(*address)).collect::<Vec<_>>() {
-            pool.holders.entry(address).or_insert_with(|| holder.clone());
+            if pool.obstacle(service, address).is_none() {
+                pool.give(service, address);
+            }
         }
     }
     // An address that a Service asks for is not given to one that would take any.
@@ -64,7 +76,7 @@ pub(super) fn assign<'a>(
 /// Addresses that are not the pool's to give: of nodes, of API servers without one, of Services that
 /// others take care of, and of objects that cannot be decoded.
 fn foreign(cache: &ClusterCache) -> BTreeMap<IpAddr, Holder> {
-    let nodes = cache.nodes.iter().flat_map(|node| {
+    let of_nodes = cache.nodes.iter().flat_map(|node| {
         let all = ["InternalIP", "ExternalIP"].into_iter();
         let all = all.flat_map(|kind| addresses_of(node, kind).collect::<Vec<_>>());
         all.map(|address| (address, Holder::Node(node.name().to_owned())))
@@ -87,7 +99,7 @@ fn foreign(cache: &ClusterCache) -> BTreeMap<IpAddr, Holder> {
     let servers = slices.flat_map(|slice| slice.endpoints.iter().flatten());
     let servers = servers.filter_map(|endpoint| endpoint.addresses.first()?.parse().ok());
     let servers = servers.map(|address| (address, Holder::Server));
-    servers.chain(nodes).chain(services).chain(unreadable).collect()
+    servers.chain(of_nodes).chain(services).chain(unreadable).collect()
 }
 
 fn current(service: &Service) -> impl Iterator<Item = IpAddr> {
@@ -104,17 +116,51 @@ fn wishes(service: &Service) -> Result<Vec<IpAddr>, String> {
     all.map(|text| text.parse().map_err(|_| text.to_owned())).collect()
 }
 
-impl Pool<'_> {
+/// Whether two Services can have one address: they agree to, and their ports differ. With the traffic
+/// policy `Local` each would need it on another node.
+fn can_share(one: &Service, other: &Service) -> bool {
+    fn key(service: &Service) -> Option<&String> {
+        let annotations = service.metadata.annotations.as_ref()?;
+        let key = SHARING_KEYS.iter().find_map(|name| annotations.get(*name));
+        key.filter(|key| !key.is_empty() && !nodes::is_local(service))
+    }
+    fn ports(service: &Service) -> impl Iterator<Item = (i32, &str)> {
+        let all = service.spec.iter().flat_map(|spec| &spec.ports).flatten();
+        all.map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP")))
+    }
+    key(one).is_some()
+        && key(one) == key(other)
+        && !ports(one).any(|port| ports(other).any(|own| own == port))
+}
+
+impl<'a> Pool<'a> {
+    /// Who keeps a Service from having an address.
+    fn obstacle(&self, service: &Service, address: IpAddr) -> Option<Holder> {
+        let Some(users) = self.users.get(&address) else {
+            let own = Holder::Service(Key::of(service));
+            return self.holders.get(&address).filter(|holder| **holder != own).cloned();
+        };
+        let mut others = users.iter().filter(|other| !std::ptr::eq(**other, service));
+        others
+            .find(|other| !can_share(service, other))
+            .map(|other| Holder::Service(Key::of(*other)))
+    }
+
+    fn give(&mut self, service: &'a Service, address: IpAddr) {
+        self.holders.entry(address).or_insert_with(|| Holder::Service(Key::of(service)));
+        self.users.entry(address).or_default().push(service);
+    }
+
     /// Whether an address is the pool's. A leader without the setting accepts all.
     fn has(&self, address: IpAddr) -> bool {
         self.ranges.is_empty() || self.ranges.iter().any(|range| range.contains(address))
     }
 
-    fn addresses(&mut self, service: &Service) -> Outcome {
-        let holder = Holder::Service(Key::of(service));
-        let kept: Vec<IpAddr> =
-            current(service).filter(|one| self.holders.get(one) == Some(&holder)).collect();
-        let wishes = match self.possible_wishes(service, &holder) {
+    fn addresses(&mut self, service: &'a Service) -> Outcome {
+        let kept: Vec<IpAddr> = current(service)
+            .filter(|one| self.has(*one) && self.obstacle(service, *one).is_none())
+            .collect();
+        let wishes = match self.possible_wishes(service) {
             Ok(wishes) => wishes,
             // A typing error does not take an address away.
             Err((reason, message)) => return Outcome::Problem { kept, reason, message },
@@ -126,7 +172,7 @@ impl Pool<'_> {
             let address = of_family(&wishes).or_else(|| of_family(&kept));
             let address = address.or_else(|| self.next_free(family));
             if let Some(address) = address {
-                self.holders.insert(address, holder.clone());
+                self.give(service, address);
                 chosen.push(address);
             }
         }
@@ -139,11 +185,7 @@ impl Pool<'_> {
     }
 
     /// The addresses that a Service asks for, or why it cannot have them.
-    fn possible_wishes(
-        &self,
-        service: &Service,
-        holder: &Holder,
-    ) -> Result<Vec<IpAddr>, (&'static str, String)> {
+    fn possible_wishes(&self, service: &Service) -> Result<Vec<IpAddr>, (&'static str, String)> {
         let wishes = wishes(service)
             .map_err(|text| ("InvalidAddress", format!("{text:?} is not an address")))?;
         for wish in &wishes {
@@ -151,7 +193,7 @@ impl Pool<'_> {
                 let message = format!("{wish} is not in the pool {}", self.text());
                 return Err(("AddressNotInPool", message));
             }
-            if let Some(other) = self.holders.get(wish).filter(|other| *other != holder) {
+            if let Some(other) = self.obstacle(service, *wish) {
                 return Err(("AddressInUse", format!("{wish} is used by {other}")));
             }
         }

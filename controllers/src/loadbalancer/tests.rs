@@ -326,3 +326,31 @@ fn no_address_is_given_twice() {
     }
     assert!(status(&fake).lines().all(|line| line.contains("10.99.1.")));
 }
+
+#[test]
+fn services_with_one_key_share_an_address_on_different_ports() {
+    let sharing = |name: &str, attributes: &str, key: &str| {
+        let annotations = format!(
+            r#"{{"metallb.universe.tf/loadBalancerIPs": "10.99.0.34", "metallb.io/allow-shared-ip": "{key}"}}"#
+        );
+        let spec = r#""spec": {"type": "LoadBalancer"}"#;
+        format!(
+            r#"service {name} {attributes} {{"metadata": {{"annotations": {annotations}}}, {spec}}}"#
+        )
+    };
+    let services = [
+        sharing("a", "ports=a:80 age=90", "web"),
+        sharing("b", "ports=a:443 age=80", "web"),
+        sharing("c", "ports=a:443 age=70", "web"),
+        sharing("d", "ports=a:53 age=60", "dns"),
+    ];
+    check(
+        &["10.99.0.33-10.99.0.36"],
+        &services,
+        &expect![[r#"
+        a 10.99.0.34
+        b 10.99.0.34
+        c  10.99.0.34 is used by Service default/b
+        d  10.99.0.34 is used by Service default/a"#]],
+    );
+}

@@ -24,6 +24,7 @@ use crate::{
     action::{Context, EventNote, Failure, Plan, Report},
     cluster_cache::{ClusterCache, Key, Kind, Moment},
     controller::{Controller, Keys, QueryResults},
+    documents,
 };
 
 /// How long one attempt at a key may take. The key is retried afterwards.
@@ -144,13 +145,17 @@ async fn attempt(
         controller.unconfirmed.lock().remove(key);
     }
     let query = controller.controller.query(&shared.cache.read(), key);
-    let results = match ask(client, query).await {
+    let mut results = match ask(client, query).await {
         Ok(results) => results,
         Err(error) => {
             tracing::debug!(controller = name, %key, "query failed: {error}");
             return Err(format!("query failed: {error}"));
         }
     };
+    if !results.answers.is_empty() {
+        let further = controller.controller.follow_up(&shared.cache.read(), key, &results.answers);
+        results.answers.extend(documents::get(client, further).await);
+    }
     let mut plan = plan(controller, shared, key, &results);
     if let Some(Report::Autoscaler(result)) = plan.report.as_deref()
         && !result.recommended.is_empty()

@@ -140,6 +140,9 @@ async fn write(client: &Client, report: Report) {
         "reason": report.reason,
         "message": report.message,
     });
+    if report.pod.generation > 0 {
+        condition["observedGeneration"] = report.pod.generation.into();
+    }
     if report.pod.unschedulable_message.is_none() {
         condition["lastTransitionTime"] = json!(now());
     }

@@ -1,0 +1,55 @@
+//! The `scale` subresource of custom resources, which no cache has.
+
+use kontiki_json::Value;
+
+use crate::{
+    cluster_cache::{ClusterCache, Resource, served},
+    documents::{Answers, Document, Refusal},
+};
+
+/// An object of a custom resource that may have a scale.
+pub(crate) struct Scaled {
+    pub(crate) resource: Resource,
+    uri: String,
+}
+
+impl Scaled {
+    /// The object that a reference names; `None` if no definition has its kind.
+    pub(crate) fn find(
+        cache: &ClusterCache,
+        (api_version, kind): (&str, &str),
+        namespace: &str,
+        name: &str,
+    ) -> Option<Scaled> {
+        let (group, _) = api_version.split_once('/')?;
+        let definitions = cache.custom_resource_definitions.iter();
+        let mut resources =
+            definitions.filter(|one| one.spec()["group"] == group).filter_map(|one| served(one));
+        let resource = resources.find(|resource| resource.kind == kind && resource.namespaced)?;
+        // References are not validated, and the name must not lead to another path.
+        let name = url::form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>();
+        let (version, plural) = (resource.api_version(), &resource.plural);
+        let uri = format!("/apis/{version}/namespaces/{namespace}/{plural}/{name}/scale");
+        Some(Scaled { resource, uri })
+    }
+
+    /// What to ask the API server for.
+    pub(crate) fn document(&self) -> Document {
+        Document { uri: self.uri.clone(), older: None }
+    }
+
+    /// The Scale among the answers, or why there is none.
+    pub(crate) fn scale<'a>(&self, answers: &'a Answers) -> Result<&'a Value, String> {
+        let Resource { plural, group, .. } = &self.resource;
+        match answers.get(&self.uri).map(|answer| &answer.document) {
+            Some(Ok(scale)) => Ok(scale),
+            Some(Err(Refusal::Failed(message))) => Err(message.clone()),
+            Some(Err(Refusal::NotServed)) => {
+                Err(format!("{plural}.{group} does not implement the scale subresource"))
+            }
+            Some(Err(Refusal::Unavailable)) | None => {
+                Err(format!("the scale of {plural}.{group} is not available"))
+            }
+        }
+    }
+}
