@@ -3,6 +3,7 @@
 pub(crate) mod allocator;
 mod enroll;
 pub(crate) mod metrics;
+mod name;
 pub(crate) mod node;
 pub(crate) mod preflight;
 mod renew;
@@ -53,6 +54,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         folder.save_state(&state)
     });
     Renewal::new(&node, &addresses, &client).keep(announced, &tasks)?;
+    name::hold(&node.name, &config.data_dir, &client, &tasks);
     let parts = node::Parts {
         name: node.name,
         addresses,

@@ -10,6 +10,7 @@ mod get;
 mod logs;
 mod man_pages;
 mod member;
+mod node;
 mod plan;
 mod recover;
 mod reset;
@@ -56,6 +57,9 @@ enum Verb {
     /// Members of the store
     #[command(subcommand)]
     Member(member::Verb),
+    /// Names of nodes
+    #[command(subcommand)]
+    Node(node::Verb),
     /// Backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
@@ -118,6 +122,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Agent(arguments) => done(agent::run(&arguments)),
         Verb::Token(verb) => done(block_on(token::run(verb))),
         Verb::Member(verb) => done(block_on(member::run(verb))),
+        Verb::Node(verb) => done(block_on(node::run(verb))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
         Verb::Upgrade(arguments) => upgrade::run(arguments),

@@ -6,6 +6,7 @@
 //! and the token is not needed again.
 
 pub(crate) mod call;
+pub(crate) mod holder;
 pub(crate) mod pin;
 pub(crate) mod state;
 pub(crate) mod wire;

@@ -17,6 +17,7 @@ mod output;
 mod pki;
 mod render;
 mod renewal;
+mod restored_tokens;
 mod server;
 mod servers;
 mod session;

@@ -119,7 +119,8 @@ impl Running {
             .context("cannot start the API server")?;
         api.extend(announce::PATH, Arc::new(Announcements::new(&base.store)));
         rotation::attach(&base.keys, &api, own_client(&api))?;
-        api.extend(wire::PREFIX, Arc::new(base.operations(prepared)));
+        let operations = base.operations(folder, prepared, Some(own_client(&api)));
+        api.extend(wire::PREFIX, Arc::new(operations));
         let tls = tls::server_config(
             &base.identities.api,
             &prepared.secrets.cluster.roots(),
@@ -150,6 +151,7 @@ impl Running {
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
         components::start(config, prepared, &self.api, store, keys.of_controllers(), tasks);
+        tokens::delete_restored(&own_client(&self.api), keys, folder).await?;
         if prepared.state.origin == Origin::Founder {
             let fingerprint = keys.secrets().await.fingerprint()?;
             tokens::ensure(&own_client(&self.api), folder, &fingerprint).await?;

@@ -137,14 +137,13 @@ fn find_plugin(volume: &Volume) -> Option<&'static dyn Plugin> {
 }
 
 /// The service account tokens in a pod's projected volumes.
-fn token_projections(pod: &Pod) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
-    pod.pod_spec()
-        .volumes
-        .iter()
-        .flatten()
-        .filter_map(|volume| volume.projected.as_ref())
-        .flat_map(|projected| projected.sources.iter().flatten())
-        .filter_map(|source| source.service_account_token.as_ref())
+fn token_projections(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjection)> {
+    pod.pod_spec().volumes.iter().flatten().flat_map(|volume| {
+        let sources = volume.projected.iter().flat_map(|projected| &projected.sources).flatten();
+        sources.filter_map(|source| {
+            Some((volume.name.as_str(), source.service_account_token.as_ref()?))
+        })
+    })
 }
 
 /// Sets up a pod's volumes. Volumes in `current` are updated if their plugin requires it, and kept
@@ -179,10 +178,10 @@ async fn prepare_contents(
         .map_err(|error| pod_error(error_chain(&error)))?;
     let mut refresh_at = current.values().filter_map(|volume| volume.refresh_at).min();
     let mut tokens = Tokens::new();
-    for projection in token_projections(pod) {
+    for (volume, projection) in token_projections(pod) {
         let wanted = PodTokenRequest::projection(pod, projection);
         let token = context.tokens.get(&wanted).await.map_err(|error| {
-            pod_error(format!("failed to fetch token: {}", error_chain(&error)))
+            Error::of_volume(volume, &format!("failed to fetch token: {}", error_chain(&error)))
         })?;
         refresh_at = Some(refresh_at.map_or(token.refresh_at, |time| time.min(token.refresh_at)));
         tokens.insert(wanted.key(), token.token);

@@ -33,6 +33,7 @@ pub(crate) async fn run(pods: Vec<IpNet>) {
     let mut limits = BTreeSet::new();
     // An earlier process may have left rules.
     apply(&limits, &[]).await;
+    raise_capacity();
     let (mut counted_at, mut lowest, mut room) = (Instant::now(), 0, 0);
     loop {
         let Some((size, capacity)) = setting("count").zip(setting("max").filter(|max| *max > 0))
@@ -73,6 +74,19 @@ pub(crate) async fn run(pods: Vec<IpNet>) {
             tracing::info!(%pod, destination, "a pod may open connections again");
         }
         (limits, room, counted_at) = (next, next_room.max(harmless / 16), Instant::now());
+    }
+}
+
+/// The kernel sizes the table by memory, which is too little on small nodes.
+fn raise_capacity() {
+    /// What kube-proxy sets at least.
+    const CAPACITY_MIN: u64 = 131_072;
+    let path = "/proc/sys/net/netfilter/nf_conntrack_max";
+    if setting("max").is_some_and(|max| (1..CAPACITY_MIN).contains(&max))
+        && let Err(error) = std::fs::write(path, CAPACITY_MIN.to_string())
+    {
+        // It is read-only in containers.
+        tracing::debug!("cannot raise {path}: {error}");
     }
 }
 

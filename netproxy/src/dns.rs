@@ -4,6 +4,7 @@
 //! UDP and TCP. [`upstream`] forwards other names to the node's resolvers, or to those in
 //! [`settings`]. [`fallback`] lets other nodes answer while this one does not.
 
+mod cache;
 pub mod fallback;
 pub mod server;
 pub mod settings;

@@ -25,9 +25,11 @@ use crate::{
 /// The comment of our rules.
 const COMMENT: &str = "kontiki-pods";
 /// Unconditional rules, after which no rule is reached.
-const CATCH_ALL_RULES: [&str; 5] = [
+const CATCH_ALL_RULES: [&str; 6] = [
     "-j DROP",
     "-j REJECT",
+    // It logs all that it gets as blocked.
+    "-j ufw-after-logging-",
     "-j ufw-reject-forward",
     "-j ufw-reject-input",
     "-j ufw-reject-output",
@@ -271,7 +273,11 @@ mod tests {
     #[test]
     fn rules_are_inserted_before_catch_all_rule() {
         let (from, to) = (format!("-I FORWARD 2 {FROM}"), format!("-I FORWARD 2 {TO}"));
-        for end in ["-j REJECT --reject-with icmp-host-prohibited", "-j ufw-reject-forward"] {
+        for end in [
+            "-j REJECT --reject-with icmp-host-prohibited",
+            "-j ufw-reject-forward",
+            "-j ufw-after-logging-forward",
+        ] {
             let listed = format!(
                 "-P FORWARD ACCEPT\n-A FORWARD -i eth1 -j DROP\n-A FORWARD {end}\n-A FORWARD -j X\n"
             );

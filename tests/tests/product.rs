@@ -3,9 +3,11 @@
 mod backups;
 mod bad_input;
 mod controllers;
+mod custom_scale;
 mod demonstration;
 mod informers;
 mod manifests;
+mod node_names;
 mod one_server;
 mod operator;
 mod python;

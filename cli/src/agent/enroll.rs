@@ -14,7 +14,7 @@ use crate::{
     config::{ClusterSettings, Common, own_addresses, present_addresses},
     files,
     join::{
-        call,
+        call, holder,
         state::{DataFolder, Origin, State},
         wire::{AgentReply, AgentRequest, JOIN_AGENT_PATH},
     },
@@ -176,6 +176,7 @@ async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) ->
     let (serving_request, serving_key) = signing_request()?;
     let request = AgentRequest {
         node_name: config.node_name.clone(),
+        node_secret: Some(holder::secret(&folder.path)?),
         addresses,
         client_request,
         serving_request,

@@ -125,6 +125,7 @@ impl Renewal {
         let (serving_request, serving_key) = signing_request()?;
         let request = AgentRequest {
             node_name: self.name.clone(),
+            node_secret: None,
             addresses: self.addresses.clone(),
             client_request,
             serving_request,

@@ -7,6 +7,7 @@ mod checks;
 mod containers;
 mod data;
 mod iptables;
+mod name;
 mod network;
 mod processes;
 mod site;
@@ -63,6 +64,9 @@ async fn reset(arguments: Arguments) -> Result<()> {
     if rustix::process::geteuid().is_root() {
         containers::remove(&site).await?;
         network::remove(&site).await?;
+    }
+    if let Some(note) = name::release(&site).await {
+        Output.note(&note);
     }
     for note in data::remove(&site).await? {
         Output.note(&note);

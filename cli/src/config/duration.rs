@@ -1,26 +1,25 @@
-//! Durations in settings: `300ms`, `2s`, `5m`, `1h`, `7d`.
+//! Durations in settings: Go's, as `300ms` or `1h30m`, and days, as `7d`.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serializer};
 
-const UNITS: &[(&str, u64)] =
-    &[("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+const DAY: Duration = Duration::from_hours(24);
 
-/// Reads one number with one unit.
+/// Reads numbers with units. Days come first.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, factor)| factor);
-    match (number.parse::<u64>().ok(), factor) {
-        (Some(number), Some(factor)) => number
-            .checked_mul(*factor)
-            .map(Duration::from_millis)
-            .ok_or_else(|| format!("{text} is too long")),
-        _ => Err(format!(
-            "{text:?} is not a duration; write a number and a unit, as in 300ms, 2s or 24h"
-        )),
-    }
+    let of_go = |text: &str| Duration::try_from(kontiki_api::duration::parse(text).ok()?).ok();
+    let parsed = match text.split_once('d') {
+        None => of_go(text),
+        Some((days, rest)) => {
+            let rest = if rest.is_empty() { Some(Duration::ZERO) } else { of_go(rest) };
+            days.parse().ok().and_then(|days| DAY.checked_mul(days)?.checked_add(rest?))
+        }
+    };
+    // Settings are passed on in milliseconds.
+    parsed.filter(|parsed| parsed.subsec_nanos() % 1_000_000 == 0).ok_or_else(|| {
+        format!("{text:?} is not a duration; write a number and a unit, as in 300ms, 2s or 24h")
+    })
 }
 
 /// For serde's `with`, on optional fields.
@@ -55,7 +54,12 @@ mod tests {
         assert_eq!(parse("300ms"), Ok(Duration::from_millis(300)));
         assert_eq!(parse("2s"), Ok(Duration::from_secs(2)));
         assert_eq!(parse("24h"), Ok(Duration::from_secs(86_400)));
-        for text in ["", "5", "s", "1.5s", "-1s", "3 s", "99999999999999999999d"] {
+        for (text, seconds) in
+            [("1h30m", 5400), ("1m0s", 60), ("1.5m", 90), ("7d", 604_800), ("1d1s", 86_401)]
+        {
+            assert_eq!(parse(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+        for text in ["", "5", "s", "d", "1us", "-1s", "3 s", "99999999999999999999d"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

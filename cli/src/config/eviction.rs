@@ -152,10 +152,7 @@ fn soft_threshold(text: &str, grace_periods: &[String]) -> Result<SoftThreshold,
     let time = time.filter(|time| !time.is_empty());
     let time =
         time.ok_or_else(|| format!("{text} needs --eviction-soft-grace-period {name}=TIME"))?;
-    // Also several units, as in 1m30s.
-    let parts = time.as_bytes().chunk_by(|a, b| a.is_ascii_digit() || !b.is_ascii_digit());
-    let parts = parts.map(|part| duration::parse(&String::from_utf8_lossy(part)));
-    Ok(SoftThreshold { threshold, grace_period: parts.sum::<Result<_, _>>()? })
+    Ok(SoftThreshold { threshold, grace_period: duration::parse(time)? })
 }
 
 fn minimum_reclaim(text: &str) -> Result<Threshold, String> {

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
-use kontiki_json::{Map, Value};
+use anyhow::{Context, Result, anyhow};
+use kontiki_json::{Map, Value, json};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::files::read_if_exists;
@@ -39,10 +39,37 @@ fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Re
     }
     let wrong = || format!("in configuration {}", path.display());
     let value: Option<Map> = crate::files::parse_secret_yaml(text).with_context(wrong)?;
-    let value = value.unwrap_or_default();
-    kontiki_json::from_value::<T>(Value::Object(value.clone())).with_context(wrong)?;
-    merged.extend(value);
+    for (key, value) in value.unwrap_or_default() {
+        let value = in_its_form::<T>(&key, value).with_context(wrong)?;
+        merged.insert(key, value);
+    }
     Ok(())
+}
+
+/// The value in the form that its key has. A key takes what its flag takes: a list as one text with
+/// commas, and numbers and truth values with or without quotes.
+fn in_its_form<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value> {
+    let read = |value: &Value| kontiki_json::from_value::<T>(json!({key: value})).map(drop);
+    let Err(error) = read(&value) else { return Ok(value) };
+    let text_of = |value: &Value| match value {
+        Value::Number(_) | Value::Bool(_) => value.to_string().into(),
+        other => other.clone(),
+    };
+    let mut forms = vec![text_of(&value)];
+    match &forms[0].clone() {
+        Value::Array(items) => forms.push(items.iter().map(text_of).collect()),
+        Value::String(text) => {
+            let scalar = Value::parse(text.as_bytes()).ok();
+            forms.extend(scalar.filter(|one| matches!(one, Value::Number(_) | Value::Bool(_))));
+            forms.push(text.split(',').map(Value::from).collect());
+        }
+        _ => {}
+    }
+    forms.into_iter().find(|form| read(form).is_ok()).ok_or_else(|| match read(&Value::Null) {
+        Ok(()) => anyhow!("{key}: {error}"),
+        // The key is unknown, and the error names it.
+        Err(_) => error.into(),
+    })
 }
 
 fn drop_ins(folder: &Path) -> Result<Vec<PathBuf>> {
@@ -78,10 +105,7 @@ mod tests {
         std::fs::write(drop_in.join("20.yaml"), "# nothing here\n").unwrap();
         let merged = read(Some(&main), &settings("store-port: 300")).unwrap();
         let merged = kontiki_json::to_value(merged).unwrap();
-        assert_eq!(
-            merged,
-            kontiki_json::json!({"api-port": 1, "peer-port": 20, "store-port": 300})
-        );
+        assert_eq!(merged, json!({"api-port": 1, "peer-port": 20, "store-port": 300}));
     }
 
     #[test]
@@ -105,5 +129,27 @@ mod tests {
         let examples: Vec<&str> = examples.filter(|line| !line.starts_with(' ')).collect();
         let keys = kontiki_json::to_value(settings(&examples.join("\n"))).unwrap();
         assert!(keys.as_object().is_some_and(|keys| keys.contains_key("cluster-cidr")), "{keys}");
+    }
+
+    #[test]
+    fn keys_take_what_their_flags_take() {
+        let folder = tempfile::tempdir().unwrap();
+        let main = folder.path().join("config.yaml");
+        let read = |line: &str| {
+            std::fs::write(&main, line).unwrap();
+            read(Some(&main), &settings("{}")).map(|all| kontiki_json::to_value(all).unwrap())
+        };
+        for (line, expected) in [
+            ("tls-san: a.example", json!({"tls-san": ["a.example"]})),
+            ("tls-san: a,b", json!({"tls-san": ["a", "b"]})),
+            ("tls-san: [a, 7]", json!({"tls-san": ["a", "7"]})),
+            ("api-port: '41001'", json!({"api-port": 41001})),
+            ("anonymous-auth: 'false'", json!({"anonymous-auth": false})),
+            ("node-name: 101", json!({"node-name": "101"})),
+        ] {
+            assert_eq!(read(line).unwrap(), expected, "{line}");
+        }
+        let error = format!("{:#}", read("peer-port: many").unwrap_err());
+        assert!(error.contains("config.yaml: peer-port: invalid type"), "{error}");
     }
 }

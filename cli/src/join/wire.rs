@@ -55,10 +55,13 @@ pub(crate) struct SecretsReply {
 }
 
 /// An agent's request. Its private keys are not sent.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AgentRequest {
     pub(crate) node_name: String,
+    /// Proves that this machine has the name. Renewals and agents of earlier releases send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node_secret: Option<String>,
     pub(crate) addresses: Vec<IpAddr>,
     /// Signing request (PEM) of the kubelet as a client.
     pub(crate) client_request: String,

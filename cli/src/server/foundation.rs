@@ -13,6 +13,7 @@ use kontiki_base::{
     listen,
     tasks::{Tasks, error_chain},
 };
+use kontiki_client::Client;
 use kontiki_kubelet::options::RESERVED_SPACE_FILE;
 use kontiki_netproxy::plan::Family;
 use kontiki_raft::{PeerTls, Start, Store, Timing, Tuning};
@@ -103,12 +104,19 @@ impl BaseServer {
     }
 
     /// The endpoints below `/kontiki/v1/`.
-    pub(super) fn operations(&self, prepared: &Prepared) -> Operations {
+    pub(super) fn operations(
+        &self,
+        folder: &DataFolder,
+        prepared: &Prepared,
+        api: Option<Client>,
+    ) -> Operations {
         Operations {
             store: self.store.clone(),
             keys: self.keys.clone(),
             cluster: prepared.state.cluster.clone(),
             names: self.certificates.server.clone(),
+            data_dir: folder.path.clone(),
+            api,
         }
     }
 

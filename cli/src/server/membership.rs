@@ -10,6 +10,7 @@ use http::Method;
 use kontiki_base::{backoff::Backoff, tls::Identity};
 use kontiki_client::{Client, ConnectOptions, ServerList};
 use kontiki_raft::Store;
+use tokio::time::Instant;
 
 use crate::{
     config::Server,
@@ -19,6 +20,9 @@ use crate::{
     },
     pki::Secrets,
 };
+
+/// How long a refusal is not final. The leader also refuses a member that is too slow to greet it.
+const REFUSED_MAX: Duration = Duration::from_secs(30);
 
 /// This server as a new member.
 pub(super) fn this(store: &Store, config: &Server, advertised: IpAddr) -> Member {
@@ -56,20 +60,29 @@ pub(super) async fn ensure(
     })?;
     let body = serde_json::to_vec(&this).context("cannot write the request")?;
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+    let mut refused_since = None;
     loop {
         let request =
             client.call(Method::POST, MEMBERS_PATH, Some(("application/json", body.clone())));
         match request.await {
             Ok(_) => return Ok(()),
             Err(error) if !error.is_transient() => {
-                return Err(error).context("the cluster has refused this server as a member");
+                let since = refused_since.get_or_insert_with(|| {
+                    tracing::info!(
+                        "not added as a member yet, trying for {REFUSED_MAX:?}: {error}"
+                    );
+                    Instant::now()
+                });
+                if since.elapsed() > REFUSED_MAX {
+                    return Err(error).context("the cluster has refused this server as a member");
+                }
             }
             Err(error) => {
                 if backoff.failures() == 3 {
                     tracing::info!("still waiting to be added as a member: {error}");
                 }
-                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! Requests are authenticated already; authorization is here.
 
-use std::sync::Arc;
+mod join;
+mod members;
+
+use std::{path::PathBuf, sync::Arc};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -10,16 +13,15 @@ use futures::TryStreamExt;
 use http::{Method, Request, Response, StatusCode, header};
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, Extension};
-use kontiki_raft::{Member, MemberId, MemberStatus, Revision, Store, backup::Attachment};
+use kontiki_client::Client;
+use kontiki_raft::{Member, Revision, Store, backup::Attachment};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{node_names::Reserved, rotation::ServerKeys};
+use super::rotation::ServerKeys;
 use crate::{
     config::{CLUSTER_ATTACHMENT, ClusterSettings},
-    join::wire::{
-        self, AgentReply, AgentRequest, ServerReply, ServerRequest, rotation::Announcement,
-    },
-    pki::{ServerNames, node_requests},
+    join::wire::{self, AgentRequest, rotation::Announcement},
+    pki::ServerNames,
     token::Role,
 };
 
@@ -33,6 +35,9 @@ pub(crate) struct Operations {
     pub(crate) cluster: ClusterSettings,
     /// What this server's certificates have.
     pub(super) names: ServerNames,
+    pub(super) data_dir: PathBuf,
+    /// An administrator of the API; `None` in a cluster that is a store only.
+    pub(super) api: Option<Client>,
 }
 
 impl Extension for Operations {
@@ -79,7 +84,7 @@ impl Operations {
             }
             (&Method::POST, wire::JOIN_SERVER_PATH) => {
                 allow_server(user)?;
-                encode(&self.join_server(&decode(request)?).await)
+                encode(&self.join_server(&decode(request)?).await?)
             }
             (&Method::POST, wire::RENEW_PATH) => {
                 let request: AgentRequest = decode(request)?;
@@ -145,100 +150,6 @@ impl Operations {
         }
     }
 
-    async fn join_agent(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
-        tracing::info!("agent {:?} joins", request.node_name);
-        self.sign(request).await
-    }
-
-    /// Signs a node's certificates.
-    async fn sign(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
-        let (name, members) = (&request.node_name, self.store.members());
-        let services = &self.cluster.service_cidr;
-        let reserved = Reserved { own: &self.names, members: &members, services };
-        reserved.check(name, &request.addresses).map_err(Status::bad_request)?;
-        let secrets = self.keys.secrets().await;
-        let authority = secrets.cluster.signer();
-        let (client, serving) = node_requests(name, &request.addresses);
-        let sign = |csr: &str, certificate| {
-            authority.sign(csr, certificate).map_err(|e| Status::bad_request(e.to_string()))
-        };
-        Ok(AgentReply {
-            ca: secrets.cluster.roots().pem,
-            serial: secrets.serial,
-            client_chain: sign(&request.client_request, &client)?,
-            serving_chain: sign(&request.serving_request, &serving)?,
-            servers: servers(&members),
-            cluster: self.cluster.clone(),
-        })
-    }
-
-    async fn join_server(&self, request: &ServerRequest) -> ServerReply {
-        tracing::info!("server {:?} joins", request.name);
-        ServerReply {
-            secrets: self.keys.secrets().await,
-            servers: servers(&self.store.members()),
-            cluster: self.cluster.clone(),
-        }
-    }
-
-    fn member_list(&self) -> wire::MemberList {
-        let leader = self.store.leadership().borrow().leader.map(|id| id.to_string());
-        let mut members: Vec<wire::Member> =
-            self.store.members().into_iter().map(to_wire).collect();
-        members.sort_by(|a, b| a.name.cmp(&b.name));
-        wire::MemberList { leader, members }
-    }
-
-    async fn add_member(&self, member: wire::Member) -> Result<(), Status> {
-        let member = Member {
-            id: member_id(&member.id)?,
-            name: member.name,
-            peer_address: member.peer_address,
-            api_address: member.api_address,
-            client_address: member.client_address,
-            voter: false,
-        };
-        tracing::info!("adding member {} ({:?})", member.id, member.name);
-        self.store.add_member(member).await.map_err(|error| of_store(&error))
-    }
-
-    async fn remove_member(&self, id: &str) -> Result<(), Status> {
-        let id = member_id(id)?;
-        tracing::info!("removing member {id}");
-        self.store.remove_member(id).await.map_err(|error| of_store(&error))
-    }
-
-    /// Promotes or replaces a member, or moves leadership. `what` is the path after that of the members.
-    async fn change_member(&self, what: &str, query: &str) -> Result<(), Status> {
-        let argument = |name: &str| {
-            let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-            pairs.find(|(key, _)| *key == name).map(|(_, value)| member_id(value)).transpose()
-        };
-        let changed = match what.split_once('/') {
-            None if what == "leader" => {
-                let to = argument("to")?;
-                tracing::info!(?to, "moving leadership");
-                self.store.move_leadership(to).await
-            }
-            Some((id, "promote")) => self.store.promote_member(member_id(id)?).await,
-            Some((id, "replace")) => {
-                let with = argument("with")?.ok_or_else(|| {
-                    Status::bad_request("missing query parameter `with` (member ID)".to_owned())
-                })?;
-                self.store.replace_member(member_id(id)?, with).await
-            }
-            _ => return Err(Status::no_such_resource()),
-        };
-        changed.map_err(|error| of_store(&error))
-    }
-
-    async fn member_statuses(&self) -> wire::MemberStatusList {
-        let statuses = self.store.member_statuses().await;
-        let mut members: Vec<wire::MemberStatus> = statuses.into_iter().map(status).collect();
-        members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
-        wire::MemberStatusList { cluster_version: self.store.cluster_version(), members }
-    }
-
     /// Streams a backup.
     async fn snapshot(&self, user: &UserInfo, request: &Request<Bytes>) -> Result<Body, Status> {
         allow(user, &[MASTERS])?;
@@ -281,37 +192,6 @@ impl Operations {
     }
 }
 
-fn status(status: MemberStatus) -> wire::MemberStatus {
-    let MemberStatus { member, leads, report } = status;
-    let problem = report.as_ref().err().cloned();
-    wire::MemberStatus {
-        member: to_wire(member),
-        leader: leads,
-        reachable: problem.is_none(),
-        problem,
-        report: report.ok().map(|report| wire::MemberReport {
-            release: report.release,
-            version: report.version,
-            term: report.term,
-            applied_index: report.applied_index,
-            lag: report.lag,
-            revision: report.revision.0,
-            database_bytes: report.disk_bytes,
-        }),
-    }
-}
-
-fn to_wire(member: Member) -> wire::Member {
-    wire::Member {
-        id: member.id.to_string(),
-        name: member.name,
-        peer_address: member.peer_address,
-        api_address: member.api_address,
-        client_address: member.client_address,
-        voter: member.voter,
-    }
-}
-
 /// `host:port` of the API servers of all members.
 pub(super) fn servers(members: &[Member]) -> Vec<String> {
     let mut servers: Vec<String> = members
@@ -321,12 +201,6 @@ pub(super) fn servers(members: &[Member]) -> Vec<String> {
         .collect();
     servers.sort();
     servers
-}
-
-fn member_id(text: &str) -> Result<MemberId, Status> {
-    u64::from_str_radix(text, 16)
-        .map(MemberId)
-        .map_err(|_| Status::bad_request(format!("invalid member ID {text:?}")))
 }
 
 pub(super) fn allow(user: &UserInfo, groups: &[&str]) -> Result<(), Status> {
@@ -394,7 +268,7 @@ mod tests {
     #[test]
     fn servers_are_the_members_with_an_api_address() {
         let members = ["127.0.0.1:6443", "", "10.0.0.1:6443"].map(|api| Member {
-            id: MemberId(1),
+            id: kontiki_raft::MemberId(1),
             name: "a".to_owned(),
             peer_address: String::new(),
             api_address: api.to_owned(),

@@ -18,7 +18,7 @@ mod upkeep;
 
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use kontiki_apiserver::{ApiServer, DynExtension};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::Client;
@@ -51,4 +51,17 @@ pub(super) async fn start(
         shutdown.run_until_cancelled(Box::pin(all)).await;
     });
     Ok(())
+}
+
+/// Removes the join tokens of the last rotation from the keyring, from which servers write their files.
+pub(super) async fn forget_tokens(keys: &ServerKeys) -> Result<()> {
+    let failed = |status: kontiki_api::Status| anyhow!("{}", status.message);
+    if keys.current().await.map_err(failed)?.keyring.tokens.is_empty() {
+        return Ok(());
+    }
+    let forget = keys.update(|keyring| {
+        keyring.tokens.clear();
+        Ok(())
+    });
+    forget.await.map_err(failed)
 }

@@ -54,7 +54,7 @@ async fn start(
     let token = token::derive(&prepared.secrets)?;
     files::write_private(&folder.path.join("server-token"), &format!("{token}\n"))?;
     let (base, listener) = BaseServer::start(config, folder, prepared, tasks).await?;
-    let endpoint = Arc::new(Endpoint::new(base.operations(prepared), &token));
+    let endpoint = Arc::new(Endpoint::new(base.operations(folder, prepared, None), &token));
     let roots = prepared.secrets.cluster.roots();
     endpoint.serve(listener, &base.identities.api, &roots, &base.api_tasks)?;
     Ok(base)

@@ -11,9 +11,11 @@ use kontiki_base::{
 use kontiki_client::Client;
 use kontiki_raft::Store;
 
+use super::rotation::{self, ServerKeys};
 use crate::{
     files,
     join::state::DataFolder,
+    restored_tokens,
     token::{Role, Token, stored},
 };
 
@@ -32,6 +34,27 @@ pub(super) async fn ensure(client: &Client, folder: &DataFolder, fingerprint: &s
         files::write_private(&path, &format!("{token}\n"))?;
     }
     Ok(())
+}
+
+/// Deletes the tokens that came with a backup, so that [`ensure`] makes new ones.
+pub(super) async fn delete_restored(
+    client: &Client,
+    keys: &ServerKeys,
+    folder: &DataFolder,
+) -> Result<()> {
+    if !restored_tokens::exist(&folder.path) {
+        return Ok(());
+    }
+    let context = "cannot delete the join tokens of the backup";
+    for token in stored::list(client).await.context(context)? {
+        stored::delete(client, &token.id).await.context(context)?;
+    }
+    rotation::forget_tokens(keys).await.context(context)?;
+    for role in [Role::Server, Role::Agent] {
+        files::remove_if_exists(&folder.path.join(format!("{role}-token")))?;
+    }
+    tracing::info!("the join tokens of the backup are replaced by new ones");
+    restored_tokens::unmark(&folder.path)
 }
 
 /// Has the server tokens of earlier releases and of their backups replaced by hashes, once all servers

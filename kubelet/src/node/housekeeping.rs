@@ -38,7 +38,7 @@ pub async fn dispatch_runtime_events(context: Arc<Context>) {
                 }
             }
             // A restart of containerd causes a few failures.
-            Err(status) if backoff.failures() > 3 => {
+            Err(status) if backoff.failures() == 8 => {
                 tracing::warn!("cannot subscribe to containerd's events: {}", status.message());
             }
             Err(status) => {

@@ -70,8 +70,10 @@ pub async fn remove_predecessors(context: &Context, pod: &Pod) {
 }
 
 async fn remove_pod(context: &Context, uid: &str, sandboxes: &[&cri::PodSandbox]) {
-    let name = sandboxes.first().and_then(|sandbox| sandbox.metadata.clone()).unwrap_or_default();
-    tracing::info!(uid, namespace = name.namespace, pod = name.name, "removing an orphaned pod");
+    // After a boot, only a pod's files are left.
+    let name = sandboxes.first().and_then(|sandbox| sandbox.metadata.as_ref());
+    let (namespace, pod) = name.map(|name| (name.namespace.as_str(), name.name.as_str())).unzip();
+    tracing::info!(uid, namespace, pod, "removing an orphaned pod");
     let seconds = sandboxes
         .first()
         .and_then(|sandbox| sandbox.annotations.get(labels::GRACE_PERIOD)?.parse().ok());
@@ -97,9 +99,10 @@ async fn remove_pod(context: &Context, uid: &str, sandboxes: &[&cri::PodSandbox]
             for parent in ["", "/burstable", "/besteffort"] {
                 remove_cgroup(&format!("{root}{parent}/pod{uid}")).await;
             }
-            let (namespace, name) =
-                name_in_logs(context, uid).unwrap_or((name.namespace, name.name));
-            logs::remove_of_pod(&context.options, &namespace, &name, uid).await;
+            let in_sandbox = name.map(|name| (name.namespace.clone(), name.name.clone()));
+            if let Some((namespace, name)) = name_in_logs(context, uid).or(in_sandbox) {
+                logs::remove_of_pod(&context.options, &namespace, &name, uid).await;
+            }
         }
         Err(message) => tracing::warn!(uid, "cannot remove an orphaned pod: {message}"),
     }

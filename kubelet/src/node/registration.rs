@@ -326,7 +326,8 @@ async fn write_cni(context: &Context, node: &Node) -> bool {
     if tokio::fs::read_to_string(&file).await.is_ok_and(|old| old == text) {
         return false;
     }
-    let next = paths.cni_conf().join(".10-kontiki.conflist.next");
+    // Outside of the folder, in which containerd would take it for a configuration that is wrong.
+    let next = paths.cni_conf().with_extension("next");
     let written = async {
         tokio::fs::create_dir_all(paths.cni_conf()).await?;
         tokio::fs::write(&next, text).await?;

@@ -64,6 +64,8 @@ state = "{state}"
 oom_score = {oom_score}
 [grpc]
   address = "{dir}/containerd.sock"
+[plugins."io.containerd.nri.v1.nri"]
+  socket_path = "{dir}/nri.sock"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{PAUSE_IMAGE}"
   restrict_oom_score_adj = {restrict}

@@ -1,7 +1,7 @@
 //! Converts the manifest of a static pod into a pod, and the pod into its mirror pod. Pure.
 
 use k8s_openapi::api::core::v1::{Pod, Toleration};
-use kontiki_api::Object;
+use kontiki_api::{Object, yaml};
 use sha2::{Digest, Sha256};
 
 use crate::pod::labels;
@@ -12,8 +12,9 @@ const UID_LENGTH: usize = 32;
 /// Parses a manifest in YAML or JSON. The pod's uid is a hash of node and contents: an unchanged
 /// file is the same pod after a restart, a changed file is a new pod.
 pub fn read(text: &str, node: &str) -> Result<Pod, String> {
-    let value: kontiki_json::Value =
-        serde_saphyr::from_str(text).map_err(|error| format!("not valid YAML: {error}"))?;
+    let value = yaml::first(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| format!("not valid YAML: {error}"))?
+        .value;
     if value["apiVersion"] != "v1" || value["kind"] != "Pod" {
         return Err("not a Pod of apiVersion v1".to_owned());
     }
@@ -81,5 +82,13 @@ mod tests {
             let error = read(text, "n").unwrap_err();
             assert!(error.starts_with(problem), "{error}");
         }
+    }
+
+    #[test]
+    fn numbers_are_read_as_the_api_reads_them() {
+        let text = "\u{feff}{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: c}], \
+                    volumes: [{name: v, secret: {defaultMode: 0400}}]}}";
+        let pod = read(text, "n1").unwrap().to_value();
+        assert_eq!(pod["spec"]["volumes"][0]["secret"]["defaultMode"], 256);
     }
 }

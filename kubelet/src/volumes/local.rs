@@ -3,11 +3,12 @@
 //!
 //! ```text
 //! DIRECTORY/pvc-UID.img     image with an ext4 file system, or the blocks of a device
-//! DIRECTORY/pvc-UID         where it is mounted, for all pods of the node
+//! DIRECTORY/pvc-UID         where it is mounted while pods use it
 //! ```
 //!
 //! [`plan`] decides what to do for a volume that the kubelet makes, [`sync`] does it with [`image`].
 
+mod disk;
 pub mod image;
 pub mod plan;
 pub mod sync;
@@ -28,10 +29,8 @@ use super::{
     filesystem, in_background, ownership, program,
     storage::{Ready, Source, StoragePlugin, StorageVolume},
 };
-use crate::{node::context::Context, options::Paths};
+use crate::node::context::Context;
 
-/// Formatting a disk may take longer than a mount.
-const FORMAT_LIMIT: Duration = Duration::from_secs(100);
 const MOUNT_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Local;
@@ -79,7 +78,7 @@ impl StoragePlugin for Local {
         pod: &Pod,
     ) -> Result<Ready, String> {
         let found = local(&volume.source).ok_or("it is no local volume")?;
-        let origin = prepare(context, found).await?;
+        let origin = prepare(context, found, volume.read_only).await?;
         if volume.is_block() {
             return Ok(Ready { path: origin, ..Ready::default() });
         }
@@ -99,15 +98,23 @@ impl StoragePlugin for Local {
     }
 
     async fn unstage(&self, context: &Context, volume: &StorageVolume) -> Result<(), String> {
-        // Only disks are mounted here; the others stay mounted at their own path.
-        let path = disk_mount(&context.options.paths(), volume.spec_name());
+        let node = &context.options.node_name;
+        if let Some(own) = local(&volume.source).filter(|found| plan::is_made_here(found, node)) {
+            sync::detach(context, volume, own).await;
+            return Ok(());
+        }
+        let path = disk::mount_point(&context.options.paths(), volume.spec_name());
         in_background(move || filesystem::unmount_unused(&path)).await
     }
 }
 
 /// Makes a volume accessible on the node. Returns its directory, or its device for volumeMode
 /// Block.
-async fn prepare(context: &Context, volume: &PersistentVolume) -> Result<PathBuf, String> {
+async fn prepare(
+    context: &Context,
+    volume: &PersistentVolume,
+    read_only: bool,
+) -> Result<PathBuf, String> {
     let is_block =
         volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
     let path = PathBuf::from(plan::path(volume));
@@ -125,72 +132,9 @@ async fn prepare(context: &Context, volume: &PersistentVolume) -> Result<PathBuf
     match (is_block, found.file_type().is_block_device()) {
         (true, false) => Err(format!("{} is not a block device", path.display())),
         (true, true) => Ok(path),
-        (false, true) => mount_disk(context, volume, &path).await,
+        (false, true) => disk::mount(context, volume, &path, read_only).await,
         (false, false) if found.is_dir() => Ok(path),
         (false, false) => Err(format!("{} is not a directory", path.display())),
-    }
-}
-
-/// Where a disk of an administrator is mounted for all pods.
-fn disk_mount(paths: &Paths, name: &str) -> PathBuf {
-    paths.plugin("local-volume").join("mounts").join(name)
-}
-
-/// Mounts a disk, and formats it before if it is empty.
-async fn mount_disk(
-    context: &Context,
-    volume: &PersistentVolume,
-    device: &Path,
-) -> Result<PathBuf, String> {
-    let path = disk_mount(&context.options.paths(), volume.name());
-    let mounted = path.clone();
-    if in_background(move || filesystem::is_mount_point(&mounted)).await? {
-        return Ok(path);
-    }
-    let local = volume.spec.as_ref().and_then(|spec| spec.local.as_ref());
-    let wanted = local.and_then(|local| local.fs_type.as_deref()).filter(|kind| !kind.is_empty());
-    let kind = match file_system(device).await? {
-        Some(found) => found,
-        None => {
-            let wanted = wanted.unwrap_or("ext4");
-            let mut arguments: Vec<OsString> = Vec::new();
-            if wanted.starts_with("ext") {
-                arguments.extend(["-F", "-m0"].map(OsString::from));
-            }
-            arguments.push(device.into());
-            program::run(&format!("mkfs.{wanted}"), &arguments, FORMAT_LIMIT).await?;
-            wanted.to_owned()
-        }
-    };
-    let target = path.clone();
-    in_background(move || fs::create_dir_all(target)).await?;
-    let options = volume.spec.as_ref().and_then(|spec| spec.mount_options.clone());
-    let options = [vec!["defaults".to_owned()], options.unwrap_or_default()].concat().join(",");
-    let arguments: [OsString; 6] =
-        ["-t".into(), kind.into(), "-o".into(), options.into(), device.into(), path.clone().into()];
-    program::run("mount", &arguments, MOUNT_LIMIT).await?;
-    Ok(path)
-}
-
-/// The file system on a disk, or `None` if the disk is empty. A disk with partitions is refused.
-async fn file_system(device: &Path) -> Result<Option<String>, String> {
-    let mut arguments =
-        ["-p", "-s", "TYPE", "-s", "PTTYPE", "-o", "export"].map(OsString::from).to_vec();
-    arguments.push(device.into());
-    match program::run("blkid", &arguments, MOUNT_LIMIT).await {
-        // Nothing was found.
-        Err(program::Error { code: Some(2), .. }) => Ok(None),
-        Err(error) => Err(error.message),
-        Ok(output) => {
-            let value = |key: &str| output.lines().find_map(|line| line.strip_prefix(key));
-            match (value("TYPE="), value("PTTYPE=")) {
-                (Some(kind), _) => Ok(Some(kind.to_owned())),
-                (None, Some(_)) => {
-                    Err(format!("{} has partitions: name one of them", device.display()))
-                }
-                (None, None) => Ok(None),
-            }
-        }
     }
 }
 

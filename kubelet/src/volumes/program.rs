@@ -1,14 +1,24 @@
 //! Runs programs of the node that make, mount and resize file systems. They may wait for a disk or
-//! a server that does not respond: then they are killed, and no thread waits for them.
+//! a server that does not respond: then they are killed, and no thread waits for them. Only those
+//! that rewrite a file system are never killed.
 
-use std::{ffi::OsStr, process::Stdio, time::Duration};
+use std::{
+    ffi::OsStr,
+    fs::File,
+    io::{self, Read, Seek},
+    process::{ExitStatus, Stdio},
+    time::Duration,
+};
 
+use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::{process::Command, time::timeout};
 
 /// Where the programs are on all distributions. Services may have a shorter `PATH`.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The longest error message that is passed on.
 const MESSAGE_MAX: usize = 1_000;
+/// How often the log says that a program without a time limit still runs.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a program failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,28 +42,73 @@ pub async fn run(
     arguments: &[impl AsRef<OsStr>],
     limit: Duration,
 ) -> Result<String, Error> {
-    let failed = |code, message: String| Error { code, message };
+    let mut command = command(program, arguments);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let child = command.spawn().map_err(|error| not_started(program, &error))?;
+    let Ok(ended) = timeout(limit, child.wait_with_output()).await else {
+        return Err(Error {
+            code: None,
+            message: format!("{program} did not finish in {limit:?}"),
+        });
+    };
+    let output = ended.map_err(|error| lost(program, &error))?;
+    check(program, output.status, &output.stderr)?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Runs a program that would damage a file system if it were interrupted. It has no time limit, and
+/// goes on when the kubelet ends.
+pub async fn run_to_end(program: &str, arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
+    let failed = |error: io::Error| lost(program, &error);
+    // A pipe without a reader would end the program at its next message.
+    let errors =
+        memfd_create("errors", MemfdFlags::CLOEXEC).map_err(|error| failed(error.into()))?;
+    let mut errors = File::from(errors);
+    let mut command = command(program, arguments);
+    // In its own group it gets no Ctrl-C either.
+    command.stdout(Stdio::null()).stderr(errors.try_clone().map_err(failed)?).process_group(0);
+    let mut child = command.spawn().map_err(|error| not_started(program, &error))?;
+    let status = loop {
+        match timeout(REPORT_INTERVAL, child.wait()).await {
+            Ok(status) => break status.map_err(failed)?,
+            Err(_) => tracing::info!("still waiting for {program}"),
+        }
+    };
+    let mut text = Vec::new();
+    errors.rewind().and_then(|()| errors.read_to_end(&mut text)).map_err(failed)?;
+    check(program, status, &text)
+}
+
+fn command(program: &str, arguments: &[impl AsRef<OsStr>]) -> Command {
     let path = match std::env::var("PATH") {
         Ok(own) => format!("{own}:{SYSTEM_PATH}"),
         Err(_) => SYSTEM_PATH.to_owned(),
     };
     let mut command = Command::new(program);
-    command.args(arguments).env("PATH", path).env("LC_ALL", "C");
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let child = command.spawn().map_err(|error| {
-        let package = package(program);
-        failed(None, format!("cannot run {program} (is the package {package} installed?): {error}"))
-    })?;
-    let Ok(ended) = timeout(limit, child.wait_with_output()).await else {
-        return Err(failed(None, format!("{program} did not finish in {limit:?}")));
-    };
-    let output = ended.map_err(|error| failed(None, format!("{program}: {error}")))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    command.args(arguments).env("PATH", path).env("LC_ALL", "C").stdin(Stdio::null());
+    command
+}
+
+fn not_started(program: &str, error: &io::Error) -> Error {
+    let package = package(program);
+    let message = format!("cannot run {program} (is the package {package} installed?): {error}");
+    Error { code: None, message }
+}
+
+fn lost(program: &str, error: &io::Error) -> Error {
+    Error { code: None, message: format!("{program}: {error}") }
+}
+
+fn check(program: &str, status: ExitStatus, errors: &[u8]) -> Result<(), Error> {
+    if status.success() {
+        return Ok(());
     }
-    let errors = String::from_utf8_lossy(&output.stderr);
+    let errors = String::from_utf8_lossy(errors);
     let message: String = errors.trim().chars().take(MESSAGE_MAX).collect();
-    Err(failed(output.status.code(), format!("{program} failed with {}: {message}", output.status)))
+    Err(Error {
+        code: status.code(),
+        message: format!("{program} failed with {status}: {message}"),
+    })
 }
 
 /// The package that has a program.
@@ -80,5 +135,27 @@ mod tests {
         assert!(missing.contains("package e2fsprogs installed"), "{missing}");
         let hung = run("sleep", &["60"], Duration::from_millis(20)).await.unwrap_err().message;
         assert_eq!(hung, "sleep did not finish in 20ms");
+    }
+
+    #[tokio::test]
+    async fn program_that_rewrites_a_file_system_outlives_its_caller() {
+        let folder = tempfile::tempdir().unwrap();
+        let [begun, allowed, done] =
+            ["begun", "allowed", "done"].map(|name| folder.path().join(name));
+        let script = "cd $0; touch begun; until [ -e allowed ]; do sleep 0.01; done; echo a; echo b >&2; touch done";
+        let exists = async |path: &std::path::Path| {
+            while !path.exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let arguments = ["-c", script, folder.path().to_str().unwrap()];
+        tokio::select! { biased;
+            ended = run_to_end("sh", &arguments) => panic!("{ended:?}"),
+            () = exists(&begun) => {}
+        }
+        std::fs::write(allowed, "").unwrap();
+        timeout(Duration::from_secs(30), exists(&done)).await.unwrap();
+        let error = run_to_end("sh", &["-c", "echo no >&2; exit 4"]).await.unwrap_err();
+        assert!(error.code == Some(4) && error.message.ends_with(": no"), "{error}");
     }
 }

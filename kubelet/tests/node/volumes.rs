@@ -195,14 +195,17 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
     assert_eq!(node.http(&ip, "/config").await, "");
     delete(&node, &[&first]).await;
 
-    // What a reboot leaves: the image, without a device and a mount.
+    // As after a reboot, only the image is left, so it can be copied and replaced.
     node.stop_agent().await;
-    host("umount", &[&path.display().to_string()]);
+    assert!(!path.exists());
     let image = format!("{}.img", path.display());
     node.eventually("the loop device to be free", async || {
         host("losetup", &["--associated", &image]).is_empty()
     })
     .await;
+    let copy = format!("{image}.copy");
+    std::fs::copy(&image, &copy).unwrap();
+    std::fs::rename(&copy, &image).unwrap();
     node.start_agent().await;
     let reads = json!({
         "restartPolicy": "Never",
@@ -219,7 +222,7 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
     })
     .await;
 
-    // It grows while it is mounted, and is removed after its last pod.
+    // It grows, and is removed after its last pod.
     change(&api, &format!("{VOLUMES}/pvc-1"), |volume| {
         volume["spec"]["capacity"]["storage"] = json!("64Mi");
     });
@@ -228,12 +231,12 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
         (claim["status"]["capacity"]["storage"] == "64Mi").then_some(())
     })
     .await;
+    let third = pod(&node, "default", "third", web("pvc-1"));
+    api.wait("the third pod", |api| ready(api, &third)).await;
     let size = host("df", &["--block-size=1M", "--output=size", &path.display().to_string()]);
     let size: u64 = size.lines().nth(1).unwrap().trim().parse().unwrap();
     assert!(size > 40, "the file system has {size} MiB");
     // The last pod is deleted while no agent runs.
-    let third = pod(&node, "default", "third", web("pvc-1"));
-    api.wait("the third pod", |api| ready(api, &third)).await;
     delete(&node, &[&second]).await;
     node.stop_agent().await;
     api.remove(&third);

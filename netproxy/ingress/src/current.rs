@@ -22,6 +22,7 @@ use crate::{
     metrics::{self, Labels, Requests},
     observed::{Changes, Objects, Pending},
     plan::{self, BackendKey, Plan},
+    ports::holders,
     proxy::Proxy,
     secrets::Secrets,
 };
@@ -42,19 +43,27 @@ pub(crate) struct Current {
     pub(crate) secrets: Secrets,
     pub(crate) events: EventRecorder,
     pub(crate) read: BTreeMap<ObjectKey, ReadSecret>,
-    /// Services that rules name, whether they exist or not.
+    /// Services that rules name, whether they exist or not, and those that hold a port.
     pub(crate) named: BTreeSet<ObjectKey>,
     pub(crate) backends: HashMap<BackendKey, Arc<Backend>>,
     pub(crate) metrics: HashMap<Labels, Arc<Requests>>,
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) certificates: Arc<Certificates>,
-    pub(crate) open: watch::Sender<bool>,
+    /// The ports of the options, and those of them that are served.
+    pub(crate) ports: Vec<u16>,
+    pub(crate) open: watch::Sender<Vec<u16>>,
 }
 
 impl Current {
     /// Follows changes.
     pub(crate) fn update(&mut self, pending: &Pending) {
-        if pending.plan || pending.services.iter().any(|service| self.named.contains(service)) {
+        let matters = |key| {
+            let may_hold = || {
+                self.objects.services.get(key).is_some_and(|one| holders::has_node_addresses(&one))
+            };
+            self.named.contains(key) || !self.named.is_empty() && may_hold()
+        };
+        if pending.plan || pending.services.iter().any(matters) {
             return self.update_all();
         }
         let changed =
@@ -83,11 +92,11 @@ impl Current {
         // One node reports for all.
         let reports = serving.first().is_some_and(|first| *first == self.node);
         self.update_certificates(&plan, reports);
-        let is_empty = plan.routes.is_empty();
         let names = plan.routes.targets().map(|target| {
             ObjectKey::new(target.ingress.namespace.as_str(), target.service.as_str())
         });
         self.named = names.collect();
+        let free = self.free_ports(&plan, reports);
         let old = std::mem::take(&mut self.backends);
         let routes = plan.routes.map(|target| {
             let backend = target.backend.as_ref().map(|key| {
@@ -107,9 +116,39 @@ impl Current {
         self.proxy.routes.store(Arc::new(routes));
         self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);
         // Clients that come before the certificates would get a self-signed one.
-        let is_ready = *self.open.borrow() || self.secrets.are_answered();
-        let open = !is_empty && is_ready;
-        self.open.send_if_modified(|known| std::mem::replace(known, open) != open);
+        if !self.open.borrow().is_empty() || self.secrets.are_answered() {
+            self.open.send_if_modified(|known| std::mem::replace(known, free.clone()) != free);
+        }
+    }
+
+    /// The ports to serve: none without routes, and none that a Service holds.
+    fn free_ports(&mut self, plan: &Plan, reports: bool) -> Vec<u16> {
+        if plan.routes.is_empty() {
+            return Vec::new();
+        }
+        let (services, mut free) = (self.objects.services.list(), Vec::new());
+        for &port in &self.ports {
+            let Some(holder) = services.iter().find(|one| holders::holds(one, port, plan.since))
+            else {
+                free.push(port);
+                continue;
+            };
+            let holder = ObjectKey::of(&**holder);
+            let message = format!(
+                "port {port} of the nodes belongs to Service {holder}; set the ingressClassName of the \
+                 controller behind it, or give the nodes other Ingress ports"
+            );
+            let served: BTreeSet<&ObjectKey> =
+                plan.routes.targets().map(|target| &target.ingress).collect();
+            for ingress in
+                served.into_iter().filter(|_| reports).filter_map(|key| self.ingresses.get(key))
+            {
+                let about = Regarding::object(&*ingress);
+                self.events.record(about, EventType::Warning, "PortInUse", &message);
+            }
+            self.named.insert(holder);
+        }
+        free
     }
 
     /// Reads the Secrets that have changed.

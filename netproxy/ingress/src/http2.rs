@@ -1,7 +1,15 @@
-//! HTTP/2 to pods. The requests of an endpoint share one connection, which has a task.
+//! HTTP/2 to pods. The requests of an endpoint share connections, each of which has a task.
+//!
+//! A connection's window covers those of all its streams. Otherwise clients that read nothing would use
+//! it up, and stall all others.
 
 use std::{
-    error::Error, io, net::SocketAddr, pin::pin, sync::atomic::Ordering::Relaxed, time::Duration,
+    error::Error,
+    io,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
 };
 
 use http::{HeaderValue, Request, Response, Uri, Version};
@@ -16,27 +24,42 @@ use crate::{body::RequestBody, connection::connect, failure::Failure, request::P
 /// How often a connection is checked, and how long an answer may take.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(10));
 
+/// Requests at a time on one connection. Servers usually allow 100 or more.
+const STREAMS_MAX: u32 = 64;
+/// What a pod may send ahead of what its client has read.
+const STREAM_WINDOW: u32 = 256 << 10;
+
 type Sender = http2::SendRequest<RequestBody>;
 
-/// The connection of an endpoint.
+/// Counts a request on its connection for as long as it is kept.
+pub(crate) type Stream = Arc<()>;
+
+/// The connections of an endpoint.
 #[derive(Default)]
-pub(crate) struct Http2(Mutex<Option<Sender>>);
+pub(crate) struct Http2(Mutex<Vec<(Sender, Stream)>>);
 
 impl Http2 {
-    /// The connection, which is opened if necessary.
+    /// A connection with room for a request, which is opened if necessary.
     pub(crate) async fn sender(
         &self,
         address: SocketAddr,
         connect_timeout: Duration,
         tasks: &Tasks,
-    ) -> io::Result<Sender> {
+    ) -> io::Result<(Sender, Stream)> {
         // The wait behind other requests that try to connect is limited, too.
-        let mut shared = timeout(connect_timeout, self.0.lock()).await?;
-        if let Some(sender) = shared.as_ref().filter(|sender| sender.is_ready()) {
-            return Ok(sender.clone());
+        let mut all = timeout(connect_timeout, self.0.lock()).await?;
+        let requests = |stream: &Stream| Arc::strong_count(stream) - 1;
+        // Only the first stays open without requests.
+        let mut is_first = true;
+        all.retain(|(sender, stream)| {
+            sender.is_ready() && (std::mem::take(&mut is_first) || requests(stream) > 0)
+        });
+        if let Some(found) = all.iter().find(|(_, one)| requests(one) < STREAMS_MAX as usize) {
+            return Ok(found.clone());
         }
-        let sender = Box::pin(open(address, connect_timeout, tasks)).await?;
-        Ok(shared.insert(sender).clone())
+        let new = (Box::pin(open(address, connect_timeout, tasks)).await?, Stream::default());
+        all.push(new.clone());
+        Ok(new)
     }
 }
 
@@ -47,8 +70,8 @@ async fn open(address: SocketAddr, max: Duration, tasks: &Tasks) -> io::Result<S
         .timer(TokioTimer::new())
         .keep_alive_interval(PING.0)
         .keep_alive_timeout(PING.1)
-        .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20);
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(2 * STREAMS_MAX * STREAM_WINDOW);
     let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
     tasks.spawn_infallible(TaskKind::logged("ingress connection to a pod"), async move {
         // The requests report errors.

@@ -52,6 +52,8 @@ pub struct Plan {
     pub routes: Routes<Target>,
     /// Which Secret has the certificate of a host. For equal hosts, the first valid one counts.
     pub certificates: Vec<(Host, ObjectKey)>,
+    /// When the oldest Ingress was created.
+    pub since: Option<jiff::Timestamp>,
 }
 
 impl Plan {
@@ -74,13 +76,26 @@ pub fn plan(
         (one.metadata.creation_timestamp.as_ref().map(|time| time.0), ObjectKey::of(&**one))
     });
     let mut plan = Plan::default();
+    let sections =
+        ingresses.iter().flat_map(|one| one.spec.iter().flat_map(|spec| &spec.tls)).flatten();
+    let with_tls: BTreeSet<&str> =
+        sections.flat_map(|tls| &tls.hosts).flatten().map(String::as_str).collect();
+    let with_tls: Vec<Host> = with_tls.into_iter().map(Host::parse).collect();
+    plan.since =
+        ingresses.first().and_then(|oldest| Some(oldest.metadata.creation_timestamp.as_ref()?.0));
     for ingress in &ingresses {
-        add(&mut plan, ingress, &service);
+        add(&mut plan, ingress, &with_tls, &service);
     }
     plan
 }
 
-fn add(plan: &mut Plan, ingress: &Ingress, service: impl Fn(&ObjectKey) -> Option<Arc<Service>>) {
+/// `with_tls` are the hosts that any Ingress names in a TLS section.
+fn add(
+    plan: &mut Plan,
+    ingress: &Ingress,
+    with_tls: &[Host],
+    service: impl Fn(&ObjectKey) -> Option<Arc<Service>>,
+) {
     let Some(spec) = &ingress.spec else { return };
     let settings = Arc::new(annotations::read(ingress).0);
     let tls = spec.tls.as_deref().unwrap_or_default();
@@ -101,7 +116,8 @@ fn add(plan: &mut Plan, ingress: &Ingress, service: impl Fn(&ObjectKey) -> Optio
             ingress: ObjectKey::of(ingress),
             service: backend.service.as_ref().map(|one| one.name.clone()).unwrap_or_default(),
             backend: found,
-            redirect: settings.ssl_redirect && tls.iter().any(|tls| has_tls(tls, host)),
+            redirect: settings.ssl_redirect
+                && (with_tls.contains(host) || tls.iter().any(|tls| has_tls(tls, host))),
             settings: settings.clone(),
         }
     };

@@ -1,5 +1,7 @@
 //! Opens the ports while there is something to serve, and reports one that is taken.
 
+pub(crate) mod holders;
+
 use std::{future::Future, sync::Arc, time::Duration};
 
 use kontiki_base::tasks::{TaskKind, Tasks};
@@ -22,12 +24,12 @@ pub(crate) struct Numbers {
     pub(crate) https: Option<u16>,
 }
 
-/// Serves the ports while `open` is true, until the tasks are stopped.
+/// Serves the ports while they are in `open`, until the tasks are stopped.
 pub(crate) fn serve(
     numbers: Numbers,
     proxy: &Arc<Proxy>,
     certificates: &Arc<Certificates>,
-    open: &watch::Receiver<bool>,
+    open: &watch::Receiver<Vec<u16>>,
     tasks: &Tasks,
 ) -> Result<(), rustls::Error> {
     let tls = Arc::new(certificates::server_config(certificates.clone())?);
@@ -41,7 +43,7 @@ pub(crate) fn serve(
     let (mut open, group) = (open.clone(), tasks.child());
     tasks.spawn(TaskKind::logged("ingress ports"), async move {
         // A node that never serves an Ingress has no threads for it.
-        if !opened(&mut open, &group).await {
+        if !opened(&mut open, |_| true, &group).await {
             return Ok(());
         }
         let threads = Threads::start()?;
@@ -60,20 +62,24 @@ pub(crate) fn serve(
 }
 
 /// Waits until there is something to serve; false if the tasks are stopped first.
-async fn opened(open: &mut watch::Receiver<bool>, tasks: &Tasks) -> bool {
+async fn opened(
+    open: &mut watch::Receiver<Vec<u16>>,
+    is_port: impl Fn(&u16) -> bool,
+    tasks: &Tasks,
+) -> bool {
     // Without a sender the tasks are stopping.
-    let opened = async { open.wait_for(|open| *open).await.is_ok() };
+    let opened = async { open.wait_for(|open| open.iter().any(&is_port)).await.is_ok() };
     tasks.shutdown().run_until_cancelled(opened).await == Some(true)
 }
 
-async fn keep_open(port: Port, flag: &str, mut open: watch::Receiver<bool>, tasks: &Tasks) {
+async fn keep_open(port: Port, flag: &str, mut open: watch::Receiver<Vec<u16>>, tasks: &Tasks) {
     let (shutdown, number) = (tasks.shutdown(), port.number);
-    while opened(&mut open, tasks).await {
+    while opened(&mut open, |one| *one == number, tasks).await {
         let Some(listener) = shutdown.run_until_cancelled(bind(number, flag)).await else { return };
         tracing::info!("serving Ingress on port {number}");
         let group = tasks.child();
         let closing = async {
-            let _ = open.wait_for(|open| !*open).await;
+            let _ = open.wait_for(|open| !open.contains(&number)).await;
             group.shutdown().cancel();
         };
         join_first(port.clone().run(listener, &group), closing).await;

@@ -73,6 +73,7 @@ impl Proxy {
         }
         if target.redirect
             && !client.https
+            && !is_acme_challenge(head.uri.path())
             && let Some(port) = self.https_port
         {
             return Ok(redirect(host, &head.uri, port));
@@ -93,6 +94,13 @@ impl Proxy {
         }
         Ok(response.map(Answer::proxied))
     }
+}
+
+/// Whether a certificate authority asks for its token, which it does before there is a certificate.
+fn is_acme_challenge(path: &str) -> bool {
+    let is_of_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    path.strip_prefix("/.well-known/acme-challenge/")
+        .is_some_and(|token| token.bytes().all(is_of_token))
 }
 
 /// Sends a client to HTTPS. One that named a port reached ours directly, and is sent to our port.
@@ -128,5 +136,12 @@ mod tests {
             let response = redirect(host, &uri.parse().unwrap(), port);
             assert_eq!(response.headers()[header::LOCATION], expected);
         }
+    }
+
+    #[test]
+    fn only_tokens_are_acme_challenges() {
+        assert!(is_acme_challenge("/.well-known/acme-challenge/a-B_9"));
+        assert!(!is_acme_challenge("/.well-known/acme-challenge/../../admin"));
+        assert!(!is_acme_challenge("/admin"));
     }
 }

@@ -84,7 +84,7 @@ impl Service {
             log: log.map(|destination| AccessLog::start(destination, tasks)),
             tasks: tasks.clone(),
         });
-        let open = watch::Sender::new(false);
+        let open = watch::Sender::new(Vec::new());
         let numbers = Numbers { http: http_port, https: https_port };
         ports::serve(numbers, &proxy, &certificates, &open.subscribe(), tasks)?;
         let follow = self.follow(proxy, certificates, open, tasks);
@@ -96,7 +96,7 @@ impl Service {
         self,
         proxy: Arc<Proxy>,
         certificates: Arc<Certificates>,
-        open: watch::Sender<bool>,
+        open: watch::Sender<Vec<u16>>,
         tasks: &Tasks,
     ) {
         allowed(&self.client).await;
@@ -112,6 +112,7 @@ impl Service {
         self.objects.nodes.synced().await;
         let wake = changes.clone();
         let secrets = Secrets::new(self.client.clone(), tasks.clone(), move || wake.plan());
+        let ports = self.options.http_port.into_iter().chain(self.options.https_port).collect();
         let node = self.options.node_name;
         let events = EventRecorder::start(self.client, "ingress", &node, tasks);
         let mut current = Current {
@@ -128,6 +129,7 @@ impl Service {
             metrics: HashMap::new(),
             proxy,
             certificates,
+            ports,
             open,
         };
         changes.plan();

@@ -109,11 +109,11 @@ impl Upstream<'_> {
     ) -> Result<Response<Source>, Failure> {
         let Settings { connect_timeout, read_timeout, .. } = *self.settings;
         let sender = pod.http2.sender(pod.address, connect_timeout, self.tasks).await;
-        let sender = sender.map_err(|error| unreachable(pod, &error))?;
+        let (sender, stream) = sender.map_err(|error| unreachable(pod, &error))?;
         let response = http2::send(sender, request, body, read_timeout).await?;
         Ok(response.map(|incoming| {
             let deadline = Deadline::default();
-            Source::Http2(Box::new(Http2Body { incoming, deadline, read_timeout }))
+            Source::Http2(Box::new(Http2Body { incoming, deadline, read_timeout, _stream: stream }))
         }))
     }
 }
@@ -141,6 +141,7 @@ struct Http2Body {
     incoming: Incoming,
     deadline: Deadline,
     read_timeout: Duration,
+    _stream: http2::Stream,
 }
 
 impl ResponseBody {

@@ -1,8 +1,9 @@
 //! Forwards queries for names outside the cluster to the node's resolvers.
 
 use std::{
+    collections::HashMap,
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, SocketAddrV6},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -15,10 +16,12 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::settings;
+use super::{cache::Cache, settings};
 
 /// The timeout of one resolver, after which the next one is tried.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a resolver that has failed is asked last.
+const AVOIDED_FOR: Duration = Duration::from_secs(30);
 /// How long the list of resolvers is cached.
 const CACHE_TTL: Duration = Duration::from_secs(5);
 /// The file with the upstream servers of systemd-resolved, whose own address is a loopback address.
@@ -31,6 +34,9 @@ pub struct Upstreams {
     own: Vec<IpAddr>,
     settings: settings::Shared,
     cached: Mutex<CachedServers>,
+    answers: Cache,
+    /// When resolvers last failed.
+    failed: Mutex<HashMap<SocketAddr, Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -89,9 +95,14 @@ impl Upstreams {
         known.servers.clone()
     }
 
-    /// Tries the resolvers for a name in order, and returns the first response.
+    /// Tries the resolvers for a name in order, those that have failed lately last, and returns the
+    /// first response.
     pub async fn forward(&self, name: &Name, query: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
-        for server in self.servers_for(name).await {
+        let servers = self.servers_for(name).await;
+        if let Some(answer) = self.answers.get(&servers, query) {
+            return Some(answer);
+        }
+        for server in self.by_health(servers.clone()) {
             let attempt = async {
                 if over_tcp {
                     over_stream(server, query).await
@@ -100,12 +111,23 @@ impl Upstreams {
                 }
             };
             match timeout(QUERY_TIMEOUT, attempt).await {
-                Ok(Ok(answer)) => return Some(answer),
+                Ok(Ok(answer)) => {
+                    self.answers.insert(&servers, query, &answer);
+                    return Some(answer);
+                }
                 Ok(Err(error)) => tracing::debug!("resolver {server}: {error}"),
                 Err(_) => tracing::debug!("resolver {server}: no response in {QUERY_TIMEOUT:?}"),
             }
+            self.failed.lock().insert(server, Instant::now());
         }
         None
+    }
+
+    fn by_health(&self, mut servers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        let mut failed = self.failed.lock();
+        failed.retain(|_, at| at.elapsed() < AVOIDED_FOR);
+        servers.sort_by_key(|server| failed.contains_key(server));
+        servers
     }
 
     /// Sends a query, and repeats it over TCP if the response is truncated. If TCP fails, the
@@ -125,10 +147,22 @@ impl Upstreams {
 fn parse(text: &str, own: &[IpAddr]) -> Vec<SocketAddr> {
     let servers = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        (words.next() == Some("nameserver")).then(|| words.next()?.parse::<IpAddr>().ok())?
+        (words.next() == Some("nameserver")).then(|| name_server(words.next()?))?
     });
-    let others = servers.filter(|address| !own.contains(address));
-    others.map(|address| SocketAddr::new(address, 53)).collect()
+    servers.filter(|server| !own.contains(&server.ip())).collect()
+}
+
+/// An address, which may name its interface, as in `fe80::1%eth0`.
+fn name_server(text: &str) -> Option<SocketAddr> {
+    let Some((address, interface)) = text.split_once('%') else {
+        return Some(SocketAddr::new(text.parse().ok()?, 53));
+    };
+    let index = interface.parse().ok().or_else(|| {
+        let table = std::fs::read_to_string("/proc/thread-self/net/if_inet6").ok()?;
+        let row = table.lines().find(|row| row.split_whitespace().last() == Some(interface))?;
+        u32::from_str_radix(row.split_whitespace().nth(1)?, 16).ok()
+    })?;
+    Some(SocketAddrV6::new(address.parse().ok()?, 53, 0, index).into())
 }
 
 async fn over_datagram(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -179,9 +213,10 @@ mod tests {
     #[test]
     fn own_address_is_not_a_resolver() {
         let text = "# comment\nsearch example.org\nnameserver 10.43.0.10\nnameserver 192.0.2.53\n\
-                    nameserver nonsense\nnameserver fd00::53\noptions ndots:5\n";
-        let expected: Vec<SocketAddr> =
-            vec!["192.0.2.53:53".parse().unwrap(), "[fd00::53]:53".parse().unwrap()];
+                    nameserver nonsense\nnameserver fd00::53\nnameserver fe80::1%2\noptions ndots:5\n";
+        let expected: Vec<SocketAddr> = ["192.0.2.53:53", "[fd00::53]:53", "[fe80::1%2]:53"]
+            .map(|one| one.parse().unwrap())
+            .into();
         assert_eq!(parse(text, &[[10, 43, 0, 10].into()]), expected);
     }
 
@@ -206,5 +241,15 @@ mod tests {
         check(&[""], &["192.0.2.2", "127.0.0.1"]).await;
         check(&["nameserver 127.0.0.53\n"], &["127.0.0.53"]).await;
         check(&["nameserver 127.0.0.53\n", "nameserver 192.0.2.3\n"], &["192.0.2.3"]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn resolver_that_has_failed_is_asked_last_for_a_while() {
+        let upstreams = Upstreams::default();
+        let [first, second] = ["192.0.2.1:53", "192.0.2.2:53"].map(|one| one.parse().unwrap());
+        upstreams.failed.lock().insert(first, Instant::now());
+        assert_eq!(upstreams.by_health(vec![first, second]), [second, first]);
+        tokio::time::advance(AVOIDED_FOR).await;
+        assert_eq!(upstreams.by_health(vec![first, second]), [first, second]);
     }
 }

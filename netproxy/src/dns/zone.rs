@@ -105,6 +105,7 @@ impl Zone {
         let own = labels.len() - usize::from(self.domain.num_labels());
         let labels: Vec<&str> = labels[..own].iter().map(String::as_str).collect();
         let exists = |exists: bool| exists.then(Vec::new);
+        let own_data = || Some(self.addresses.iter().copied().map(address_data).collect());
         match labels[..] {
             [] => {
                 let server = RData::NS(NS(self.name(&["ns", "dns"])?));
@@ -112,8 +113,14 @@ impl Zone {
             }
             ["svc" | "pod" | "dns"] | [_, "pod"] => exists(true),
             ["dns-version"] => Some(vec![RData::TXT(TXT::new(vec![SPECIFICATION.to_owned()]))]),
-            ["ns", "dns"] => Some(self.addresses.iter().copied().map(address_data).collect()),
-            [namespace, "svc"] => exists(state.has_namespace(namespace)),
+            ["ns", "dns"] => own_data(),
+            // Charts give their nginx this name as its resolver.
+            ["kube-dns", "kube-system", "svc"] => {
+                service_data(state, &ObjectKey::new("kube-system", "kube-dns")).or_else(own_data)
+            }
+            [namespace, "svc"] => {
+                exists(namespace == "kube-system" || state.has_namespace(namespace))
+            }
             [service, namespace, "svc"] => service_data(state, &ObjectKey::new(namespace, service)),
             [label, service, namespace, "svc"] => {
                 let key = ObjectKey::new(namespace, service);

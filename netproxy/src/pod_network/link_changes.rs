@@ -1,4 +1,4 @@
-//! Tells when the node's interfaces or addresses change.
+//! Tells when the node's interfaces, addresses or routing rules change.
 
 use std::{io, os::fd::OwnedFd, time::Duration};
 
@@ -21,11 +21,18 @@ pub(super) struct LinkChanges(AsyncFd<OwnedFd>);
 
 impl LinkChanges {
     pub(super) fn open() -> io::Result<LinkChanges> {
+        LinkChanges::of(libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR)
+    }
+
+    /// The same for routing rules.
+    pub(super) fn of_rules() -> io::Result<LinkChanges> {
+        LinkChanges::of((1 << (libc::RTNLGRP_IPV4_RULE - 1)) | (1 << (libc::RTNLGRP_IPV6_RULE - 1)))
+    }
+
+    fn of(mask: libc::c_int) -> io::Result<LinkChanges> {
         let protocol = Protocol::from(libc::NETLINK_ROUTE);
         let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(protocol))?;
-        socket.bind(&groups(
-            libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR,
-        ))?;
+        socket.bind(&groups(mask))?;
         socket.set_nonblocking(true)?;
         Ok(LinkChanges(async_fd::readable(socket)?))
     }

@@ -118,7 +118,7 @@ impl Service {
     }
 
     async fn follow(&mut self, changed: &Notify, annotations: &[Annotation; 2]) {
-        let links = LinkChanges::open();
+        let (links, rules) = (LinkChanges::open(), LinkChanges::of_rules());
         if let Err(error) = &links {
             tracing::warn!("changes of interfaces are noticed late: {error}");
         }
@@ -129,9 +129,12 @@ impl Service {
                 table.written();
             }
             let check_at = Instant::now() + CHECK_INTERVAL;
+            // Network managers remove the rules of others when they start.
+            let mut rule_change = std::pin::pin!(next(rules.as_ref().ok()));
             loop {
                 tokio::select! { biased;
                     () = changed.notified() => break,
+                    () = &mut rule_change => break,
                     () = sleep_until(check_at) => break,
                     () = table.removed() => break self.written.rules.clear(),
                     () = next(links.as_ref().ok()) => if self.has_new_uplink().await { break },
@@ -217,13 +220,19 @@ impl Service {
             let is_published = own.is_some_and(|own| own.key.is_some());
             if let Err(error) = self.wireguard(&plan, key, is_published).await {
                 errors.push(Error::Wireguard(error));
-                plan.routes = plan.routes.without(Device::Wireguard);
+                let has_worked = !self.written.wireguard.is_empty();
+                if !(has_worked && local.uplink.tunnels.contains(&Device::Wireguard)) {
+                    plan.routes = plan.routes.without(Device::Wireguard);
+                }
             }
         }
         for device in [Device::Vxlan4, Device::Vxlan6] {
             if let Err(error) = self.vxlan(device, &local, &plan).await {
                 errors.push(Error::Vxlan(error));
-                plan.routes = plan.routes.without(device);
+                // A tunnel that works does not stop because a program could not be run.
+                if !local.uplink.tunnels.contains(&device) {
+                    plan.routes = plan.routes.without(device);
+                }
             }
         }
         if let Err(error) = routes::apply(&plan.routes).await {
@@ -262,7 +271,8 @@ impl Service {
         let Some(remotes) = plan.tunnels.get(&device) else { return Ok(()) };
         let family = if device == Device::Vxlan4 { Family::V4 } else { Family::V6 };
         let Some(own) = address(&local.uplink.addresses, family) else { return Ok(()) };
-        vxlan::apply(device, &local.name, own, plan.mtu, remotes).await?;
+        let exists = local.uplink.tunnels.contains(&device);
+        vxlan::apply(device, exists, &local.name, own, plan.mtu, remotes).await?;
         accept_other_ways(device, &local.ranges).await
     }
 

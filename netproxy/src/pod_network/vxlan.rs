@@ -75,6 +75,7 @@ fn mac(node: &str) -> String {
 /// Makes the device, or takes over that of an earlier process, and updates its entries.
 pub(super) async fn apply(
     device: Device,
+    exists: bool,
     node: &str,
     local: IpAddr,
     mtu: Option<u32>,
@@ -83,7 +84,15 @@ pub(super) async fn apply(
     let name = device.name();
     let settings = Settings { mac: mac(node), local, mtu };
     let shown = command::run("ip", &["-j", "-d", "link", "show", "dev", name], "").await;
-    let text = commands(name, &settings, &shown.unwrap_or_default());
+    let shown = shown.unwrap_or_default();
+    // Some releases of `ip` crash while they print the details of such a device.
+    let is_unreadable = exists && serde_json::from_str::<Vec<Link>>(&shown).is_err();
+    let text = if is_unreadable {
+        let mtu = mtu.map(|mtu| format!(" mtu {mtu}")).unwrap_or_default();
+        format!("link set {name}{mtu} up\n")
+    } else {
+        commands(name, &settings, &shown)
+    };
     if !text.is_empty() {
         command::run("ip", &["-batch", "-"], &text).await?;
     }

@@ -14,8 +14,12 @@ use tokio::{
 
 use super::{Cluster, PodInfo};
 
-/// How long a pod waits for its rules. Until they are there, its packets are dropped.
-const RULES_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a pod waits for its rules before its start fails.
+const RULES_TIMEOUT: Duration = Duration::from_secs(10);
+const NOT_WRITTEN: &str =
+    "the rules of the pod's network policies are not written yet; the node's log says why";
+/// The annotation that tells where a static pod is from.
+const SOURCE: &str = "kubernetes.io/config.source";
 
 /// Where policies expect the pods of the cluster's DNS server. Here it is a part of the proxy.
 const DNS_NAMESPACE: &str = "kube-system";
@@ -117,12 +121,18 @@ impl Observed {
     }
 
     /// Writes the rules of a pod that is about to start with these addresses. The future is ready
-    /// when the kernel has them, and at once if there are no policies.
-    pub fn prepare(self: &Arc<Self>, pod: &Pod, addresses: &[IpAddr]) -> BoxFuture<'static, ()> {
+    /// when the kernel has them, and at once if there are no policies. It fails if that takes long:
+    /// after a boot nothing would drop the pod's packets meanwhile.
+    pub fn prepare(
+        self: &Arc<Self>,
+        pod: &Pod,
+        addresses: &[IpAddr],
+    ) -> BoxFuture<'static, Result<(), &'static str>> {
         let observed = self.clone();
         let (key, addresses) = (ObjectKey::of(pod), addresses.to_vec());
+        let source = pod.metadata.annotations.as_ref().and_then(|all| all.get(SOURCE));
+        let is_static = source.is_some_and(|source| source == "file");
         let pod = PodInfo::of(pod);
-        let name = key.to_string();
         async move {
             let mut written = observed.written.subscribe();
             let wait = async {
@@ -139,12 +149,40 @@ impl Observed {
                 // The sender lives as long as this future.
                 let _ = written.wait_for(is_done).await;
             };
-            if timeout(RULES_TIMEOUT, wait).await.is_err() {
-                tracing::warn!(
-                    "pod {name} starts, but the rules of its network policies are not written"
-                );
+            match timeout(RULES_TIMEOUT, wait).await {
+                Ok(()) => Ok(()),
+                // Static pods are what runs while no server does. Other pods come from a server.
+                Err(_) if is_static && *observed.written.borrow() == Written::Unknown => Ok(()),
+                Err(_) => Err(NOT_WRITTEN),
             }
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_api::Object;
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pod_starts_only_with_its_rules() {
+        for (written, source, starts) in [
+            (Written::Nothing, "api", true),
+            (Written::Rules(1), "api", true),
+            (Written::Rules(0), "api", false),
+            (Written::Rules(0), "file", false),
+            (Written::Unknown, "api", false),
+            (Written::Unknown, "file", true),
+        ] {
+            let observed = Arc::new(Observed::new("n1"));
+            observed.set_written(written);
+            let metadata = json!({"namespace": "a", "name": "b", "annotations": {SOURCE: source}});
+            let pod = Pod::from_value(json!({"metadata": metadata})).unwrap();
+            let prepared = observed.prepare(&pod, &[[10, 42, 0, 4].into()]).await;
+            assert_eq!(prepared.is_ok(), starts, "{written:?} {source}");
+        }
     }
 }

@@ -270,7 +270,7 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         let starting = json!({"metadata": {"namespace": "default", "name": "pod3"}});
         let starting = Pod::from_value(starting).expect("a pod");
         let begun = Instant::now();
-        runtime.block_on(policies.prepare(&starting, &[[10, 42, 0, 4].into()]));
+        runtime.block_on(policies.prepare(&starting, &[[10, 42, 0, 4].into()])).expect("its rules");
         tell(&format!("a pod waits for its rules: {:?}", begun.elapsed()));
         assert!(reaches("pod3", "10.42.0.3:8080".parse().unwrap(), false, false));
 

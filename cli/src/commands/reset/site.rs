@@ -98,7 +98,7 @@ impl Site {
 
 /// Whether servers or agents make an entry of the data folder.
 pub(super) fn is_ours(name: &str) -> bool {
-    const NAMES: [&str; 18] = [
+    const NAMES: [&str; 20] = [
         "admin.kubeconfig",
         "agent-token",
         "cluster.json",
@@ -107,8 +107,10 @@ pub(super) fn is_ours(name: &str) -> bool {
         "kubelet",
         "lock",
         "manifests",
+        "node-secret",
         "node.json",
         "pki",
+        "restored-tokens",
         "server-token",
         "store",
         "store.recovering",

@@ -13,6 +13,7 @@ use crate::{
     join::state::{DataFolder, Origin, State},
     output::Output,
     pki::{Folder, Secrets, keyring},
+    restored_tokens,
 };
 
 #[derive(Args, Debug)]
@@ -43,6 +44,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let inspection = backup::inspect(&arguments.path)?;
     let pki = Folder::of(&folder.path);
     let secrets = secrets(arguments, &inspection, &pki)?;
+    restored_tokens::mark(&folder.path)?;
     let (inspection, restored) =
         backup::restore(&arguments.path, &folder.path.join("store"), &node_name)?;
     if let Some(secrets) = &secrets {

@@ -37,13 +37,15 @@ fn memory_of_pods(context: &Context) -> Option<Availability> {
     Some(Availability { available: capacity.saturating_sub(used), capacity })
 }
 
-/// Available memory as Kubernetes computes it: free memory and inactive page cache.
+/// Available memory as Kubernetes computes it: free memory, inactive page cache, and the kernel's
+/// own caches.
 fn memory_availability(meminfo: &str) -> Option<Availability> {
     let field = |name: &str| -> Option<u64> {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
     };
-    let available = field("MemFree")? + field("Inactive(file)")?;
+    let available =
+        field("MemFree")? + field("Inactive(file)")? + field("SReclaimable").unwrap_or(0);
     Some(Availability { available, capacity: field("MemTotal")? })
 }
 
@@ -59,8 +61,7 @@ mod tests {
 
     #[test]
     fn memory_and_pid_signals_are_read_from_proc() {
-        let meminfo =
-            "MemTotal: 1000 kB\nMemFree: 100 kB\nInactive: 300 kB\nInactive(file): 200 kB\n";
+        let meminfo = "MemTotal: 1000 kB\nMemFree: 100 kB\nInactive: 300 kB\nInactive(file): 150 kB\nSReclaimable: 50 kB\n";
         let expected = Availability { available: 300 << 10, capacity: 1000 << 10 };
         assert_eq!(memory_availability(meminfo), Some(expected));
         assert_eq!(memory_availability("MemTotal: 1000 kB"), None);

@@ -111,7 +111,7 @@ pub(super) fn start(input: PlanInput<'_>, container: &Container, plan: &mut PodP
         if until > now {
             let message = format!(
                 "back-off {} restarting failed container={name} pod={}",
-                go_duration(backoff.delay),
+                kontiki_api::duration::format(Duration::from_secs(backoff.delay.as_secs())),
                 pod.log_name()
             );
             plan.wait(name, "CrashLoopBackOff", message);
@@ -178,14 +178,4 @@ fn displayed_reason(
         return ("ImagePullBackOff", message);
     }
     (failure.reason, failure.message.clone())
-}
-
-/// `1m20s`, as Go prints durations.
-fn go_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
-        (0, 0, s) => format!("{s}s"),
-        (0, m, s) => format!("{m}m{s}s"),
-        (h, m, s) => format!("{h}h{m}m{s}s"),
-    }
 }

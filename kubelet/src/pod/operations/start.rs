@@ -103,7 +103,11 @@ async fn try_start(
     let id = context.runtime.create_container(request).await.map_err(created)?.container_id;
     context.owners.lock().insert(id.clone(), ContainerOwner::new(pod.uid()));
     context.event(pod, Some(name), "Created", "Container created");
-    network.await;
+    network.await.map_err(|reason| Failure {
+        reason: "NetworkNotReady",
+        event: Some("NetworkNotReady"),
+        message: reason.to_owned(),
+    })?;
     context.runtime.start_container(&id).await.map_err(|error| Failure {
         reason: "RunContainerError",
         event: Some("Failed"),

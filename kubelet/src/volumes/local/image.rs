@@ -143,11 +143,11 @@ impl Image {
         program::run("losetup", &["--set-capacity".into(), device.clone().into_os_string()], LIMIT)
             .await?;
         let Some(mount_point) = &self.mount_point else { return Ok(()) };
-        match program::run("resize2fs", &[&device], LIMIT).await {
+        match program::run_to_end("resize2fs", &[&device]).await {
             Err(error) if is_used => Err(error.message),
             // The kernel grows a mounted file system only for processes with CAP_SYS_RESOURCE.
             Err(_) => self.grow_unmounted(mount_point).await,
-            Ok(_) => Ok(()),
+            Ok(()) => Ok(()),
         }
     }
 
@@ -156,7 +156,7 @@ impl Image {
         in_background(move || filesystem::unmount_unused(&path)).await?;
         let device = self.attach_device().await?;
         check(&device, &["-f", "-p"]).await?;
-        let grown = program::run("resize2fs", &[&device], LIMIT).await;
+        let grown = program::run_to_end("resize2fs", &[&device]).await;
         self.mount(&device, mount_point).await?;
         grown?;
         Ok(())
@@ -194,10 +194,10 @@ impl Image {
 }
 
 /// Repairs what a power failure may have left. A clean file system takes no time.
-async fn check(device: &Path, options: &[&str]) -> Result<(), String> {
+pub(super) async fn check(device: &Path, options: &[&str]) -> Result<(), String> {
     let mut arguments: Vec<OsString> = options.iter().map(OsString::from).collect();
     arguments.push(device.into());
-    match program::run("e2fsck", &arguments, LIMIT).await {
+    match program::run_to_end("e2fsck", &arguments).await {
         // Errors were corrected.
         Err(program::Error { code: Some(1 | 2), .. }) => Ok(()),
         // Running containers may still have it mounted: then the kernel mounts the same once more.
@@ -207,7 +207,7 @@ async fn check(device: &Path, options: &[&str]) -> Result<(), String> {
             Ok(())
         }
         Err(error) => Err(error.message),
-        Ok(_) => Ok(()),
+        Ok(()) => Ok(()),
     }
 }
 

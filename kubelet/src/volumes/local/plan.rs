@@ -27,6 +27,8 @@ pub enum Step {
     Attach,
     /// Grow image and file system to the capacity, unless that is known to be done.
     Grow,
+    /// Unmount and detach the image while no pod uses it, so that it can be copied or replaced.
+    Detach,
     /// Tell others that the volume can be used.
     Announce,
     /// Detach the image and remove it.
@@ -67,7 +69,8 @@ pub fn plan(
         });
     }
     match (is_ready(volume), observed.has_image) {
-        (true, true) => Ok(&[Step::Attach, Step::Grow]),
+        (true, true) if observed.is_used => Ok(&[Step::Attach, Step::Grow]),
+        (true, true) => Ok(&[Step::Grow, Step::Detach]),
         (true, false) => Err(format!(
             "the data of local volume {:?} is missing on this node: {} does not exist; restore the file, or delete claim and volume",
             volume.name(),
@@ -174,12 +177,13 @@ mod tests {
             (new.clone(), false, false, "[Create, Attach, Announce]"),
             (new, true, false, "[Attach, Announce]"),
             (ready.clone(), true, true, "[Attach, Grow]"),
+            (ready.clone(), true, false, "[Grow, Detach]"),
             (ready, false, false, "is missing on this node"),
             (bound, false, false, "[Create, Attach, Announce]"),
             (deleted(json!({})), true, false, "[Remove]"),
             (deleted(json!({})), true, true, "[]"),
-            (deleted(bound_and_ready), true, false, "[Attach, Grow]"),
-            (deleted(protected), true, false, "[Attach, Grow]"),
+            (deleted(bound_and_ready), true, false, "[Grow, Detach]"),
+            (deleted(protected), true, false, "[Grow, Detach]"),
             (deleted(retained), true, false, "[Release]"),
             (deleted(finished), true, false, "[]"),
             (json!({"/spec/local/path": "/etc/pvc-1"}), false, false, "keeps it at"),

@@ -29,7 +29,10 @@ use super::{
 use crate::{
     node::context::Context,
     options::Paths,
-    volumes::{in_background, storage::expansion},
+    volumes::{
+        in_background,
+        storage::{StorageVolume, expansion},
+    },
 };
 
 /// How many volumes are worked on at a time.
@@ -125,6 +128,18 @@ pub async fn attach(context: &Context, volume: &PersistentVolume) -> Result<Path
     image.attach().await
 }
 
+/// Detaches a volume before its last pod is gone. If that fails, [`keep`] tries again and reports why.
+pub async fn detach(context: &Context, last: &StorageVolume, volume: &PersistentVolume) {
+    let lock = context.local_volumes.lock(volume.name());
+    let _lock = lock.lock().await;
+    // A new pod may have attached it while the lock was awaited.
+    if !context.storage.is_used_by_others(last)
+        && let Err(problem) = image_of(volume).detach().await
+    {
+        tracing::debug!(volume = volume.name(), "cannot detach a local volume: {problem}");
+    }
+}
+
 /// Keeps the node's volumes as their PersistentVolumes say, from events.
 pub async fn keep(context: Arc<Context>) {
     let label = format!("{NODE_LABEL}={}", context.options.node_name);
@@ -217,6 +232,7 @@ async fn try_sync(context: &Context, volume: &PersistentVolume) -> Result<(), St
             Step::Create => image.create(plan::image_size(volume)?).await?,
             Step::Attach => drop(image.attach().await?),
             Step::Grow => grow(context, volume, &image).await?,
+            Step::Detach => image.detach().await?,
             Step::Announce => {
                 image.open_to_all().await?;
                 announce(context, volume).await?;

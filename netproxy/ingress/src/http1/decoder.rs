@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// Size of a response's head, and of its trailers.
 pub(super) const HEADER_BYTES_MAX: usize = 128 << 10;
 /// Number of a response's headers, and of its trailers.
-pub(super) const HEADERS_MAX: usize = 100;
+pub(super) const HEADERS_MAX: usize = 1000;
 /// Size of the line before a chunk.
 const CHUNK_LINE_MAX: usize = 16 << 10;
 /// Size of the parts of a body that are copied.

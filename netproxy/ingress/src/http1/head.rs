@@ -35,7 +35,9 @@ pub(super) fn parse(received: &mut BytesMut, only_head: bool) -> Result<Option<H
     let mut slots = [const { MaybeUninit::uninit() }; HEADERS_MAX];
     let mut parsed = httparse::Response::new(&mut []);
     let allowed = &received[..received.len().min(HEADER_BYTES_MAX)];
-    let parser = httparse::ParserConfig::default();
+    let mut parser = httparse::ParserConfig::default();
+    // RFC 9112, section 5.1, has proxies remove these.
+    parser.allow_spaces_after_header_name_in_responses(true);
     let size = match parser.parse_response_with_uninit_headers(&mut parsed, allowed, &mut slots) {
         Ok(httparse::Status::Complete(size)) => size,
         Ok(httparse::Status::Partial) if allowed.len() < HEADER_BYTES_MAX => return Ok(None),
@@ -217,7 +219,9 @@ mod tests {
 
     #[test]
     fn heads_are_limited() {
-        for headers in [format!("|a: {}", "x".repeat(HEADER_BYTES_MAX)), "|a: b".repeat(1_000)] {
+        for headers in
+            [format!("|a: {}", "x".repeat(HEADER_BYTES_MAX)), "|a: b".repeat(HEADERS_MAX + 1)]
+        {
             let meaning = meaning(&format!("1.1 200 OK{headers}"), false);
             assert_eq!(meaning, r#"Invalid("head too large")"#);
         }

@@ -95,8 +95,8 @@ spec:
         &["shop.example/", "shop.example/.well-known/acme-challenge/token", "shop.example/grpc", "x/"],
         &expect![[r#"
             shop.example/ -> shop: web http Http1 redirected
-            shop.example/.well-known/acme-challenge/token -> solver: solver missing
-            shop.example/grpc -> later: web grpc H2c
+            shop.example/.well-known/acme-challenge/token -> solver: solver missing redirected
+            shop.example/grpc -> later: web grpc H2c redirected
             x/ -> nothing
             certificate of Exact("shop.example"): shop/shop-tls
         "#]],

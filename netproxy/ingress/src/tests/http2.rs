@@ -112,3 +112,26 @@ async fn cancelled_upload_does_not_look_complete_to_the_pod() {
         assert_eq!(reports.recv().await, Some(expected), "{reset:?}");
     }
 }
+
+#[tokio::test]
+async fn clients_that_read_nothing_stall_no_other() {
+    let server = connections(|stream| async move {
+        let large = service_fn(async |_: Request<Incoming>| {
+            Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(vec![0; 2 << 20]))))
+        });
+        let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        let _ =
+            server.max_concurrent_streams(100).serve_connection(TokioIo::new(stream), large).await;
+    });
+    let setup = Setup { protocol: Protocol::H2c, ..Setup::default() };
+    let world = World::start(&[server.await], setup).await;
+    let stream = TcpStream::connect(world.http).await.unwrap();
+    let (mut stalled, io) = h2::client::handshake(stream).await.unwrap();
+    run(async move { drop(io.await) });
+    let mut unread = Vec::new();
+    for _ in 0..110 {
+        unread.push(stalled.send_request(call().map(drop), true).unwrap().0.await.unwrap());
+    }
+    let response = client(&world).await.send_request(call()).await.unwrap();
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes().len(), 2 << 20);
+}

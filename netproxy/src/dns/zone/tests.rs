@@ -118,6 +118,7 @@ fn dns_records_follow_the_specification() {
         ("8.8.8.8.in-addr.arpa.", "PTR", "not ours"),
         ("cluster.local.", "NS", "ns.dns.cluster.local."),
         ("ns.dns.cluster.local.", "A", "10.43.0.10"),
+        ("kube-dns.kube-system.svc.cluster.local.", "A", "10.43.0.10"),
         ("dns-version.cluster.local.", "TXT", "1.1.0"),
         ("svc.cluster.local.", "A", "no data"),
         ("shop.svc.cluster.local.", "A", "no data"),
