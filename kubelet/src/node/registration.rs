@@ -326,11 +326,14 @@ async fn write_cni(context: &Context, node: &Node) -> bool {
     if tokio::fs::read_to_string(&file).await.is_ok_and(|old| old == text) {
         return false;
     }
-    // Outside of the folder, in which containerd would take it for a configuration that is wrong.
-    let next = paths.cni_conf().with_extension("next");
+    // containerd reads the folder when a file is written or renamed in it, but not when one arrives. A
+    // write there would come too early, and make it log an error.
+    let outside = paths.cni_conf().with_extension("next");
+    let next = paths.cni_conf().join(".10-kontiki.conflist.next");
     let written = async {
         tokio::fs::create_dir_all(paths.cni_conf()).await?;
-        tokio::fs::write(&next, text).await?;
+        tokio::fs::write(&outside, text).await?;
+        tokio::fs::rename(&outside, &next).await?;
         tokio::fs::rename(&next, &file).await
     };
     let written = written.await;
