@@ -100,9 +100,12 @@ impl<'a> RequestScope<'a> {
 
     /// The type of the object in another version.
     fn type_ref_in(&self, api_version: &str) -> Option<TypeRef<'a>> {
+        Some(TypeRef::root(self.schema, self.type_id_in(api_version)?))
+    }
+
+    fn type_id_in(&self, api_version: &str) -> Option<TypeId> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let type_id = self.schema.kind(group, version, self.kind)?;
-        Some(TypeRef::root(self.schema, type_id))
+        self.schema.kind(group, version, self.kind)
     }
 }
 

@@ -67,7 +67,9 @@ impl<'a> TypeRef<'a> {
         let id = match self.shape {
             Target::Type(id) => id,
             Target::Shape(Shape::Struct(id)) => *id,
-            Target::Shape(Shape::Map(_)) if self.is_atomic_map() => return Atom::AtomicMap,
+            Target::Shape(Shape::Map(_) | Shape::Any) if self.is_atomic_map() => {
+                return Atom::AtomicMap;
+            }
             Target::Shape(Shape::Map(inner)) => {
                 return Atom::Map(Entries::Values(self.schema, inner));
             }
@@ -82,7 +84,8 @@ impl<'a> TypeRef<'a> {
             Target::Shape(_) => return Atom::Scalar,
         };
         let known = self.schema.get(id);
-        if known.atomic || self.is_atomic_map() {
+        let is_granular = self.semantics.is_some_and(|semantics| semantics.granular_map);
+        if (known.atomic && !is_granular) || self.is_atomic_map() {
             Atom::AtomicMap
         } else {
             Atom::Map(Entries::Struct(self.schema, known))

@@ -160,8 +160,8 @@ fn try_apply(
         fields: OwnedFields::Decoded(set.clone()),
     });
     let merged = match last {
-        Some((version, last)) if version == scope.api_version && !last.is_empty() => {
-            prune(scope, &merged, &managed, &last)
+        Some((version, last)) if !last.is_empty() => {
+            prune_in(scope, &version, &merged, &managed, &last).unwrap_or(merged)
         }
         _ => merged,
     };
@@ -201,6 +201,24 @@ fn conflicts(
         }
     }
     conflicts
+}
+
+/// [`prune`] in the version of the manager's last configuration; `None` if that is no longer served.
+fn prune_in(
+    scope: &RequestScope<'_>,
+    version: &str,
+    merged: &Value,
+    managed: &ManagedFields,
+    last: &Set,
+) -> Option<Value> {
+    if version == scope.api_version {
+        return Some(prune(scope, merged, managed, last));
+    }
+    let earlier =
+        RequestScope { api_version: version, type_id: scope.type_id_in(version)?, ..*scope };
+    let pruned =
+        prune(&earlier, &(scope.convert)(merged, scope.api_version, version)?, managed, last);
+    (scope.convert)(&pruned, version, scope.api_version)
 }
 
 /// Removes the fields that the manager applied before and that no manager owns now.

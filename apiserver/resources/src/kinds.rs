@@ -18,6 +18,7 @@
 mod admission_policy;
 mod api_service;
 mod certificate_signing_request;
+mod claim_template;
 mod common_warnings;
 mod conditions;
 mod config_map;

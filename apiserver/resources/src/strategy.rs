@@ -177,6 +177,11 @@ pub trait Strategy: Send + Sync + 'static {
         GracefulDeletion::Immediate
     }
 
+    /// What happens to the dependents of a deleted object.
+    fn dependents(&self) -> Dependents {
+        Dependents::Deleted
+    }
+
     /// Whether `spec.finalizers` still blocks the removal of an object, as for a Namespace.
     fn has_spec_finalizers(&self, object: &Value) -> bool {
         let _ = object;
@@ -229,13 +234,24 @@ pub trait Strategy: Send + Sync + 'static {
     }
 }
 
+/// The result of [`Strategy::dependents`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dependents {
+    /// They are deleted, unless the request says otherwise.
+    Deleted,
+    /// They are orphaned, unless the request says otherwise. The oldest APIs have kept this default.
+    Orphaned,
+    /// The garbage collector does not look at the kind, so it would never remove its finalizers.
+    Ignored,
+}
+
 /// The result of [`Strategy::check_graceful_delete`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GracefulDeletion {
     /// Remove the object as soon as it has no finalizers.
     Immediate,
     /// Set `deletionTimestamp` this many seconds ahead. The kubelet then deletes the object with a
-    /// grace period of 0.
+    /// grace period of 0. With 0 the object is removed too, and its last state has the timestamp.
     Period(i64),
 }
 

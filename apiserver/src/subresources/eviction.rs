@@ -60,9 +60,9 @@ async fn run(
     if !meta::name(&eviction).is_empty() && meta::name(&eviction) != name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    let is_dry_run = delete_options(&eviction["deleteOptions"], dry_run).dry_run;
+    let is_dry_run = delete_options(&eviction["deleteOptions"], dry_run)?.dry_run;
     policies::check(state, context, Operation::Create, is_dry_run, &mut eviction).await?;
-    let mut options = delete_options(&eviction["deleteOptions"], dry_run);
+    let mut options = delete_options(&eviction["deleteOptions"], dry_run)?;
     let target = ObjectRef { resource: &resource, namespace: &namespace, name: &name };
     let writer = context.writer(options.dry_run);
     state.catch_up().await?;
@@ -102,17 +102,10 @@ async fn read(context: &mut RequestContext) -> Result<Value, Status> {
     }
 }
 
-fn delete_options(asked: &Value, dry_run: bool) -> DeleteOptions {
-    let text = |value: &Value| value.as_str().map(str::to_owned);
-    let dry = asked["dryRun"].as_array().is_some_and(|words| words.iter().any(|w| w == "All"));
-    DeleteOptions {
-        grace_period: asked["gracePeriodSeconds"].as_i64(),
-        uid: text(&asked["preconditions"]["uid"]),
-        resource_version: text(&asked["preconditions"]["resourceVersion"]),
-        propagation: None,
-        dry_run: dry_run || dry,
-        evicts: true,
-    }
+fn delete_options(asked: &Value, dry_run: bool) -> Result<DeleteOptions, Status> {
+    let mut options = DeleteOptions { dry_run, evicts: true, ..DeleteOptions::default() };
+    options::merge_body(&mut options, asked)?;
+    Ok(options)
 }
 
 /// Whether the pod does not run, so that its eviction needs no budget.

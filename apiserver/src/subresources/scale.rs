@@ -182,10 +182,10 @@ fn with_replicas(
     *replicas_mut(&mut new, paths) = replicas.into();
     let metadata = meta::metadata_mut(&mut new);
     for field in ["uid", "resourceVersion"] {
-        match scale["metadata"].get(field) {
-            Some(value) => metadata.insert(field.to_owned(), value.clone()),
-            None => metadata.shift_remove(field),
-        };
+        // A Scale without them is written unconditionally, also where its object could not be.
+        if !meta::text(scale, field).is_empty() {
+            metadata.insert(field, scale["metadata"][field].clone());
+        }
     }
     Ok(new)
 }

@@ -113,7 +113,7 @@ async fn apply(
             answer => return answer,
         }
         // An object that admission needs can be missing as well; creating reports that one again.
-        let object = apply_to(writer, target, subresource, None, apply_request)?;
+        let mut object = apply_to(writer, target, subresource, None, apply_request)?;
         if !meta::uid(&object).is_empty() {
             return Err(Status::conflict(
                 ConflictReason::PreconditionFailed,
@@ -127,9 +127,7 @@ was found",
                 ),
             ));
         }
-        if !meta::resource_version(&object).is_empty() {
-            return Err(Status::not_found(&row.group, &row.resource, target.name));
-        }
+        meta::set(&mut object, "resourceVersion", None);
         match create::create(state, writer, target.resource, object).await {
             // Another request created the object: apply to that one.
             Err(status) if status.reason == "AlreadyExists" => {}

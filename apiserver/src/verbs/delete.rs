@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use kontiki_api::{Status, meta, status::ConflictReason};
 use kontiki_json::Value;
 use kontiki_raft::mutations::Mutation;
-use kontiki_resources::strategy::{Context, GracefulDeletion};
+use kontiki_resources::strategy::{Context, Dependents, GracefulDeletion};
 
 use super::{
     negotiation,
@@ -58,6 +58,13 @@ pub(super) async fn serve(
         namespace: resource.scope(&context.info.namespace),
         name: &context.info.name,
     };
+    if resource.row.kind == "Job" && resource.row.group == "batch" && options.propagation.is_none()
+    {
+        writer.annotations.warn(
+            "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background \
+             to remove them or set propagationPolicy=Orphan to suppress this warning".to_owned(),
+        );
+    }
     let deleted = delete(state, &writer, target, &options).await?;
     let revision = deleted.stored.revision;
     let response = if deleted.removed && !resource.strategy.returns_deleted_object() {
@@ -172,8 +179,16 @@ fn decide(
 ) -> Change {
     let strategy = &*target.resource.strategy;
     let mut object = current.clone();
-    apply_propagation(&mut object, options.propagation);
-    let grace = match strategy.check_graceful_delete(current, options.grace_period) {
+    let is_decided =
+        meta::finalizers(current).iter().any(|name| [ORPHAN, FOREGROUND].contains(name));
+    let propagation = match strategy.dependents() {
+        Dependents::Ignored => Some(Propagation::Background),
+        Dependents::Orphaned if !is_decided => options.propagation.or(Some(Propagation::Orphan)),
+        _ => options.propagation,
+    };
+    apply_propagation(&mut object, propagation);
+    let graceful = strategy.check_graceful_delete(current, options.grace_period);
+    let grace = match graceful {
         GracefulDeletion::Immediate => 0,
         GracefulDeletion::Period(seconds) => seconds.max(0),
     };
@@ -184,9 +199,9 @@ fn decide(
         let running = current["metadata"]["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
         if grace >= running && running > 0 {
             // The running grace period ends earlier; keep it.
-            return if object == *current { Change::Keep } else { Change::Put(object) };
+            return Change::Keep;
         }
-        if grace > 0 {
+        if grace > 0 && running > 0 {
             set_deletion_timestamp(
                 &mut object,
                 grace,
@@ -199,7 +214,7 @@ fn decide(
         increment_generation(&mut object);
         return Change::Put(object);
     }
-    if !held {
+    if !held && graceful == GracefulDeletion::Immediate {
         return Change::Remove(object);
     }
     if !meta::is_deleting(current) || current["metadata"]["deletionGracePeriodSeconds"] != 0 {
@@ -209,6 +224,9 @@ fn decide(
         if !meta::is_deleting(current) {
             increment_generation(&mut object);
         }
+    }
+    if !held {
+        return Change::Remove(object);
     }
     let context = Context { now: writer.now, user: &writer.user };
     strategy.prepare_for_deletion(&mut object, &context);
@@ -257,6 +275,11 @@ fn apply_propagation(object: &mut Value, propagation: Option<Propagation>) {
         Propagation::Orphan => finalizers.push(ORPHAN.to_owned()),
         Propagation::Foreground => finalizers.push(FOREGROUND.to_owned()),
         Propagation::Background => {}
+    }
+    // Their order stays if nothing is added or removed.
+    let before = meta::finalizers(object);
+    if before.len() == finalizers.len() && finalizers.iter().all(|one| before.contains(&&**one)) {
+        return;
     }
     let metadata = meta::metadata_mut(object);
     if finalizers.is_empty() {

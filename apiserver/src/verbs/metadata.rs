@@ -76,8 +76,7 @@ pub fn match_target(object: &mut Value, target: ObjectRef<'_>) -> Result<(), Sta
 /// `FillObjectMetaSystemFields`).
 pub fn fill_system_fields(object: &mut Value, uid: &str, now: Timestamp, has_generation: bool) {
     let metadata = meta::metadata_mut(object);
-    for field in ["selfLink", "resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds"]
-    {
+    for field in ["selfLink", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         metadata.shift_remove(field);
     }
     metadata.insert("uid", uid.into());

@@ -95,7 +95,8 @@ pub async fn delete_options(context: &mut RequestContext) -> Result<DeleteOption
     Ok(options)
 }
 
-fn merge_body(options: &mut DeleteOptions, value: &Value) -> Result<(), Status> {
+/// Adds what a `DeleteOptions` object says.
+pub(crate) fn merge_body(options: &mut DeleteOptions, value: &Value) -> Result<(), Status> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     if let Some(kind) = value["kind"].as_str().filter(|kind| *kind != "DeleteOptions") {
         return Err(Status::bad_request(format!(

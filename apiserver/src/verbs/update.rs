@@ -86,11 +86,12 @@ pub async fn replace(
     let outcome = modify(state, writer, target, subresource, |_| Ok(object.clone())).await;
     match (outcome, missing) {
         (Err(status), Some(mut object)) if status.reason == "NotFound" => {
-            if !meta::resource_version(&object).is_empty() {
+            // A copy of an object that was deleted since does not bring it back.
+            if !meta::uid(&object).is_empty() {
                 let row = &target.resource.row;
                 return Err(Status::not_found(&row.group, &row.resource, target.name));
             }
-            meta::metadata_mut(&mut object).shift_remove("uid");
+            meta::set(&mut object, "resourceVersion", None);
             create::create(state, writer, target.resource, object).await
         }
         (outcome, _) => outcome,

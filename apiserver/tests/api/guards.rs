@@ -142,8 +142,7 @@ async fn what_is_stored_can_be_read_in_a_list() {
     const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
     let cluster = Cluster::start().await;
     let admin = cluster.admin();
-    // The managedFields have the same fields, four levels deeper.
-    for (levels, code) in [(120, 201), (121, 400)] {
+    for (levels, code) in [(124, 201), (125, 400)] {
         let data = (2..levels).fold(json!({}), |inner, _| json!({"a": inner}));
         let object = json!({"metadata": {"generateName": "r"}, "revision": 1, "data": data});
         let answer = admin.create(REVISIONS, &object).await;

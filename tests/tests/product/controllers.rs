@@ -249,7 +249,7 @@ async fn job_counts_its_pods_and_completes() -> Result<()> {
     let types: Vec<&str> = conditions.iter().filter_map(|one| one["type"].as_str()).collect();
     ensure!(types == ["SuccessCriteriaMet", "Complete"], "{status}");
     // The pods go with the Job.
-    lab.delete(job).await?;
+    lab.delete(&format!("{job}?propagationPolicy=Background")).await?;
     lab.until("the pods to be gone", pods, |found| found["items"] == json!([])).await?;
     Ok(())
 }

@@ -214,9 +214,8 @@ mod tests {
 
     /// Resources with another least privileged reader than usual: `view` for namespaced ones, none for
     /// the others.
-    const OTHER_READERS: [(&str, &str); 9] = [
+    const OTHER_READERS: [(&str, &str); 8] = [
         ("csistoragecapacities.storage.k8s.io", ""),
-        ("events.events.k8s.io", ""),
         ("leases.coordination.k8s.io", "edit"),
         ("nodes.metrics.k8s.io", "view"),
         ("podtemplates", ""),

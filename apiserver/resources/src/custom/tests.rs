@@ -57,7 +57,7 @@ fn definition_becomes_one_row_for_each_served_version() {
     assert!(v1.supports_field_selector("spec.size") && v1.scale.is_some());
     assert_eq!(beta.storage_version().to_string(), "example.com/v1");
     let warning = beta.deprecation_warning.as_deref();
-    assert_eq!(warning, Some("example.com/v1beta1 Shirt is deprecated"));
+    assert_eq!(warning, Some("example.com/v1beta1 Shirt is deprecated; use example.com/v1 Shirt"));
     assert!(beta.subresources.is_empty());
 }
 

@@ -11,6 +11,7 @@ use super::{
     common_warnings,
     field::Field,
     hooks::{DEFAULT_HOOKS, StrategyHooks},
+    persistent_volume,
     storage_class::{validate_parameters, validate_provisioner},
     validation::{Validate, quantity_text},
     value,
@@ -59,7 +60,13 @@ pub(super) static CSI_DRIVERS: StrategyHooks = StrategyHooks {
         }
     },
     prepare_for_create: |object, _| drop_disabled_fields(object, &Value::Null),
-    prepare_for_update: drop_disabled_fields,
+    prepare_for_update: |driver, old| {
+        drop_disabled_fields(driver, old);
+        // It has no generation until its spec first changes.
+        if driver["spec"] != old["spec"] {
+            driver["metadata"]["generation"] = (kontiki_api::meta::generation(old) + 1).into();
+        }
+    },
     validate_update: |errors, new, old| {
         for field in ["attachRequired", "volumeLifecycleModes"] {
             errors.validate_immutable(
@@ -80,6 +87,8 @@ pub(super) static CSI_DRIVERS: StrategyHooks = StrategyHooks {
                 .to_owned(),
         ]
     },
+    returns_deleted_object: true,
+    allow_unconditional_update: false,
     ..DEFAULT_HOOKS
 };
 
@@ -143,6 +152,8 @@ pub(super) static CSI_NODES: StrategyHooks = StrategyHooks {
             }
         }
     },
+    returns_deleted_object: true,
+    allow_unconditional_update: false,
     ..DEFAULT_HOOKS
 };
 
@@ -158,12 +169,13 @@ pub(super) static CSI_STORAGE_CAPACITIES: StrategyHooks = StrategyHooks {
     },
     validate_update: |errors, new, old| {
         for field in ["nodeTopology", "storageClassName"] {
-            errors.validate_immutable(&new.child(field), &old.child(field));
+            errors.validate_same(&new.child(field), &old.child(field));
         }
     },
     warnings: |capacity, _| {
         common_warnings::node_selector_warnings(&capacity.child("nodeTopology"))
     },
+    allow_unconditional_update: false,
     ..DEFAULT_HOOKS
 };
 
@@ -184,6 +196,9 @@ pub(super) static VOLUME_ATTACHMENTS: StrategyHooks = StrategyHooks {
             }
             _ => {}
         }
+        if inline.is_set() && !name.is_set() {
+            persistent_volume::validate_inline(errors, &inline);
+        }
         errors.validate_format(&spec.child("nodeName"), names::dns1123_subdomain);
         errors.validate_format_if_set(&name, names::dns1123_subdomain);
     },
@@ -194,6 +209,7 @@ pub(super) static VOLUME_ATTACHMENTS: StrategyHooks = StrategyHooks {
     has_status: true,
     status_metadata: &[],
     allow_unconditional_update: false,
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 
@@ -215,5 +231,6 @@ pub(super) static VOLUME_ATTRIBUTES_CLASSES: StrategyHooks = StrategyHooks {
             }
         }
     },
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };

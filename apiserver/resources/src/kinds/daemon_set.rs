@@ -42,6 +42,11 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         let changed = object["spec"]["template"] != old["spec"]["template"];
         set_template_generation(object, before + i64::from(changed));
     },
+    prepare_for_status_update: |object, old| {
+        if let Some(before) = meta::annotation(old, TEMPLATE_GENERATION) {
+            meta::set_annotation(object, TEMPLATE_GENERATION, before);
+        }
+    },
     validate,
     validate_update: pod_template_spec::validate_selector_immutable,
     validate_status_update: |errors, new, _| {
@@ -72,6 +77,10 @@ fn set_template_generation(object: &mut Value, generation: i64) {
 }
 
 fn set_defaults(object: &mut Value) {
+    // As upstream's conversion does. It makes the creator the annotation's manager.
+    if meta::annotation(object, TEMPLATE_GENERATION).is_none() {
+        set_template_generation(object, 0);
+    }
     let spec = value::child_or_insert(object, "spec");
     value::set_default(spec, "revisionHistoryLimit", 10);
     let strategy = value::child_or_insert(spec, "updateStrategy");

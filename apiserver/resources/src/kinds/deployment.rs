@@ -2,6 +2,7 @@
 
 use kontiki_api::{
     field::{Error, Errors},
+    managed_fields::FieldFilter,
     names,
 };
 use kontiki_json::{Value, json};
@@ -44,6 +45,13 @@ impl Strategy for DeploymentStrategy {
             value::child_or_insert(object, "spec"),
             Some(&old["spec"]),
         );
+    }
+
+    fn reset_fields_filter(&self, subresource: &str) -> FieldFilter<'static> {
+        match subresource {
+            "status" => FieldFilter::Exclude(&[&["spec"], &["metadata", "labels"]]),
+            other => crate::strategy::default_reset_fields_filter(other),
+        }
     }
 
     fn status_metadata(&self) -> &'static [&'static str] {

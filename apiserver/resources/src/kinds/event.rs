@@ -12,6 +12,7 @@ use super::{
     hooks::{DEFAULT_HOOKS, StrategyHooks},
     validation::Validate,
 };
+use crate::strategy::Dependents;
 
 /// Upstream's default of `--event-ttl`.
 const TIME_TO_LIVE: Duration = Duration::from_secs(60 * 60);
@@ -61,6 +62,7 @@ pub(super) static CORE_EVENTS: StrategyHooks = StrategyHooks {
     requires_qualified_finalizers: false,
     allow_create_on_update: true,
     time_to_live: Some(TIME_TO_LIVE),
+    dependents: Dependents::Ignored,
     ..DEFAULT_HOOKS
 };
 
@@ -71,11 +73,19 @@ pub(super) static EVENTS_V1: StrategyHooks = StrategyHooks {
     validate_existing: Some(|_, _| {}),
     validate_update: |errors, new, old| {
         for field in IMMUTABLE_FIELDS {
-            errors.validate_immutable(&new.child(field), &old.child(field));
+            errors.validate_same(&new.child(field), &old.child(field));
+        }
+        for (field, core_name) in DEPRECATED_FIELDS {
+            let named = Field { path: Path::new(core_name), ..new.child(field) };
+            errors.validate_immutable(&named, &old.child(field));
+        }
+        if new.child("series").value != old.child("series").value {
+            validate_series(errors, &new.child("series"));
         }
     },
     allow_create_on_update: true,
     time_to_live: Some(TIME_TO_LIVE),
+    dependents: Dependents::Ignored,
     ..DEFAULT_HOOKS
 };
 

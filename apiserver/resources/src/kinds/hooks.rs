@@ -12,7 +12,7 @@ use super::{
     value,
 };
 use crate::strategy::{
-    Context, Reservation, Strategy, WRITABLE_METADATA, restore, restore_all_but_status,
+    Context, Dependents, Reservation, Strategy, WRITABLE_METADATA, restore, restore_all_but_status,
 };
 
 /// The hooks of a strategy. The fields have the names of the trait's methods.
@@ -53,6 +53,10 @@ pub(super) struct StrategyHooks {
     pub(super) generates_missing_name: bool,
     /// Whether an update may leave out `resourceVersion`.
     pub(super) allow_unconditional_update: bool,
+    /// What happens to the dependents of a deleted object.
+    pub(super) dependents: Dependents,
+    /// Whether a delete returns the object instead of a Status.
+    pub(super) returns_deleted_object: bool,
     /// Whether objects are kept compressed.
     pub(super) is_compressed: bool,
     /// How long objects live; `None` is forever.
@@ -87,6 +91,8 @@ pub(super) const DEFAULT_HOOKS: StrategyHooks = StrategyHooks {
     requires_qualified_finalizers: true,
     generates_missing_name: false,
     allow_unconditional_update: true,
+    dependents: Dependents::Deleted,
+    returns_deleted_object: false,
     is_compressed: false,
     time_to_live: None,
     reservations: |_| Vec::new(),
@@ -120,13 +126,22 @@ impl Strategy for StrategyHooks {
         (self.set_default_times)(object, context.now);
     }
 
-    fn prepare_for_status_update(&self, object: &mut Value, old: &Value, _: &Context<'_>) {
+    fn prepare_for_status_update(&self, object: &mut Value, old: &Value, context: &Context<'_>) {
         restore_all_but_status(object, old, self.status_metadata);
         (self.prepare_for_status_update)(object, old);
+        (self.set_default_times)(object, context.now);
     }
 
     fn status_metadata(&self) -> &'static [&'static str] {
         self.status_metadata
+    }
+
+    fn dependents(&self) -> Dependents {
+        self.dependents
+    }
+
+    fn returns_deleted_object(&self) -> bool {
+        self.returns_deleted_object
     }
 
     fn is_compressed(&self) -> bool {

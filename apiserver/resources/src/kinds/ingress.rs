@@ -8,6 +8,7 @@ use kontiki_api::{
 use super::{
     field::Field,
     hooks::{SPEC_AND_STATUS, StrategyHooks},
+    service,
     validation::Validate,
 };
 
@@ -30,6 +31,11 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
             ];
         }
         Vec::new()
+    },
+    validate_status_update: |errors, new, _| {
+        for point in new.child("status").child("loadBalancer").child("ingress").items() {
+            service::validate_load_balancer_address(errors, &point);
+        }
     },
     ..SPEC_AND_STATUS
 };

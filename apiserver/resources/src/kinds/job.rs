@@ -62,6 +62,8 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         warnings.extend(spec_warnings(&job.child("spec"), old));
         warnings
     },
+    prepare_for_status_update: |object, _| default_labels_from_template(object),
+    dependents: crate::strategy::Dependents::Orphaned,
     ..SPEC_AND_STATUS
 };
 

@@ -21,8 +21,13 @@ use super::{
 const LIMIT_TYPES: [&str; 3] = ["Container", "PersistentVolumeClaim", "Pod"];
 
 /// The strategy of `limitranges`.
-pub(super) static STRATEGY: StrategyHooks =
-    StrategyHooks { set_defaults, validate, generates_missing_name: true, ..DEFAULT_HOOKS };
+pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
+    set_defaults,
+    validate,
+    generates_missing_name: true,
+    allow_create_on_update: true,
+    ..DEFAULT_HOOKS
+};
 
 /// For containers, `default` defaults to `max`, and `defaultRequest` to `default` or `min`.
 fn set_defaults(object: &mut Value) {

@@ -27,6 +27,7 @@ impl Strategy for NamespaceStrategy {
         if !name.is_empty() {
             meta::set_label(object, NAME_LABEL, &name);
         }
+        value::set_default(value::child_or_insert(object, "status"), "phase", "Active");
     }
 
     fn prepare_for_create(&self, object: &mut Value, _: &Context<'_>) {
@@ -80,6 +81,11 @@ impl Strategy for NamespaceStrategy {
 
     fn prepare_for_deletion(&self, object: &mut Value, _: &Context<'_>) {
         value::set(value::child_or_insert(object, "status"), "phase", "Terminating");
+        meta::set(object, "deletionGracePeriodSeconds", None);
+    }
+
+    fn returns_deleted_object(&self) -> bool {
+        true
     }
 
     fn has_generation(&self) -> bool {

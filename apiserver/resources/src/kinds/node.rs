@@ -1,5 +1,7 @@
 //! Nodes.
 
+mod status;
+
 use std::collections::BTreeSet;
 
 use kontiki_api::{
@@ -32,10 +34,10 @@ impl Strategy for NodeStrategy {
             // `podCIDR` is the first of `podCIDRs`.
             let single = value::text(spec, "podCIDR").to_owned();
             let first = spec["podCIDRs"][0].as_str().unwrap_or_default().to_owned();
-            match (single.is_empty(), first.is_empty()) {
-                (false, true) => value::set(spec, "podCIDRs", json!([single])),
-                (true, false) => value::set(spec, "podCIDR", first),
-                _ => {}
+            if single.is_empty() && !first.is_empty() {
+                value::set(spec, "podCIDR", first);
+            } else if single != first {
+                value::set(spec, "podCIDRs", json!([single]));
             }
         }
         if let Some(status) = value::child_mut(object, "status")
@@ -53,6 +55,15 @@ impl Strategy for NodeStrategy {
     fn prepare_for_update(&self, object: &mut Value, old: &Value, _: &Context<'_>) {
         strategy::restore(object, old, "status");
         drop_config_source(object, old);
+    }
+
+    fn prepare_for_status_update(&self, object: &mut Value, old: &Value, _: &Context<'_>) {
+        strategy::restore_all_but_status(object, old, self.status_metadata());
+        drop_config_source(object, old);
+    }
+
+    fn validate_status_update(&self, object: &Value, old: &Value) -> Errors {
+        validation::new_errors(status::validate_update(object), || status::validate_update(old))
     }
 
     fn warnings(&self, object: &Value, _: Option<&Value>) -> Vec<String> {
@@ -73,7 +84,9 @@ impl Strategy for NodeStrategy {
     }
 
     fn validate(&self, object: &Value) -> Errors {
-        validation::validate_typed(object, validate)
+        let mut errors = validation::validate_typed(object, validate);
+        errors.extend(status::validate(object));
+        errors
     }
 
     fn validate_update(&self, object: &Value, old: &Value) -> Errors {
@@ -87,6 +100,9 @@ impl Strategy for NodeStrategy {
                     &at.child("podCIDRs"),
                     "node updates may not change podCIDR except from \"\" to valid",
                 );
+            }
+            if new.external_id != old.external_id {
+                errors.forbidden(&at.child("externalID"), "may not be updated");
             }
             let given = old.provider_id.as_deref().unwrap_or_default();
             if !given.is_empty() && new.provider_id != old.provider_id {
@@ -126,6 +142,11 @@ fn appends_range(object: &Value, old: &Value) -> bool {
 
 /// Drops `configSource`, which kubelets no longer support, unless the old object has it.
 fn drop_config_source(node: &mut Value, old: &Value) {
+    if old["status"]["config"].is_null()
+        && let Some(status) = value::child_mut(node, "status")
+    {
+        value::remove(status, "config");
+    }
     if old["spec"]["configSource"].is_null()
         && let Some(spec) = value::child_mut(node, "spec")
     {
@@ -140,14 +161,6 @@ fn validate(node: &Node, errors: &mut Errors) {
     let at_taints = Path::new("metadata").child("taints");
     validate_taints(errors, &at_taints, spec.taints.as_deref().unwrap_or_default());
     let cidrs = spec.pod_cidrs.as_deref().unwrap_or_default();
-    let single = spec.pod_cidr.as_deref().unwrap_or_default();
-    if let Some(first) = cidrs.first()
-        && !single.is_empty()
-        && single != first
-    {
-        let detail = format!("must be the same as the first of podCIDRs, {first}");
-        errors.invalid(&at.child("podCIDR"), single, &detail);
-    }
     for (index, cidr) in cidrs.iter().enumerate() {
         if cidr.parse::<ipnet::IpNet>().is_err() {
             let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";

@@ -20,13 +20,23 @@ use super::{
 pub(super) const ACCESS_MODES: &[&str] =
     &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 pub(super) const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
+const SINCE: &str = "lastPhaseTransitionTime";
 const RECLAIM_POLICIES: &[&str] = &["Delete", "Recycle", "Retain"];
 /// The strategy of `persistentvolumes`.
 pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     set_defaults,
-    prepare_for_create: |object, context| {
-        let since = kontiki_api::meta::time(context.now);
-        value::set(object, "status", json!({"phase": "Pending", "lastPhaseTransitionTime": since}));
+    prepare_for_create: |object, _| value::set(object, "status", json!({"phase": "Pending"})),
+    prepare_for_status_update: |volume, old| {
+        let (status, old) = (value::child_or_insert(volume, "status"), &old["status"]);
+        if status["phase"] == old["phase"] && status[SINCE].is_null() {
+            value::copy_field(status, old, SINCE);
+        } else if status["phase"] != old["phase"] && status[SINCE] == old[SINCE] {
+            value::remove(status, SINCE);
+        }
+    },
+    set_default_times: |volume, now| {
+        let status = value::child_or_insert(volume, "status");
+        value::set_default(status, SINCE, kontiki_api::meta::time(now));
     },
     validate,
     validate_update: |errors, new, old| {
@@ -34,7 +44,18 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         let sources = |spec: &Field<'_>| -> Vec<(Path, Value)> {
             sources::set_sources(spec).map(|source| (source.path, source.value.clone())).collect()
         };
-        if sources(&spec) != sources(&before) {
+        // The Secret for expansion may be added to a volume that was made without it.
+        let mut compared = spec.value.clone();
+        if before.value["csi"]["controllerExpandSecretRef"].is_null()
+            && let Some(csi) = value::child_mut(&mut compared, "csi")
+        {
+            value::remove(csi, "controllerExpandSecretRef");
+        }
+        let attributes = spec.child("volumeAttributesClassName");
+        if !attributes.is_set() && before.child("volumeAttributesClassName").is_set() {
+            errors.forbidden(&attributes.path, "update from non-nil value to nil is forbidden");
+        }
+        if sources(&Field { path: spec.path.clone(), value: &compared }) != sources(&before) {
             let path = spec.path.child("persistentvolumesource");
             let detail = "spec.persistentvolumesource is immutable after creation";
             errors.forbidden(&path, detail);
@@ -46,6 +67,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     },
     has_status: true,
     warnings: |volume, _| warnings(volume),
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 
@@ -101,6 +123,28 @@ fn set_defaults(object: &mut Value) {
     value::set_default(spec, "persistentVolumeReclaimPolicy", "Retain");
     value::set_default_if_absent(spec, "volumeMode", "Filesystem");
     volume_source::set_defaults(spec);
+}
+
+/// Validates the spec of a volume that exists only within a VolumeAttachment.
+pub(super) fn validate_inline(errors: &mut Errors, spec: &Field<'_>) {
+    const CONTEXT: &str = "in the context of inline volumes";
+    for field in ["claimRef", "capacity", "nodeAffinity", "storageClassName"] {
+        if !spec.child(field).is_empty() {
+            errors.forbidden(&spec.child(field).path, &format!("may not be specified {CONTEXT}"));
+        }
+    }
+    if !spec.child("csi").is_set() {
+        errors.required(&spec.child("csi").path, &format!("has to be specified {CONTEXT}"));
+    }
+    errors.require_fields(spec, &["accessModes"]);
+    persistent_volume_claim::validate_access_modes(errors, &spec.child("accessModes"));
+    for (field, only) in [("persistentVolumeReclaimPolicy", "Retain"), ("volumeMode", "Filesystem")]
+    {
+        if !["", only].contains(&spec.child(field).text()) {
+            errors.forbidden(&spec.child(field).path, &format!("may only be {only} {CONTEXT}"));
+        }
+    }
+    sources::validate(errors, spec);
 }
 
 fn validate(errors: &mut Errors, volume: &Field<'_>) {

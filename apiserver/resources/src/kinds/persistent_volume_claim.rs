@@ -27,13 +27,10 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     },
     validate: |errors, claim| validate_spec(errors, &claim.child("spec")),
     validate_update,
-    validate_status_update: |errors, new, _| {
-        let status = new.child("status");
-        errors.validate_resource_list(&status.child("capacity"));
-        errors.validate_resource_list(&status.child("allocatedResources"));
-    },
+    validate_status_update: |errors, new, _| validate_status(errors, &new.child("status")),
     has_status: true,
     warnings: |claim, _| warnings(claim),
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 
@@ -182,6 +179,28 @@ pub(super) fn validate_access_modes(errors: &mut Errors, modes: &Field<'_>) {
     }
 }
 
+fn validate_status(errors: &mut Errors, status: &Field<'_>) {
+    const STATES: &[&str] = &[
+        "ControllerResizeInProgress",
+        "ControllerResizeInfeasible",
+        "NodeResizeInProgress",
+        "NodeResizeInfeasible",
+        "NodeResizePending",
+    ];
+    errors.validate_resource_list(&status.child("capacity"));
+    let (amounts, states) =
+        (status.child("allocatedResources"), status.child("allocatedResourceStatuses"));
+    errors.validate_resource_list(&amounts);
+    for (_, state) in states.entries() {
+        errors.validate_enum_text(&states.path, state.text(), STATES);
+    }
+    for list in [&amounts, &states] {
+        for (name, _) in list.entries().filter(|(name, _)| !name.contains('/')) {
+            errors.validate_enum_text(&list.path, name, &["storage"]);
+        }
+    }
+}
+
 fn validate_update(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
     let (spec, before) = (new.child("spec"), old.child("spec"));
     let mut allowed = before.value.clone();
@@ -191,15 +210,26 @@ fn validate_update(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
         value::copy_field(&mut allowed, spec.value, "volumeName");
     }
     // A claim without a class may get the default class later.
-    if !before.child("storageClassName").is_set() && before.child("volumeName").is_empty() {
+    if !before.child("storageClassName").is_set() {
         value::copy_field(&mut allowed, spec.value, "storageClassName");
     }
     if bound {
         let requested = spec.child("resources").child("requests").child("storage").value.clone();
         let resources = value::child_or_insert(&mut allowed, "resources");
         value::set(value::child_or_insert(resources, "requests"), "storage", requested);
+        value::copy_field(&mut allowed, spec.value, "volumeAttributesClassName");
     }
-    value::copy_field(&mut allowed, spec.value, "volumeAttributesClassName");
+    let attributes = spec.child("volumeAttributesClassName");
+    if attributes.is_empty()
+        && attributes.value != before.child("volumeAttributesClassName").value
+        && old.child("status").child("currentVolumeAttributesClassName").is_set()
+    {
+        let to = if attributes.is_set() { "empty string" } else { "nil" };
+        let detail = format!(
+            "update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil"
+        );
+        errors.forbidden(&attributes.path, &detail);
+    }
     if allowed != *spec.value {
         let detail = "spec is immutable after creation except resources.requests and \
                       volumeAttributesClassName for bound claims";

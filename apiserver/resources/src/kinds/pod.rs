@@ -7,7 +7,9 @@ mod status;
 mod subresources;
 mod update;
 
-use kontiki_api::{field::Errors, k8s_openapi::api::core::v1::Pod, names};
+use kontiki_api::{
+    field::Errors, k8s_openapi::api::core::v1::Pod, managed_fields::FieldFilter, names,
+};
 use kontiki_json::{Value, json};
 
 use super::{field::Field, pod_spec, validation, value};
@@ -39,8 +41,7 @@ impl Strategy for PodStrategy {
         }
         pod_spec::set_pod_level_request_defaults(spec);
         if let Some(status) = value::child_mut(object, "status") {
-            sync_ip_lists(status, "podIP", "podIPs");
-            sync_ip_lists(status, "hostIP", "hostIPs");
+            sync_pod_ips(status);
         }
     }
 
@@ -66,9 +67,18 @@ impl Strategy for PodStrategy {
         &["annotations", "finalizers", "labels"]
     }
 
+    fn reset_fields_filter(&self, subresource: &str) -> FieldFilter<'static> {
+        match subresource {
+            "status" => FieldFilter::Exclude(&[&["spec"], &["metadata", "ownerReferences"]]),
+            other => strategy::default_reset_fields_filter(other),
+        }
+    }
+
     fn prepare_for_status_update(&self, object: &mut Value, old: &Value, _: &Context<'_>) {
         strategy::restore_all_but_status(object, old, self.status_metadata());
         status::restore_omitted_fields(object, old);
+        // The feature gate `DRANodeAllocatableResources` is off.
+        value::remove(&mut object["status"], "nodeAllocatableResourceClaimStatuses");
     }
 
     fn prepare_for_subresource_update(
@@ -140,13 +150,9 @@ impl Strategy for PodStrategy {
         let phase = object["status"]["phase"].as_str().unwrap_or_default();
         let runs_nowhere = value::is_unset(&object["spec"], "nodeName");
         if runs_nowhere || matches!(phase, "Succeeded" | "Failed") {
-            return GracefulDeletion::Immediate;
+            return GracefulDeletion::Period(0);
         }
-        match seconds {
-            0 => GracefulDeletion::Immediate,
-            seconds if seconds < 0 => GracefulDeletion::Period(1),
-            seconds => GracefulDeletion::Period(seconds),
-        }
+        GracefulDeletion::Period(if seconds < 0 { 1 } else { seconds })
     }
 
     fn returns_deleted_object(&self) -> bool {
@@ -184,13 +190,13 @@ fn default_host_ports(container: &mut Value) {
     }
 }
 
-/// Keeps a single address and the first of the list equal: `podIP` and `podIPs`.
-fn sync_ip_lists(status: &mut Value, one: &str, all: &str) {
-    let alone = value::text(status, one).to_owned();
-    let first = status[all][0]["ip"].as_str().unwrap_or_default().to_owned();
-    match (alone.is_empty(), first.is_empty()) {
-        (false, true) => value::set(status, all, json!([{"ip": alone}])),
-        (true, false) => value::set(status, one, first),
-        _ => {}
+/// Keeps `podIP` and the first of `podIPs` equal. Clients that know only the former win.
+fn sync_pod_ips(status: &mut Value) {
+    let alone = value::text(status, "podIP").to_owned();
+    let first = status["podIPs"][0]["ip"].as_str().unwrap_or_default().to_owned();
+    if alone.is_empty() && !first.is_empty() {
+        value::set(status, "podIP", first);
+    } else if alone != first {
+        value::set(status, "podIPs", json!([{"ip": alone}]));
     }
 }

@@ -4,6 +4,7 @@ use kontiki_api::field::Errors;
 use kontiki_json::json;
 
 use super::{
+    conditions,
     field::Field,
     hooks::{SPEC_AND_STATUS, StrategyHooks},
     validation::Validate,
@@ -13,6 +14,7 @@ use super::{
 pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     validate,
     validate_status_update: |errors, new, _| {
+        conditions::validate(errors, &new.child("status").child("conditions"));
         let counts = ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
         errors.validate_nonnegative_fields(&new.child("status"), &counts);
     },

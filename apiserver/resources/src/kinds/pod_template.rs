@@ -18,5 +18,6 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         )
     },
     has_generation: true,
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };

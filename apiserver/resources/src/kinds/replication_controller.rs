@@ -38,6 +38,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         ];
         replica_counts::validate(errors, &new.child("status"), &counts, "fullyLabeledReplicas");
     },
+    dependents: crate::strategy::Dependents::Orphaned,
     ..SPEC_AND_STATUS
 };
 

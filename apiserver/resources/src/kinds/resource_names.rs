@@ -1,6 +1,11 @@
 //! Names of resources such as `cpu` and `requests.storage`, in containers, quotas and limits.
 
-use kontiki_api::{field::Errors, names, quantity::Quantity};
+use kontiki_api::{
+    field::{Errors, Path},
+    names,
+    quantity::Quantity,
+};
+use kontiki_json::Value;
 
 use super::{
     field::Field,
@@ -97,13 +102,16 @@ pub(super) fn validate_quota_list(errors: &mut Errors, amounts: &Field<'_>) {
             messages.push("must be a standard resource for quota".to_owned());
         }
         errors.invalid_each(&quantity.path, name, messages);
-        let text = quantity_text(quantity.value);
-        let parsed = errors.validate_quantity(&quantity.path, &text);
-        if is_integer_resource(name)
-            && parsed.is_some_and(|quantity: Quantity| !quantity.is_whole())
-        {
-            errors.invalid(&quantity.path, &*text, "must be an integer");
-        }
+        validate_amount(errors, &quantity.path, name, quantity.value);
+    }
+}
+
+/// An amount is not negative, and whole if its resource is counted.
+pub(super) fn validate_amount(errors: &mut Errors, at: &Path, name: &str, amount: &Value) {
+    let text = quantity_text(amount);
+    let parsed = errors.validate_quantity(at, &text);
+    if is_integer_resource(name) && parsed.is_some_and(|amount: Quantity| !amount.is_whole()) {
+        errors.invalid(at, &*text, "must be an integer");
     }
 }
 

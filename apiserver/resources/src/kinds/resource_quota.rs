@@ -38,6 +38,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     },
     has_status: true,
     warnings: |quota, old| if old.is_none() { warnings(quota) } else { Vec::new() },
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 

@@ -7,7 +7,7 @@ use super::{
     common_warnings,
     hooks::{DEFAULT_HOOKS, StrategyHooks},
     resource_names, tolerations,
-    validation::{Validate, quantity_text},
+    validation::Validate,
 };
 
 /// The strategy of `runtimeclasses`.
@@ -24,7 +24,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
                 name,
                 resource_names::limit_resource_name_errors("Container", name),
             );
-            errors.validate_quantity(&at, &quantity_text(quantity.value));
+            resource_names::validate_amount(errors, &at, name, quantity.value);
         }
         let scheduling = class.child("scheduling");
         errors.validate_labels(&scheduling.child("nodeSelector"));
@@ -54,5 +54,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         advised.map(|advice| format!("{}: {advice}", labels.path)).collect()
     },
     requires_qualified_finalizers: false,
+    allow_unconditional_update: false,
+    allow_create_on_update: true,
     ..DEFAULT_HOOKS
 };

@@ -14,7 +14,7 @@ use kontiki_api::{
 };
 use kontiki_json::{Value, json};
 
-pub(super) use self::allocate::cluster_ip_key;
+pub(super) use self::{allocate::cluster_ip_key, status::validate_load_balancer_address};
 use super::{field::Field, validation, value};
 use crate::strategy::{self, Allocator, Context, Reservation, Strategy};
 
@@ -87,6 +87,9 @@ impl Strategy for ServiceStrategy {
         strategy::restore(object, old, "status");
         update::patch_allocated_values(object, old);
         update::drop_type_dependent_fields(object, old);
+        if object["spec"]["type"] != "LoadBalancer" {
+            value::set(value::child_or_insert(object, "status"), "loadBalancer", json!({}));
+        }
     }
 
     fn validate(&self, object: &Value) -> Errors {
@@ -180,7 +183,7 @@ fn default_ip_mode(status: &mut Value) {
     let Some(balancer) = value::child_mut(status, "loadBalancer") else { return };
     for ingress in value::items_mut(balancer, "ingress") {
         if !value::is_unset(ingress, "ip") {
-            value::set_default(ingress, "ipMode", "VIP");
+            value::set_default_if_absent(ingress, "ipMode", "VIP");
         }
     }
 }

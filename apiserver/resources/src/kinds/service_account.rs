@@ -38,10 +38,6 @@ impl Strategy for ServiceAccountStrategy {
         false
     }
 
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
-
     fn returns_deleted_object(&self) -> bool {
         true
     }

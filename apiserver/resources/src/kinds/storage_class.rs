@@ -33,6 +33,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         errors.validate_immutable(&new.child("volumeBindingMode"), &old.child("volumeBindingMode"));
     },
     warnings: |class, _| warnings(class),
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 

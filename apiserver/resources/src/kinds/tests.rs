@@ -323,11 +323,6 @@ fn invalid_objects_of_other_kinds_are_rejected() {
             "metadata.taints[0].effect: Unsupported value: \"Never\": supported values: \"NoSchedule\", \"PreferNoSchedule\", \"NoExecute\"",
         ),
         (
-            "nodes",
-            json!({"spec": {"podCIDR": "10.9.0.0/24", "podCIDRs": ["10.8.0.0/24"]}}),
-            "spec.podCIDR: Invalid value: \"10.9.0.0/24\": must be the same as the first of podCIDRs, 10.8.0.0/24",
-        ),
-        (
             "roles",
             json!({"rules": [{"verbs": []}]}),
             "[rules[0].verbs: Required value: verbs must contain at least one value, rules[0].apiGroups: Required value: resource rules must supply at least one api group, rules[0].resources: Required value: resource rules must supply at least one resource]",
@@ -380,7 +375,7 @@ fn only_scheduled_pods_are_deleted_gracefully() {
     let running = json!({"spec": {"nodeName": "n", "terminationGracePeriodSeconds": 30}});
     assert_eq!(strategy.check_graceful_delete(&running, None), GracefulDeletion::Period(30));
     assert_eq!(strategy.check_graceful_delete(&running, Some(5)), GracefulDeletion::Period(5));
-    assert_eq!(strategy.check_graceful_delete(&running, Some(0)), GracefulDeletion::Immediate);
+    assert_eq!(strategy.check_graceful_delete(&running, Some(0)), GracefulDeletion::Period(0));
     let pending = json!({"spec": {"terminationGracePeriodSeconds": 30}});
-    assert_eq!(strategy.check_graceful_delete(&pending, None), GracefulDeletion::Immediate);
+    assert_eq!(strategy.check_graceful_delete(&pending, None), GracefulDeletion::Period(0));
 }

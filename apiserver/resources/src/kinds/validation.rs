@@ -284,6 +284,13 @@ pub(super) trait Validate {
         }
     }
 
+    /// [`Validate::validate_immutable`] where an empty object differs from none, as with a selector.
+    fn validate_same(&mut self, new: &Field<'_>, old: &Field<'_>) {
+        if new.value != old.value {
+            self.list().push(Error::immutable(&new.path, new.value.clone()));
+        }
+    }
+
     /// [`Validate::validate_immutable`] for a field of a struct.
     fn validate_immutable_value<T: PartialEq + serde::Serialize>(
         &mut self,

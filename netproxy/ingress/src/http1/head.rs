@@ -191,7 +191,7 @@ mod tests {
             1.1 200 OK|Content-Length: 99999999999999999999
                 Invalid("invalid Content-Length")
             1.1 200 OK|Content-Length : 4
-                Invalid("malformed head")
+                Length(4) keep {"content-length": "4"}
             1.1 200 OK|Transfer-Encoding: Chunked
                 ChunkSize keep {}
             1.1 200 OK|Content-Length: 4|Transfer-Encoding: chunked

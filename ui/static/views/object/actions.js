@@ -47,7 +47,12 @@ function remove({ path, name }, { metadata }) {
       // Not a later pod of the same name.
       await request(path, {
         method: 'DELETE',
-        body: { apiVersion: 'v1', kind: 'DeleteOptions', preconditions: { uid: metadata.uid } },
+        body: {
+          apiVersion: 'v1',
+          kind: 'DeleteOptions',
+          preconditions: { uid: metadata.uid },
+          propagationPolicy: 'Background',
+        },
       });
       return `Deleting ${name}.`;
     },

@@ -5,6 +5,7 @@ use kontiki_json::Value;
 
 use super::{claim_status, request};
 use crate::kinds::{
+    claim_template,
     field::Field,
     hooks::{DEFAULT_HOOKS, StrategyHooks},
     validation::Validate,
@@ -25,6 +26,7 @@ pub(in crate::kinds) static RESOURCE_CLAIMS: StrategyHooks = StrategyHooks {
     validate_status_update: claim_status::validate_update,
     has_status: true,
     status_metadata: &[],
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 
@@ -39,12 +41,11 @@ pub(in crate::kinds) static RESOURCE_CLAIM_TEMPLATES: StrategyHooks = StrategyHo
     },
     validate: |errors, template| {
         let spec = template.child("spec");
-        let metadata = spec.child("metadata");
-        errors.validate_labels(&metadata.child("labels"));
-        errors.validate_annotations(&metadata.child("annotations"));
+        claim_template::validate_metadata(errors, &spec.child("metadata"));
         request::validate_spec(errors, &spec.child("spec"));
     },
     validate_update: validate_immutable_spec,
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 

@@ -22,5 +22,6 @@ pub(in crate::kinds) static DEVICE_CLASSES: StrategyHooks = StrategyHooks {
         }
     },
     has_generation: true,
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };

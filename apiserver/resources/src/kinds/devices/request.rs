@@ -25,13 +25,16 @@ pub(super) fn set_defaults(spec: &mut Value) {
     let Some(devices) = value::child_mut(spec, "devices") else { return };
     for request in value::items_mut(devices, "requests") {
         if let Some(exactly) = value::child_mut(request, "exactly") {
-            set_mode(exactly);
+            set_request_defaults(exactly);
         }
-        value::items_mut(request, "firstAvailable").for_each(set_mode);
+        value::items_mut(request, "firstAvailable").for_each(set_request_defaults);
     }
 }
 
-fn set_mode(request: &mut Value) {
+fn set_request_defaults(request: &mut Value) {
+    for toleration in value::items_mut(request, "tolerations") {
+        value::set_default(toleration, "operator", "Equal");
+    }
     value::set_default(request, "allocationMode", "ExactCount");
     let counts = request["allocationMode"] == "ExactCount";
     if counts && request.get("count").and_then(Value::as_i64).unwrap_or_default() == 0 {

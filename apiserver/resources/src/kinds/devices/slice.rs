@@ -58,6 +58,7 @@ pub(in crate::kinds) static RESOURCE_SLICES: StrategyHooks = StrategyHooks {
         )]
     },
     has_generation: true,
+    returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
 

@@ -26,6 +26,11 @@ pub(super) fn prepare(subresource: &str, object: &mut Value, old: &Value) {
     }
     restore(spec, &requested, "resources");
     for list in ["initContainers", "containers"] {
+        // Validation refuses other containers. Dropping them would hide a mistyped name.
+        if container_names(&requested[list]) != container_names(&spec[list]) {
+            restore(spec, &requested, list);
+            continue;
+        }
         let requested = requested[list].as_array().cloned().unwrap_or_default();
         for container in value::items_mut(spec, list) {
             let name = container["name"].clone();
@@ -34,6 +39,10 @@ pub(super) fn prepare(subresource: &str, object: &mut Value, old: &Value) {
             restore(container, same, "resizePolicy");
         }
     }
+}
+
+fn container_names(containers: &Value) -> Vec<&Value> {
+    containers.as_array().into_iter().flatten().map(|container| &container["name"]).collect()
 }
 
 /// Validates an update of the subresource.
@@ -63,6 +72,24 @@ fn validate_ephemeral_containers(errors: &mut Errors, spec: &Field<'_>, old: &Fi
 }
 
 fn validate_resize(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
+    let spec = new.child("spec");
+    if kontiki_api::meta::annotation(old.value, "kubernetes.io/config.mirror").is_some() {
+        return errors.forbidden(&new.path, "static pods cannot be resized");
+    }
+    let statuses = old.child("status").child("containerStatuses");
+    let running = statuses.items().find(|one| one.child("state").child("running").is_set());
+    if running.is_some_and(|one| !one.child("resources").is_set()) {
+        errors.forbidden(&spec.path, "Pod running on node without support for resize");
+    }
+    for list in ["initContainers", "containers"] {
+        let [now, before] = [new, old].map(|pod| container_names(&pod.value["spec"][list]));
+        if now != before {
+            let how =
+                if now.len() == before.len() { "renamed or reordered" } else { "added or removed" };
+            let detail = format!("{list} may not be {how} on resize");
+            return errors.forbidden(&spec.child(list).path, &detail);
+        }
+    }
     let class = qos::qos_class(new.child("spec").value);
     let before = old.child("status").child("qosClass");
     if !before.is_empty() && before.text() != class {

@@ -164,6 +164,11 @@ pub(super) fn validate_status(new: &Pod, old: &Pod, errors: &mut Errors) {
     }
     if status.nominated_node_name != before.nominated_node_name {
         let name = status.nominated_node_name.as_deref();
+        let node = old.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+        if [name, node].iter().all(|one| one.is_some_and(|one| !one.is_empty())) {
+            let detail = "may not be set on pods that are already bound to a node";
+            errors.forbidden(&at.child("nominatedNodeName"), detail);
+        }
         errors.validate_optional_text(
             &at.child("nominatedNodeName"),
             name,
@@ -175,6 +180,15 @@ pub(super) fn validate_status(new: &Pod, old: &Pod, errors: &mut Errors) {
         errors.invalid(&at, generation, "must be a non-negative integer");
     }
     claim_statuses::validate(errors, &status, new);
+    if (&status.host_ip, &status.host_ips) != (&before.host_ip, &before.host_ips) {
+        for (index, host) in status.host_ips.iter().flatten().enumerate() {
+            let at = at.child("hostIPs").index(index);
+            if index == 0 && status.host_ip.as_ref() != Some(&host.ip) {
+                errors.invalid(&at.child("ip"), host.ip.as_str(), "must be equal to `hostIP`");
+            }
+            errors.invalid_each(&at, &host.ip, names::ip_address(&host.ip));
+        }
+    }
     let known = |address: &str| before.pod_ips.iter().flatten().any(|known| known.ip == address);
     for (index, ip) in status.pod_ips.iter().flatten().enumerate() {
         // Invalid addresses that the old status has are accepted.

@@ -14,6 +14,7 @@ use kontiki_json::Value;
 
 use super::{containers, environment};
 use crate::kinds::{
+    claim_template,
     field::Field,
     paths, persistent_volume_claim,
     validation::{Validate, quantity_text},
@@ -28,23 +29,6 @@ const DOWNWARD_API_FIELDS: &[&str] = &[
     "metadata.uid",
 ];
 const FILE_MODE_RANGE: &str = "must be a number between 0 and 0777 (octal), both inclusive";
-/// Metadata that the template of an ephemeral volume's claim cannot have, with the names in
-/// upstream's errors.
-const NOT_IN_CLAIM_TEMPLATES: [(&str, &str); 13] = [
-    ("name", "name"),
-    ("generateName", "generateName"),
-    ("namespace", "namespace"),
-    ("selfLink", "selfLink"),
-    ("uid", "uID"),
-    ("resourceVersion", "resourceVersion"),
-    ("generation", "generation"),
-    ("creationTimestamp", "creationTimestamp"),
-    ("deletionTimestamp", "deletionTimestamp"),
-    ("deletionGracePeriodSeconds", "deletionGracePeriodSeconds"),
-    ("ownerReferences", "ownerReferences"),
-    ("finalizers", "finalizers"),
-    ("managedFields", "managedFields"),
-];
 
 /// The volume sources in the order in which upstream validates them.
 const SOURCES: &[(&str, SourceValidator)] = &[
@@ -222,13 +206,6 @@ fn validate_ephemeral(errors: &mut Errors, source: &Field<'_>) {
     if !template.is_set() {
         return errors.required(&template.path, "");
     }
-    let metadata = template.child("metadata");
-    errors.validate_annotations(&metadata.child("annotations"));
-    errors.validate_labels(&metadata.child("labels"));
-    for (field, shown) in NOT_IN_CLAIM_TEMPLATES {
-        if !metadata.child(field).is_empty() {
-            errors.forbidden(&metadata.path.child(shown), "cannot be set");
-        }
-    }
+    claim_template::validate_metadata(errors, &template.child("metadata"));
     persistent_volume_claim::validate_spec(errors, &template.child("spec"));
 }

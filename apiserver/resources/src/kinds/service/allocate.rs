@@ -35,7 +35,7 @@ pub(super) fn needs_cluster_ip(spec: &Value) -> bool {
     matches!(text(spec, "type"), "ClusterIP" | "NodePort" | "LoadBalancer")
 }
 
-pub(super) fn needs_node_ports(spec: &Value) -> bool {
+fn needs_node_ports(spec: &Value) -> bool {
     match text(spec, "type") {
         "NodePort" => true,
         "LoadBalancer" => spec["allocateLoadBalancerNodePorts"] != false,
@@ -269,6 +269,9 @@ fn allocate_node_ports(
     let at = Path::new("spec").child("ports");
     for (index, port) in items_mut(spec, "ports").enumerate() {
         let at = at.index(index).child("nodePort");
+        if let Some(number) = port["nodePort"].as_i64().filter(|number| *number < 0) {
+            return Err(Error::invalid(&at, number, out_of_range_message(&range)).into());
+        }
         if let Some(number) = port["nodePort"].as_u64().filter(|number| *number != 0) {
             let fits = (first..=last).contains(&number);
             if !fits {

@@ -22,16 +22,29 @@ pub(super) fn validate(errors: &mut Errors, service: &Field<'_>) {
 }
 
 fn validate_ingress(errors: &mut Errors, point: &Field<'_>) {
-    let (ip, mode, name) = (point.child("ip"), point.child("ipMode"), point.child("hostname"));
-    if !ip.is_empty() {
-        errors.validate_format(&ip, names::ip_address);
-    }
-    match (ip.is_empty(), mode.is_empty()) {
+    validate_ip(errors, point);
+    let (ip, mode) = (point.child("ip"), point.child("ipMode"));
+    match (ip.is_empty(), !mode.is_set()) {
         (false, true) => errors.required(&mode.path, "must be specified when `ip` is set"),
         (true, false) => errors.forbidden(&mode.path, "may not be specified when `ip` is not set"),
         (false, false) => errors.validate_enum(&mode, &["Proxy", "VIP"]),
         (true, true) => {}
     }
+    validate_hostname(errors, point);
+}
+
+/// Validates the address and the host name of a load balancer, as Services and Ingresses list them.
+pub(in crate::kinds) fn validate_load_balancer_address(errors: &mut Errors, point: &Field<'_>) {
+    validate_ip(errors, point);
+    validate_hostname(errors, point);
+}
+
+fn validate_ip(errors: &mut Errors, point: &Field<'_>) {
+    errors.validate_optional_format(&point.child("ip"), names::ip_address);
+}
+
+fn validate_hostname(errors: &mut Errors, point: &Field<'_>) {
+    let name = point.child("hostname");
     if !name.is_empty() {
         errors.validate_format(&name, names::dns1123_subdomain);
         if name.text().parse::<IpAddr>().is_ok() {

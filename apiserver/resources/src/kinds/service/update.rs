@@ -8,8 +8,7 @@ use kontiki_json::{Value, json};
 
 use super::{
     allocate::{
-        self, allows_node_ports, health_check_node_port, is_externally_accessible,
-        needs_cluster_ip, needs_node_ports,
+        self, allows_node_ports, health_check_node_port, is_externally_accessible, needs_cluster_ip,
     },
     validate::needs_health_check_node_port,
 };
@@ -30,6 +29,14 @@ pub(super) fn patch_allocated_values(object: &mut Value, old: &Value) {
             }
         }
     }
+    // A client that knows only `clusterIP` means both fields. Validation then refuses the change.
+    let single = text(spec, "clusterIP").to_owned();
+    if single != text(before, "clusterIP") && spec["clusterIPs"] == before["clusterIPs"] {
+        match single.as_str() {
+            "" => remove(spec, "clusterIPs"),
+            address => set(spec, "clusterIPs", json!([address])),
+        }
+    }
     if allocate::needs_health_check_node_port(spec)
         && allocate::needs_health_check_node_port(before)
         && health_check_node_port(spec).is_none()
@@ -37,7 +44,7 @@ pub(super) fn patch_allocated_values(object: &mut Value, old: &Value) {
     {
         set(spec, "healthCheckNodePort", given);
     }
-    if needs_node_ports(spec) && allows_node_ports(before) {
+    if allows_node_ports(spec) && allows_node_ports(before) {
         let given: Vec<Value> = before["ports"].as_array().cloned().unwrap_or_default();
         let used: Vec<Value> = spec["ports"].as_array().cloned().unwrap_or_default();
         let used: Vec<&Value> = used.iter().map(|port| &port["nodePort"]).collect();
@@ -45,9 +52,7 @@ pub(super) fn patch_allocated_values(object: &mut Value, old: &Value) {
             if !is_unset(port, "nodePort") {
                 continue;
             }
-            let same = given.iter().find(|known| {
-                known["port"] == port["port"] && known["protocol"] == port["protocol"]
-            });
+            let same = given.iter().find(|known| text(known, "name") == text(port, "name"));
             if let Some(number) = same.and_then(|known| known.get("nodePort"))
                 && !used.contains(&number)
             {
@@ -61,14 +66,15 @@ pub(super) fn patch_allocated_values(object: &mut Value, old: &Value) {
 pub(super) fn drop_type_dependent_fields(object: &mut Value, old: &Value) {
     let before = old["spec"].clone();
     let Some(spec) = child_mut(object, "spec") else { return };
-    if needs_cluster_ip(&before)
-        && !needs_cluster_ip(spec)
-        && spec["clusterIPs"] == before["clusterIPs"]
-    {
-        for field in
-            ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy", "internalTrafficPolicy"]
-        {
-            remove(spec, field);
+    let untouched = |spec: &Value, field: &str| spec.get(field) == before.get(field);
+    if needs_cluster_ip(&before) && !needs_cluster_ip(spec) {
+        if untouched(spec, "clusterIPs") {
+            remove(spec, "clusterIP");
+        }
+        for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy", "internalTrafficPolicy"] {
+            if untouched(spec, field) {
+                remove(spec, field);
+            }
         }
     }
     if allows_node_ports(&before) && !allows_node_ports(spec) {
@@ -79,13 +85,13 @@ pub(super) fn drop_type_dependent_fields(object: &mut Value, old: &Value) {
                 remove(port, "nodePort");
             }
         }
-        if spec["externalTrafficPolicy"] == before["externalTrafficPolicy"]
-            && !is_externally_accessible(spec)
-        {
-            remove(spec, "externalTrafficPolicy");
-        }
     }
-    let untouched = |spec: &Value, field: &str| spec.get(field) == before.get(field);
+    if is_externally_accessible(&before)
+        && !is_externally_accessible(spec)
+        && untouched(spec, "externalTrafficPolicy")
+    {
+        remove(spec, "externalTrafficPolicy");
+    }
     if allocate::needs_health_check_node_port(&before)
         && !allocate::needs_health_check_node_port(spec)
         && untouched(spec, "healthCheckNodePort")
@@ -141,6 +147,10 @@ pub(super) fn validate_service_update(new: &Service, old: &Service, errors: &mut
             errors.invalid(&at.child("clusterIPs").index(0), after.to_vec(), detail);
         }
         _ => {}
+    }
+    let is_headless = |spec: &ServiceSpec| spec.cluster_ip.as_deref() == Some("None");
+    if is_headless(&new) || is_headless(&old) {
+        return;
     }
     let (before, after) = (
         old.ip_families.as_deref().unwrap_or_default(),

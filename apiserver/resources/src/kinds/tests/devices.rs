@@ -88,9 +88,8 @@ fn invalid_requests_are_rejected() {
         (
             one(json!({"tolerations": [{"operator": "Exists", "value": "x"}, {"effect": "No"}]})),
             "[spec.devices.requests[0].exactly.tolerations[0].value: Invalid value: \"x\": must be \
-             empty for operator `Exists`, spec.devices.requests[0].exactly.tolerations[1].operator: \
-             Required value, spec.devices.requests[0].exactly.tolerations[1].effect: Unsupported \
-             value: \"No\": supported values: \"NoExecute\", \"NoSchedule\", \"None\"]",
+             empty for operator `Exists`, spec.devices.requests[0].exactly.tolerations[1].effect: \
+             Unsupported value: \"No\": supported values: \"NoExecute\", \"NoSchedule\", \"None\"]",
         ),
         (
             json!({"constraints": [{"requests": ["r", "q"], "matchAttribute": "model"}]}),
