@@ -6,6 +6,7 @@
 
 mod cache;
 pub mod fallback;
+mod message;
 pub mod server;
 pub mod settings;
 pub mod upstream;

@@ -1,4 +1,4 @@
-//! Long runs of the fuzz targets, which stand in `apiserver/tests/api/fuzz`.
+//! Long runs of the fuzz targets, which are the tests in modules named `fuzz`.
 
 use std::process::Command;
 
@@ -18,8 +18,10 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
 
 /// Runs one target, or all if its name is empty.
 pub(crate) fn command(environment: &Environment, target: &str, seconds: u64, seed: u64) -> Command {
-    let mut command = environment.cargo(["test", "--package", "kontiki-apiserver", "--locked"]);
-    command.args(["--test", "api", "--", "--nocapture", "--test-threads=1", "fuzz::"]);
+    let mut command = environment.cargo(["test", "--locked", "--lib", "--test=api"]);
+    command
+        .args(["apiserver", "ingress", "netproxy"].map(|name| format!("--package=kontiki-{name}")));
+    command.args(["--", "--nocapture", "--test-threads=1", "fuzz::"]);
     command.env("KONTIKI_FUZZ_SECONDS", seconds.to_string());
     command.env("KONTIKI_FUZZ_SEED", seed.to_string());
     command.env("KONTIKI_FUZZ_TARGET", target);

@@ -27,6 +27,7 @@ mod setup;
 mod skip;
 mod testing;
 mod tidy;
+mod upstream;
 
 use std::process::ExitCode;
 
@@ -74,6 +75,11 @@ const VERBS: &[Verb] = &[
         run: testing::run,
     },
     Verb { name: "tidy", help: "check the project's own rules", run: tidy::run },
+    Verb {
+        name: "upstream",
+        help: "compare with Kubernetes, or run its e2e suite (see --help)",
+        run: upstream::run,
+    },
 ];
 
 fn main() -> ExitCode {
@@ -91,7 +97,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     let name = arguments.first().map_or("help", String::as_str);
     if matches!(name, "help" | "-h" | "--help") {
         for verb in VERBS {
-            environment::say(&format!("cargo xtask {:<7} {}", verb.name, verb.help));
+            environment::say(&format!("cargo xtask {:<8} {}", verb.name, verb.help));
         }
         return Ok(());
     }

@@ -9,6 +9,8 @@
 
 mod decoder;
 mod encoder;
+#[cfg(test)]
+mod fuzz;
 mod head;
 
 use std::{

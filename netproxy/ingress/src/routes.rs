@@ -186,7 +186,7 @@ fn normalize(host: &str) -> Cow<'_, str> {
 
 /// The path that a pod would serve, as nginx matches it: decoded, without `.`, `..` and empty segments.
 /// Otherwise `//admin` and `/%61dmin` would miss a rule that guards `/admin`.
-fn normal_path(path: &str) -> Cow<'_, str> {
+pub(crate) fn normal_path(path: &str) -> Cow<'_, str> {
     let is_odd = path.contains('%') || path.contains("/.") || path.contains("//");
     if !is_odd || !path.starts_with('/') {
         return path.into();

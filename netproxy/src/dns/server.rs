@@ -8,7 +8,7 @@ use std::{
 };
 
 use hickory_proto::{
-    op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
+    op::{Message, OpCode, Query, ResponseCode},
     rr::{DNSClass, Record, RecordType},
 };
 use ipnet::IpNet;
@@ -24,14 +24,13 @@ use tokio::{
 };
 
 use super::{
+    message::{decode, encode, respond, udp_limit},
     upstream::{Upstreams, read_framed, write_framed},
     zone::{Resolution, Zone},
 };
 use crate::{accept::accept, command, metrics::METRICS, observed::Observed};
 
 const PORT: u16 = 53;
-/// The largest response over UDP, which avoids fragmentation (the value of DNS flag day 2020).
-const UDP_PAYLOAD_MAX: u16 = 1232;
 /// Most concurrent forwarded queries over UDP. More are refused, and clients retry.
 const FORWARDED_QUERIES_MAX: usize = 512;
 /// How long queries that are being forwarded may take after the end of the server.
@@ -146,7 +145,7 @@ impl Server {
         client: SocketAddr,
         tasks: &Tasks,
     ) {
-        let Ok(request) = Message::from_vec(raw) else { return };
+        let Some(request) = decode(raw) else { return };
         METRICS.dns_requests.with_label_values(&["udp", type_label(&request)]).inc();
         match self.resolve_locally(&request) {
             Decision::Answer(answer) => {
@@ -192,7 +191,7 @@ impl Server {
 
     async fn serve_stream(&self, mut stream: TcpStream) {
         while let Ok(Ok(raw)) = timeout(CONNECTION_IDLE_MAX, read_framed(&mut stream)).await {
-            let Ok(request) = Message::from_vec(&raw) else { return };
+            let Some(request) = decode(&raw) else { return };
             METRICS.dns_requests.with_label_values(&["tcp", type_label(&request)]).inc();
             let answer = match self.resolve_locally(&request) {
                 Decision::Answer(answer) => encode(&answer, u16::MAX),
@@ -206,9 +205,7 @@ impl Server {
 
     /// Resolves cluster names. Other names have to be forwarded.
     fn resolve_locally(&self, request: &Message) -> Decision {
-        if request.metadata.message_type != MessageType::Query
-            || request.metadata.op_code != OpCode::Query
-        {
+        if request.metadata.op_code != OpCode::Query {
             return Decision::Answer(respond(request, ResponseCode::NotImp));
         }
         let [query] = &request.queries[..] else {
@@ -303,59 +300,6 @@ enum Decision {
     Forward(Option<Box<Alias>>),
 }
 
-fn respond(request: &Message, code: ResponseCode) -> Message {
-    let mut response = Message::response(request.metadata.id, request.metadata.op_code);
-    response.metadata.recursion_desired = request.metadata.recursion_desired;
-    response.metadata.recursion_available = true;
-    response.metadata.response_code = code;
-    response.add_queries(request.queries.iter().cloned());
-    if request.edns.is_some() {
-        let mut edns = Edns::new();
-        edns.set_max_payload(UDP_PAYLOAD_MAX);
-        response.set_edns(edns);
-    }
-    response
-}
-
-fn udp_limit(request: &Message) -> u16 {
-    match &request.edns {
-        Some(edns) => edns.max_payload().clamp(512, UDP_PAYLOAD_MAX),
-        None => 512,
-    }
-}
-
-/// Encodes a response, and truncates it to the client's limit.
-fn encode(answer: &Message, limit: u16) -> Vec<u8> {
-    let code = answer.metadata.response_code;
-    METRICS.dns_responses.with_label_values(&[code_label(code)]).inc();
-    let whole = answer.to_vec().unwrap_or_default();
-    if whole.len() <= usize::from(limit) {
-        return whole;
-    }
-    truncate(answer, usize::from(limit)).to_vec().unwrap_or_default()
-}
-
-/// A truncated response with as many records as fit, for clients that do not retry over TCP.
-fn truncate(answer: &Message, limit: usize) -> Message {
-    let with = |count: usize| {
-        let mut short = answer.truncate();
-        short.add_answers(answer.answers.iter().take(count).cloned());
-        short
-    };
-    let fits = |count: usize| with(count).to_vec().is_ok_and(|bytes| bytes.len() <= limit);
-    // A binary search, because a response may have thousands of records.
-    let (mut fitting, mut too_many) = (0, answer.answers.len() + 1);
-    while too_many - fitting > 1 {
-        let middle = usize::midpoint(fitting, too_many);
-        if fits(middle) {
-            fitting = middle;
-        } else {
-            too_many = middle;
-        }
-    }
-    with(fitting)
-}
-
 fn type_label(request: &Message) -> &'static str {
     match request.queries.first().map(Query::query_type) {
         Some(RecordType::A) => "A",
@@ -366,43 +310,14 @@ fn type_label(request: &Message) -> &'static str {
     }
 }
 
-fn code_label(code: ResponseCode) -> &'static str {
-    match code {
-        ResponseCode::NoError => "NOERROR",
-        ResponseCode::NXDomain => "NXDOMAIN",
-        ResponseCode::Refused => "REFUSED",
-        ResponseCode::ServFail => "SERVFAIL",
-        _ => "other",
-    }
-}
+#[cfg(test)]
+mod fuzz;
 
 #[cfg(test)]
 mod tests {
-    use hickory_proto::rr::{Name, RData, rdata::A};
+    use hickory_proto::rr::Name;
 
     use super::*;
-
-    #[test]
-    fn truncated_response_contains_records_that_fit() {
-        let name = Name::from_ascii("web.default.svc.cluster.local.").expect("a name");
-        let mut request = Message::query();
-        request.add_query(Query::query(name.clone(), RecordType::A));
-        let answer = |count: u8| {
-            let mut answer = respond(&request, ResponseCode::NoError);
-            let address =
-                |last| Record::from_rdata(name.clone(), 5, RData::A(A::new(10, 42, 0, last)));
-            answer.add_answers((0..count).map(address));
-            answer
-        };
-        for (count, limit, kept) in
-            [(10, 512, 10), (100, 512, 29), (100, 1232, 74), (100, u16::MAX, 100)]
-        {
-            let bytes = encode(&answer(count), limit);
-            let seen = Message::from_vec(&bytes).expect("a message");
-            assert!(bytes.len() <= usize::from(limit));
-            assert_eq!((seen.answers.len(), seen.metadata.truncation), (kept, kept < count.into()));
-        }
-    }
 
     #[test]
     fn missing_names_are_denied_only_when_all_objects_are_known() {

@@ -276,4 +276,4 @@ fn address_data(address: IpAddr) -> RData {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

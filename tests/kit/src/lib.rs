@@ -1,4 +1,6 @@
-//! What the tests of several crates share: the [`programs`] that they run, and free [`ports`].
+//! What the tests of several crates share: the [`programs`] that they run, free [`ports`], and the runs
+//! of [`fuzz`] targets.
 
+pub mod fuzz;
 pub mod ports;
 pub mod programs;

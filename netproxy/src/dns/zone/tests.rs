@@ -7,7 +7,7 @@ use kontiki_api::typed::Object;
 use super::*;
 use crate::observed::Observed;
 
-fn cluster() -> Observed {
+pub(crate) fn cluster() -> Observed {
     let observed = Observed::default();
     let service = |name: &str, spec: kontiki_json::Value| {
         let service = Service::from_value(kontiki_json::json!({
@@ -54,7 +54,7 @@ fn cluster() -> Observed {
     observed
 }
 
-fn zone() -> Zone {
+pub(crate) fn zone() -> Zone {
     let ranges = ["10.42.0.0/16", "10.43.0.0/16", "fd43::/112"];
     let ranges = ranges.iter().map(|range| range.parse().expect("a range")).collect();
     Zone::new("cluster.local", vec![[10, 43, 0, 10].into()], ranges).expect("a domain")

@@ -1,0 +1,88 @@
+//! Runs fuzz targets: for a fixed number of seeds in an ordinary run, or as long as `cargo xtask fuzz` says.
+
+use std::{
+    io::Write,
+    time::{Duration, Instant},
+};
+
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+
+/// Most time for one input, on a busy machine. What takes longer hangs.
+const CASE_MAX: Duration = Duration::from_secs(10);
+
+/// First seed of a run, and its duration unless it is an ordinary one.
+pub struct Plan {
+    first: u64,
+    time: Option<Duration>,
+}
+
+impl Plan {
+    /// The plan in `KONTIKI_FUZZ_SEED` and `KONTIKI_FUZZ_SECONDS`.
+    pub fn of_the_environment() -> Plan {
+        let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
+        let seconds = number("KONTIKI_FUZZ_SECONDS");
+        Plan {
+            first: number("KONTIKI_FUZZ_SEED").unwrap_or(0),
+            time: seconds.map(Duration::from_secs),
+        }
+    }
+
+    /// The seeds of one target: `ordinary` many, or as many as the duration allows.
+    pub fn seeds(&self, ordinary: usize) -> impl Iterator<Item = u64> + use<> {
+        let (start, time) = (Instant::now(), self.time);
+        let goes_on = move |done| time.map_or(done < ordinary, |time| start.elapsed() < time);
+        (self.first..).enumerate().take_while(move |(done, _)| goes_on(*done)).map(|(_, seed)| seed)
+    }
+}
+
+/// Prints a target and its seed if the case panics.
+pub struct Case(pub &'static str, pub u64);
+
+impl Drop for Case {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let Case(target, seed) = self;
+            let _ = writeln!(std::io::stderr(), "{target} failed: KONTIKI_FUZZ_SEED={seed}");
+        }
+    }
+}
+
+/// Calls a target with each seed of the plan, unless `KONTIKI_FUZZ_TARGET` names another.
+pub fn run(name: &'static str, ordinary: usize, target: impl Fn(u64)) {
+    let wanted = std::env::var("KONTIKI_FUZZ_TARGET").unwrap_or_default();
+    if !wanted.is_empty() && wanted != name {
+        return;
+    }
+    let (start, mut inputs) = (Instant::now(), 0);
+    for seed in Plan::of_the_environment().seeds(ordinary) {
+        let _case = Case(name, seed);
+        let begun = Instant::now();
+        target(seed);
+        let took = begun.elapsed();
+        assert!(took < CASE_MAX, "{name} with seed {seed} took {took:?}");
+        inputs += 1;
+    }
+    let _ = writeln!(std::io::stdout(), "{name}: {inputs} inputs in {:.1?}", start.elapsed());
+}
+
+/// One of the examples with a few changes: other bytes, cuts, repetitions, and pieces of the others.
+pub fn damaged(seed: u64, examples: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let random = &mut StdRng::seed_from_u64(seed);
+    let example = |random: &mut StdRng| examples.choose(random).map_or(&[][..], AsRef::as_ref);
+    let mut bytes = example(random).to_vec();
+    for _ in 0..random.random_range(0..4) {
+        let at = random.random_range(0..=bytes.len());
+        let end = bytes.len().min(at + random.random_range(0..12));
+        match random.random_range(0..5) {
+            0 | 1 if at < bytes.len() => bytes[at] = random.random(),
+            2 => drop(bytes.drain(at..end)),
+            3 => drop(bytes.splice(at..at, bytes[at..end].repeat(random.random_range(1..200)))),
+            _ => {
+                let other = example(random);
+                let start = random.random_range(0..=other.len());
+                bytes.splice(at..at, other[start..].iter().take(30).copied());
+            }
+        }
+    }
+    bytes
+}

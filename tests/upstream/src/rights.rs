@@ -1,0 +1,192 @@
+//! Who may do what: every verb on every resource as the authorizers see it, and the writes that
+//! admission judges.
+
+mod caller;
+mod stage;
+pub mod writes;
+
+use std::{collections::BTreeMap, fmt};
+
+use anyhow::{Result, ensure};
+use futures::{StreamExt, future::try_join, stream};
+use http::Method;
+use kontiki_json::{Value, json};
+
+use self::{caller::Caller, stage::NAMESPACE};
+use crate::server::{Pair, Request, Server, items, prefix, text};
+
+const CALLERS: &[&str] =
+    &["anonymous", "user", "node", "agent", "account", "view", "edit", "admin"];
+const VERBS: &[&str] =
+    &["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
+/// What is authorized although discovery does not list it: group, resource and verb.
+const UNLISTED: &[(&str, &str, &str)] = &[
+    ("", "users", "impersonate"),
+    ("", "groups", "impersonate"),
+    ("", "serviceaccounts", "impersonate"),
+    ("", "nodes/log", "get"),
+    ("", "nodes/metrics", "get"),
+    ("", "nodes/stats", "get"),
+    ("certificates.k8s.io", "certificatesigningrequests/nodeclient", "create"),
+    ("certificates.k8s.io", "certificatesigningrequests/selfnodeclient", "create"),
+    ("certificates.k8s.io", "signers", "approve"),
+    ("certificates.k8s.io", "signers", "sign"),
+    ("rbac.authorization.k8s.io", "clusterroles", "bind"),
+    ("rbac.authorization.k8s.io", "clusterroles", "escalate"),
+    ("rbac.authorization.k8s.io", "roles", "bind"),
+    ("rbac.authorization.k8s.io", "roles", "escalate"),
+];
+const PATHS: &[&str] = &[
+    "/",
+    "/api",
+    "/apis/apps/v1",
+    "/debug/pprof",
+    "/healthz",
+    "/healthz/etcd",
+    "/livez",
+    "/logs",
+    "/metrics",
+    "/openapi/v3",
+    "/openid/v1/jwks",
+    "/readyz",
+    "/version",
+];
+/// The node `mine` and its pod need the objects with the first name, and another node those with the second.
+const NAMES: &[&str] = &["mine", "theirs", ""];
+/// What a node may read here only, as the manual says. It is also proxy, DNS server and Ingress.
+const READ_BY_NODES: &[&str] = &[
+    "endpoints",
+    "endpointslices discovery.k8s.io",
+    "ingressclasses networking.k8s.io",
+    "ingresses networking.k8s.io",
+    "namespaces",
+    "networkpolicies networking.k8s.io",
+    "nodes",
+    "persistentvolumeclaims/status",
+    "pods",
+    "servicecidrs networking.k8s.io",
+];
+const CONCURRENCY: usize = 8;
+
+/// The outcome of a comparison.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Questions and writes that were compared.
+    pub compared: usize,
+    /// What differs, with the verbs or the answers.
+    pub differences: BTreeMap<String, Vec<String>>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (what, details) in &self.differences {
+            writeln!(out, "{what}: {}", details.join(", "))?;
+        }
+        write!(out, "{} rights compared, {} differences", self.compared, self.differences.len())
+    }
+}
+
+/// What a caller may want to do.
+struct Question {
+    /// A resource with its group, or a path.
+    subject: String,
+    verb: &'static str,
+    name: &'static str,
+    review: Value,
+}
+
+/// Compares the rights on two servers, neither of which may run controllers.
+pub async fn compare(pair: &Pair) -> Result<Report> {
+    try_join(stage::prepare(&pair.reference), stage::prepare(&pair.judged)).await?;
+    let questions = questions(&pair.reference).await?;
+    let mut report = Report::default();
+    for name in CALLERS {
+        let caller = &Caller::named(name);
+        let answers = stream::iter(&questions).map(async |question| {
+            let [reference, judged] = pair.both().map(|server| allows(server, caller, question));
+            (question, try_join(reference, judged).await)
+        });
+        let mut answers = answers.buffered(CONCURRENCY);
+        while let Some((Question { subject, verb, name: object, .. }, both)) = answers.next().await
+        {
+            let (expected, found) = both?;
+            report.compared += 1;
+            let is_read = ["get", "list", "watch"].contains(verb);
+            // Kubernetes leaves it to admission to refuse a write to another Node.
+            let is_listed = *name == "node"
+                && if found {
+                    is_read && READ_BY_NODES.contains(&subject.as_str())
+                } else {
+                    !is_read && subject.starts_with("nodes") && *object != "mine"
+                };
+            if expected != found && !is_listed {
+                let what = format!("{name} {} {subject}", if found { "may" } else { "may not" });
+                let detail = format!("{verb} {object}").trim().to_owned();
+                report.differences.entry(what).or_default().push(detail);
+            }
+        }
+    }
+    for (side, server) in [("reference", &pair.reference), ("judged", &pair.judged)] {
+        for (write, answer) in writes::surprises(server).await? {
+            report.differences.entry(write).or_default().push(format!("{side} {answer}"));
+        }
+    }
+    report.compared += writes::count()?;
+    Ok(report)
+}
+
+async fn allows(server: &Server, caller: &Caller, question: &Question) -> Result<bool> {
+    let mut spec = question.review.clone();
+    spec["user"] = caller.user.as_str().into();
+    spec["groups"] = caller.groups.as_slice().into();
+    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec});
+    let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    let answer = server.send(&Request::new(Method::POST, path, review)).await?;
+    ensure!(answer.is_success(), "POST {path}: {}", answer.body);
+    Ok(answer.body["status"]["allowed"] == true)
+}
+
+/// All verbs for all that a server serves.
+async fn questions(server: &Server) -> Result<Vec<Question>> {
+    let mut all = Vec::new();
+    let groups = server.document("/apis").await?;
+    let versions =
+        items(&groups["groups"]).iter().map(|one| text(&one["preferredVersion"]["groupVersion"]));
+    for version in versions.chain(["v1"]) {
+        let group = version.rsplit_once('/').map_or("", |(group, _)| group);
+        for resource in items(&server.document(&prefix(version)).await?["resources"]) {
+            let namespace = match text(&resource["name"]) {
+                "leases" => "kube-node-lease",
+                _ if resource["namespaced"] == true => NAMESPACE,
+                _ => "",
+            };
+            for verb in VERBS {
+                all.extend(about(group, text(&resource["name"]), verb, namespace));
+            }
+        }
+    }
+    for (group, resource, verb) in UNLISTED {
+        all.extend(about(group, resource, verb, NAMESPACE));
+    }
+    for path in PATHS {
+        all.extend(["get", "post"].map(|verb| {
+            let review = json!({"nonResourceAttributes": {"path": *path, "verb": verb}});
+            Question { subject: (*path).to_owned(), verb, name: "", review }
+        }));
+    }
+    Ok(all)
+}
+
+fn about(group: &str, path: &str, verb: &'static str, namespace: &str) -> Vec<Question> {
+    let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
+    let question = |name: &&'static str| Question {
+        subject: format!("{path} {group}").trim().to_owned(),
+        verb,
+        name,
+        review: json!({"resourceAttributes": {
+            "group": group, "resource": resource, "subresource": subresource,
+            "verb": verb, "namespace": namespace, "name": *name,
+        }}),
+    };
+    NAMES.iter().map(question).collect()
+}

@@ -1,0 +1,171 @@
+//! Requests to an API server, exactly as they are given.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use bytes::Bytes;
+use http::{Method, header};
+use http_body_util::{BodyExt, Full};
+use kontiki_bench::target::{Target, TargetArgs};
+use kontiki_client::{Body, Client};
+use kontiki_json::Value;
+use kontiki_resources::protobuf;
+use tokio::time::{Instant, sleep};
+
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
+pub(crate) const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
+pub(crate) const APPLY_PATCH: &str = "application/apply-patch+yaml";
+/// How long a server may take until what was written has an effect.
+const SETTLE_MAX: Duration = Duration::from_secs(60);
+
+/// The two servers of a comparison.
+pub struct Pair {
+    /// The one that is taken to be right.
+    pub reference: Server,
+    /// The one that is judged.
+    pub judged: Server,
+}
+
+impl Pair {
+    pub(crate) fn both(&self) -> [&Server; 2] {
+        [&self.reference, &self.judged]
+    }
+}
+
+/// An API server and an administrator's credentials for it.
+pub struct Server {
+    client: Client,
+}
+
+/// A request.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    /// With protobuf, the answer is asked for as protobuf too.
+    pub(crate) content_type: &'static str,
+    pub(crate) body: Value,
+    pub(crate) headers: Vec<(&'static str, String)>,
+}
+
+impl Request {
+    pub(crate) fn new(method: Method, path: &str, body: Value) -> Request {
+        let content_type = if method == Method::PATCH { MERGE_PATCH } else { JSON };
+        Request { method, path: path.to_owned(), content_type, body, headers: Vec::new() }
+    }
+}
+
+/// An answer, decoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Answer {
+    pub(crate) code: u16,
+    pub(crate) body: Value,
+}
+
+impl Answer {
+    pub(crate) fn is_success(&self) -> bool {
+        self.code < 300
+    }
+}
+
+impl Server {
+    /// The server of a kubeconfig that has a client certificate.
+    pub fn new(kubeconfig: &Path) -> Result<Server> {
+        let kubeconfig = Some(kubeconfig.to_owned());
+        let arguments =
+            TargetArgs { servers: Vec::new(), kubeconfig, ca: None, cert: None, key: None };
+        Ok(Server { client: Target::new(&arguments)?.client()? })
+    }
+
+    pub(crate) async fn send(&self, request: &Request) -> Result<Answer> {
+        let is_protobuf = request.content_type == PROTOBUF;
+        let body = match &request.body {
+            Value::Null => Vec::new(),
+            object if is_protobuf => protobuf::encode::from_json(object)?,
+            document => document.to_vec(),
+        };
+        let mut builder = http::Request::builder()
+            .method(&request.method)
+            .uri(&request.path)
+            .header(header::USER_AGENT, "kontiki-upstream")
+            .header(header::CONTENT_TYPE, request.content_type)
+            .header(header::ACCEPT, if is_protobuf { PROTOBUF } else { JSON });
+        for (name, value) in &request.headers {
+            builder = builder.header(*name, value);
+        }
+        let describe = || format!("{} {}", request.method, request.path);
+        let sent = self.client.send_request(builder.body(Body::new(Full::new(Bytes::from(body))))?);
+        let response = sent.await.map_err(|error| anyhow!(error)).with_context(describe)?;
+        let code = response.status().as_u16();
+        let bytes = response.into_body().collect().await.with_context(describe)?.to_bytes();
+        let body = protobuf::to_json(&bytes).ok().or_else(|| Value::parse(&bytes).ok());
+        let text = || String::from_utf8_lossy(&bytes).into_owned().into();
+        Ok(Answer { code, body: body.unwrap_or_else(text) })
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Answer> {
+        self.send(&Request::new(Method::GET, path, Value::Null)).await
+    }
+
+    /// A document that exists or is about to.
+    pub(crate) async fn document(&self, path: &str) -> Result<Value> {
+        let request = Request::new(Method::GET, path, Value::Null);
+        Ok(self.until(&request, Answer::is_success).await?.body)
+    }
+
+    /// Repeats a request until its answer is as wanted.
+    pub(crate) async fn until(
+        &self,
+        request: &Request,
+        is_wanted: impl Fn(&Answer) -> bool,
+    ) -> Result<Answer> {
+        let deadline = Instant::now() + SETTLE_MAX;
+        loop {
+            let answer = self.send(request).await?;
+            if is_wanted(&answer) {
+                return Ok(answer);
+            }
+            let Request { method, path, .. } = request;
+            ensure!(Instant::now() < deadline, "{method} {path}: {} {}", answer.code, answer.body);
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Creates an object in a collection, or brings it to this state.
+    pub(crate) async fn apply(&self, collection: &str, object: Value) -> Result<Value> {
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let path = format!("{collection}/{name}?fieldManager=set-up&force=true");
+        let request =
+            Request { content_type: APPLY_PATCH, ..Request::new(Method::PATCH, &path, object) };
+        Ok(self.until(&request, Answer::is_success).await?.body)
+    }
+
+    /// Makes a namespace with the service account that a controller would add.
+    pub(crate) async fn make_namespace(&self, name: &str) -> Result<()> {
+        let namespace = kontiki_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+        self.apply("/api/v1/namespaces", namespace).await?;
+        // The volume of its token would have a random name.
+        let account = kontiki_json::json!({
+            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"},
+            "automountServiceAccountToken": false,
+        });
+        self.apply(&format!("/api/v1/namespaces/{name}/serviceaccounts"), account).await.map(drop)
+    }
+}
+
+/// The path of an API version's resources.
+pub(crate) fn prefix(api_version: &str) -> String {
+    format!("/{}/{api_version}", if api_version.contains('/') { "apis" } else { "api" })
+}
+
+/// The items of an array; none for anything else.
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A string; the empty one for anything else.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

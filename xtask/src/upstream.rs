@@ -1,0 +1,25 @@
+//! The comparisons with Kubernetes: builds their program and hands over.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::{
+    build::Profile,
+    environment::{Environment, run as run_command},
+    packages, setup,
+};
+
+/// `cargo xtask upstream ARGUMENTS`. The e2e suite gets the optimised product, unless `KONTIKI_BIN` names
+/// another.
+pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
+    let is_e2e = arguments.first().is_some_and(|first| first == "e2e");
+    setup::for_builds(environment, if is_e2e { &[packages::NODE] } else { &[] })?;
+    Profile::Dev.build(environment, &["kontiki-upstream"])?;
+    let mut command = Command::new(Profile::Dev.binary(environment, "kontiki-upstream"));
+    if is_e2e && std::env::var_os("KONTIKI_BIN").is_none() {
+        Profile::Release.build(environment, &["kontiki-cli"])?;
+        command.env("KONTIKI_BIN", Profile::Release.binary(environment, "kontiki"));
+    }
+    run_command(command.args(arguments))
+}
