@@ -1,4 +1,4 @@
-//! `kontiki-demo [--check] [--keep]`: the demonstration, live.
+//! `kontiki-demo [--check] [--keep] [--picture=FILE]`: the demonstration, live.
 //!
 //! Without `--check` the cluster stays up afterwards, until Ctrl-C.
 
@@ -22,20 +22,32 @@ fn main() -> ExitCode {
 
 fn run() -> anyhow::Result<ExitCode> {
     let (mut is_check, mut keep_disks, mut only_deploy) = (false, false, false);
+    let mut picture = None;
     for argument in std::env::args().skip(1) {
+        if let Some(file) = argument.strip_prefix("--picture=") {
+            picture = Some(PathBuf::from(file));
+            continue;
+        }
         match argument.as_str() {
             "--check" => is_check = true,
             "--keep" => keep_disks = true,
             "--only-deploy" => only_deploy = true,
-            other => bail!("{other:?} is unknown; there are --check, --keep and --only-deploy"),
+            other => bail!(
+                "{other:?} is unknown; there are --check, --keep, --only-deploy and --picture=FILE"
+            ),
         }
+    }
+    if is_check && picture.is_some() {
+        bail!("--check ends with an empty cluster, so it cannot be used with --picture");
     }
     kontiki_base::tls::install_provider();
     // A real disk, and short paths: sockets are in there.
     let folder = PathBuf::from("/var/tmp");
     let options = Options { folder, keep_disks, only_deploy, clean_up: is_check };
     let demonstration = scenario::run(&options)?;
-    if !is_check && !demonstration.is_interrupted {
+    if let Some(file) = picture {
+        scenario::take_picture(&demonstration.cluster, &file)?;
+    } else if !is_check && !demonstration.is_interrupted {
         stay(&demonstration)?;
     }
     let Demonstration { cluster, mut figures, .. } = demonstration;

@@ -11,6 +11,7 @@ mod clean_up;
 mod deploy;
 mod journal;
 mod leader_dies;
+mod picture;
 mod rejoin;
 mod rollout;
 mod stay;
@@ -23,7 +24,7 @@ use kontiki_base::tasks::Tasks;
 use kontiki_client::Client;
 use tokio::time::Instant;
 
-pub use self::stay::hand_over;
+pub use self::{picture::take_picture, stay::hand_over};
 use crate::{
     cluster::{self, Cluster},
     lab::{Lab, Options as LabOptions},

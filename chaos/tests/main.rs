@@ -11,5 +11,6 @@ mod package;
 mod pod_network;
 mod prometheus;
 mod rotation_of_nodes;
+mod tutorial;
 mod upgrade;
 mod volume_moves;

@@ -1,0 +1,126 @@
+//! Runs the commands of the tutorial as they stand, on three hosts of the lab.
+
+use std::{
+    collections::HashMap,
+    fs,
+    path::PathBuf,
+    process::Command,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_chaos::{
+    cluster::{Cluster, product},
+    lab::{Lab, Options, SHARED_DISK},
+};
+
+const PAGE: &str = include_str!("../../docs/tutorial.md");
+const HOSTS: [&str; 3] = ["one", "two", "three"];
+/// How long a reader repeats a command whose output differs.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A reader with a terminal on each host.
+struct Reader {
+    cluster: Cluster,
+    /// The `export` commands of each host's terminal.
+    exports: HashMap<&'static str, &'static str>,
+    last_output: String,
+}
+
+#[test]
+fn the_tutorial_works_as_it_is_written() -> Result<()> {
+    let lab = Lab::start(&Options { folder: PathBuf::from("/var/tmp"), ..Options::new(HOSTS) })?;
+    let cluster = Cluster::new(lab, product()?, &HOSTS, &[])?;
+    let mut reader = Reader { cluster, exports: HashMap::new(), last_output: String::new() };
+    let mut commands = 0;
+    for block in PAGE.split("```").skip(1).step_by(2) {
+        if let Some(file) = block.strip_prefix("yaml\n# ") {
+            let name = file.lines().next().unwrap_or_default();
+            fs::write(reader.cluster.lab().folder().join(name), format!("# {file}"))?;
+            continue;
+        }
+        let mut lines = block.strip_prefix("console\n").context(block)?.lines().peekable();
+        while let Some((host, command)) = lines.next().and_then(prompt) {
+            let expected: Vec<&str> =
+                std::iter::from_fn(|| lines.next_if(|line| prompt(line).is_none())).collect();
+            reader
+                .follow(host, command, &expected)
+                .with_context(|| format!("{host}# {command}"))?;
+            commands += 1;
+        }
+    }
+    assert_eq!(commands, PAGE.lines().filter_map(prompt).count());
+    Ok(())
+}
+
+fn prompt(line: &str) -> Option<(&str, &str)> {
+    line.split_once("# ").filter(|(host, _)| HOSTS.contains(host))
+}
+
+impl Reader {
+    fn follow(
+        &mut self,
+        name: &'static str,
+        command: &'static str,
+        expected: &[&str],
+    ) -> Result<()> {
+        let lab = self.cluster.lab();
+        if command.starts_with("poweroff") {
+            return lab.power_off(name);
+        }
+        if command.starts_with("export ") {
+            self.exports.insert(name, command);
+            return Ok(());
+        }
+        if command.starts_with("kontiki server") {
+            return self.start_server(name, command);
+        }
+        let folder = product()?.parent().context("the binary's folder")?.display().to_string();
+        let exports = self.exports.get(name).unwrap_or(&":");
+        let script =
+            format!("cd {}; PATH={folder}:$PATH; {exports}; {command}", lab.folder().display());
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let mut shell = Command::new("timeout");
+            shell.args(["100", "sh", "-c", &script]).env_remove("KUBECONFIG").env("no_proxy", "*");
+            let output = lab.host(name)?.output(&mut shell)?;
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            if output.status.success() && shows(&text, expected) {
+                self.last_output = text;
+                return Ok(());
+            }
+            self.cluster.check_alive()?;
+            ensure!(Instant::now() < deadline, "{text}{}", String::from_utf8_lossy(&output.stderr));
+            sleep(Duration::from_millis(500));
+        }
+    }
+
+    /// The hosts of a lab share the machine's cgroups and disk, which takes a few more flags.
+    fn start_server(&self, name: &str, command: &str) -> Result<()> {
+        let host = self.cluster.lab().host(name)?;
+        if !host.is_on() {
+            self.cluster.lab().power_on(name)?;
+        }
+        let command = command.replace("TOKEN", self.last_output.trim());
+        let cgroup = format!("--cgroup-root={}", host.pods_cgroup());
+        let words = command.split(' ').skip(1).chain([cgroup.as_str()]).chain(SHARED_DISK);
+        self.cluster.start(name, &words.map(str::to_owned).collect::<Vec<_>>())
+    }
+}
+
+/// Whether an output has the expected lines, in their order.
+fn shows(output: &str, expected: &[&str]) -> bool {
+    let mut lines = output.lines();
+    expected.iter().all(|pattern| lines.any(|line| fits(line, pattern)))
+}
+
+/// Whether a line has the words of a pattern. `…` is the rest of a word, and at the end of the line too.
+fn fits(line: &str, pattern: &str) -> bool {
+    let mut words = line.split_whitespace();
+    let is_same = pattern.split_whitespace().all(|wanted| {
+        let word = words.next().unwrap_or_default();
+        wanted.strip_suffix('…').map_or(word == wanted, |start| word.starts_with(start))
+    });
+    is_same && (pattern.ends_with('…') || words.next().is_none())
+}
