@@ -65,6 +65,15 @@ pub enum Protocol {
     H2c,
     /// HTTP/1.1 with TLS. Certificates of pods are not verified.
     Https,
+    /// HTTP/2 with TLS, with the same trust.
+    H2,
+}
+
+impl Protocol {
+    /// Whether requests that switch no protocol use HTTP/2.
+    pub fn is_http2(self) -> bool {
+        matches!(self, Protocol::H2c | Protocol::H2)
+    }
 }
 
 /// Reads the annotations. Invalid values are left out and reported.
@@ -91,7 +100,7 @@ pub fn read(ingress: &Ingress) -> (Settings, Vec<String>) {
     read(
         "backend-protocol",
         &mut |text| set(&mut settings.protocol, protocol(text).map(Some)),
-        "HTTP, HTTPS or GRPC",
+        "HTTP, HTTPS, GRPC or GRPCS",
     );
     read("proxy-body-size", &mut |text| set(&mut settings.body_max, size(text)), "a size like 8m");
     read(
@@ -128,6 +137,7 @@ fn protocol(text: &str) -> Option<Protocol> {
     match text.to_ascii_uppercase().as_str() {
         "HTTP" => Some(Protocol::Http1),
         "GRPC" => Some(Protocol::H2c),
+        "GRPCS" => Some(Protocol::H2),
         "HTTPS" => Some(Protocol::Https),
         _ => None,
     }

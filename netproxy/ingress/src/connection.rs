@@ -17,8 +17,16 @@ use tokio_util::either::Either;
 pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// TLS to pods, whose certificates cannot be verified.
-static TLS: LazyLock<Option<TlsConnector>> =
-    LazyLock::new(|| insecure::client_config().ok().map(|config| Arc::new(config).into()));
+static TLS: LazyLock<Option<TlsConnector>> = LazyLock::new(|| connector(Vec::new()));
+/// Servers of gRPC refuse clients that do not ask for HTTP/2 in the handshake.
+static TLS_HTTP2: LazyLock<Option<TlsConnector>> =
+    LazyLock::new(|| connector(vec![b"h2".to_vec()]));
+
+fn connector(alpn_protocols: Vec<Vec<u8>>) -> Option<TlsConnector> {
+    let mut config = insecure::client_config().ok()?;
+    config.alpn_protocols = alpn_protocols;
+    Some(Arc::new(config).into())
+}
 
 /// Opens a connection, with TLS if the protocol needs it.
 pub(crate) async fn connect(
@@ -29,10 +37,12 @@ pub(crate) async fn connect(
     let connecting = async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        if protocol != Protocol::Https {
-            return Ok(Either::Left(stream));
-        }
-        let tls = TLS.as_ref().ok_or_else(|| io::Error::other("there is no TLS provider"))?;
+        let tls = match protocol {
+            Protocol::Http1 | Protocol::H2c => return Ok(Either::Left(stream)),
+            Protocol::Https => &*TLS,
+            Protocol::H2 => &*TLS_HTTP2,
+        };
+        let tls = tls.as_ref().ok_or_else(|| io::Error::other("there is no TLS provider"))?;
         let secured = tls.connect(address.ip().into(), stream).await?;
         Ok(Either::Right(Box::new(secured)))
     };

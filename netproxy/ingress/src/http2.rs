@@ -43,6 +43,7 @@ impl Http2 {
     pub(crate) async fn sender(
         &self,
         address: SocketAddr,
+        protocol: Protocol,
         connect_timeout: Duration,
         tasks: &Tasks,
     ) -> io::Result<(Sender, Stream)> {
@@ -57,14 +58,20 @@ impl Http2 {
         if let Some(found) = all.iter().find(|(_, one)| requests(one) < STREAMS_MAX as usize) {
             return Ok(found.clone());
         }
-        let new = (Box::pin(open(address, connect_timeout, tasks)).await?, Stream::default());
+        let new =
+            (Box::pin(open(address, protocol, connect_timeout, tasks)).await?, Stream::default());
         all.push(new.clone());
         Ok(new)
     }
 }
 
-async fn open(address: SocketAddr, max: Duration, tasks: &Tasks) -> io::Result<Sender> {
-    let stream = TokioIo::new(connect(address, Protocol::H2c, max).await?);
+async fn open(
+    address: SocketAddr,
+    protocol: Protocol,
+    max: Duration,
+    tasks: &Tasks,
+) -> io::Result<Sender> {
+    let stream = TokioIo::new(connect(address, protocol, max).await?);
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())

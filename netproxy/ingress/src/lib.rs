@@ -19,6 +19,7 @@ mod connection;
 mod current;
 mod deadline;
 pub mod endpoints;
+mod escaping;
 mod failure;
 mod forwarded;
 mod http1;

@@ -35,7 +35,11 @@ use tokio::{
 };
 
 use crate::{
-    forwarded::Connection, metrics::OpenConnection, plain::Plain, proxy::Proxy,
+    escaping::{BodyLength, Escaping},
+    forwarded::Connection,
+    metrics::OpenConnection,
+    plain::Plain,
+    proxy::Proxy,
     when_woken::when_woken,
 };
 
@@ -45,6 +49,8 @@ const IDLE_MAX: Duration = Duration::from_secs(75);
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 /// Size of a request's headers.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
+/// Number of the headers of an HTTP/1 request.
+const HEADERS_MAX: usize = 250;
 /// Requests that an HTTP/2 connection may have at once.
 const STREAMS_MAX: u32 = 250;
 /// How long requests may go on once the port is closed: less than the process waits when it stops.
@@ -128,7 +134,9 @@ impl Port {
         shutdown: CancellationToken,
     ) {
         let _open = OpenConnection::new();
+        let length = BodyLength::new();
         let service = service_fn(|request: Request<Incoming>| {
+            length.announce(&request);
             self.proxy.clone().handle(request, connection.clone())
         });
         let closing = shutdown.run_until_cancelled(idle(&connection));
@@ -144,12 +152,13 @@ impl Port {
         } else {
             let served = http1::Builder::new()
                 .max_header_size(HEADER_BYTES_MAX as usize)
+                .max_headers(HEADERS_MAX)
                 .max_buf_size(HEADER_BYTES_MAX as usize)
                 // `idle` does that without a timer for each request.
                 .header_read_timeout(None)
                 // `Plain` notices by itself that a client has left.
                 .half_close(self.tls.is_none())
-                .serve_connection(TokioIo::new(stream), service)
+                .serve_connection(TokioIo::new(Escaping::new(stream, length.clone())), service)
                 .with_upgrades();
             serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
         }

@@ -54,7 +54,7 @@ impl Upstream<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(endpoint) = self.backend.choose(&tried) else { break };
             let pod = &*endpoint.0;
-            let sent = if self.backend.protocol == Protocol::H2c && request.upgrade.is_none() {
+            let sent = if self.backend.protocol.is_http2() && request.upgrade.is_none() {
                 Box::pin(self.send_http2(pod, request, &mut body)).await
             } else {
                 self.send_http1(pod, request, &mut body).await
@@ -92,8 +92,12 @@ impl Upstream<'_> {
         let mut connection = match pod.take_idle() {
             Some(idle) => idle,
             None => {
+                let protocol = match self.backend.protocol {
+                    Protocol::H2 => Protocol::Https,
+                    other => other,
+                };
                 // Boxed, or the future of every request would have the size of a TLS handshake.
-                let stream = Box::pin(connect(pod.address, self.backend.protocol, connect_timeout));
+                let stream = Box::pin(connect(pod.address, protocol, connect_timeout));
                 Http1::new(stream.await.map_err(|error| unreachable(pod, &error))?)
             }
         };
@@ -108,7 +112,8 @@ impl Upstream<'_> {
         body: &mut RequestBody,
     ) -> Result<Response<Source>, Failure> {
         let Settings { connect_timeout, read_timeout, .. } = *self.settings;
-        let sender = pod.http2.sender(pod.address, connect_timeout, self.tasks).await;
+        let sender =
+            pod.http2.sender(pod.address, self.backend.protocol, connect_timeout, self.tasks).await;
         let (sender, stream) = sender.map_err(|error| unreachable(pod, &error))?;
         let response = http2::send(sender, request, body, read_timeout).await?;
         Ok(response.map(|incoming| {

@@ -48,6 +48,27 @@ async fn pod_gets_the_request_and_the_address_of_the_client() {
 }
 
 #[tokio::test]
+async fn requests_that_nginx_takes_are_passed() {
+    let pod = connections(|mut stream| async move {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+        stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+    });
+    let world = World::start(&[pod.await], Setup::default()).await;
+    for (target, headers, status) in
+        [("/a<b>?q=\"c\"", 0, "204"), ("/", 200, "204"), ("/", 300, "431")]
+    {
+        let headers = "a: b\r\n".repeat(headers);
+        let request = format!(
+            "GET {target} HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n{headers}\r\n"
+        );
+        assert_eq!(raw(&world, &request).await.split(' ').nth(1), Some(status), "{target}");
+    }
+}
+
+#[tokio::test]
 async fn unreachable_pods_are_left_out_for_requests_of_any_method() {
     let pods = [unreachable().await, unreachable().await, pod(echo).await];
     let world = World::start(&pods, Setup::default()).await;

@@ -81,10 +81,12 @@ fn invalid_secrets_are_explained() {
 #[tokio::test]
 async fn pods_may_speak_https_themselves() {
     let inner = World::start(&[pod(echo).await], Setup::default()).await;
-    let setup = Setup { protocol: Protocol::Https, ..Setup::default() };
-    let world = World::start(&[inner.https], setup).await;
-    for _ in 0..3 {
-        let (status, _, body) = world.get("/").await;
-        assert!(status.is_success() && body.contains("x-forwarded-proto: https"), "{body}");
+    // The inner proxy speaks HTTP/2 only to clients that ask for it in the handshake.
+    for protocol in [Protocol::Https, Protocol::H2] {
+        let world = World::start(&[inner.https], Setup { protocol, ..Setup::default() }).await;
+        for _ in 0..3 {
+            let (status, _, body) = world.get("/").await;
+            assert!(status.is_success() && body.contains("x-forwarded-proto: https"), "{body}");
+        }
     }
 }
