@@ -6,8 +6,10 @@
 mod authorization;
 mod configz;
 mod health;
+mod host_logs;
 mod logs;
 mod metrics;
+mod new_container;
 mod query;
 mod stats;
 mod streaming;
@@ -164,18 +166,23 @@ async fn answer(
     if request.method() != Method::GET {
         return text(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed\n");
     }
+    let since_round = || context.relisted_at.lock().map(|at| at.elapsed()).unwrap_or_default();
     match parts[..] {
         ["configz"] => json_text(configz::configz(&context.options).to_string()),
         ["healthz"] | ["healthz", _] => {
-            let since = context.relisted_at.lock().map(|at| at.elapsed()).unwrap_or_default();
             let query = request.uri().query().unwrap_or_default();
-            let (status, body) = health::answer(parts.get(1).copied(), query, since);
+            let (status, body) = health::answer(parts.get(1).copied(), query, since_round());
             text(status, body)
+        }
+        ["logs", ..] => {
+            let query = request.uri().query().unwrap_or_default();
+            host_logs::handle(host_logs::ROOT.as_ref(), &parts[1..].join("/"), query).await
         }
         ["metrics"] => metrics::own(context).await,
         ["metrics", "cadvisor"] => metrics::cadvisor(shared).await,
         ["metrics", "probes"] => metrics::response(crate::metrics::probes_text()),
         ["metrics", "resource"] => metrics::resource(shared).await,
+        ["metrics", "slis"] => text(StatusCode::OK, health::as_metrics(since_round())),
         ["pods"] | ["runningpods"] => pods(context),
         ["stats", "summary"] => {
             stats::handle(shared, request.uri().query().unwrap_or_default()).await

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use kontiki_api::{Object, time::elapsed};
 
 use super::family::{Counter, Gauge, Histogram};
@@ -32,6 +32,11 @@ static CONTAINER_ERRORS: Counter = Counter::new(
     "kubelet_started_containers_errors_total",
     "Failed starts of containers.",
     &["container_type", "code"],
+);
+static TERMINATIONS: Counter = Counter::new(
+    "kubelet_terminated_containers_total",
+    "Containers that have ended.",
+    &["container_type", "exit_code", "reason"],
 );
 static IMAGE_VOLUMES: Counter =
     Counter::new("kubelet_image_volume_requested_total", "Attempts to mount an image.", &[]);
@@ -93,6 +98,26 @@ pub fn count_container_start(pod: &Pod, name: &str, failure: Option<&str>) {
     STARTED_CONTAINERS.count(&[kind]);
     if let Some(reason) = failure {
         CONTAINER_ERRORS.count(&[kind, reason]);
+    }
+}
+
+/// Counts the containers that have ended between two statuses of a pod.
+pub fn count_terminations(old: &PodStatus, new: &PodStatus) {
+    let ended = |one: &ContainerStatus| one.state.as_ref()?.terminated.clone();
+    for (kind, old, new) in [
+        ("init_container", &old.init_container_statuses, &new.init_container_statuses),
+        ("container", &old.container_statuses, &new.container_statuses),
+    ] {
+        for one in new.iter().flatten() {
+            let Some(end) = ended(one) else { continue };
+            if old.iter().flatten().find(|old| old.name == one.name).and_then(ended).is_none() {
+                TERMINATIONS.count(&[
+                    kind,
+                    &end.exit_code.to_string(),
+                    &end.reason.unwrap_or_default(),
+                ]);
+            }
+        }
     }
 }
 

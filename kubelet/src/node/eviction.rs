@@ -9,6 +9,7 @@
 
 mod clean_up;
 mod full_disk;
+mod growth;
 mod limits;
 mod signals;
 pub mod thresholds;
@@ -78,16 +79,23 @@ struct Evictions {
     /// By pod uid.
     pending: Mutex<BTreeMap<String, Pending>>,
     evicted: Notify,
+    growth: growth::Growth,
 }
 
 /// Evicts pods when necessary, until the task is stopped.
 pub async fn monitor(context: Arc<Context>) {
-    let evictions = &Evictions { context, pending: Mutex::default(), evicted: Notify::new() };
+    let evictions = &Evictions {
+        context,
+        pending: Mutex::default(),
+        evicted: Notify::new(),
+        growth: growth::Growth::default(),
+    };
     tokio::join!(
         Box::pin(evictions.follow_thresholds()),
         Box::pin(limits::enforce(evictions)),
         Box::pin(full_disk::guard(evictions)),
         Box::pin(clean_up::follow(evictions)),
+        Box::pin(evictions.growth.follow(&evictions.context)),
     );
 }
 
@@ -225,7 +233,10 @@ impl Evictions {
     }
 
     async fn candidate(&self, signal: Signal, pod: Arc<Pod>) -> Candidate<(Arc<Pod>, Usage)> {
-        let usage = usage::measure(&self.context, &pod, signal, Containers::All).await;
+        let mut usage = usage::measure(&self.context, &pod, signal, Containers::All).await;
+        if signal.condition() == Condition::Disk && signal.resource() != "inodes" {
+            usage.total += self.growth.of_pod(&self.context, pod.uid());
+        }
         let request =
             resources::demand(&pod).requests.get(signal.resource()).map_or(0, Quantity::units);
         let priority = pod.pod_spec().priority.unwrap_or(0);

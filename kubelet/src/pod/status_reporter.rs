@@ -96,6 +96,7 @@ impl StatusReporter {
 
     /// Reports a new status.
     pub fn report(&mut self, context: &Arc<Context>, pod: &Pod, status: PodStatus) {
+        crate::metrics::pods::count_terminations(self.reported(), &status);
         self.desired = Some(status);
         self.sync(context, pod);
     }

@@ -5,6 +5,8 @@
 //! removed last, so a range is reused only when no process has its ids any more, and allocations
 //! survive a restart.
 
+mod subordinate;
+
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -14,6 +16,8 @@ use std::{
 use k8s_cri::v1 as cri;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+pub use self::subordinate::Subordinate;
 
 /// How many ids a pod gets, and the first allocated id, as in Kubernetes.
 const IDS_PER_POD: u32 = 65_536;
@@ -79,7 +83,7 @@ impl Record {
 }
 
 /// The first id of a pod's range on the node. A pod without a range gets the lowest unused one.
-pub fn range_of(pods: &Path, uid: &str) -> Result<u32, Error> {
+pub fn range_of(pods: &Path, uid: &str, host: &Subordinate) -> Result<u32, Error> {
     let _lock = ALLOCATION_LOCK.lock();
     let own = pods.join(uid);
     if let Some(first) = read(&own.join(FILE))? {
@@ -94,13 +98,15 @@ pub fn range_of(pods: &Path, uid: &str) -> Result<u32, Error> {
         let directory = entry.map_err(failed(pods))?.path();
         used.extend(read(&directory.join(FILE))?);
     }
-    let first = lowest_unused(&used).ok_or(Error::Exhausted)?;
+    let first = lowest_unused(&used, host).ok_or(Error::Exhausted)?;
     write(&own, &Record::starting_at(first)).map_err(failed(&own))?;
     Ok(first)
 }
 
-fn lowest_unused(taken: &BTreeSet<u32>) -> Option<u32> {
-    (IDS_PER_POD..=LAST_FIRST_ID).step_by(IDS_PER_POD as usize).find(|id| !taken.contains(id))
+fn lowest_unused(taken: &BTreeSet<u32>, host: &Subordinate) -> Option<u32> {
+    (IDS_PER_POD..=LAST_FIRST_ID)
+        .step_by(IDS_PER_POD as usize)
+        .find(|id| !taken.contains(id) && host.allows(*id, IDS_PER_POD))
 }
 
 fn read(path: &Path) -> Result<Option<u32>, Error> {
@@ -153,7 +159,7 @@ mod tests {
         for uid in ["a", "b", "c", "plain"] {
             fs::create_dir(pods.path().join(uid)).unwrap();
         }
-        let range = |uid: &str| range_of(pods.path(), uid).unwrap();
+        let range = |uid: &str| range_of(pods.path(), uid, &Subordinate::default()).unwrap();
         assert_eq!((range("a"), range("b"), range("a")), (65_536, 131_072, 65_536));
         // A range is unused once its pod's directory is removed.
         fs::remove_dir_all(pods.path().join("a")).unwrap();
@@ -171,7 +177,7 @@ mod tests {
             let pods = pods.path();
             let start = |uid: &String| {
                 let uid = uid.clone();
-                scope.spawn(move || range_of(pods, &uid).unwrap())
+                scope.spawn(move || range_of(pods, &uid, &Subordinate::default()).unwrap())
             };
             let started: Vec<_> = uids.iter().map(start).collect();
             started.into_iter().map(|thread| thread.join().unwrap()).collect()
@@ -193,7 +199,7 @@ mod tests {
         ] {
             fs::write(pods.path().join("a").join(FILE), record).unwrap();
             for uid in ["a", "b"] {
-                let outcome = range_of(pods.path(), uid);
+                let outcome = range_of(pods.path(), uid, &Subordinate::default());
                 assert!(matches!(outcome, Err(Error::Invalid { .. })), "{uid}: {record}");
             }
         }
@@ -202,9 +208,9 @@ mod tests {
     #[test]
     fn last_range_is_never_allocated() {
         let mut taken: BTreeSet<u32> = (1..65_534).map(|number| number * IDS_PER_POD).collect();
-        let last = lowest_unused(&taken).unwrap();
+        let last = lowest_unused(&taken, &Subordinate::default()).unwrap();
         assert!(last.checked_add(IDS_PER_POD).is_some(), "{last}");
         taken.insert(last);
-        assert_eq!(lowest_unused(&taken), None);
+        assert_eq!(lowest_unused(&taken, &Subordinate::default()), None);
     }
 }

@@ -9,13 +9,27 @@ use http::StatusCode;
 /// timeouts of the calls in a round.
 const ROUND_MAX: Duration = Duration::from_secs(5 * 60);
 
+fn checks(since_round: Duration) -> Vec<(&'static str, bool)> {
+    vec![("ping", true), ("log", true), ("syncloop", since_round < ROUND_MAX)]
+}
+
+/// The text of `/metrics/slis`.
+pub(super) fn as_metrics(since_round: Duration) -> String {
+    const NAME: &str = "kubernetes_healthcheck";
+    let mut text = format!("# HELP {NAME} Whether a health check passes.\n# TYPE {NAME} gauge\n");
+    for (name, passes) in checks(since_round) {
+        text += &format!("{NAME}{{name=\"{name}\",type=\"healthz\"}} {}\n", u8::from(passes));
+    }
+    text
+}
+
 /// The response for all checks, or for the one that is named. Pure.
 pub(super) fn answer(
     name: Option<&str>,
     query: &str,
     since_round: Duration,
 ) -> (StatusCode, String) {
-    let mut checks = vec![("ping", true), ("log", true), ("syncloop", since_round < ROUND_MAX)];
+    let mut checks = checks(since_round);
     checks.retain(|(check, _)| name.is_none_or(|name| name == *check));
     if checks.is_empty() {
         return (StatusCode::NOT_FOUND, "404 page not found\n".to_owned());
@@ -58,5 +72,6 @@ mod tests {
             let (status, text) = answer(name, query, Duration::from_secs(minutes * 60));
             assert!(status == code && text.ends_with(end), "{name:?} {query}: {status} {text}");
         }
+        assert!(as_metrics(ROUND_MAX).ends_with("{name=\"syncloop\",type=\"healthz\"} 0\n"));
     }
 }

@@ -21,7 +21,7 @@ use kontiki_api::Object;
 use kontiki_base::{https::RequestBody, splice, tasks::TaskKind};
 use tokio::{net::TcpStream, time::timeout};
 
-use super::{Body, ServerState, query, text};
+use super::{Body, ServerState, new_container, query, text};
 use crate::{node::context::Context, pod::labels, runtime};
 
 /// Most concurrent streams; more are refused.
@@ -183,6 +183,7 @@ async fn url(context: &Context, target: &StreamRequest) -> Result<String, HttpEr
     let runtime = &context.runtime;
     let url = match target.action {
         Action::Attach => {
+            new_container::settle(runtime, &container_id(context, target).await?).await;
             let container_id = container_id(context, target).await?;
             let request = cri::AttachRequest { container_id, stdin, tty, stdout, stderr };
             runtime.attach_url(request).await.map(|reply| reply.url)

@@ -35,7 +35,8 @@ impl Plugin for EmptyDir {
             "Memory" => {
                 let environment = context.environment;
                 let size = memory_size(&source, environment.pod, environment.allocatable.memory);
-                mount_tmpfs(path, access, Some(size))
+                // Kubernetes keeps the sticky bit that a tmpfs has by default.
+                mount_tmpfs(path, Access { mode: mode | 0o1000, group }, Some(size))
             }
             medium if medium.split('-').next() == Some("HugePages") => mount_hugetlbfs(
                 path,

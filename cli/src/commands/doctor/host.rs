@@ -38,7 +38,7 @@ pub(super) const CHECKS: [(&str, HostCheck); 11] = [
 const OPTIONAL_PROGRAMS: [(&str, &str, &str); 2] =
     [("iptables", "iptables", "host ports of pods"), ("mkfs.ext4", "e2fsprogs", "local volumes")];
 /// Options of the kernel, and what needs them.
-const KERNEL_OPTIONS: [(&str, &str); 7] = [
+const KERNEL_OPTIONS: [(&str, &str); 13] = [
     ("NET_NS", "pods"),
     ("VETH", "pods"),
     ("OVERLAY_FS", "images"),
@@ -46,6 +46,12 @@ const KERNEL_OPTIONS: [(&str, &str); 7] = [
     ("NF_TABLES", "Services"),
     ("NF_CONNTRACK", "Services"),
     ("NFT_NAT", "Services"),
+    ("NFT_CT", "Services"),
+    ("NFT_FIB_INET", "Services"),
+    ("NFT_MASQ", "Services"),
+    ("NFT_NUMGEN", "Services"),
+    ("NFT_REDIR", "Services"),
+    ("NFT_REJECT_INET", "Services"),
 ];
 /// The port of the service proxy's health checks.
 const PROXY_PORT: u16 = 10256;

@@ -36,7 +36,9 @@ pub(super) async fn isolation(
     if has_user_namespace {
         features.check_user_namespaces(&isolation.handler)?;
         let (pods, uid) = (context.options.paths().pods(), pod.uid().to_owned());
-        let range = move || user_namespaces::range_of(&pods, &uid);
+        let range = move || {
+            user_namespaces::range_of(&pods, &uid, &user_namespaces::Subordinate::of_host())
+        };
         let first = tokio::task::spawn_blocking(range).await.map_err(|error| error.to_string())?;
         isolation.first_user_id = Some(first.map_err(|error| error_chain(&error))?);
     }

@@ -1,0 +1,90 @@
+//! How much the local volumes of a pod have grown lately. An eviction frees none of that, but it stops the pod
+//! that fills the disk before others lose their files. The whole size would put a large, quiet database first.
+
+use std::{
+    collections::HashMap,
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::{
+    node::context::Context,
+    volumes::local::{plan, sync},
+};
+
+/// Growth counts for one to two such periods.
+const PERIOD: Duration = Duration::from_mins(5);
+
+/// Allocated bytes by file.
+type Sizes = HashMap<PathBuf, u64>;
+
+/// The older and the newer measurement of all images.
+#[derive(Default)]
+pub(super) struct Growth(Mutex<Option<[Sizes; 2]>>);
+
+impl Growth {
+    /// Measures the images until the task is stopped.
+    pub(super) async fn follow(&self, context: &Context) {
+        loop {
+            let directory = context.options.paths().local_volumes();
+            self.record(spawn_blocking(move || sizes(&directory)).await.unwrap_or_default());
+            sleep(PERIOD).await;
+        }
+    }
+
+    fn record(&self, now: Sizes) {
+        let mut measured = self.0.lock();
+        let before = measured.take().map_or_else(|| now.clone(), |[_, newer]| newer);
+        *measured = Some([before, now]);
+    }
+
+    /// The growth of the images that a pod can write to.
+    pub(super) fn of_pod(&self, context: &Context, uid: &str) -> u64 {
+        let uses = context.storage.of_pod(uid);
+        let volumes = uses.iter().map(|one| &one.record.volume).filter(|one| !one.read_only);
+        volumes
+            .filter_map(|one| one.persistent_volume())
+            .filter(|one| plan::is_made_here(one, &context.options.node_name))
+            .map(|one| self.of_image(&sync::image_of(one).file))
+            .sum()
+    }
+
+    fn of_image(&self, file: &Path) -> u64 {
+        let before = self.0.lock().as_ref().map(|[older, _]| older.get(file).copied().unwrap_or(0));
+        before.map_or(0, |before| allocated(file).saturating_sub(before))
+    }
+}
+
+fn sizes(directory: &Path) -> Sizes {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+    files.map(|entry| (entry.path(), allocated(&entry.path()))).collect()
+}
+
+fn allocated(file: &Path) -> u64 {
+    fs::metadata(file).map_or(0, |facts| facts.blocks() * 512)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_recent_growth_counts() {
+        let (directory, growth) = (tempfile::tempdir().unwrap(), Growth::default());
+        let [quiet, new] = ["quiet.img", "new.img"].map(|name| directory.path().join(name));
+        let mebibytes = || [&quiet, &new].map(|file| growth.of_image(file) >> 20);
+        fs::write(&quiet, vec![1; 3 << 20]).unwrap();
+        growth.record(sizes(directory.path()));
+        fs::write(&new, vec![1; 1 << 20]).unwrap();
+        for expected in [[0, 1], [0, 1], [0, 0]] {
+            assert_eq!(mebibytes(), expected);
+            growth.record(sizes(directory.path()));
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! `/logs/`: the files in the host's `/var/log`.
+
+use std::{fs::File, io, path::Path};
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
+use tokio::{io::AsyncReadExt, task::spawn_blocking};
+
+use super::{Body, text};
+
+pub(super) const ROOT: &str = "/var/log";
+
+enum Found {
+    /// Names, one in each line.
+    Directory(String),
+    File(File),
+}
+
+/// Answers with a file, or with the names in a directory. `path` is percent-encoded.
+pub(super) async fn handle(root: &Path, path: &str, query: &str) -> Response<Body> {
+    if !query.is_empty() {
+        let problem =
+            "queries of the journal are not supported: ask for a file, or run journalctl\n";
+        return text(StatusCode::NOT_IMPLEMENTED, problem);
+    }
+    let root = root.to_owned();
+    let path = format!("./{}", percent_encoding::percent_decode_str(path).decode_utf8_lossy());
+    match spawn_blocking(move || open(&root, &path)).await {
+        Ok(Ok(Found::Directory(names))) => text(StatusCode::OK, names),
+        Ok(Ok(Found::File(file))) => {
+            let chunks = futures::stream::unfold(tokio::fs::File::from(file), async |mut file| {
+                let mut chunk = Vec::with_capacity(64 << 10);
+                file.read_buf(&mut chunk).await.ok().filter(|count| *count > 0)?;
+                Some((Ok(Frame::data(Bytes::from(chunk))), file))
+            });
+            text(StatusCode::OK, "").map(|_| BodyExt::boxed(StreamBody::new(chunks)))
+        }
+        _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+    }
+}
+
+/// Pods that mount `/var/log` can put links, pipes and devices there. So no link may leave it, and only regular
+/// files are opened for reading.
+fn open(root: &Path, path: &str) -> io::Result<Found> {
+    let root = File::open(root)?;
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let found = rustix::fs::openat2(&root, path, flags, Mode::empty(), resolve)?;
+    let reopen =
+        || File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&found)));
+    match FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode) {
+        FileType::RegularFile => Ok(Found::File(reopen()?)),
+        FileType::Directory => {
+            let mut names = Vec::new();
+            for entry in Dir::new(reopen()?)? {
+                let entry = entry?;
+                let name = entry.file_name().to_string_lossy();
+                if name != "." && name != ".." {
+                    names.push(format!(
+                        "{name}{}\n",
+                        if entry.file_type().is_dir() { "/" } else { "" }
+                    ));
+                }
+            }
+            names.sort();
+            Ok(Found::Directory(names.concat()))
+        }
+        _ => Err(io::ErrorKind::NotFound.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_regular_files_below_the_root_are_served() {
+        let host = tempfile::tempdir().unwrap();
+        let root = host.path().join("log");
+        fs::create_dir_all(root.join("pods")).unwrap();
+        fs::write(root.join("pods/a b"), "line").unwrap();
+        fs::write(host.path().join("key"), "secret").unwrap();
+        symlink(host.path().join("key"), root.join("link")).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, root.join("pipe"), Mode::RWXU).unwrap();
+        for (path, query, expected) in [
+            ("", "", "200 link\npipe\npods/\n"),
+            ("pods/a%20b", "", "200 line"),
+            ("link", "", "404"),
+            ("pipe", "", "404"),
+            ("%2e%2e/key", "", "404"),
+            ("", "query=kubelet", "501"),
+        ] {
+            let (head, body) = handle(&root, path, query).await.into_parts();
+            let body = body.collect().await.unwrap().to_bytes();
+            let answer = format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&body));
+            assert!(answer.starts_with(expected), "{path}: {answer}");
+        }
+    }
+}
