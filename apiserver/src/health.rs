@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz` and `/healthz`.
+//! `/livez`, `/readyz` and `/healthz`, and their results as metrics.
 
 use std::time::Duration;
 
@@ -13,13 +13,8 @@ use crate::{
 /// Timeout of the store's check; an election fits in.
 const STORE_MAX: Duration = Duration::from_secs(2);
 
-/// Serves a health check: all of them, or the one in the path.
-pub(crate) async fn serve(
-    state: &ServerState,
-    context: &RequestContext,
-    which: &str,
-    rest: &[&str],
-) -> Response<Body> {
+/// The checks of an endpoint, and whether each has passed.
+async fn checks(state: &ServerState, which: &str) -> Vec<(&'static str, bool)> {
     let mut checks = vec![("ping", true)];
     if which != "livez" {
         let index = tokio::time::timeout(STORE_MAX, state.storage.backend().read_index()).await;
@@ -27,6 +22,30 @@ pub(crate) async fn serve(
         checks.push(("informer-sync", *state.ready.borrow()));
         checks.push(("shutdown", !state.shutdown.is_cancelled()));
     }
+    checks
+}
+
+/// Serves `/metrics/slis`: the present result of every check.
+pub(crate) async fn serve_as_metrics(state: &ServerState) -> Response<Body> {
+    const NAME: &str = "kubernetes_healthcheck";
+    let mut text = format!("# HELP {NAME} Whether a health check passes.\n# TYPE {NAME} gauge\n");
+    let (alive, ready) = (checks(state, "livez").await, checks(state, "readyz").await);
+    for (which, checks) in [("healthz", &ready), ("livez", &alive), ("readyz", &ready)] {
+        for (name, fine) in checks {
+            text += &format!("{NAME}{{name=\"{name}\",type=\"{which}\"}} {}\n", u8::from(*fine));
+        }
+    }
+    response::text(StatusCode::OK, text)
+}
+
+/// Serves a health check: all of them, or the one in the path.
+pub(crate) async fn serve(
+    state: &ServerState,
+    context: &RequestContext,
+    which: &str,
+    rest: &[&str],
+) -> Response<Body> {
+    let mut checks = checks(state, which).await;
     if let [name] = rest {
         return match checks.iter().find(|(known, _)| known == name) {
             Some((_, true)) => response::text(StatusCode::OK, "ok"),

@@ -2,6 +2,7 @@
 
 pub(crate) mod parts;
 pub(crate) mod queue;
+pub(crate) mod reads;
 pub mod scrapes;
 pub(crate) mod sli;
 
@@ -71,6 +72,14 @@ pub static SLI_DURATION: LazyLock<HistogramVec> = LazyLock::new(|| {
 pub static TERMINATIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     let help = "Requests that the server rejected under load, or ended at their deadline.";
     register_int_counter_vec!("apiserver_request_terminations_total", help, &REQUEST)
+        .expect("the name is free")
+});
+
+/// Deprecated APIs that were used since the start.
+pub static DEPRECATED: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    let labels = ["group", "version", "resource", "subresource", "removed_release"];
+    let help = "1 for each deprecated API that was requested.";
+    register_int_gauge_vec!("apiserver_requested_deprecated_apis", help, &labels)
         .expect("the name is free")
 });
 

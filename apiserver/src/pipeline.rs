@@ -113,7 +113,7 @@ pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Res
     observe::request(&context, &response, waited);
     let response = fairness::on_response(&state, &mut context, response);
     let response = audit::on_response(&mut context, response, panicked);
-    encode_response::on_response(&context, response)
+    observe::size(&context, encode_response::on_response(&context, response))
 }
 
 /// The response while caches are not filled: with `Retry-After`, so that clients repeat the request

@@ -26,11 +26,20 @@ pub fn init(filter: &str, format: LogFormat) -> Result<(), String> {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal());
+    let stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     match format {
+        // The journal gives each line a time of its own.
+        LogFormat::Text if is_stderr(&stream) => builder.without_time().try_init(),
         LogFormat::Text => builder.try_init(),
         LogFormat::Json => builder.json().try_init(),
     }
     .map_err(|error| format!("log subscriber: {error}"))
+}
+
+/// Whether `DEVICE:INODE` is the standard error. A child inherits the variable, but perhaps not the stream.
+fn is_stderr(stream: &str) -> bool {
+    let own = rustix::fs::fstat(std::io::stderr());
+    own.is_ok_and(|own| stream == format!("{}:{}", own.st_dev, own.st_ino))
 }
 
 /// The default registry in Prometheus text format.
@@ -48,4 +57,17 @@ pub fn metrics_text_of(prefixes: &[&str]) -> String {
         tracing::error!("cannot encode metrics: {error}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_stream_is_the_journal() {
+        use std::os::unix::fs::MetadataExt;
+        let own = std::fs::metadata("/proc/self/fd/2").unwrap();
+        assert!(is_stderr(&format!("{}:{}", own.dev(), own.ino())));
+        assert!(!is_stderr(&format!("{}:{}", own.dev(), own.ino() + 1)) && !is_stderr(""));
+    }
 }

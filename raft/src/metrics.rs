@@ -38,6 +38,7 @@ pub(crate) struct StoreMetrics {
 /// The size of the database.
 pub(crate) struct DatabaseMetrics {
     pub(crate) bytes: IntGauge,
+    pub(crate) api_bytes: IntGauge,
     pub(crate) bytes_in_use: IntGauge,
     pub(crate) quota_bytes: IntGauge,
 }
@@ -84,6 +85,10 @@ impl DatabaseMetrics {
             bytes: register_int_gauge!(
                 "etcd_mvcc_db_total_size_in_bytes",
                 "Total size of the underlying database physically allocated in bytes."
+            )?,
+            api_bytes: register_int_gauge!(
+                "apiserver_storage_size_bytes",
+                "Size of this server's database, under the name that an API server gives it."
             )?,
             bytes_in_use: register_int_gauge!(
                 "etcd_mvcc_db_total_size_in_use_in_bytes",

@@ -7,13 +7,25 @@ use prometheus::{
     register_histogram, register_histogram_vec, register_int_counter_vec, register_int_gauge_vec,
 };
 
-use crate::queue::Pending;
+use crate::queue::{Counts, Pending};
 
 const INVARIANT: &str = "the metric is registered once, with valid buckets";
 
 static PENDING_PODS: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     let options = opts!("scheduler_pending_pods", "Number of pending pods, by the queue type.");
     register_int_gauge_vec!(options, &["queue"]).expect(INVARIANT)
+});
+
+static INCOMING_PODS: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    let options =
+        opts!("scheduler_queue_incoming_pods_total", "Pods that have entered a part of the queue.");
+    register_int_counter_vec!(options, &["queue", "event"]).expect(INVARIANT)
+});
+
+static UNSCHEDULABLE_PODS: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    let options =
+        opts!("scheduler_unschedulable_pods", "Waiting pods, by each plugin that rejected them.");
+    register_int_gauge_vec!(options, &["plugin", "profile"]).expect(INVARIANT)
 });
 
 static ATTEMPTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
@@ -142,6 +154,32 @@ pub(crate) fn pending(pending: Pending) {
         let pods = i64::try_from(pods).unwrap_or(i64::MAX);
         PENDING_PODS.with_label_values(&[queue]).set(pods);
     }
+}
+
+/// Reports what the queue has counted.
+pub(crate) fn queue_counts(counts: &mut Counts, profile: &str) {
+    for ((queue, event), pods) in std::mem::take(&mut counts.incoming) {
+        INCOMING_PODS.with_label_values(&[queue, event]).inc_by(pods);
+    }
+    for (plugin, pods) in &counts.rejected {
+        let pods = i64::try_from(*pods).unwrap_or(i64::MAX);
+        UNSCHEDULABLE_PODS.with_label_values(&[plugin, profile]).set(pods);
+    }
+}
+
+/// Another server has the queue now.
+pub(crate) fn stop_leading() {
+    pending(Pending::default());
+    UNSCHEDULABLE_PODS.reset();
+}
+
+/// Creates the series of attempts, so that the first one shows in rates.
+pub(crate) fn start_leading(profile: &str) {
+    for outcome in [Outcome::Scheduled, Outcome::Unschedulable, Outcome::Error] {
+        ATTEMPTS.with_label_values(&[outcome.label(), profile]);
+    }
+    INCOMING_PODS.with_label_values(&["active", "UnscheduledPodAdd"]);
+    LazyLock::force(&PREEMPTION_ATTEMPTS);
 }
 
 /// Observes the duration of a cycle.

@@ -12,6 +12,8 @@
 //! An unschedulable pod waits until an event could change the result of a filter that rejected it.
 //! Then it waits for the end of its back-off.
 
+mod counts;
+
 use std::{
     cmp::Reverse,
     collections::{BTreeSet, HashMap},
@@ -19,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+pub use self::counts::{Counts, Pending};
 use crate::{
     filter_status::FilterStatus,
     plugins::{FilterPlugin, PreFilter, filter_named},
@@ -35,6 +38,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
 /// If more nodes than this have changed, pods are requeued without checking each node.
 const NODES_CHECKED_MAX: usize = 100;
+/// Changes are judged together, so the one that requeued a pod has no name of its own.
+const REQUEUED: &str = "ClusterEvent";
 
 type ActiveKey = (Reverse<i32>, Moment, u64, PodKey);
 type TimedKey = (Moment, u64, PodKey);
@@ -103,16 +108,6 @@ impl Changes {
     }
 }
 
-/// The number of pods in each part, for `scheduler_pending_pods`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the metric's label values")]
-pub struct Pending {
-    pub active: usize,
-    pub backoff: usize,
-    pub unschedulable: usize,
-    pub gated: usize,
-}
-
 /// The pods without a node.
 #[derive(Debug, Default)]
 pub struct Queue {
@@ -128,6 +123,7 @@ pub struct Queue {
     /// Unschedulable pods that no attempt was worth.
     held: usize,
     sequence: u64,
+    counts: Counts,
 }
 
 impl Queue {
@@ -137,6 +133,7 @@ impl Queue {
         let Some(entry) = self.entries.get_mut(&key) else {
             return self.insert(
                 Entry { pod, attempts: 0, since: now, failed_at: now, state: QueueState::InFlight },
+                "UnscheduledPodAdd",
                 now,
             );
         };
@@ -148,15 +145,16 @@ impl Queue {
         entry.pod = pod;
         if !same && !matches!(entry.state, QueueState::InFlight) {
             let entry = self.detach(&key).expect("the entry was just there");
-            self.insert(entry, now);
+            self.insert(entry, "UnscheduledPodUpdate", now);
         }
     }
 
     /// Inserts an entry as active or gated, without a back-off.
-    fn insert(&mut self, entry: Entry, now: Moment) {
+    fn insert(&mut self, entry: Entry, event: &'static str, now: Moment) {
         if entry.pod.gates.is_empty() {
-            self.activate(entry, now);
+            self.activate(entry, event, now);
         } else {
+            self.counts.enter("unschedulable", event);
             self.gated += 1;
             self.entries.insert(entry.pod.key.clone(), Entry { state: QueueState::Gated, ..entry });
         }
@@ -222,6 +220,8 @@ impl Queue {
         self.unschedulable.insert(timed.clone());
         self.claimants.add(entry.pod.claim_keys(), key);
         self.resource_claimants.add(entry.pod.resource_claim_keys(), key);
+        self.counts.enter("unschedulable", "ScheduleAttemptFailure");
+        self.counts.reject(&rejected_by);
         entry.state = QueueState::Unschedulable { key: timed, rejected_by, is_held };
         self.entries.insert(key.clone(), entry);
     }
@@ -289,7 +289,7 @@ impl Queue {
         let Some(entry) = self.detach(key) else { return };
         let was_held = matches!(entry.state, QueueState::Unschedulable { is_held: true, .. });
         if was_held || entry.failed_at + backoff(entry.attempts) <= now {
-            self.activate(entry, now);
+            self.activate(entry, REQUEUED, now);
         } else {
             self.back_off(entry, false);
         }
@@ -311,6 +311,11 @@ impl Queue {
         }
     }
 
+    /// The counts, from which the caller may take the incoming pods.
+    pub fn counts(&mut self) -> &mut Counts {
+        &mut self.counts
+    }
+
     /// Whether the pod is being scheduled or bound.
     pub fn is_in_flight(&self, key: &PodKey) -> bool {
         self.entries.get(key).is_some_and(|entry| matches!(entry.state, QueueState::InFlight))
@@ -321,7 +326,7 @@ impl Queue {
             && due <= now
         {
             let entry = self.detach(&key).expect("pods in back-off have an entry");
-            self.activate(entry, now);
+            self.activate(entry, "BackoffComplete", now);
         }
         while let Some((due, _, key)) = self.unschedulable.first().cloned()
             && due <= now
@@ -330,7 +335,8 @@ impl Queue {
         }
     }
 
-    fn activate(&mut self, mut entry: Entry, now: Moment) {
+    fn activate(&mut self, mut entry: Entry, event: &'static str, now: Moment) {
+        self.counts.enter("active", event);
         let key = entry.pod.key.clone();
         let active = (Reverse(entry.pod.priority), now, self.next_sequence(), key.clone());
         self.active.insert(active.clone());
@@ -339,6 +345,7 @@ impl Queue {
     }
 
     fn back_off(&mut self, mut entry: Entry, after_error: bool) {
+        self.counts.enter("backoff", if after_error { "ScheduleAttemptFailure" } else { REQUEUED });
         let key = entry.pod.key.clone();
         let due = entry.failed_at + backoff(entry.attempts);
         let timed = (due, self.next_sequence(), key.clone());
@@ -352,7 +359,8 @@ impl Queue {
         match &entry.state {
             QueueState::Active(active) => assert!(self.active.remove(active)),
             QueueState::BackOff { key, .. } => assert!(self.backoff.remove(key)),
-            QueueState::Unschedulable { key, is_held, .. } => {
+            QueueState::Unschedulable { key, is_held, rejected_by } => {
+                self.counts.release(rejected_by);
                 assert!(self.unschedulable.remove(key));
                 self.held -= usize::from(*is_held);
                 self.claimants.remove(entry.pod.claim_keys(), &entry.pod.key);

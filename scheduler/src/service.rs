@@ -192,12 +192,14 @@ impl Scheduler {
             term,
         };
         let over = leader.term.over.clone();
+        metrics::start_leading(&self.options.profile);
         while !over.is_cancelled() {
             self.observe();
             self.continue_after_volumes(&leader);
             self.continue_after_devices(&leader);
             let more = self.run_cycles(&leader);
             metrics::pending(self.queue.pending());
+            metrics::queue_counts(self.queue.counts(), &self.options.profile);
             let due = self.next_due();
             tokio::select! { biased;
                 () = over.cancelled() => {}
@@ -212,7 +214,7 @@ impl Scheduler {
                 () = wait_until(due) => self.expire_assumed_pods(),
             }
         }
-        metrics::pending(crate::queue::Pending::default());
+        metrics::stop_leading();
     }
 
     /// Applies changes from the watches.

@@ -75,3 +75,18 @@ pub(super) fn request(context: &RequestContext, response: &Response<Body>, waite
     }
     metrics::REQUESTS.with_label_values(&all).inc();
 }
+
+/// Observes the size of the response to a get or a list.
+pub(super) fn size(context: &RequestContext, response: Response<Body>) -> Response<Body> {
+    let info = &context.info;
+    if !info.is_resource || !matches!(info.verb, "get" | "list") || info.is_long_running() {
+        return response;
+    }
+    response.map(|body| metrics::reads::measure(body, &labels(context)))
+}
+
+/// Notes a request to a deprecated API. None of those that are served has a release that removes it.
+pub(super) fn deprecated(context: &RequestContext) {
+    let [_, group, version, resource, subresource, ..] = labels(context);
+    metrics::DEPRECATED.with_label_values(&[group, version, resource, subresource, ""]).set(1);
+}

@@ -119,6 +119,7 @@ pub(super) fn serve<'a>(
         if context.info.is_resource {
             if let Some(warning) = context.resource()?.row.deprecation_warning.clone() {
                 context.annotations.warn(warning.into_owned());
+                super::observe::deprecated(context);
             }
             let response = match subresources::find(&context.info) {
                 Some(subresource) => (subresource.serve)(state, context).await,
@@ -162,6 +163,7 @@ async fn serve_fixed_path(
             let part = context.parts.extensions.get::<metrics::parts::Part>();
             scrape(state, context, part.map(|part| part.0))
         }
+        ["metrics", "slis"] => Ok(health::serve_as_metrics(state).await),
         ["metrics", part] if metrics::parts::is_part(part) => scrape(state, context, Some(part)),
         ["debug", "api_priority_and_fairness", name] => {
             let text = state.flow_control.as_ref().and_then(|control| control.dump(name));

@@ -19,10 +19,10 @@ use tokio::time::{Instant, timeout};
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Interval of pings, which notice an agent that is lost without closing the connection.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// Time limit of a ping.
-const PING_MAX: Duration = Duration::from_secs(5);
+/// Time limit of a ping, as in client-go. A shorter one would end the logs and commands of an overloaded node.
+const PING_MAX: Duration = Duration::from_secs(15);
 /// How long an agent that did not answer is tried last. Pings show until then whether it is lost.
-const SILENT_MAX: Duration = Duration::from_secs(15);
+const SILENT_MAX: Duration = PING_INTERVAL.saturating_add(PING_MAX);
 
 /// Why there is no connection through an agent.
 #[derive(Debug, thiserror::Error)]

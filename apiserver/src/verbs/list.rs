@@ -354,7 +354,10 @@ fn respond(
             let head = format!(r#"{kind},"metadata":{metadata},"items":["#);
             let items =
                 page.objects.map(move |object| response_body::partial_json(&object.json(), meta));
-            Chunks::new(head, Box::new(items))
+            let chunks = Chunks::new(head, Box::new(items));
+            // Upstream would answer such a client in protobuf, where items have no kind.
+            let is_typed = !context.header(http::header::ACCEPT).starts_with(protobuf::MEDIA_TYPE);
+            if is_typed { chunks } else { chunks.without_type("PartialObjectMetadata", meta) }
         }
         Form::Table => {
             let printer = resource.table_convertor();

@@ -87,6 +87,11 @@ pub(super) async fn serve(
         bookmarks: bookmarks(state, context, start.initial_end.is_some(), deadline),
         sent_revision: start.revision,
         initial_end: start.initial_end,
+        initial_timer: start.initial_end.map(|_| {
+            let (row, scope) = (&resource.row, context.info.scope());
+            let labels = [&*row.group, &row.version, &row.resource, scope];
+            (metrics::reads::WATCH_LIST.with_label_values(&labels), context.started.into())
+        }),
         expired: start.expired,
         initial: start.initial,
         encoder: Encoder {
@@ -179,6 +184,8 @@ struct Watcher {
     sent_revision: Revision,
     initial: Box<dyn Iterator<Item = Arc<Object>> + Send>,
     initial_end: Option<Revision>,
+    /// Where the time until the end of the initial objects is observed, and when it began.
+    initial_timer: Option<(prometheus::Histogram, Instant)>,
     expired: Option<Expired>,
     events_sent: prometheus::IntCounter,
     /// Seats in priority and fairness, held until the initial objects are sent.
@@ -327,6 +334,9 @@ impl Watcher {
             let Some(object) = self.next_initial().await? else {
                 if let Some(revision) = self.initial_end.take() {
                     self.encoder.bookmark(&mut chunk, revision, true);
+                }
+                if let Some((seconds, started)) = self.initial_timer.take() {
+                    seconds.observe(started.elapsed().as_secs_f64());
                 }
                 break;
             };

@@ -94,6 +94,12 @@ async fn lists_as_table_and_partial_metadata() {
     let (_, list) = shaped(accept).await;
     assert_eq!(list["kind"], "PartialObjectMetadataList");
     assert_eq!(list["items"][0].get("spec"), None);
+    assert_eq!(list["items"][0]["kind"], "PartialObjectMetadata");
+    let of_client_go = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,\
+        application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+    let (_, list) = shaped(of_client_go).await;
+    assert_eq!(list["items"][0].get("kind"), None);
+    assert_eq!(list["items"][0]["metadata"]["name"], "default");
     let (_, older) = shaped("application/json;as=Table;v=v1beta1;g=meta.k8s.io").await;
     assert_eq!(older["apiVersion"], "meta.k8s.io/v1beta1");
     assert_eq!(older["rows"][0]["object"]["apiVersion"], "meta.k8s.io/v1beta1");

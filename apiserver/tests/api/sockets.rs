@@ -102,7 +102,8 @@ async fn anonymous_user_sees_only_health_and_version() {
     for path in ["/livez", "/readyz", "/healthz", "/version"] {
         assert_eq!(ask(&cluster, address, None, path, None).await.0, 200, "{path}");
     }
-    for path in ["/api", "/apis", "/metrics", "/openapi/v2", "/api/v1/namespaces"] {
+    for path in ["/api", "/apis", "/metrics", "/metrics/slis", "/openapi/v2", "/api/v1/namespaces"]
+    {
         let (code, status) = ask(&cluster, address, None, path, None).await;
         assert_eq!(code, 403, "{path}");
         assert_eq!(status["reason"], "Forbidden");

@@ -1,34 +1,59 @@
 //! Takes the README's picture: the web UI of the demonstration's cluster.
 
-use std::{path::Path, process::Command};
+use std::{path::Path, process::Command, time::Duration};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use kontiki_json::{Value, json};
+use tokio::net::TcpStream;
 
 use super::boot::until;
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, lab::Host};
 
-const PAGE: &str = "http://127.0.0.1:8001/ui/";
+const PROXY: &str = "127.0.0.1:8001";
+const DRIVER: &str = "127.0.0.1:9515";
+/// The page fills itself after it has loaded, and measures usage over some seconds.
+const FILLING: Duration = Duration::from_secs(8);
 
-/// Writes a PNG of the overview. It needs kubectl and Chromium.
-pub fn take_picture(cluster: &Cluster, file: &Path) -> anyhow::Result<()> {
-    let (lan, file) = (cluster.lab().lan(), std::path::absolute(file)?);
+/// Writes a PNG of the overview. It needs kubectl, curl, and Chromium with its driver.
+pub fn take_picture(cluster: &Cluster, file: &Path) -> Result<()> {
+    let lan = cluster.lab().lan();
+    // Both programs end with the lab.
     let mut proxy = Command::new("kubectl");
     proxy.arg("proxy").env("KUBECONFIG", cluster.kubeconfig("outside.kubeconfig"));
-    // It ends with the lab.
     lan.spawn("proxy", &mut proxy).context("the picture needs kubectl on the path")?;
+    let mut driver = Command::new("chromedriver");
+    lan.spawn("driver", driver.arg("--port=9515")).context("the picture needs chromedriver")?;
     cluster.run(async |cluster| {
-        let listens = || async { tokio::net::TcpStream::connect("127.0.0.1:8001").await.is_ok() };
-        until("kubectl proxy listens", cluster, listens).await
+        let listen = || async {
+            TcpStream::connect(PROXY).await.is_ok() && TcpStream::connect(DRIVER).await.is_ok()
+        };
+        until("the proxy and the driver listen", cluster, listen).await
     })?;
-    let mut browser = Command::new("chromium");
-    browser
-        .args(["--headless", "--no-sandbox", "--no-proxy-server", "--hide-scrollbars"])
-        // The page never stops loading, because it watches.
-        .args(["--window-size=1200,620", "--timeout=15000", "--virtual-time-budget=15000"])
-        .arg(format!("--user-data-dir={}", lan.disk().join("browser").display()))
-        .arg(format!("--screenshot={}", file.display()))
-        .arg(PAGE);
-    let output = lan.output(&mut browser).context("the picture needs chromium on the path")?;
-    ensure!(output.status.success(), "chromium: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+    let profile = format!("--user-data-dir={}", lan.disk().join("browser").display());
+    let arguments =
+        ["--headless", "--no-sandbox", "--no-proxy-server", "--window-size=1200,860", &profile];
+    let browser =
+        json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": arguments}}}});
+    let session = command(lan, "session", Some(&browser))?;
+    let id = session["sessionId"].as_str().with_context(|| format!("chromedriver: {session}"))?;
+    command(
+        lan,
+        &format!("session/{id}/url"),
+        Some(&json!({"url": format!("http://{PROXY}/ui/")})),
+    )?;
+    std::thread::sleep(FILLING);
+    let picture = command(lan, &format!("session/{id}/screenshot"), None)?;
+    let png =
+        STANDARD.decode(picture.as_str().with_context(|| format!("chromedriver: {picture}"))?)?;
+    std::fs::write(file, png).with_context(|| format!("write {}", file.display()))
+}
+
+/// Sends a command of WebDriver, and returns its value.
+fn command(host: &Host, path: &str, body: Option<&Value>) -> Result<Value> {
+    let (url, body) = (format!("http://{DRIVER}/{path}"), body.map(Value::to_string));
+    let mut words =
+        vec!["curl", "--silent", "--show-error", "--noproxy", "*", "--max-time", "60", &url];
+    words.extend(body.iter().flat_map(|body| ["--data", body]));
+    Ok(host.run(&words)?.parse::<Value>()?["value"].take())
 }

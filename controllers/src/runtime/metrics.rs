@@ -2,10 +2,11 @@
 
 mod autoscaler;
 mod job;
+pub(super) mod running;
 
 use std::{
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -118,6 +119,7 @@ pub(crate) struct QueueMetrics {
     pub(crate) retries: Counter,
     pub(crate) waited: Histogram,
     pub(crate) work: Histogram,
+    pub(crate) running: Arc<running::Attempts>,
 }
 
 impl QueueMetrics {
@@ -129,6 +131,7 @@ impl QueueMetrics {
             retries: vectors.retries.with_label_values(&[name]),
             waited: vectors.waited.with_label_values(&[name]),
             work: vectors.work.with_label_values(&[name]),
+            running: running::attempts(name),
         }
     }
 }

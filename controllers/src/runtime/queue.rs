@@ -58,12 +58,14 @@ impl Queue {
     pub(crate) fn open(&self) {
         *self.state.lock() = State { open: true, ..State::default() };
         self.metrics.depth.set(0.0);
+        self.metrics.running.lock().clear();
     }
 
     /// Removes all keys and accepts no more.
     pub(crate) fn close(&self) {
         *self.state.lock() = State::default();
         self.metrics.depth.set(0.0);
+        self.metrics.running.lock().clear();
     }
 
     /// Adds keys that a change concerns.
@@ -111,6 +113,7 @@ impl Queue {
     /// Ends an attempt at a key. Returns the time until the next one, if no change comes first.
     pub(crate) fn done(&self, key: &Key, next: Next, took: Duration) -> Option<Duration> {
         self.metrics.work.observe(took.as_secs_f64());
+        self.metrics.running.lock().remove(key);
         let mut state = self.state.lock();
         if !state.open || !state.working.remove(key) {
             return None;
@@ -173,6 +176,7 @@ impl State {
         }
         self.set_timer(&key, None);
         self.working.insert(key.clone());
+        metrics.running.lock().insert(key.clone(), Instant::now());
         Some(key)
     }
 

@@ -254,3 +254,20 @@ fn pods_are_retried_when_their_claim_or_class_changes() {
             0 active, 0 back-off, 2 unschedulable, 0 gated"#]],
     );
 }
+
+#[test]
+fn movements_and_rejections_are_counted() {
+    let (mut queue, pod, now) = (Queue::default(), pod("a", 0, "1", false), Moment::ZERO);
+    queue.update(pod.clone(), now);
+    queue.pop(now);
+    queue.mark_unschedulable(&pod.key, ["NodePorts", "TaintToleration"].into(), now);
+    assert_eq!(queue.counts().rejected, [("NodePorts", 1), ("TaintToleration", 1)].into());
+    queue.requeue_pod(&pod.key, now);
+    assert_eq!(queue.counts().rejected, [("NodePorts", 0), ("TaintToleration", 0)].into());
+    let entered = [
+        ("active", "UnscheduledPodAdd"),
+        ("unschedulable", "ScheduleAttemptFailure"),
+        ("backoff", "ClusterEvent"),
+    ];
+    assert_eq!(queue.counts().incoming, entered.map(|part| (part, 1)).into());
+}

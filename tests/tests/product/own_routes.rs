@@ -37,6 +37,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/kontiki/v1/rotation", ""),
     ("GET", "/kontiki/v1/rotation/server", ""),
     ("GET", "/debug/controllers", ""),
+    ("GET", "/metrics/slis", "role"),
     ("GET", "/metrics/state", "role"),
     ("GET", "/kontiki/history/api/v1/namespaces/default/secrets/a", "role"),
 ];
@@ -65,5 +66,8 @@ async fn each_route_refuses_all_others() -> Result<()> {
         }
         assert_eq!(passed.join(" "), *allowed, "{method} {path}");
     }
+    let checks = client.call(http::Method::GET, "/metrics/slis", None).await?.body;
+    let passed = "kubernetes_healthcheck{name=\"etcd\",type=\"readyz\"} 1\n";
+    assert!(String::from_utf8_lossy(&checks).contains(passed));
     Ok(())
 }

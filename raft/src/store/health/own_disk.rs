@@ -92,6 +92,7 @@ impl Inner {
         let bytes = i64::try_from(self.state.db().disk_bytes()).unwrap_or(i64::MAX);
         let database = &metrics::store().database;
         database.bytes.set(bytes);
+        database.api_bytes.set(bytes);
         database.bytes_in_use.set(bytes);
         if let Some(space) = space {
             let room = space.available.saturating_sub(space.reserve(reserve));

@@ -1,0 +1,40 @@
+//! What the queue counts for metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of pods in each part, for `scheduler_pending_pods`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names are the metric's label values")]
+pub struct Pending {
+    pub active: usize,
+    pub backoff: usize,
+    pub unschedulable: usize,
+    pub gated: usize,
+}
+
+/// Movements of pods, and why they wait.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Pods that have entered a part since they were last taken, by part and event.
+    pub incoming: BTreeMap<(&'static str, &'static str), u64>,
+    /// Unschedulable pods by the plugins that rejected them. A plugin stays, with 0.
+    pub rejected: BTreeMap<&'static str, usize>,
+}
+
+impl Counts {
+    pub(super) fn enter(&mut self, part: &'static str, event: &'static str) {
+        *self.incoming.entry((part, event)).or_default() += 1;
+    }
+
+    pub(super) fn reject(&mut self, plugins: &BTreeSet<&'static str>) {
+        for plugin in plugins {
+            *self.rejected.entry(plugin).or_default() += 1;
+        }
+    }
+
+    pub(super) fn release(&mut self, plugins: &BTreeSet<&'static str>) {
+        for plugin in plugins {
+            self.rejected.entry(plugin).and_modify(|pods| *pods -= 1);
+        }
+    }
+}
