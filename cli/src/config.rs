@@ -277,7 +277,7 @@ pub(crate) struct CommonSettings {
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) allowed_unsafe_sysctls: Option<Vec<String>>,
-    /// Let another installation, such as Calico or Cilium, enforce the policies for this node's pods
+    /// Do not enforce network policies for the pods of this node
     #[arg(long, env = "KONTIKI_DISABLE_NETWORK_POLICY", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) disable_network_policy: Option<bool>,

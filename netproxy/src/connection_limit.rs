@@ -33,7 +33,7 @@ pub(crate) async fn run(pods: Vec<IpNet>) {
     let mut limits = BTreeSet::new();
     // An earlier process may have left rules.
     apply(&limits, &[]).await;
-    raise_capacity();
+    let mut is_tuned = false;
     let (mut counted_at, mut lowest, mut room) = (Instant::now(), 0, 0);
     loop {
         let Some((size, capacity)) = setting("count").zip(setting("max").filter(|max| *max > 0))
@@ -41,6 +41,11 @@ pub(crate) async fn run(pods: Vec<IpNet>) {
             sleep(COUNT_INTERVAL).await;
             continue;
         };
+        // The settings exist only once a rule has loaded the kernel's module.
+        if !std::mem::replace(&mut is_tuned, true) {
+            raise_settings();
+            continue;
+        }
         let harmless = room_for_one(capacity.min(PORTS));
         lowest = size.min(lowest);
         let mark = harmless.max(lowest + room);
@@ -77,16 +82,17 @@ pub(crate) async fn run(pods: Vec<IpNet>) {
     }
 }
 
-/// The kernel sizes the table by memory, which is too little on small nodes.
-fn raise_capacity() {
-    /// What kube-proxy sets at least.
-    const CAPACITY_MIN: u64 = 131_072;
-    let path = "/proc/sys/net/netfilter/nf_conntrack_max";
-    if setting("max").is_some_and(|max| (1..CAPACITY_MIN).contains(&max))
-        && let Err(error) = std::fs::write(path, CAPACITY_MIN.to_string())
-    {
-        // It is read-only in containers.
-        tracing::debug!("cannot raise {path}: {error}");
+/// Gives the table at least the values of kube-proxy. The kernel sizes it by memory, which is too little on small
+/// nodes. And it forgets a half-closed connection after a minute, so that a late answer is no longer translated.
+fn raise_settings() {
+    for (name, least) in [("max", 131_072), ("tcp_timeout_close_wait", 3600)] {
+        let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
+        if setting(name).is_some_and(|value| value < least)
+            && let Err(error) = std::fs::write(&path, least.to_string())
+        {
+            // The size is read-only in containers.
+            tracing::debug!("cannot raise {path}: {error}");
+        }
     }
 }
 

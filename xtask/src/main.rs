@@ -42,7 +42,11 @@ struct Verb {
 }
 
 const VERBS: &[Verb] = &[
-    Verb { name: "bench", help: "run the load generators (see --help)", run: bench::run },
+    Verb {
+        name: "bench",
+        help: "build the optimised binary and measure it: api, store, node, ingress, workloads, ...",
+        run: bench::run,
+    },
     Verb {
         name: "build",
         help: "build the optimised binary and print its path; --pgo: the fastest; --profiling: quick to rebuild",

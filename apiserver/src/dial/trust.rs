@@ -1,6 +1,8 @@
 //! TLS towards servers that users name, such as webhooks and aggregated API servers: which
 //! certificates are trusted, as Go decides and words it.
 
+mod authority;
+
 use std::{fmt, io, net::IpAddr, sync::Arc};
 
 use kontiki_base::tls::{self, Credentials, peer::Validity};
@@ -65,8 +67,8 @@ pub fn client_config(
     Ok(config)
 }
 
-/// Accepts chains to trusted authorities, and servers whose own certificate is trusted even if it is
-/// an authority's: self-signed ones often are.
+/// Accepts chains to trusted authorities. A server's own certificate may be an authority's, as self-signed ones
+/// often are, if it is trusted or a trusted authority has signed it.
 #[derive(Debug)]
 struct Verifier {
     chains: Arc<WebPkiServerVerifier>,
@@ -103,7 +105,9 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let verified =
             self.chains.verify_server_cert(end_entity, intermediates, name, ocsp_response, now);
-        if verified.is_ok() || !self.trusted.iter().any(|one| one.as_ref() == end_entity.as_ref()) {
+        let vouches =
+            |one: &CertificateDer<'_>| one == end_entity || authority::has_signed(one, end_entity);
+        if verified.is_ok() || !self.trusted.iter().any(vouches) {
             return verified;
         }
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
@@ -147,7 +151,7 @@ pub fn go_error(error: &io::Error) -> String {
     };
     let Error::InvalidCertificate(problem) = cause else { return format!("tls: {cause}") };
     let problem = match problem {
-        // Others are about authorities that are used as servers.
+        // Others are about untrusted authorities that are used as servers.
         CertificateError::UnknownIssuer | CertificateError::Other(_) => {
             "certificate signed by unknown authority".to_owned()
         }

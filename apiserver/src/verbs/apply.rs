@@ -1,5 +1,7 @@
 //! Server-side apply.
 
+mod nulls;
+
 use std::sync::Arc;
 
 use http::Response;
@@ -157,8 +159,10 @@ fn apply_to(
     };
     let applied =
         managed_fields::apply(&scope, old, &configuration).map_err(|refusal| refusal.status())?;
+    let nulls = resource.row.schema.as_ref().and_then(|_| nulls::find(&applied));
     let mut object = schema::conform_stored(&*resource.row, applied)
         .map_err(|mismatch| Status::unknown_error(mismatch.0))?;
+    nulls::restore(&mut object, &nulls.unwrap_or_default());
     metadata::match_target(&mut object, target)?;
     Ok(object)
 }

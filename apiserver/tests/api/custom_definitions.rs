@@ -99,6 +99,29 @@ async fn apply_keeps_an_emptied_object() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_refuses_a_null_without_a_default() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let fields = json!({"plain": {"type": "string"}, "size": {"type": "integer", "default": 1}});
+    establish_definition(&admin, &with_spec(&json!({"type": "object", "properties": fields})))
+        .await;
+    let apply = async |spec: Value| {
+        let (uri, body) = (format!("{SHIRTS}/a?fieldManager=m"), shirt(&spec).to_string());
+        admin.call(Method::PATCH, &uri, "application/apply-patch+yaml", body).await
+    };
+    // The first round creates the object, and the second one updates it.
+    for _ in 0..2 {
+        let refusal = apply(json!({"plain": null})).await.refusal();
+        assert!(
+            refusal.contains("spec.plain in body must be of type string: \"null\""),
+            "{refusal}"
+        );
+        assert_eq!(apply(json!({"size": null})).await.ok()["spec"], json!({"size": 1}));
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deprecated_version_names_its_successor() {
     let cluster = Cluster::start().await;
     let (admin, mut definition) = (cluster.admin(), definition());

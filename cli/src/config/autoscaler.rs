@@ -22,7 +22,7 @@ pub(crate) struct AutoscalerSettings {
     #[arg(long, env = "KONTIKI_HORIZONTAL_POD_AUTOSCALER_DOWNSCALE_STABILIZATION", value_name = "TIME", value_parser = duration::parse)]
     #[serde(skip_serializing_if = "Option::is_none", with = "duration::option")]
     horizontal_pod_autoscaler_downscale_stabilization: Option<Duration>,
-    /// A pod that last became unready within this time after its start was never ready [default: 30s]
+    /// A pod counts as never ready if it last became unready within this time after its start [default: 30s]
     #[arg(long, env = "KONTIKI_HORIZONTAL_POD_AUTOSCALER_INITIAL_READINESS_DELAY", value_name = "TIME", value_parser = duration::parse)]
     #[serde(skip_serializing_if = "Option::is_none", with = "duration::option")]
     horizontal_pod_autoscaler_initial_readiness_delay: Option<Duration>,

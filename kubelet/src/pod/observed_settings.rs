@@ -34,6 +34,11 @@ impl ObservedSettings {
         self.image.is_some() && self.image != spec.image
     }
 
+    #[cfg(test)]
+    pub(crate) fn with_image(image: &str) -> ObservedSettings {
+        ObservedSettings { image: Some(image.to_owned()), ..ObservedSettings::default() }
+    }
+
     /// `user` of the container's status.
     pub fn user(&self) -> Option<ContainerUser> {
         let cri::LinuxContainerUser { uid, gid, supplemental_groups } = self.user.clone()?;

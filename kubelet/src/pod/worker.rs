@@ -29,7 +29,6 @@ use crate::{
     metrics,
     node::{context::Context, shutdown::with_deletion_deferred},
     pod::{
-        backoff::CrashBackoff,
         backoff_events::BackoffEvents,
         inbox::Inbox,
         lifecycle::{self, KillReason, PlanInput, PodAction, PodPlan, Start, TerminationReason},
@@ -342,10 +341,7 @@ impl Worker {
             self.state.resize.start_container(name);
             let ended = runtime.latest(name).filter(|latest| latest.is_exited());
             if let Some(ended) = ended.filter(|ended| !runtime.resized.contains(&ended.id)) {
-                let finished = ended.finished_at.unwrap_or(ended.created_at);
-                let before = self.state.backoffs.get(name).copied();
-                let backoff = CrashBackoff::after_start(before, finished, now);
-                self.state.backoffs.insert(name.clone(), backoff);
+                self.state.count_restart(&self.pod, ended, now);
             }
         }
         let pod_context = self.pod_context(runtime);

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::pod::{
     backoff::CrashBackoff,
+    observed::ContainerStatus,
     resize::Resize,
     spec::{PodExt, ProbeKind},
 };
@@ -176,6 +177,15 @@ pub struct ProbeResults {
 }
 
 impl WorkerState {
+    /// Lengthens the back-off of a container that has ended and starts again. Another image gets a new one.
+    pub fn count_restart(&mut self, pod: &Pod, ended: &ContainerStatus, now: Timestamp) {
+        let is_changed =
+            pod.container(&ended.name).is_some_and(|one| ended.settings.is_outdated(&one));
+        let before = self.backoffs.get(&ended.name).copied().filter(|_| !is_changed);
+        let finished = ended.finished_at.unwrap_or(ended.created_at);
+        self.backoffs.insert(ended.name.clone(), CrashBackoff::after_start(before, finished, now));
+    }
+
     /// The initial state, with probe results from the reported status, so that a restart of the
     /// kubelet does not make pods unready.
     pub fn of(pod: &Pod) -> WorkerState {

@@ -24,6 +24,7 @@ mod failure;
 mod forwarded;
 mod http1;
 mod http2;
+mod linger;
 mod listener;
 mod live;
 mod metrics;

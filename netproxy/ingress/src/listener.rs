@@ -35,7 +35,7 @@ use tokio::{
 };
 
 use crate::{
-    escaping::{BodyLength, Escaping},
+    escaping::{Escaping, Exchange},
     forwarded::Connection,
     metrics::OpenConnection,
     plain::Plain,
@@ -134,9 +134,9 @@ impl Port {
         shutdown: CancellationToken,
     ) {
         let _open = OpenConnection::new();
-        let length = BodyLength::new();
-        let service = service_fn(|request: Request<Incoming>| {
-            length.announce(&request);
+        let exchange = Arc::<Exchange>::default();
+        let service = service_fn(|mut request: Request<Incoming>| {
+            exchange.begin(&mut request);
             self.proxy.clone().handle(request, connection.clone())
         });
         let closing = shutdown.run_until_cancelled(idle(&connection));
@@ -158,7 +158,7 @@ impl Port {
                 .header_read_timeout(None)
                 // `Plain` notices by itself that a client has left.
                 .half_close(self.tls.is_none())
-                .serve_connection(TokioIo::new(Escaping::new(stream, length.clone())), service)
+                .serve_connection(TokioIo::new(Escaping::new(stream, exchange.clone())), service)
                 .with_upgrades();
             serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
         }

@@ -127,7 +127,8 @@ fn add(
         }
     }
     if let Some(backend) = &spec.default_backend {
-        for host in hosts.iter().chain([&Host::Any]) {
+        // As in ingress-nginx, only an Ingress without rules gets the requests for unknown hosts.
+        for host in hosts.iter().chain(hosts.is_empty().then_some(&Host::Any)) {
             plan.routes.add_default(host, target(host, backend));
         }
     }

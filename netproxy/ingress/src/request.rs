@@ -2,7 +2,10 @@
 
 use http::{HeaderName, HeaderValue, Version, header, request::Parts, uri::PathAndQuery};
 
-use crate::forwarded::{Client, ConnectionOptions};
+use crate::{
+    escaping::RawTarget,
+    forwarded::{Client, ConnectionOptions},
+};
 
 /// The host that a request names, with its port.
 pub(crate) fn host_of(head: &Parts) -> Option<&str> {
@@ -56,6 +59,11 @@ impl<'a> PodRequest<'a> {
     /// Path and query.
     pub(crate) fn path(&self) -> &str {
         self.head.uri.path_and_query().map_or("/", PathAndQuery::as_str)
+    }
+
+    /// The same as the client has sent them, which may not be valid in a URI.
+    pub(crate) fn raw_path(&self) -> &[u8] {
+        self.head.extensions.get::<RawTarget>().map_or(self.path().as_bytes(), |raw| &raw.0)
     }
 
     /// The client's headers that pods get, without `Host`. Those of one name follow each other.

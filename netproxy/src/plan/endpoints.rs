@@ -58,7 +58,7 @@ pub fn candidates(
     here: LocalNode<'_>,
 ) -> Vec<Candidate> {
     let mut found: BTreeMap<Endpoint, Candidate> = BTreeMap::new();
-    for slice in slices.iter().filter(|slice| is_family(slice, family)) {
+    for slice in slices.iter().filter(|slice| is_family(slice, family) && !is_headless(slice)) {
         let ports = slice.ports.iter().flatten();
         let same_name = ports.filter(|p| p.name.as_deref().unwrap_or("") == port.unwrap_or(""));
         let numbers: Vec<u16> =
@@ -97,6 +97,12 @@ pub fn candidates(
         }
     }
     found.into_values().collect()
+}
+
+/// kube-proxy does not see such a slice, whatever its Service says.
+fn is_headless(slice: &EndpointSlice) -> bool {
+    let labels = slice.metadata.labels.as_ref();
+    labels.is_some_and(|labels| labels.contains_key("service.kubernetes.io/headless"))
 }
 
 fn is_family(slice: &EndpointSlice, family: Family) -> bool {

@@ -292,6 +292,17 @@ const ROWS: &[(&str, &str, &[&str])] = &[
 ];
 
 #[test]
+fn a_headless_slice_has_no_endpoints() {
+    let here = LocalNode { name: "n1", zone: None, addresses: &[], listening: &BTreeSet::new() };
+    let count = |slices: &[_]| candidates(slices, None, Family::V4, here).len();
+    let mut slices = slices("10.42.1.2@n1");
+    assert_eq!(count(&slices), 1);
+    let label = ("service.kubernetes.io/headless".to_owned(), String::new());
+    Arc::make_mut(&mut slices[0]).metadata.labels = Some([label].into());
+    assert_eq!(count(&slices), 0);
+}
+
+#[test]
 fn services_become_routes() {
     for (words, endpoints, expected) in ROWS {
         let listening = BTreeSet::from([(Protocol::Tcp, 22)]);

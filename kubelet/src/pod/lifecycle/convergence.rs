@@ -9,7 +9,6 @@ use k8s_openapi::{
 
 use super::*;
 use crate::pod::{
-    backoff::CrashBackoff,
     observed::{ContainerState, ContainerStatus, SandboxStatus},
     spec::PodExt,
 };
@@ -163,10 +162,7 @@ impl World {
     fn start(&mut self, name: &str, attempt: u32) {
         let sandbox_id = self.runtime.ready_sandbox().expect("only in a sandbox").id.clone();
         if let Some(last) = self.runtime.latest(name).filter(|last| last.is_exited()) {
-            let before = self.state.backoffs.get(name).copied();
-            let finished = last.finished_at.unwrap();
-            let backoff = CrashBackoff::after_start(before, finished, self.now);
-            self.state.backoffs.insert(name.to_owned(), backoff);
+            self.state.count_restart(&self.pod, last, self.now);
         }
         self.runtime.containers.push(ContainerStatus {
             id: format!("{name}/{attempt}"),

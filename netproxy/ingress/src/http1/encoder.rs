@@ -50,8 +50,10 @@ impl Encoder {
     /// Begins a request.
     pub(super) fn start(&mut self, request: &PodRequest<'_>, body: RequestBody) {
         let buffer = &mut self.buffer;
-        for part in [request.head.method.as_str(), " ", request.path(), " HTTP/1.1\r\n"] {
-            buffer.extend_from_slice(part.as_bytes());
+        for part in
+            [request.head.method.as_str().as_bytes(), b" ", request.raw_path(), b" HTTP/1.1\r\n"]
+        {
+            buffer.extend_from_slice(part);
         }
         line(buffer, "host", request.host.as_bytes());
         let (mut states_length, mut after_cookie) = (false, false);

@@ -104,6 +104,21 @@ spec:
 }
 
 #[test]
+fn default_backend_stays_with_the_hosts_of_its_rules() {
+    check(
+        "
+metadata: {name: own}
+spec: {rules: [{host: a}], defaultBackend: {service: {name: web, port: {number: 80}}}}
+",
+        &["a/x", "b/x"],
+        &expect![[r#"
+            a/x -> own: web http Http1
+            b/x -> nothing
+        "#]],
+    );
+}
+
+#[test]
 fn default_backend_gets_what_no_rule_matches() {
     check(
         "

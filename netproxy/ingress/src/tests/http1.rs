@@ -54,6 +54,7 @@ async fn requests_that_nginx_takes_are_passed() {
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap());
         }
+        assert!(!head.contains(&b'%'), "{}", head.escape_ascii());
         stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
     });
     let world = World::start(&[pod.await], Setup::default()).await;
@@ -66,6 +67,15 @@ async fn requests_that_nginx_takes_are_passed() {
         );
         assert_eq!(raw(&world, &request).await.split(' ').nth(1), Some(status), "{target}");
     }
+}
+
+#[tokio::test]
+async fn refused_upload_can_be_finished_before_its_response_is_read() {
+    let world = World::start(&[], Setup::default()).await;
+    let body = "x".repeat(16 << 20);
+    let request =
+        format!("POST / HTTP/1.1\r\nhost: other\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    assert_eq!(raw(&world, &request).await, "HTTP/1.1 404 Not Found");
 }
 
 #[tokio::test]

@@ -1,0 +1,108 @@
+//! Servers whose certificate says `CA:TRUE`, as OpenSSL's default settings make them. Go accepts these, and
+//! webpki refuses them before it looks at their issuer.
+
+use x509_parser::{
+    oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA},
+    prelude::{FromDer, X509Certificate},
+};
+
+/// Whether `server` is an authority's certificate that may serve TLS, and `trusted` has signed it. The caller checks
+/// its names and times.
+pub(super) fn has_signed(trusted: &[u8], server: &[u8]) -> bool {
+    let (Ok((_, issuer)), Ok((_, server))) =
+        (X509Certificate::from_der(trusted), X509Certificate::from_der(server))
+    else {
+        return false;
+    };
+    let may_serve = server
+        .extended_key_usage()
+        .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth || usage.value.any));
+    // Constraints are not evaluated here, so an issuer that has some vouches for no such server.
+    let is_unconstrained = matches!(issuer.name_constraints(), Ok(None));
+    server.is_ca()
+        && may_serve
+        && issuer.is_ca()
+        && is_unconstrained
+        && server.issuer().as_raw() == issuer.subject().as_raw()
+        && !uses_sha1(&server)
+        && server.verify_signature(Some(issuer.public_key())).is_ok()
+}
+
+/// The parser would verify such a signature, even by an RSA key of 1,024 bits.
+fn uses_sha1(certificate: &X509Certificate<'_>) -> bool {
+    [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&certificate.signature_algorithm.algorithm)
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose,
+        GeneralSubtree, IsCa, KeyPair, NameConstraints, PKCS_ECDSA_P256_SHA256,
+        PKCS_ECDSA_P521_SHA512, SignatureAlgorithm,
+    };
+    use rustls::{client::danger::ServerCertVerifier, pki_types::UnixTime};
+
+    use super::super::Verifier;
+
+    type Change = fn(&mut CertificateParams);
+
+    fn parameters(change: Change) -> CertificateParams {
+        let mut parameters = CertificateParams::new(["hook.example".to_owned()]).unwrap();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut parameters);
+        parameters
+    }
+
+    /// Whether a server is accepted if its issuer is trusted, and if another one of the same name is.
+    fn is_accepted(
+        key: &'static SignatureAlgorithm,
+        of_issuer: Change,
+        of_server: Change,
+    ) -> [bool; 2] {
+        let key = || KeyPair::generate_for(key).unwrap();
+        let issuers =
+            [(); 2].map(|()| CertifiedIssuer::self_signed(parameters(of_issuer), key()).unwrap());
+        let server = parameters(of_server).signed_by(&key(), &issuers[0]).unwrap();
+        issuers.map(|trusted| {
+            let (verifier, name) = (
+                Verifier::new(trusted.pem().as_bytes()).unwrap(),
+                "hook.example".try_into().unwrap(),
+            );
+            verifier.verify_server_cert(server.der(), &[], &name, &[], UnixTime::now()).is_ok()
+        })
+    }
+
+    #[test]
+    fn an_authority_may_serve_if_a_trusted_one_has_signed_it() {
+        let constrained: Change = |issuer| {
+            let permitted_subtrees = vec![GeneralSubtree::DnsName("other.example".to_owned())];
+            issuer.name_constraints =
+                Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+        };
+        let cases: [(Change, Change, bool); 6] = [
+            (|_| {}, |_| {}, true),
+            (|issuer| issuer.is_ca = IsCa::ExplicitNoCa, |_| {}, false),
+            (constrained, |_| {}, false),
+            (
+                |_| {},
+                |server| server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth],
+                false,
+            ),
+            (|_| {}, |server| server.subject_alt_names.clear(), false),
+            (|_| {}, |server| server.not_after = rcgen::date_time_ymd(2000, 1, 1), false),
+        ];
+        for (number, (issuer, server, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(
+                is_accepted(&PKCS_ECDSA_P256_SHA256, issuer, server),
+                [expected, false],
+                "{number}"
+            );
+        }
+    }
+
+    #[test]
+    fn keys_may_be_p521() {
+        let plain: Change = |server| server.is_ca = IsCa::NoCa;
+        assert_eq!(is_accepted(&PKCS_ECDSA_P521_SHA512, |_| {}, plain), [true, false]);
+    }
+}

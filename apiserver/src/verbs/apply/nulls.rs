@@ -1,0 +1,44 @@
+//! An apply of a custom resource keeps its nulls, which other writes drop. So validation refuses those that the
+//! schema does not allow, as upstream does.
+
+use kontiki_json::Value;
+
+/// The nulls of a value, in the maps and lists that lead to them; `None` if there is none. Clients send
+/// `creationTimestamp: null` in any metadata, which is therefore left out.
+pub(super) fn find(value: &Value) -> Option<Value> {
+    match value {
+        Value::Null => Some(Value::Null),
+        Value::Object(map) => {
+            let fields = map.iter().filter(|(key, _)| key.as_str() != "metadata");
+            let found = fields.filter_map(|(key, value)| Some((key.clone(), find(value)?)));
+            Some(found.collect::<kontiki_json::Map>())
+                .filter(|map| !map.is_empty())
+                .map(Value::Object)
+        }
+        Value::Array(items) => {
+            let found: Vec<_> = items.iter().map(find).collect();
+            let has_any = found.iter().any(Option::is_some);
+            has_any.then(|| found.into_iter().map(Option::unwrap_or_default).collect())
+        }
+        _ => None,
+    }
+}
+
+/// Puts back the nulls that were dropped and got no default.
+pub(super) fn restore(value: &mut Value, nulls: &Value) {
+    match (value, nulls) {
+        (Value::Object(map), Value::Object(nulls)) => {
+            for (key, nulls) in nulls {
+                match map.get_mut(key.as_str()) {
+                    Some(value) => restore(value, nulls),
+                    None if nulls.is_null() => drop(map.insert(key.clone(), Value::Null)),
+                    None => {}
+                }
+            }
+        }
+        (Value::Array(items), Value::Array(nulls)) => {
+            items.iter_mut().zip(nulls).for_each(|(item, nulls)| restore(item, nulls));
+        }
+        _ => {}
+    }
+}
