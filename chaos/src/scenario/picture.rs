@@ -31,8 +31,14 @@ pub fn take_picture(cluster: &Cluster, file: &Path) -> Result<()> {
         until("the proxy and the driver listen", cluster, listen).await
     })?;
     let profile = format!("--user-data-dir={}", lan.disk().join("browser").display());
-    let arguments =
-        ["--headless", "--no-sandbox", "--no-proxy-server", "--window-size=1200,860", &profile];
+    let arguments = [
+        "--headless",
+        "--hide-scrollbars",
+        "--no-sandbox",
+        "--no-proxy-server",
+        "--window-size=1200,730",
+        &profile,
+    ];
     let browser =
         json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": arguments}}}});
     let session = command(lan, "session", Some(&browser))?;

@@ -102,7 +102,10 @@ async fn boot(cluster: &Cluster) -> Result<()> {
         let [registries, resolvers] =
             ["registries.yaml", "resolv.conf"].map(|n| host.disk().join(n));
         let mirror = format!("http://{outside}:{REGISTRY_PORT}");
-        fs::write(&registries, json!({"mirrors": {"*": {"endpoint": [mirror]}}}).to_vec())?;
+        // Some tests start a registry of their own on the node.
+        let own = json!({"endpoint": ["http://localhost:5000"]});
+        let mirrors = json!({"mirrors": {"*": {"endpoint": [mirror]}, "localhost:5000": own}});
+        fs::write(&registries, mirrors.to_vec())?;
         fs::write(&resolvers, format!("nameserver {outside}\n"))?;
         host.run(&["mount", "--bind", &resolvers.to_string_lossy(), "/etc/resolv.conf"])?;
         let agent = words(&[
