@@ -178,6 +178,13 @@ fn decide(
     writer: &Writer,
 ) -> Change {
     let strategy = &*target.resource.strategy;
+    // A namespace that is being emptied takes no further options.
+    if meta::is_deleting(current)
+        && target.resource.row.resource == "namespaces"
+        && strategy.has_spec_finalizers(current)
+    {
+        return Change::Keep;
+    }
     let mut object = current.clone();
     let is_decided =
         meta::finalizers(current).iter().any(|name| [ORPHAN, FOREGROUND].contains(name));

@@ -150,9 +150,24 @@ pub(crate) async fn read_request(context: &mut RequestContext) -> Result<PatchRe
         return Err(Status::bad_request(what));
     }
     let strategic = media_type == PATCH_TYPES[2];
-    let patch =
-        if strategic { Patch::Strategic(shown.clone()) } else { Patch::Merge(shown.clone()) };
+    let mut patch = shown.clone();
+    if !strategic {
+        drop_nulls_in_lists(&mut patch, false);
+    }
+    let patch = if strategic { Patch::Strategic(patch) } else { Patch::Merge(patch) };
     Ok(PatchRequest { patch, display_value: shown, decode_warnings: repeated })
+}
+
+/// RFC 7386 takes the lists of a merge patch as they are. Upstream's library drops the null fields of their items.
+fn drop_nulls_in_lists(patch: &mut Value, is_in_list: bool) {
+    match patch {
+        Value::Array(items) => items.iter_mut().for_each(|item| drop_nulls_in_lists(item, true)),
+        Value::Object(fields) => fields.retain(|_, value| {
+            drop_nulls_in_lists(value, is_in_list);
+            !(is_in_list && value.is_null())
+        }),
+        _ => {}
+    }
 }
 
 /// Unknown fields of operations.

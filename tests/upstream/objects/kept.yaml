@@ -12,6 +12,7 @@
 # Jobs orphan their pods by default. Events never get a finalizer, and keep their counts.
 - [POST /apis/batch/v1/@/jobs, {metadata: {name: a}, spec: {template: {metadata: {labels: {a: b}},
     spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}}}, 201, {/metadata/labels/job-name: a}]
+- [PATCH /apis/batch/v1/@/jobs/a/status, {status: {failedIndexes: ""}}, 422, {}]
 - [DELETE /apis/batch/v1/@/jobs/a, {}, 200, {/metadata/finalizers: [orphan]}]
 - [DELETE /apis/batch/v1/@/jobs/a, {propagationPolicy: Background}, 200, {}]
 - [GET /apis/batch/v1/@/jobs/a, null, 404, {}]
@@ -25,6 +26,10 @@
 - [PATCH /api/v1/@/pods/a/status, {status: {podIP: 192.0.2.2}}, 200, {/status/podIPs: [{ip: 192.0.2.2}]}]
 - [PATCH /api/v1/@/pods/a/status, {status: {hostIPs: [{ip: 192.0.2.8}]}}, 422, {}]
 - [PATCH /api/v1/@/pods/a/status, {status: {nominatedNodeName: b}}, 422, {}]
+- [PATCH /api/v1/@/pods/a/status, {status: {containerStatuses: [{name: a, user: {linux: {uid: -1}}}]}}, 422, {}]
+- [PATCH /api/v1/@/pods/a/status, {status: {containerStatuses: [{name: a, allocatedResourcesStatus: [{name: a.example/b}]}]}}, 422, {}]
+- [PATCH /api/v1/@/pods/a/status, {status: {containerStatuses: [{name: a, volumeMounts: [{name: a, volumeStatus: {}}]}]}}, 200,
+   {/status/containerStatuses/0/volumeMounts/0/volumeStatus: null}]
 - [STRATEGIC /api/v1/@/pods/a/resize, {spec: {containers: [{name: mistyped, image: a}]}}, 422, {}]
 - [DELETE /api/v1/@/pods/a, {}, 200, {/metadata/deletionGracePeriodSeconds: 30}]
 - [DELETE /api/v1/@/pods/a, {propagationPolicy: Foreground}, 200, {/metadata/finalizers: null}]
@@ -72,6 +77,14 @@
 - [POST /apis/networking.k8s.io/v1/@/ingresses,
    {metadata: {name: a}, spec: {defaultBackend: {service: {name: a, port: {number: 1}}}}}, 201, {}]
 - [PATCH /apis/networking.k8s.io/v1/@/ingresses/a/status, {status: {loadBalancer: {ingress: [{ip: a}]}}}, 422, {}]
+- [POST /apis/apps/v1/@/daemonsets, {metadata: {name: a}, spec: {selector: {matchLabels: {c: d}},
+    template: {metadata: {labels: {c: d}}, spec: {containers: [{name: a, image: a}]}}}}, 201, {}]
+- [PATCH /apis/apps/v1/@/daemonsets/a/status, {status: {collisionCount: 2}}, 200, {}]
+- [PATCH /apis/apps/v1/@/daemonsets/a/status, {status: {collisionCount: 1}}, 422, {}]
+
+# A merge patch loses the nulls in its lists.
+- [POST /api/v1/@/limitranges, {metadata: {name: nulls}}, 201, {}]
+- [PATCH /api/v1/@/limitranges/nulls, {spec: {limits: [{type: Container, max: {cpu: null}}]}}, 200, {/spec/limits/0/default: null}]
 
 # Devices.
 - [POST /apis/resource.k8s.io/v1/@/resourceclaims, {metadata: {name: a},
@@ -80,3 +93,4 @@
 - [POST /apis/resource.k8s.io/v1/@/resourceclaimtemplates, {metadata: {name: a}, spec: {metadata: {finalizers: [a/b]}}}, 422, {}]
 
 - [DELETE /api/v1/@, {}, 200, {/status/phase: Terminating, /metadata/deletionGracePeriodSeconds: null}]
+- [DELETE /api/v1/@, {propagationPolicy: Foreground}, 200, {/metadata/finalizers: null}]

@@ -49,7 +49,8 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     },
     validate,
     validate_update: pod_template_spec::validate_selector_immutable,
-    validate_status_update: |errors, new, _| {
+    validate_status_update: |errors, new, old| {
+        super::replica_counts::validate_collisions(errors, new, old);
         errors.validate_nonnegative_fields(
             &new.child("status"),
             &[

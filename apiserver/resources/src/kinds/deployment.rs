@@ -75,7 +75,7 @@ impl Strategy for DeploymentStrategy {
         errors
     }
 
-    fn validate_status_update(&self, object: &Value, _: &Value) -> Errors {
+    fn validate_status_update(&self, object: &Value, old: &Value) -> Errors {
         let mut errors = Errors::new();
         let counts = [
             "observedGeneration",
@@ -89,6 +89,7 @@ impl Strategy for DeploymentStrategy {
         ];
         let status = Field::root(object).child("status");
         replica_counts::validate(&mut errors, &status, &counts, "updatedReplicas");
+        replica_counts::validate_collisions(&mut errors, &Field::root(object), &Field::root(old));
         errors
     }
 

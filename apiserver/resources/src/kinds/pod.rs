@@ -1,6 +1,7 @@
 //! Pods: defaults, mutable fields, graceful deletion.
 
 mod claim_statuses;
+mod container_statuses;
 mod create;
 mod qos;
 mod status;
@@ -79,6 +80,7 @@ impl Strategy for PodStrategy {
         status::restore_omitted_fields(object, old);
         // The feature gate `DRANodeAllocatableResources` is off.
         value::remove(&mut object["status"], "nodeAllocatableResourceClaimStatuses");
+        container_statuses::drop_disabled_fields(&mut object["status"]);
     }
 
     fn prepare_for_subresource_update(
@@ -115,6 +117,7 @@ impl Strategy for PodStrategy {
     fn validate_status_update(&self, object: &Value, old: &Value) -> Errors {
         let mut errors = pod_spec::validate_annotation_updates(object, old);
         errors.extend(validation::validate_typed_update(object, old, update::validate_status));
+        errors.extend(container_statuses::validate(object));
         errors
     }
 

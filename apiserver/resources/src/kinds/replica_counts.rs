@@ -57,3 +57,12 @@ mod tests {
         );
     }
 }
+
+/// The count is part of the names of revisions, so a lower one would bring a collision back.
+pub(super) fn validate_collisions(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
+    let [new, old] = [new, old].map(|object| object.child("status").child("collisionCount"));
+    let count = new.number().unwrap_or(0);
+    if count < old.number().unwrap_or(0) {
+        errors.invalid(&new.path, count, "cannot be decremented");
+    }
+}

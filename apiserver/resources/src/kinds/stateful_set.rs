@@ -218,7 +218,8 @@ fn warnings(set: &Field<'_>, old: Option<&Value>) -> Vec<String> {
     warnings
 }
 
-fn validate_status(errors: &mut Errors, new: &Field<'_>, _: &Field<'_>) {
+fn validate_status(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
+    super::replica_counts::validate_collisions(errors, new, old);
     let status = new.child("status");
     errors.validate_nonnegative_fields(
         &status,

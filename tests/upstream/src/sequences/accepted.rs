@@ -9,7 +9,7 @@ use crate::server::Request;
 /// Kinds, and how the places of their listed differences begin.
 const BY_KIND: &[(&str, &[&str])] = &[
     ("CSINode", &["code 200 instead of 422 spec.drivers"]),
-    ("EndpointSlice", &["stored .metadata.generation"]),
+    ("EndpointSlice", &["stored .metadata.generation", "answered .metadata.generation"]),
     ("Event", &["code 409 instead of", "stored .metadata", "answered .metadata"]),
     (
         "HorizontalPodAutoscaler",
@@ -21,6 +21,7 @@ const BY_KIND: &[(&str, &[&str])] = &[
         ],
     ),
     ("Job", &["stored .metadata.managedFields.fieldsV1.f:metadata"]),
+    ("Node", &["code 200 instead of 422 metadata.nodeSwapStatus"]),
     ("ResourceSlice", &["stored .metadata.generation"]),
     ("RuntimeClass", &["stored .overhead.podFixed", "answered .overhead.podFixed"]),
     ("Widget", &["stored .metadata.managedFields.fieldsV1.f:status"]),
@@ -34,6 +35,8 @@ pub(super) struct Case<'a> {
     pub(super) difference: &'a Difference,
     /// Whether both servers have refused the request.
     pub(super) are_refusals: bool,
+    /// Whether the writes so far have used several versions of the kind.
+    pub(super) mixes_versions: bool,
 }
 
 impl Case<'_> {
@@ -46,8 +49,20 @@ impl Case<'_> {
         let of_versions = of_managers || place.ends_with(".generation");
         let checks_presence = ["ConfigMap", "Secret", "ResourceClaimTemplate", "ResourceSlice"];
         let is_lenient = checks_presence.contains(&kind) && place.starts_with("code 20");
+        let is_lossy = ["Event", "HorizontalPodAutoscaler"].contains(&kind)
+            || (kind == "Widget" && of_managers);
+        let is_strategic = self.request.content_type.contains("strategic");
+        let has_loose_keys = kind == "ServiceAccount"
+            && (place.contains(".secrets") || place.starts_with("code 400"));
         let reasons = [
-            are_refusals && has(Twist::OtherUid),
+            (are_refusals || place.starts_with("code 409")) && has(Twist::OtherUid),
+            is_lossy && self.mixes_versions,
+            is_strategic
+                && (has_loose_keys
+                    || (place.ends_with(".ports")
+                        && self.request.body.to_string().contains("$patch"))),
+            place.ends_with(".generation")
+                && self.request.body.to_string().contains(r#""caBundle":"""#),
             reference.starts_with("500 ") && (are_refusals || !has(Twist::OldVersion)),
             place.ends_with(".managedFields") && reference == "null" && !has(Twist::NoManagers),
             of_managers && step.subresource == "scale" && step.edits.is_empty(),

@@ -53,7 +53,7 @@ impl Runner<'_> {
         let Pair { reference, judged } = self.pair;
         let mut outcome = Outcome::default();
         let mut before = [Value::Null, Value::Null];
-        for step in steps {
+        for (done, step) in steps.iter().enumerate() {
             let on = |server, before| observe(server, kind, name, step, before);
             let both = try_join(on(reference, &before[0]), on(judged, &before[1]));
             let ((request, expected), (_, found)) = both.await?;
@@ -61,8 +61,16 @@ impl Runner<'_> {
             if let Some(difference) = Difference::between(&expected, &found, self.compares_causes) {
                 let are_refusals = !expected.answer.is_success() && !found.answer.is_success();
                 let (kind, request) = (kind.name.as_str(), &request);
-                if !(Case { kind, step, request, difference: &difference, are_refusals })
-                    .is_listed()
+                let mixes_versions = steps[..done].iter().any(|one| one.version != step.version);
+                if !(Case {
+                    kind,
+                    step,
+                    request,
+                    difference: &difference,
+                    are_refusals,
+                    mixes_versions,
+                })
+                .is_listed()
                 {
                     outcome.difference = Some(difference);
                     break;

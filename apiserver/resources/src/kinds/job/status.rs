@@ -185,7 +185,8 @@ impl Update<'_> {
             let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
             self.invalid(errors, "completedIndexes", detail);
         }
-        if self.changes("failedIndexes") && failed.is_set() && !has_limit {
+        let is_new = failed.value != self.before.child("failedIndexes").value;
+        if is_new && failed.is_set() && !has_limit {
             let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
             self.invalid(errors, "failedIndexes", detail);
         }
