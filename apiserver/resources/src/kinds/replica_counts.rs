@@ -25,6 +25,15 @@ pub(super) fn validate(errors: &mut Errors, status: &Field<'_>, counts: &[&str],
     }
 }
 
+/// The count is part of the names of revisions, so a lower one would bring a collision back.
+pub(super) fn validate_collisions(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
+    let [new, old] = [new, old].map(|object| object.child("status").child("collisionCount"));
+    let count = new.number().unwrap_or(0);
+    if count < old.number().unwrap_or(0) {
+        errors.invalid(&new.path, count, "cannot be decremented");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use kontiki_json::json;
@@ -55,14 +64,5 @@ mod tests {
                 "status.availableReplicas: Invalid value: 1: cannot be greater than readyReplicas",
             ]
         );
-    }
-}
-
-/// The count is part of the names of revisions, so a lower one would bring a collision back.
-pub(super) fn validate_collisions(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
-    let [new, old] = [new, old].map(|object| object.child("status").child("collisionCount"));
-    let count = new.number().unwrap_or(0);
-    if count < old.number().unwrap_or(0) {
-        errors.invalid(&new.path, count, "cannot be decremented");
     }
 }

@@ -1,6 +1,8 @@
 //! Tests as text: a pod, its containers and the worker's state are the input, the plan is the
 //! output.
 
+mod backoff;
+
 use expect_test::{Expect, expect};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::{
@@ -359,23 +361,6 @@ fn first_restart_is_immediate_then_backs_off() {
             look again in 6 s
         "#]],
     );
-}
-
-#[test]
-fn another_image_resets_the_back_off() {
-    for (image, seconds) in [("example/app", 160), ("example/old", 10)] {
-        let World { pod, mut runtime, mut state } = World::read(
-            "
-            main web
-            container web/5 s0 exited code=1 ago=1
-            backoff web delay=80 started=5
-            ",
-        );
-        runtime.containers[0].settings =
-            crate::pod::observed_settings::ObservedSettings::with_image(image);
-        state.count_restart(&pod, &runtime.containers[0], at(NOW));
-        assert_eq!(state.backoffs["web"].delay, Duration::from_secs(seconds), "{image}");
-    }
 }
 
 #[test]
