@@ -1,5 +1,7 @@
 //! Validation of a Node's status, from which the scheduler takes what fits on it.
 
+use std::collections::HashSet;
+
 use kontiki_api::field::{Error, Errors};
 use kontiki_json::Value;
 
@@ -38,12 +40,11 @@ pub(super) fn validate(node: &Value) -> Errors {
 
 /// The same for an update, in which addresses must differ too.
 pub(super) fn validate_update(node: &Value) -> Errors {
-    let (mut errors, mut seen) = (validate(node), Vec::new());
+    let (mut errors, mut seen) = (validate(node), HashSet::new());
     for address in Field::root(node).child("status").child("addresses").items() {
-        if seen.contains(&address.value) {
+        if !seen.insert((address.child("type").text(), address.child("address").text())) {
             errors.push(Error::duplicate(&address.path, address.value.clone()));
         }
-        seen.push(address.value);
     }
     errors
 }
@@ -56,4 +57,21 @@ fn is_feature_name(name: &str) -> bool {
     name.len() <= 253
         && name.starts_with(|first: char| first.is_ascii_uppercase())
         && name.split('/').all(is_segment)
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_address_may_repeat_only_with_another_type() {
+        for (second, errors) in [("ExternalIP", 0), ("InternalIP", 1)] {
+            let addresses =
+                ["InternalIP", second].map(|kind| json!({"type": kind, "address": "192.0.2.1"}));
+            let node = json!({"status": {"addresses": addresses.into_iter().collect::<Value>()}});
+            assert_eq!(validate_update(&node).iter().count(), errors, "{second}");
+        }
+    }
 }

@@ -29,13 +29,16 @@ pub(super) fn validate(pod: &Value) -> Errors {
         for status in pod.child("status").child(statuses).items() {
             validate_user(&mut errors, &status.child("user").child("linux"));
             let devices = status.child("allocatedResourcesStatus");
+            if devices.is_empty() {
+                continue;
+            }
             let name = status.child("name").text();
             let container = pod
                 .child("spec")
                 .child(containers)
                 .items()
                 .find(|one| one.child("name").text() == name);
-            if containers == "ephemeralContainers" && !devices.is_empty() {
+            if containers == "ephemeralContainers" {
                 errors.forbidden(&devices.path, "must not be specified in container status");
             } else if let Some(container) = container {
                 for device in devices.items() {
