@@ -6,13 +6,13 @@ const ETCD: &[&str] = &["kv", "lease", "maintenance", "watch"];
 
 fn main() -> std::io::Result<()> {
     println!("cargo::rerun-if-changed=../raft/proto/etcd");
-    println!("cargo::rerun-if-changed=../grpc/proto");
+    println!("cargo::rerun-if-changed=../apiserver/grpc/proto");
     let mut files: Vec<String> =
         ETCD.iter().map(|name| format!("../raft/proto/etcd/{name}.proto")).collect();
-    files.push("../grpc/proto/kontiki/v1/kontiki.proto".to_owned());
+    files.push("../apiserver/grpc/proto/kontiki/v1/kontiki.proto".to_owned());
     tonic_prost_build::configure()
         .bytes(".")
         .build_client(false)
         .build_server(false)
-        .compile_protos(&files, &["../raft/proto".to_owned(), "../grpc/proto".to_owned()])
+        .compile_protos(&files, &["../raft/proto".to_owned(), "../apiserver/grpc/proto".to_owned()])
 }

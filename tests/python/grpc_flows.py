@@ -40,7 +40,7 @@ message Services { repeated Named services = 1; }
 
 
 def generate():
-    published = pathlib.Path(__file__).resolve().parents[2] / "grpc/proto"
+    published = pathlib.Path(__file__).resolve().parents[2] / "apiserver/grpc/proto"
     with tempfile.TemporaryDirectory() as folder:
         pathlib.Path(folder, "standard.proto").write_text(STANDARD)
         options = [f"-I{published}", f"-I{folder}", f"--python_out={folder}"]

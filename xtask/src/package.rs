@@ -24,7 +24,7 @@ use crate::{
 };
 
 const CONFIG: &str = "etc/kontiki/config.yaml";
-/// The definition of the gRPC API, below `grpc/proto` and below `/usr/include`.
+/// The definition of the gRPC API, below `apiserver/grpc/proto` and below `/usr/include`.
 const PROTO: &str = "kontiki/v1/kontiki.proto";
 
 /// What differs in the unit of agents.
@@ -105,8 +105,8 @@ fn add_documentation(environment: &Environment, root: &Path, binary: &Path) -> R
     let pages = root.join("usr/share/man/man1");
     capture(Command::new(binary).arg("man-pages").arg(&pages))?;
     capture(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(&pages))?;
-    let proto = fs::read_to_string(environment.root.join("grpc/proto").join(PROTO))
-        .with_context(|| format!("cannot read grpc/proto/{PROTO}"))?;
+    let proto = fs::read_to_string(environment.root.join("apiserver/grpc/proto").join(PROTO))
+        .with_context(|| format!("cannot read apiserver/grpc/proto/{PROTO}"))?;
     write(&root.join("usr/include").join(PROTO), &proto)?;
     write(&root.join("usr/share/doc/kontiki/copyright"), &copyright::text(environment)?)
 }
