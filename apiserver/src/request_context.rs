@@ -8,13 +8,14 @@ use http::request::Parts;
 use http_body_util::{BodyExt, Empty, combinators::UnsyncBoxBody};
 use jiff::Timestamp;
 use kontiki_access::{
-    audit::{self, Record},
+    audit::{
+        Record, {self},
+    },
     flowcontrol,
-    query::Query,
     request_info::RequestInfo,
 };
 use kontiki_api::{Status, managed_fields, user::UserInfo};
-use kontiki_base::{Fence, fence::PromptBookmarks};
+use kontiki_base::{Fence, fence::PromptBookmarks, query::Query};
 use kontiki_json::Value;
 use parking_lot::Mutex;
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::{
     node::v1::RuntimeClass,
 };
 use kontiki_api::{Object, PodReferences};
-use kontiki_base::tasks::{Tasks, error_chain};
+use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, Error, Informer, ListOptions, ObjectKey, Store};
 use parking_lot::Mutex;
 

@@ -26,12 +26,15 @@ use hyper::body::Frame;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::{
-    https::{self, Limits, Peer, RequestBody},
+    https::{
+        Limits, Peer, RequestBody, {self},
+    },
     listen,
     tasks::{TaskKind, Tasks},
     tls::{
-        self, ClientCertificates, Trust,
+        ClientCertificates, Trust,
         peer::{PeerCertificates, verify_client},
+        {self},
     },
 };
 use kontiki_json::json;

@@ -8,7 +8,7 @@ use k8s_openapi::api::{
     storage::v1::TokenRequest,
 };
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, ObjectKey};
 use kontiki_json::{Value, json};
 use parking_lot::Mutex;

@@ -32,10 +32,12 @@ pub mod usage;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
+pub use error::Error;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume};
 use kontiki_api::{Object, PodReferences};
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
+use payload::Tokens;
 
 use crate::{
     environment, metrics,
@@ -44,8 +46,6 @@ use crate::{
     pod::{operations::Cancellable, spec::PodExt},
     tokens::PodTokenRequest,
 };
-pub use error::Error;
-use payload::Tokens;
 
 /// The volumes of a pod that are set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

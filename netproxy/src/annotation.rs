@@ -5,7 +5,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, ObjectKey, Patch};
 use tokio::sync::watch;

@@ -9,17 +9,19 @@ mod plan;
 
 use std::{
     collections::BTreeSet,
-    io::{self, BufRead, BufReader},
+    io::{
+        BufRead, BufReader, {self},
+    },
     process::{Command, Stdio},
     time::Duration,
 };
 
 use ipnet::IpNet;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
+use plan::{Counts, Limit, PORTS, room_for_one};
 use tokio::time::{Instant, sleep};
 
 use crate::command;
-use plan::{Counts, Limit, PORTS, room_for_one};
 
 /// How many connections a fast pod opens in a millisecond.
 const OPENED_PER_MILLISECOND: u64 = 200;

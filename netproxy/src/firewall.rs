@@ -13,11 +13,13 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use serde::Deserialize;
 
 use crate::{
-    command::{self, Error},
+    command::{
+        Error, {self},
+    },
     plan::Family,
     ruleset::TABLE,
 };

@@ -18,7 +18,8 @@ use k8s_openapi::api::{
 };
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
 use tokio::{
@@ -30,7 +31,9 @@ use crate::{
     announce::{heartbeats::Servers, offers::Offers},
     connection_limit, conntrack,
     dns::{
-        fallback::{self, Fallback},
+        fallback::{
+            Fallback, {self},
+        },
         server::Server,
         settings,
         upstream::Upstreams,
@@ -43,9 +46,13 @@ use crate::{
     metrics::METRICS,
     nftables::{Netlink, TableCheck},
     observed::{Observed, PendingChanges, zone_of},
-    plan::{self, LocalNode, Route},
+    plan::{
+        LocalNode, Route, {self},
+    },
     pod_network, policy, routes,
-    ruleset::{self, Affinities, Flow, Networks, Table},
+    ruleset::{
+        Affinities, Flow, Networks, Table, {self},
+    },
 };
 
 /// How often settings are checked that other programs may change. It is kube-proxy's sync period.

@@ -24,14 +24,13 @@ use std::{
 };
 
 use bytes::Bytes;
+pub(crate) use save::save;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
     recover::{Survivor, most_advanced, recover, survey},
     save::{Backup, save_folder},
 };
-pub(crate) use save::save;
-
 use crate::{
     error::Corrupt,
     mvcc,
@@ -160,7 +159,7 @@ impl BackupError {
         let path = path.to_owned();
         move |error| BackupError::Store {
             path: path.clone(),
-            reason: kontiki_base::tasks::error_chain(&error),
+            reason: kontiki_base::errors::error_chain(&error),
         }
     }
 

@@ -5,6 +5,7 @@ mod resize;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
+pub use claims::{ClaimKey, ContainerRequests, PodClaim, PodsByClaim, ResourceClaimName};
 use kontiki_api::{
     Object,
     k8s_openapi::{
@@ -21,8 +22,6 @@ use crate::{
     resources::{PodRequests, Resources},
     selector::{Labels, compile, narrowed},
 };
-
-pub use claims::{ClaimKey, ContainerRequests, PodClaim, PodsByClaim, ResourceClaimName};
 
 /// The scheduler name of pods without one.
 pub const DEFAULT_SCHEDULER: &str = "default-scheduler";

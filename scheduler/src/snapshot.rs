@@ -16,6 +16,9 @@ use std::{
     sync::Arc,
 };
 
+use counts::Counts;
+use topology::Topologies;
+
 use crate::{
     devices::{Devices, Unusable, plan::DevicePlan},
     node::{NodeAttributes, NodeInfo, ZONE},
@@ -24,8 +27,6 @@ use crate::{
     selector::Labels,
     volumes::{Volumes, plan::VolumePlan},
 };
-use counts::Counts;
-use topology::Topologies;
 
 /// The state of the cluster for a cycle.
 #[derive(Debug, Default)]

@@ -135,7 +135,10 @@ mod tests {
     #[test]
     fn an_unknown_crate_is_refused_with_the_known_ones() {
         let error = take("-p kublet").unwrap_err().to_string();
-        assert!(error.starts_with("there is no crate \"kublet\"; the crates are apiserver, "), "{error}");
+        assert!(
+            error.starts_with("there is no crate \"kublet\"; the crates are apiserver, "),
+            "{error}"
+        );
         assert!(take("-p").is_err());
     }
 }

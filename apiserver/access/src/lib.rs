@@ -3,22 +3,18 @@
 //!
 //! ```text
 //! request_info  verb, resource, namespace and name of a request
-//! query         the decoded query string
 //! upgrade       whether a request asks to switch protocols
 //! authn         authentication: certificates, tokens, OpenID Connect
 //! authz         authorization: RBAC and the node authorizer
 //! audit         the audit log and its policy
 //! flowcontrol   API priority and fairness
-//! https_proxy   connections that leave the cluster
 //! ```
 
 pub mod audit;
 pub mod authn;
 pub mod authz;
 pub mod flowcontrol;
-pub mod https_proxy;
 mod object_reader;
-pub mod query;
 pub mod request_info;
 pub mod upgrade;
 

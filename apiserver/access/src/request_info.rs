@@ -10,10 +10,8 @@
 //! routing, limits and metrics all use this one result.
 
 use http::Method;
-
 use kontiki_api::catalogue::GroupResource;
-
-use crate::query::Query;
+use kontiki_base::query::Query;
 
 /// The resource attributes of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

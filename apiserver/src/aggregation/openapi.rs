@@ -15,7 +15,9 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     Aggregated,
-    probe::{self, Network},
+    probe::{
+        Network, {self},
+    },
     servers::Registered,
 };
 

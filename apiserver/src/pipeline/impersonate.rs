@@ -4,11 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt;
 use http::HeaderMap;
-use kontiki_access::{authz::Attributes, query};
+use kontiki_access::authz::Attributes;
 use kontiki_api::{
     Status,
     user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UNAUTHENTICATED, UserInfo},
 };
+use kontiki_base::query;
 
 use super::{Flow, StageFuture};
 use crate::{

@@ -4,14 +4,17 @@ use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use http::{Response, StatusCode, header};
-use kontiki_access::{query::Query, request_info::RequestInfo};
+use kontiki_access::request_info::RequestInfo;
 use kontiki_api::{Status, duration, user::MASTERS};
+use kontiki_base::query::Query;
 
 use super::{Flow, StageFuture};
 use crate::{
     metrics,
     request_context::{BODY_BYTES_MAX, RequestContext, Source},
-    response::{self, Body},
+    response::{
+        Body, {self},
+    },
     server_state::ServerState,
 };
 

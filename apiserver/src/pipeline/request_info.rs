@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use kontiki_access::{query, request_info::RequestInfo};
+use kontiki_access::request_info::RequestInfo;
+use kontiki_base::query;
 
 use super::{Flow, StageFuture};
 use crate::{request_context::RequestContext, server_state::ServerState};

@@ -18,14 +18,18 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::{OnUpgrade, Upgraded};
-use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_base::query::Query;
 use tokio::time::timeout;
 
 use super::{
     Streams,
-    spdy::{self, StreamId},
-    upgraded::{self, FrameSender, Reader},
+    spdy::{
+        StreamId, {self},
+    },
+    upgraded::{
+        FrameSender, Reader, {self},
+    },
     websocket,
 };
 use crate::{

@@ -5,14 +5,16 @@ use std::{sync::Arc, time::Duration};
 use futures::TryStreamExt;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
-use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_base::query::Query;
 
 use super::{ServeFuture, container::container_of};
 use crate::{
     kubelets,
     request_context::RequestContext,
-    response::{self, Body, BodyError},
+    response::{
+        Body, BodyError, {self},
+    },
     server_state::ServerState,
     streams::websocket_response,
 };

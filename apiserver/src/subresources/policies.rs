@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use kontiki_access::query::{Query, decode_path};
 use kontiki_api::{Status, meta};
+use kontiki_base::query::{Query, decode_path};
 use kontiki_json::{Value, json};
 
 use crate::{

@@ -21,12 +21,13 @@ use kontiki_api::Status;
 use self::{html::Rewriter, links::Links};
 use super::{ServeFuture, policies};
 use crate::{
-    dial::{self, remove_hop_by_hop},
+    dial::{
+        remove_hop_by_hop, {self},
+    },
     request_context::RequestContext,
     response::{Body, BodyError},
     server_state::ServerState,
-    streams::StreamPermit,
-    streams::upgrade,
+    streams::{StreamPermit, upgrade},
 };
 
 /// CORS headers of the backend do not apply to the API server.

@@ -9,8 +9,9 @@
 use std::sync::Arc;
 
 use http::Response;
-use kontiki_access::{authz::Attributes, query::Query};
+use kontiki_access::authz::Attributes;
 use kontiki_api::Status;
+use kontiki_base::query::Query;
 use kontiki_json::Value;
 
 use super::{ServeFuture, container::container_of, policies};
@@ -19,8 +20,7 @@ use crate::{
     request_context::RequestContext,
     response::Body,
     server_state::ServerState,
-    streams::upgrade,
-    streams::{exec_translator, port_forward_tunnel},
+    streams::{exec_translator, port_forward_tunnel, upgrade},
 };
 
 pub(super) fn serve<'a>(
@@ -128,8 +128,9 @@ fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use kontiki_json::json;
+
+    use super::*;
 
     fn check(uri: &str, expected: &str) {
         let pod = json!({

@@ -6,7 +6,8 @@ use http::{HeaderValue, Response, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use kontiki_api::Status;
 use kontiki_base::{
-    tasks::{TaskKind, error_chain},
+    errors::error_chain,
+    tasks::TaskKind,
     tls::peer::{PeerCertificates, Validity},
     tunnel::PROTOCOL,
 };

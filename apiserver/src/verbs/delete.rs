@@ -17,16 +17,22 @@ use kontiki_resources::strategy::{Context, Dependents, GracefulDeletion};
 
 use super::{
     negotiation,
-    options::{self, DeleteOptions, Propagation},
+    options::{
+        DeleteOptions, Propagation, {self},
+    },
     response_body,
-    stored::{self, Change, StoredObject},
+    stored::{
+        Change, StoredObject, {self},
+    },
 };
 use crate::{
     admission::{Attributes, Operation},
     cache::ObjectRef,
     pod_conditions,
     request_context::RequestContext,
-    response::{self, Body},
+    response::{
+        Body, {self},
+    },
     server_state::ServerState,
     writer::Writer,
 };

@@ -3,18 +3,22 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_base::query::Query;
 use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
-use kontiki_resources::printers::{self, TableConvertor};
+use kontiki_resources::printers::{
+    TableConvertor, {self},
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::negotiation::{Encoding, Form, NegotiatedFormat};
 use crate::{
     cache::Resource,
-    response::{self, Body, REVISION_HEADER},
+    response::{
+        Body, REVISION_HEADER, {self},
+    },
 };
 
 /// Responds with one object of a resource.

@@ -4,12 +4,14 @@
 use std::sync::Arc;
 
 use http::{Response, StatusCode, header};
-use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_base::query::Query;
 
 use super::{
     field_manager,
-    negotiation::{self, NegotiatedFormat},
+    negotiation::{
+        NegotiatedFormat, {self},
+    },
     options, response_body,
     stored::StoredObject,
 };

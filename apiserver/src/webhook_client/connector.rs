@@ -14,15 +14,19 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection},
     rt::TokioIo,
 };
-use kontiki_access::https_proxy::Proxies;
+use kontiki_base::https_proxy::Proxies;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{Endpoint, Network};
 use crate::{
-    dial::{self, DialTarget, Dialer, Location, Security, Stream, Trust},
-    services::{self, ServiceRef},
+    dial::{
+        DialTarget, Dialer, Location, Security, Stream, Trust, {self},
+    },
+    services::{
+        ServiceRef, {self},
+    },
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

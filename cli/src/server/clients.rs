@@ -4,10 +4,7 @@
 use std::{path::Path, sync::Mutex, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
-use kontiki_base::{
-    tasks::{Tasks, error_chain},
-    tls::Roots,
-};
+use kontiki_base::{errors::error_chain, tasks::Tasks, tls::Roots};
 use kontiki_raft::{Store, etcd};
 use tokio::net::TcpListener;
 

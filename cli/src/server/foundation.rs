@@ -9,10 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail};
-use kontiki_base::{
-    listen,
-    tasks::{Tasks, error_chain},
-};
+use kontiki_base::{errors::error_chain, listen, tasks::Tasks};
 use kontiki_client::Client;
 use kontiki_kubelet::options::RESERVED_SPACE_FILE;
 use kontiki_netproxy::plan::Family;

@@ -20,7 +20,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::rotation::ServerKeys;
 use crate::{
     config::{CLUSTER_ATTACHMENT, ClusterSettings},
-    join::wire::{self, AgentRequest, rotation::Announcement},
+    join::wire::{
+        AgentRequest,
+        rotation::Announcement,
+        {self},
+    },
     pki::ServerNames,
     token::Role,
 };
@@ -234,7 +238,7 @@ pub(super) fn forbidden(user: &UserInfo, why: &str) -> Status {
 
 fn of_store(error: &kontiki_raft::Error) -> Status {
     use kontiki_raft::Error;
-    let text = kontiki_base::tasks::error_chain(error);
+    let text = kontiki_base::errors::error_chain(error);
     match error {
         Error::Declined { .. } => Status::bad_request(text),
         Error::Compacted { .. } => Status::expired(text),

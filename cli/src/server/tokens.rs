@@ -6,12 +6,15 @@ use anyhow::{Context, Result};
 use kontiki_access::authn::bootstrap_token::HASHED_LEVEL;
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use kontiki_client::Client;
 use kontiki_raft::Store;
 
-use super::rotation::{self, ServerKeys};
+use super::rotation::{
+    ServerKeys, {self},
+};
 use crate::{
     files,
     join::state::DataFolder,

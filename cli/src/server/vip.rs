@@ -7,7 +7,10 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
+use kontiki_base::{
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_netproxy::{announce::announcer::Announcer, command, nftables::TableCheck};
 use kontiki_raft::{Leadership, MemberId, Store};
 use tokio::time::{MissedTickBehavior, interval, timeout};

@@ -1,16 +1,17 @@
 use expect_test::{Expect, expect};
-use rand::{SeedableRng, rngs::StdRng, seq::IndexedRandom};
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::Object;
 use kontiki_json::json;
+use rand::{SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::{GarbageCollector, plan};
 use crate::{
     cluster_cache::{Kind, Resource},
     controller::{Controller, Query},
     live_owners::{LiveOwner, LiveOwners},
-    testing::{self, Fake, key},
+    testing::{
+        Fake, key, {self},
+    },
 };
 
 fn check(cache: &str, uid: &str, expected: &Expect) {

@@ -7,7 +7,7 @@ use k8s_openapi::api::{
     storage::v1::VolumeAttachment,
 };
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_json::{Map, Value, json};
 
 use super::{policy::Policy, volume::CsiVolume};

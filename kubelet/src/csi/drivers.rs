@@ -7,7 +7,7 @@ use std::{
 };
 
 use k8s_openapi::api::storage::v1::CSIDriver;
-use kontiki_base::{CancellationToken, tasks::error_chain};
+use kontiki_base::{CancellationToken, errors::error_chain};
 use kontiki_client::{Client, ObjectKey, Store};
 use parking_lot::Mutex;
 use tokio::time::timeout;

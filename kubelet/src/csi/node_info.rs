@@ -11,7 +11,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
 use kontiki_api::Object;
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{DeleteOptions, Error, ObjectKey, Patch};
 use kontiki_json::{Map, Value, json};
 use kontiki_plugins::csi::NodeGetInfoResponse;

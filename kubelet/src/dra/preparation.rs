@@ -4,13 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::api::{core::v1::Pod, resource::v1::ResourceClaim};
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use tokio::time::Instant;
 
 use super::{
     claims::Claim,
     drivers::Driver,
-    references::{self, Reference},
+    references::{
+        Reference, {self},
+    },
 };
 use crate::{metrics, node::context::Context};
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kontiki_api::Object;
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{DeleteOptions, Error, ListOptions, ObjectKey};
 use tokio::time::{Instant, sleep_until};
 

@@ -6,21 +6,23 @@ mod plugin;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use config::{CacheType, ProviderConfig, TokenAttributes};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_json::Value;
 use parking_lot::Mutex;
+use plugin::{Account, CacheKeyType};
 use tokio::time::Instant;
 
 use super::{
-    keyring::{self, Credential},
+    keyring::{
+        Credential, {self},
+    },
     policy,
     records::Owner,
 };
 use crate::{metrics, node::context::Context, pod::spec::PodExt, tokens::PodTokenRequest};
-use config::{CacheType, ProviderConfig, TokenAttributes};
-use plugin::{Account, CacheKeyType};
 
 /// Answers that are cached for one provider.
 const CACHED_MAX: usize = 1000;

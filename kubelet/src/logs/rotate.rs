@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 
 use crate::runtime::Runtime;
 

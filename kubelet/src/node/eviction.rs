@@ -21,26 +21,30 @@ use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, quantity::Quantity};
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use parking_lot::Mutex;
+use thresholds::{Met, Thresholds};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
+pub use usage::empty_dirs_on_disk;
+use usage::{Containers, Usage};
 
 use crate::{
     metrics,
     node::{
         context::Context,
         image_gc,
-        pressure::{self, Candidate, Condition, Signal, Threshold},
+        pressure::{
+            Candidate, Condition, Signal, Threshold, {self},
+        },
     },
     pod::{inbox::Stage, spec::PodExt, worker_state::Eviction},
-    resources::{self, quantity},
+    resources::{
+        quantity, {self},
+    },
 };
-use thresholds::{Met, Thresholds};
-pub use usage::empty_dirs_on_disk;
-use usage::{Containers, Usage};
 
 /// The next pod is evicted once the last one is cleaned up, or this long after its grace period.
 const POD_CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_cri::v1 as cri;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{

@@ -11,7 +11,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference},
 };
 use kontiki_api::Object;
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{Error, ObjectKey, Patch, Store};
 use kontiki_json::json;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use tokio::time::sleep;
 
 use crate::{

@@ -13,10 +13,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::timeout};
+use topology::{Ids, format_list};
 
 use crate::{
     node::context::Context,
@@ -30,7 +31,6 @@ use crate::{
     runtime::Runtime,
     state_file::StateFile,
 };
-use topology::{Ids, format_list};
 
 /// `cpuManagerReconcilePeriod`: how soon a failed update is tried again.
 const RECONCILE_PERIOD: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use kontiki_api::Object;
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{Error, EventType, ObjectKey, Patch, Regarding, Store};
 use kontiki_json::{Map, Value, json};
 use tokio::{
@@ -23,7 +23,9 @@ use tokio::{
 use crate::{
     node::{
         context::Context,
-        status::{self, RuntimeStatus, RuntimeUnavailable},
+        status::{
+            RuntimeStatus, RuntimeUnavailable, {self},
+        },
     },
     runtime::{config::cni_conflist, features::Features},
 };

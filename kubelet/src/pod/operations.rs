@@ -24,21 +24,25 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use kontiki_api::{Object, PodReferences};
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 
 use crate::{
     csi, devices, dra, metrics,
     node::context::Context,
     options::Options,
     pod::{
-        admission::{self, NodeFeatures, Rejection},
+        admission::{
+            NodeFeatures, Rejection, {self},
+        },
         lifecycle::{KillReason, PodAction},
         resize::Allocation,
         spec::PodExt,
         worker_state::Operation,
     },
     runtime::features::apparmor_is_enabled,
-    volumes::{self, MountedVolumes},
+    volumes::{
+        MountedVolumes, {self},
+    },
 };
 
 /// The result of an operation.

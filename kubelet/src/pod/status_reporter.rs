@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kontiki_api::Object;
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{DeleteOptions, Error, ObjectKey, Patch, Written};
 use kontiki_json::{Value, json};
 use tokio::time::{Instant, sleep_until};

@@ -22,7 +22,7 @@ use futures::{
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, time::elapsed};
-use kontiki_base::{CancellationToken, backoff::Backoff, tasks::error_chain};
+use kontiki_base::{CancellationToken, backoff::Backoff, errors::error_chain};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
@@ -31,10 +31,14 @@ use crate::{
     pod::{
         backoff_events::BackoffEvents,
         inbox::Inbox,
-        lifecycle::{self, KillReason, PlanInput, PodAction, PodPlan, Start, TerminationReason},
+        lifecycle::{
+            KillReason, PlanInput, PodAction, PodPlan, Start, TerminationReason, {self},
+        },
         observe::Observer,
         observed::PodRuntimeStatus,
-        operations::{self, Cancellable, OperationContext, OperationResult, Sandbox},
+        operations::{
+            Cancellable, OperationContext, OperationResult, Sandbox, {self},
+        },
         prober::PodProbes,
         resize::with_allocation,
         spec::{PodExt, is_terminal},

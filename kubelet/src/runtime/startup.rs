@@ -5,7 +5,8 @@ use std::{path::PathBuf, time::Duration};
 
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use tokio::time::sleep;
 
@@ -14,7 +15,9 @@ use crate::{
     runtime::{
         Runtime,
         builtin::BUILTIN_IMAGES,
-        containerd::{self, Containerd},
+        containerd::{
+            Containerd, {self},
+        },
         import, protect,
     },
 };

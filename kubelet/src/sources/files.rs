@@ -11,7 +11,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{DeleteOptions, Error, ObjectKey};
 use tokio::time::timeout;
 

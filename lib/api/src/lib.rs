@@ -3,10 +3,11 @@
 //!
 //! ```text
 //! catalogue        API resources with their names, verbs and subresources
+//! cluster_version  what each cluster version allows
 //! schema           types, fields and defaults of all kinds
 //! meta             metadata of objects as JSON values
 //! typed, slim      objects as Rust structs; pods with only the fields that control loops use
-//! cron, duration   schedules of CronJobs, durations
+//! cron, duration   schedules of CronJobs, durations; age has kubectl's format
 //! names, field     validation of names, and field errors
 //! status           metav1.Status, the body of error responses
 //! selector, taints label, field and node selectors; tolerations
@@ -21,7 +22,9 @@
 //! ```
 
 pub mod account_token;
+pub mod age;
 pub mod catalogue;
+pub mod cluster_version;
 pub mod cron;
 pub mod duration;
 pub mod field;

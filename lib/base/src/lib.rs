@@ -1,17 +1,29 @@
-//! Shared infrastructure of all crates.
+//! The mechanisms that all crates share. `base` knows neither Kubernetes nor Raft.
 //!
-//! `base` knows neither Kubernetes nor Raft. It has supervised tasks ([`tasks`]), logs and metrics
-//! ([`telemetry`]), TLS and certificates ([`tls`], [`pki`]), ports ([`listen`]), the HTTPS server
-//! ([`https`]), copying between two connections ([`splice`]), tunnels from agents to API servers
-//! ([`tunnel`]), the limit of open files ([`open_files`]) and fencing tokens for writes of a leader
-//! ([`fence`]).
+//! ```text
+//! tasks, backoff       supervised tasks; retries with jitter
+//! errors, telemetry    errors as text; logs and metrics
+//! fs, open_files       atomic writes; the limit of open files
+//! digest, pki, tls     SHA-256, certificates, TLS
+//! listen, https        ports; the HTTPS server
+//! query                query strings
+//! http1, https_proxy   one request on a connection of its own; connections that leave the cluster
+//! splice, tunnel       copying between connections; tunnels from agents to API servers
+//! fence                fencing tokens for the writes of a leader
+//! ```
 
 pub mod backoff;
+pub mod digest;
+pub mod errors;
 pub mod fence;
+pub mod fs;
+pub mod http1;
 pub mod https;
+pub mod https_proxy;
 pub mod listen;
 pub mod open_files;
 pub mod pki;
+pub mod query;
 pub mod splice;
 pub mod tasks;
 pub mod telemetry;

@@ -11,7 +11,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
-use sha2::{Digest, Sha256};
 use x509_parser::parse_x509_certificate;
 
 use crate::tls::Identity;
@@ -228,7 +227,7 @@ fn authority_params(common_name: &str) -> CertificateParams {
 
 /// SHA-256 of a certificate's DER in lower-case hex.
 pub fn fingerprint(der: &[u8]) -> String {
-    Sha256::digest(der).iter().map(|byte| format!("{byte:02x}")).collect()
+    crate::digest::sha256_hex(der)
 }
 
 /// A new key and a signing request for it: `(request, key)`, both PEM. The private key never

@@ -17,7 +17,6 @@ use kontiki_base::{Fence, fence::PromptBookmarks};
 use kontiki_json::Value;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-
 use tower::{BoxError, ServiceExt, util::BoxCloneSyncService};
 
 use self::paths::object_path;
@@ -362,7 +361,7 @@ impl Client {
             .body(Body::from(content))
             .map_err(|error| Error::InvalidRequest(format!("{method} {uri}: {error}")))?;
         self.send_request(request).await.map_err(|error| Error::Transport {
-            message: format!("{method} {uri}: {}", kontiki_base::tasks::error_chain(&*error)),
+            message: format!("{method} {uri}: {}", kontiki_base::errors::error_chain(&*error)),
             outcome_unknown: method != Method::GET,
         })
     }

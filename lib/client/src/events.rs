@@ -19,7 +19,10 @@ use kontiki_api::{
         jiff::Timestamp,
     },
 };
-use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
+use kontiki_base::{
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_json::json;
 use tokio::{sync::mpsc, time::Instant};
 

@@ -14,12 +14,13 @@ use http_body_util::BodyExt;
 use kontiki_api::{Object, typed::DecodeError};
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
+use lines::{Event, Lines, TooLong, without_managers};
 use serde::Deserialize;
 
 use crate::{Client, Error, ListOptions, ObjectKey, Store, Unreadable, client, error::StatusBody};
-use lines::{Event, Lines, TooLong, without_managers};
 
 /// Maximum length of a line of a watch: the largest object with its frame.
 const WATCH_LINE_MAX: usize = 8 << 20;

@@ -19,7 +19,8 @@ use kontiki_api::k8s_openapi::{
 };
 use kontiki_base::{
     CancellationToken, Fence,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use tokio::{sync::watch, time::Instant};
 

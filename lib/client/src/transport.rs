@@ -25,11 +25,12 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, uri::Scheme};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use kontiki_base::tls::{self, Identity, Roots};
+use kontiki_base::tls::{
+    Identity, Roots, {self},
+};
 use parking_lot::RwLock;
-use tokio_rustls::TlsConnector;
-
 pub use route::{Proxy, Route};
+use tokio_rustls::TlsConnector;
 
 use self::{
     connector::{Pool, pool},
@@ -178,7 +179,7 @@ impl FailOver {
                 Err(error) => {
                     let never_sent = error.is_connect() || was_not_processed(&error);
                     failures
-                        .push(format!("{server}: {}", kontiki_base::tasks::error_chain(&error)));
+                        .push(format!("{server}: {}", kontiki_base::errors::error_chain(&error)));
                     if !never_sent && !repeatable {
                         // It may have been executed, so the caller decides. Later requests use the
                         // next server.

@@ -16,7 +16,10 @@ use http::{HeaderValue, Request, Response, Uri, Version};
 use hyper::{body::Incoming, client::conn::http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kontiki_api::ingress::annotations::Protocol;
-use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
+use kontiki_base::{
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
 use tokio::{sync::Mutex, time::timeout};
 
 use crate::{body::RequestBody, connection::connect, failure::Failure, request::PodRequest};

@@ -12,7 +12,8 @@ use std::{
 use k8s_openapi::api::core::v1::Secret;
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
 

@@ -18,7 +18,7 @@ use std::{fmt::Write, net::IpAddr};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 
 use crate::{command, observed::is_ready, plan::Family, routes};
 

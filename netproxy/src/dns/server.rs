@@ -14,7 +14,8 @@ use hickory_proto::{
 use ipnet::IpNet;
 use kontiki_base::{
     backoff::Backoff,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use rand::seq::SliceRandom;
 use tokio::{

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, path::PathBuf, sync::Arc, time::Du
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use kontiki_base::tasks::{Tasks, error_chain};
+use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, ObjectKey, Store};
 use tokio::{
     sync::{Notify, watch},
@@ -15,9 +15,15 @@ use super::{
     Mode, condition,
     link_changes::LinkChanges,
     peer::{KEY_ANNOTATION, NETWORKS_ANNOTATION, NO_NETWORKS, Peer, address},
-    plan::{self, Local, Plan},
-    rules::{self, Rules},
-    uplink::{self, Uplink},
+    plan::{
+        Local, Plan, {self},
+    },
+    rules::{
+        Rules, {self},
+    },
+    uplink::{
+        Uplink, {self},
+    },
     vxlan, wireguard,
 };
 use crate::{
@@ -25,7 +31,9 @@ use crate::{
     command,
     nftables::TableCheck,
     plan::Family,
-    routes::{self, Device, Table},
+    routes::{
+        Device, Table, {self},
+    },
 };
 
 /// How often everything is checked, because other programs may change it, and routes disappear when a

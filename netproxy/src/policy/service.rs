@@ -3,16 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use k8s_openapi::api::{core::v1::Namespace, networking::v1::NetworkPolicy};
-use kontiki_base::{
-    backoff::Backoff,
-    tasks::{Tasks, error_chain},
-};
+use kontiki_base::{backoff::Backoff, errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, Error, Informer, ListOptions};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Observed, PodInfo, TABLE, Table, observed::Written};
 use crate::{
-    command::{self, Error as CommandError},
+    command::{
+        Error as CommandError, {self},
+    },
     metrics::METRICS,
     nftables::TableCheck,
 };

@@ -11,7 +11,9 @@ use bytes::Bytes;
 
 use super::{
     keys, lease, range,
-    record::{self, Header, StoredVersion, Version},
+    record::{
+        Header, StoredVersion, Version, {self},
+    },
     view::{Overlay, Space, View},
 };
 use crate::{

@@ -133,6 +133,6 @@ fn unclear(error: Error) -> Outcome {
         Error::Refused(refusal) if !matches!(refusal, Refusal::Outdated { .. }) => {
             Outcome::Refused(refusal.to_string())
         }
-        other => Outcome::Unknown(kontiki_base::tasks::error_chain(&other)),
+        other => Outcome::Unknown(kontiki_base::errors::error_chain(&other)),
     }
 }

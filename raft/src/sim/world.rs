@@ -107,7 +107,7 @@ impl World {
                     host.life.send_replace(Some(life));
                 }
                 Err(error) => {
-                    let reason = kontiki_base::tasks::error_chain(&error);
+                    let reason = kontiki_base::errors::error_chain(&error);
                     world.stopped(&host, &format!("does not start: {reason}"));
                 }
             }

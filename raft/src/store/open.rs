@@ -18,7 +18,9 @@ use crate::{
     disk::{CorruptionSignal, damage, space},
     environment::{Environment, Host},
     error::Error,
-    identity::{self, MemberIdentity, Versions},
+    identity::{
+        MemberIdentity, Versions, {self},
+    },
     log::LogStore,
     options::{Options, Start},
     peer::{Peers, Service, ServiceParts},
@@ -26,7 +28,9 @@ use crate::{
     raft_types::MemberNode,
     runtime::{CallerRuntime, blocking},
     stall_detector::StallDetector,
-    state::{self, AppliedEntry, Raft, StateMachine},
+    state::{
+        AppliedEntry, Raft, StateMachine, {self},
+    },
     types::MemberId,
 };
 
@@ -117,7 +121,7 @@ fn prepare(
 }
 
 fn unusable(folder: &Path, error: &io::Error) -> Error {
-    let mut reason = kontiki_base::tasks::error_chain(error);
+    let mut reason = kontiki_base::errors::error_chain(error);
     if error.kind() == io::ErrorKind::InvalidData {
         reason = format!("{reason}; {}", damage::ADVICE);
     }

@@ -56,7 +56,7 @@ impl PeerHandler for Inner {
                         ExamineResponse::Hash { compact_revision, hash }
                     }
                     Err(error) => {
-                        ExamineResponse::HashFailed(kontiki_base::tasks::error_chain(&error))
+                        ExamineResponse::HashFailed(kontiki_base::errors::error_chain(&error))
                     }
                 },
                 ExamineRequest::HashMismatch { finding, is_minority } => {

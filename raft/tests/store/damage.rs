@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use kontiki_base::tasks::{Tasks, error_chain};
+use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_raft::{Error, Revision, Start, Store};
 use tokio::time::timeout;
 

@@ -46,7 +46,7 @@ async fn member() {
     let store = match Store::open(read_options(Path::new(&folder)), &tasks).await {
         Ok(store) => store,
         Err(error) => {
-            say(0, &Err(kontiki_base::tasks::error_chain(&error)));
+            say(0, &Err(kontiki_base::errors::error_chain(&error)));
             return;
         }
     };
@@ -69,7 +69,7 @@ async fn member() {
         let (id, order, store) = (id.parse().unwrap(), order.to_owned(), store.clone());
         tasks.spawn_infallible(kontiki_base::tasks::TaskKind::logged("order"), async move {
             let outcome = obey(&store, &order).await;
-            say(id, &outcome.map_err(|error| kontiki_base::tasks::error_chain(&error)));
+            say(id, &outcome.map_err(|error| kontiki_base::errors::error_chain(&error)));
         });
     }
 }

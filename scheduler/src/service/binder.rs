@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_api::slim::Pod;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, Error, ObjectKey, Store};
 use kontiki_json::json;
 

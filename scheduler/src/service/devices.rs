@@ -8,7 +8,7 @@ mod extended;
 
 use std::sync::Arc;
 
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, Error, EventType, ObjectKey, Patch, Store};
 use kontiki_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use kontiki_api::slim::Pod;
-use kontiki_base::tasks::{TaskKind, Tasks, error_chain};
+use kontiki_base::{
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_client::{Client, DeleteOptions, EventType, Patch};
 use kontiki_json::json;
 

@@ -9,7 +9,8 @@ use futures::StreamExt;
 use kontiki_api::{k8s_openapi::jiff::Timestamp, slim::Pod};
 use kontiki_base::{
     CancellationToken,
-    tasks::{TaskKind, Tasks, error_chain},
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, EventRecorder, EventType, Patch, Regarding};
 use kontiki_json::{Value, json};

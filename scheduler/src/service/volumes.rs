@@ -10,7 +10,7 @@ use kontiki_api::{
     k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim},
     local_volumes::SELECTED_NODE,
 };
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, Error, ObjectKey, Patch};
 use kontiki_json::json;
 use tokio::sync::OwnedSemaphorePermit;

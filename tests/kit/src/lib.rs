@@ -1,6 +1,9 @@
-//! What the tests of several crates share: the [`programs`] that they run, free [`ports`], and the runs
-//! of [`fuzz`] targets.
+//! What the tests of several crates share: the [`programs`] that they run, free [`ports`], waiting for
+//! a condition ([`eventually`]), and the runs of [`fuzz`] targets.
 
 pub mod fuzz;
 pub mod ports;
 pub mod programs;
+mod wait;
+
+pub use wait::{Observation, Wait, eventually, eventually_blocking};

@@ -101,7 +101,10 @@ mod tests {
                 "scheduler/Cargo.toml",
                 "[dependencies]\nkontiki-apiserver.workspace = true\n",
             ),
-            manifest("lib/client/Cargo.toml", "[dependencies]\nkontiki-api = { workspace = true }\n"),
+            manifest(
+                "lib/client/Cargo.toml",
+                "[dependencies]\nkontiki-api = { workspace = true }\n",
+            ),
             manifest("toys/Cargo.toml", ""),
         ];
         assert_eq!(

@@ -243,9 +243,10 @@ fn url_matches(url: &str, path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::query::Query;
     use http::Method;
+    use kontiki_base::query::Query;
+
+    use super::*;
 
     const POLICY: &str = r#"
 apiVersion: audit.k8s.io/v1

@@ -215,9 +215,10 @@ impl NonResourceRule {
 #[cfg(test)]
 mod tests {
     use http::Method;
+    use kontiki_base::query::Query;
 
     use super::*;
-    use crate::{flowcontrol::defaults, query::Query};
+    use crate::flowcontrol::defaults;
 
     /// The FlowSchema, level and flow of a request with the default objects.
     fn check(user: &str, groups: &[&str], method: &Method, uri: &str, expected: &str) {

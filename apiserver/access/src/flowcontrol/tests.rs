@@ -1,9 +1,9 @@
 //! Requests that wait for seats and hold them.
 
+use kontiki_base::query::Query;
 use kontiki_json::json;
 
 use super::*;
-use crate::query::Query;
 
 fn control(seats: u64) -> FlowControl {
     let control = FlowControl::new(1000);

@@ -6,8 +6,8 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use kontiki_access::query::Query;
 use kontiki_api::Status;
+use kontiki_base::query::Query;
 use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
 use kontiki_resources::protobuf::encode;
@@ -15,7 +15,9 @@ use kontiki_resources::protobuf::encode;
 use crate::{
     cache::{
         Resource,
-        event::{self, Event, EventType},
+        event::{
+            Event, EventType, {self},
+        },
         object::Object,
     },
     verbs::{

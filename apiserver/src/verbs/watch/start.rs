@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kontiki_access::query::Query;
 use kontiki_api::{Status, field};
+use kontiki_base::query::Query;
 use kontiki_raft::types::Revision;
 
 use crate::{

@@ -2,12 +2,18 @@
 
 use bytes::{Bytes, BytesMut};
 use http::Method;
-use kontiki_access::{query::Query, request_info::RequestInfo};
+use kontiki_access::request_info::RequestInfo;
 use kontiki_api::{
     Catalogue,
-    fieldpath::{self, TypeRef},
-    managed_fields::{self, FieldFilter, RequestScope},
-    patch::{self, JsonPatch},
+    fieldpath::{
+        TypeRef, {self},
+    },
+    managed_fields::{
+        FieldFilter, RequestScope, {self},
+    },
+    patch::{
+        JsonPatch, {self},
+    },
     quantity::Quantity,
     schema::{Schema, TypeId},
     selector::{FieldSelector, Selector},
@@ -19,11 +25,14 @@ use kontiki_apiserver::{
     streams::{spdy, websocket},
     verbs::negotiation,
 };
+use kontiki_base::query::Query;
 use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
 use kontiki_resources::{
     kinds, protobuf,
-    schema::{self, FieldValidation, GroupVersionKind},
+    schema::{
+        FieldValidation, GroupVersionKind, {self},
+    },
     strategy::Context,
 };
 

@@ -10,7 +10,9 @@ use kontiki_json::{Value, json};
 use kontiki_scheduler::{pod::DEFAULT_SCHEDULER, simulation::Simulation};
 
 use super::{
-    dry_run::{self, Earlier, Planned},
+    dry_run::{
+        Earlier, Planned, {self},
+    },
     quota::Quotas,
     report::{Action, Entry},
     workload,
@@ -18,7 +20,9 @@ use super::{
 use crate::{
     explanation::{
         items,
-        placement::{self, Placement, Request, Workload},
+        placement::{
+            Placement, Request, Workload, {self},
+        },
         text,
     },
     session::{Accept, Catalogue, Session},

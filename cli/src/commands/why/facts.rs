@@ -19,7 +19,9 @@ use super::report::reason_and_message;
 use crate::{
     explanation::{
         items,
-        placement::{self, Placement},
+        placement::{
+            Placement, {self},
+        },
         text,
     },
     render::age,

@@ -9,12 +9,12 @@ use std::{sync::Arc, time::Duration};
 use anyhow::Result;
 use bytes::Bytes;
 use http::{Method, Request, Response};
-use kontiki_access::{authz::Attributes, query::Query, request_info::RequestInfo};
+use kontiki_access::{authz::Attributes, request_info::RequestInfo};
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{
     Body, Extension, cache::object::Object, metrics::scrapes, response, server_state::ServerState,
 };
-use kontiki_base::tasks::TaskKind;
+use kontiki_base::{query::Query, tasks::TaskKind};
 use kontiki_json::Value;
 use kontiki_statemetrics::{Cache, Kind, Stored};
 use tokio::{

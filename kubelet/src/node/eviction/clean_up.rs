@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeSet, path::Path, time::Duration};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use tokio::time::{Instant, sleep};
 
 use super::{Evictions, usage};

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, SELinuxOptions};
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 
 use crate::{
     node::context::Context,

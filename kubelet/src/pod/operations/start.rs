@@ -5,22 +5,28 @@ use std::{path::Path, sync::LazyLock};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Container;
 use kontiki_api::{Object, PodReferences};
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 
 use super::{
     OperationContext, OperationResult, Sandbox, hooks, images,
     isolation::isolation,
-    mounts::{self, VOLUME_LIMIT},
+    mounts::{
+        VOLUME_LIMIT, {self},
+    },
     sandbox::sandbox_config,
 };
 use crate::{
     devices,
-    environment::{self, Objects, services},
+    environment::{
+        Objects, services, {self},
+    },
     logs::links,
     metrics,
     node::{container_resources, context::ContainerOwner},
     pod::{
-        create::{self, ImageUser, Isolation},
+        create::{
+            ImageUser, Isolation, {self},
+        },
         lifecycle::Start,
         spec::PodExt,
     },

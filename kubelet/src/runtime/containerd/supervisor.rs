@@ -7,7 +7,7 @@ use std::{
 };
 
 use k8s_cri::v1::VersionRequest;
-use kontiki_base::{CancellationToken, backoff::Backoff, tasks::error_chain};
+use kontiki_base::{CancellationToken, backoff::Backoff, errors::error_chain};
 use rustix::process::Signal;
 use tokio::{
     process::Command,

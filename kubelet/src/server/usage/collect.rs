@@ -6,11 +6,13 @@ use jiff::Timestamp;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 
 use super::{
     ContainerUsage, Figures, Measured, PodUsage, Usage,
-    block_io::{self, Devices},
+    block_io::{
+        Devices, {self},
+    },
     cgroup, machine, network,
 };
 use crate::{

@@ -13,7 +13,7 @@ use kontiki_api::{
     Object,
     local_volumes::{FINALIZER, NODE_LABEL, READY, READY_ANNOTATION, image_path},
 };
-use kontiki_base::{backoff::Backoff, tasks::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{Informer, ListOptions, ObjectKey, Patch, Store};
 use kontiki_json::json;
 use parking_lot::Mutex;
@@ -24,7 +24,9 @@ use tokio::{
 
 use super::{
     image::Image,
-    plan::{self, Observed, Step},
+    plan::{
+        Observed, Step, {self},
+    },
 };
 use crate::{
     node::context::Context,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kontiki_api::{Object, selector::NodeTerm};
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, Error};
 
 use super::{Source, StorageVolume};

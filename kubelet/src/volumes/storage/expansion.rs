@@ -10,7 +10,7 @@ use k8s_openapi::{
     apimachinery::pkg::api::resource::Quantity,
 };
 use kontiki_api::Object;
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{EventType, ObjectKey, Patch, Regarding};
 use kontiki_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};

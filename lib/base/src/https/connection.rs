@@ -182,6 +182,6 @@ impl Closing {
 
 fn log_error(outcome: Result<(), hyper::Error>) {
     if let Err(error) = outcome {
-        tracing::debug!("connection ended: {}", crate::tasks::error_chain(&error));
+        tracing::debug!("connection ended: {}", crate::errors::error_chain(&error));
     }
 }

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SigningKey as _};
-use sha2::{Digest as _, Sha256};
 use x509_parser::{
     certification_request::X509CertificationRequest,
     cri_attributes::ParsedCriAttribute,
@@ -18,6 +17,7 @@ use x509_parser::{
 };
 
 use super::{Authority, Error, failed};
+use crate::digest::Sha256;
 
 const READ: &str = "read the signing request";
 
@@ -179,7 +179,7 @@ fn to_be_signed(
     validity: Validity,
 ) -> Result<Vec<u8>, String> {
     let info = &request.certification_request_info;
-    let mut serial = Sha256::new();
+    let mut serial = Sha256::default();
     serial.update(der);
     serial.update(validity.not_before.to_be_bytes());
     serial.update(validity.not_after.to_be_bytes());

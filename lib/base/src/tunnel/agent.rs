@@ -25,9 +25,14 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
+    errors::error_chain,
     splice,
-    tasks::{TaskKind, Tasks, error_chain},
-    tls::{self, Credentials, Roots, peer::Validity},
+    tasks::{TaskKind, Tasks},
+    tls::{
+        Credentials, Roots,
+        peer::Validity,
+        {self},
+    },
 };
 
 const SERVER: TaskKind = TaskKind::logged("tunnels to a server");

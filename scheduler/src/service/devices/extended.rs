@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_api::{Object, k8s_openapi::api::resource::v1::ResourceClaim, slim::Pod};
-use kontiki_base::tasks::error_chain;
+use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, DeleteOptions, Error, Patch, Store};
 use kontiki_json::{Value, json};
 

@@ -18,6 +18,7 @@ use jsonwebtoken::{DecodingKey, jwk::JwkSet};
 use kontiki_base::{
     CancellationToken,
     backoff::Backoff,
+    https_proxy::Proxies,
     tasks::{TaskKind, Tasks},
     tls,
 };
@@ -30,7 +31,6 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::Settings;
-use crate::https_proxy::Proxies;
 
 const CONNECTION: TaskKind = TaskKind::logged("connection to the OIDC issuer");
 /// How long one fetch may take.

@@ -6,9 +6,9 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use http::{HeaderMap, Method, Request, Response};
-use kontiki_access::query::Query;
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, Extension};
+use kontiki_base::query::Query;
 use kontiki_grpc::{BACKUPS_PATH, PASSPHRASE_HEADER};
 use kontiki_raft::Store;
 use serde::Serialize;
@@ -17,7 +17,9 @@ use super::{
     contents::Contents,
     destination::Destination,
     name::Summary,
-    record::{self, Record},
+    record::{
+        Record, {self},
+    },
 };
 use crate::{
     encrypted_keys,

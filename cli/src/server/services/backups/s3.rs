@@ -18,7 +18,9 @@ use kontiki_base::CancellationToken;
 use kontiki_raft::backup::Backup;
 
 use self::client::Client;
-use super::name::{self, Name, Stored};
+use super::name::{
+    Name, Stored, {self},
+};
 use crate::config::backups::S3Location;
 
 /// The size of a part; S3 wants at least 5 MiB.

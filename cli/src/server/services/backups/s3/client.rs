@@ -12,10 +12,12 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
-use kontiki_access::https_proxy::Proxies;
 use kontiki_base::{
     backoff::Backoff,
-    tls::{self, Roots},
+    https_proxy::Proxies,
+    tls::{
+        Roots, {self},
+    },
 };
 use md5::{Digest, Md5};
 use rustls::pki_types::ServerName;

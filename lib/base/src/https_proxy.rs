@@ -71,7 +71,7 @@ fn is_local(host: &str) -> bool {
 }
 
 fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
-    kontiki_base::tasks::error_chain(error)
+    crate::errors::error_chain(error)
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ pub struct Query(Vec<(String, String)>);
 impl Query {
     /// Splits and decodes a raw query string.
     pub fn parse(raw: &str) -> Query {
-        let pairs = raw.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode(key), decode(value))
-        });
-        Query(pairs.collect())
+        form_urlencoded::parse(raw.as_bytes()).into_owned().collect()
+    }
+
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// The first value of a parameter.
@@ -42,42 +42,10 @@ impl FromIterator<(String, String)> for Query {
     }
 }
 
-/// Percent-decodes; `+` is a space. What is not valid UTF-8 becomes the replacement character.
-pub fn decode(text: &str) -> String {
-    decode_with(text, true)
-}
-
-/// Percent-decodes one segment of a path, where `+` is a plus sign.
+/// Percent-decodes a path, where `+` is a plus sign. What is not valid UTF-8 becomes the replacement
+/// character.
 pub fn decode_path(text: &str) -> String {
-    decode_with(text, false)
-}
-
-fn decode_with(text: &str, plus_is_space: bool) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [byte, tail @ ..] = rest {
-        rest = tail;
-        match byte {
-            b'+' if plus_is_space => bytes.push(b' '),
-            b'%' => match hex_pair(tail) {
-                Some(value) => {
-                    bytes.push(value);
-                    rest = &tail[2..];
-                }
-                None => bytes.push(b'%'),
-            },
-            other => bytes.push(*other),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn hex_pair(tail: &[u8]) -> Option<u8> {
-    Some(hex_digit(*tail.first()?)? << 4 | hex_digit(*tail.get(1)?)?)
-}
-
-fn hex_digit(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -1,0 +1,52 @@
+//! What each cluster version allows.
+//!
+//! Each server announces the newest version that its release knows, and the cluster version is the
+//! lowest of these. Data that an older server would misread is written only once the cluster version
+//! allows it, so that an upgrade can be rolled back until then.
+
+macro_rules! features {
+    ($($name:ident $since:literal $description:literal,)*) => {
+        /// Stored data that not every release can read.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $(#[doc = $description] $name,)*
+        }
+
+        impl Feature {
+            /// Ordered by version.
+            pub const ALL: &[Feature] = &[$(Feature::$name,)*];
+
+            /// The first cluster version that allows it.
+            pub const fn since(self) -> u32 {
+                match self {
+                    $(Feature::$name => $since,)*
+                }
+            }
+
+            /// As the manual has it.
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $(Feature::$name => $description,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    CustomResources       2 "CustomResourceDefinitions and custom resources",
+    ConversionWebhooks    3 "conversion webhooks of CustomResourceDefinitions",
+    CompressedDefinitions 3 "CustomResourceDefinitions are stored compressed",
+    SecondAddressFamily   3 "a second address family",
+    Keyring               4 "rotation of keys and certificate authorities, and encrypted Secrets",
+    HashedServerTokens    5 "the Secret of a server's join token has only a hash",
+}
+
+/// The version that this release announces.
+pub const LATEST: u32 = Feature::ALL[Feature::ALL.len() - 1].since();
+
+impl Feature {
+    pub const fn is_allowed_by(self, cluster_version: u32) -> bool {
+        cluster_version >= self.since()
+    }
+}
