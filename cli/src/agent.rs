@@ -1,14 +1,8 @@
 //! `kontiki agent`: the kubelet and the service proxy with the certificates of their node.
 
 pub(crate) mod allocator;
-mod enroll;
 pub(crate) mod metrics;
-mod name;
 pub(crate) mod node;
-pub(crate) mod preflight;
-mod renew;
-mod rotation;
-mod startup_pages;
 pub(crate) mod tunnels;
 
 use std::time::Duration;
@@ -16,11 +10,16 @@ use std::time::Duration;
 use anyhow::Result;
 use kontiki_base::{tasks::Tasks, tls};
 use kontiki_client::{Client, ServerList};
+use kontiki_config::Common;
+use kontiki_host::preflight;
+use kontiki_membership::{
+    agent::{enroll, enroll::Node, name, renew::Renewal},
+    join::state::DataFolder,
+    servers,
+};
 use kontiki_netproxy::announce::heartbeats;
+use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
-
-use self::{enroll::Node, renew::Renewal};
-use crate::{config::Common, join::state::DataFolder, servers, signals::Signals};
 
 /// How long the worker's parts may take to end.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -32,14 +31,15 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     enroll::check_arguments(&config)?;
     preflight::check(&config)?;
     let folder = DataFolder::open(&config.data_dir)?;
-    crate::metrics_ports::of_node(&config, &tasks)?;
+    crate::metrics_ports::serve_node(&config, &tasks)?;
     let enrolling = enroll::enroll(&config, &folder);
     let Some(mut node) = signals.unless_stopped(&tasks, enrolling).await? else { return Ok(()) };
     let servers = ServerList::new(node.state.servers.clone());
     let join = config.join.clone();
     servers.update(servers::with_join(&node.state.servers, join.as_deref()));
     let client = connect(&node, &servers)?;
-    metrics::register_agent(node.client.clone());
+    metrics::register_process();
+    kontiki_membership::agent::metrics::register(node.client.clone());
     let locating = async {
         node.follow_settings(servers::cluster_settings(&client).await, &folder)?;
         node.addresses(&config).await
@@ -55,7 +55,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     });
     Renewal::new(&node, &addresses, &client).keep(announced, &tasks)?;
     name::hold(&node.name, &config.data_dir, &client, &tasks);
-    let parts = node::Parts {
+    let identity = node::NodeIdentity {
         name: node.name,
         addresses,
         serving: node.serving,
@@ -66,11 +66,10 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     let beats = heartbeats::Servers {
         own: None,
         others: followed.clone(),
-        tls: tls::renewable_client_config(&parts.roots, &node.client, &[b"h2"])?,
+        tls: tls::renewable_client_config(&identity.roots, &node.client, &[b"h2"])?,
     };
-    node::start(&config, &parts, &client, beats, &tasks);
-    tunnels::start(&parts, node.client, followed, &tasks)?;
-    startup_pages::unmap_later(&tasks);
+    node::start(&config, &identity, &client, beats, &tasks);
+    tunnels::start(&identity, node.client, followed, &tasks)?;
     let outcome = signals.stopped(&tasks).await;
     if tokio::time::timeout(DRAIN_MAX, tasks.stop()).await.is_err() {
         let tasks = tasks.running().join(", ");

@@ -1,41 +1,24 @@
 //! The command line: one file for each command.
 
 mod agent;
-mod apply;
 mod completions;
-mod delete;
-mod describe;
-mod doctor;
-mod get;
-mod logs;
 mod man_pages;
-mod member;
-mod node;
-mod plan;
-mod recover;
-mod reset;
-mod rollout;
-mod rotate;
-mod scale;
 mod server;
-mod snapshot;
-mod support;
-mod token;
-mod upgrade;
-mod version;
-mod why;
 
 use std::{future::Future, process::ExitCode};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use kontiki_base::telemetry::{self, LogFormat};
-use kontiki_client::Error;
-
-use crate::{
-    config::CommonSettings,
+use kontiki_backup::{recover, snapshot};
+use kontiki_command::{
+    block_on, error_line,
     output::{Closed, Output},
 };
+use kontiki_ctl::{apply, delete, describe, get, logs, rollout, scale, version};
+use kontiki_explain::{plan, why};
+use kontiki_host::{doctor, reset, support};
+use kontiki_membership::commands::{member, node, rotate, token};
+use kontiki_upgrade::command as upgrade;
 
 /// Kubernetes in one binary, highly available.
 #[derive(Parser, Debug)]
@@ -109,7 +92,7 @@ pub(crate) fn run() -> ExitCode {
         Ok(code) => code,
         Err(error) if error.is::<Closed>() => ExitCode::SUCCESS,
         Err(error) => {
-            Output.note(&explain(&error));
+            Output.note(&error_line(&error));
             ExitCode::FAILURE
         }
     }
@@ -145,15 +128,6 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
     }
 }
 
-/// Client commands need one thread. Ctrl-C kills them.
-fn block_on<T>(verb: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?
-        .block_on(verb)
-}
-
 /// Servers and agents use all cores.
 fn daemon(process: impl Future<Output = Result<()>>, on_thread_start: fn()) -> Result<()> {
     tokio::runtime::Builder::new_multi_thread()
@@ -162,64 +136,6 @@ fn daemon(process: impl Future<Output = Result<()>>, on_thread_start: fn()) -> R
         .build()
         .context("cannot start the runtime")?
         .block_on(process)
-}
-
-/// Openraft warns about every missed heartbeat of a member; our store logs once that the member is
-/// lost.
-const OPENRAFT_LOG: &str = "openraft=error,openraft::core::heartbeat=off";
-const DEFAULT_LOG: &str = "info";
-
-/// The given filter, with openraft's warnings off unless it names openraft.
-fn log_filter(given: Option<&str>) -> String {
-    let filter = given.unwrap_or(DEFAULT_LOG);
-    if filter.contains("openraft") {
-        return filter.to_owned();
-    }
-    format!("{filter},{OPENRAFT_LOG}")
-}
-
-fn start_logging(settings: &CommonSettings) -> Result<()> {
-    let format = match settings.log_format.as_deref() {
-        None | Some("text") => LogFormat::Text,
-        Some("json") => LogFormat::Json,
-        Some(other) => bail!("--log-format {other:?} is unknown; it is text or json"),
-    };
-    let filter = log_filter(settings.log.as_deref());
-    telemetry::init(&filter, format).map_err(|error| anyhow!("--log: {error}"))
-}
-
-/// One line: errors of the server have kubectl's form.
-fn explain(error: &anyhow::Error) -> String {
-    match error.downcast_ref::<Error>() {
-        Some(Error::Api { reason, message, code, .. }) if error.chain().count() == 1 => {
-            match reason {
-                reason if reason.is_empty() => format!("error: {message} (HTTP {code})"),
-                reason => format!("Error from server ({reason}): {message}"),
-            }
-        }
-        Some(Error::Transport { message, .. }) if message.contains(WRONG_CA) => {
-            format!("error: {}; is the kubeconfig that of another cluster?", chain(error))
-        }
-        _ => format!("error: {}", chain(error)),
-    }
-}
-
-/// The start of rustls's errors about the certificate of a server.
-const WRONG_CA: &str = "invalid peer certificate";
-
-/// The error and its causes, without repetitions.
-fn chain(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain() {
-        let cause = cause.to_string();
-        if !text.is_empty() && !text.ends_with(&cause) {
-            text.push_str(": ");
-        }
-        if !text.ends_with(&cause) {
-            text.push_str(&cause);
-        }
-    }
-    text.replace('\n', " ")
 }
 
 #[cfg(test)]
@@ -231,25 +147,5 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn openraft_warnings_are_off_by_default() {
-        assert_eq!(log_filter(None), format!("info,{OPENRAFT_LOG}"));
-        assert_eq!(log_filter(Some("debug")), format!("debug,{OPENRAFT_LOG}"));
-        assert_eq!(log_filter(Some("warn,openraft=debug")), "warn,openraft=debug");
-    }
-
-    #[test]
-    fn server_errors_have_kubectls_form() {
-        let api = Error::Api {
-            code: 404,
-            reason: "NotFound".to_owned(),
-            message: "pods \"a\" not found".to_owned(),
-            details: Box::default(),
-        };
-        assert_eq!(explain(&api.into()), "Error from server (NotFound): pods \"a\" not found");
-        let nested = anyhow::anyhow!("no such file").context("cannot read x");
-        assert_eq!(explain(&nested), "error: cannot read x: no such file");
     }
 }

@@ -5,26 +5,8 @@
 
 mod agent;
 mod commands;
-mod config;
-mod encrypted_keys;
-mod explanation;
-mod files;
-mod join;
-mod kubeconfig;
 mod metrics_ports;
-mod node_record;
-mod output;
-mod pki;
-mod render;
-mod renewal;
-mod restored_tokens;
 mod server;
-mod servers;
-mod session;
-mod signals;
-mod text;
-mod token;
-mod upgrade;
 
 use std::process::ExitCode;
 

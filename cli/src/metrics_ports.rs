@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::{listen, tasks::Tasks};
+use kontiki_config::Common;
 use kontiki_netproxy::health::metrics;
 use tokio::net::TcpListener;
-
-use crate::config::Common;
 
 const PROXY: u16 = 10249;
 const STORE: u16 = 2381;
@@ -26,7 +25,7 @@ fn bind(config: &Common, port: u16) -> Result<Option<TcpListener>> {
 }
 
 /// Opens the port of kube-proxy.
-pub(crate) fn of_node(config: &Common, tasks: &Tasks) -> Result<()> {
+pub(crate) fn serve_node(config: &Common, tasks: &Tasks) -> Result<()> {
     if let Some(listener) = bind(config, PROXY)? {
         metrics::serve(listener, metrics::OF_PROXY, tasks);
     }
@@ -34,7 +33,7 @@ pub(crate) fn of_node(config: &Common, tasks: &Tasks) -> Result<()> {
 }
 
 /// Opens the port of etcd.
-pub(crate) fn of_store(config: &Common, tasks: &Tasks) -> Result<()> {
+pub(crate) fn serve_store(config: &Common, tasks: &Tasks) -> Result<()> {
     if let Some(listener) = bind(config, STORE)? {
         metrics::serve(listener, OF_STORE, tasks);
     }
@@ -42,7 +41,7 @@ pub(crate) fn of_store(config: &Common, tasks: &Tasks) -> Result<()> {
 }
 
 /// Opens the ports of kube-controller-manager and kube-scheduler.
-pub(crate) fn of_components(
+pub(crate) fn serve_components(
     config: &Common,
     api: &ApiServer,
     tls: &rustls::ServerConfig,

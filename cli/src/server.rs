@@ -14,46 +14,38 @@
 //! in-process transport.
 
 mod announcements;
-mod bootstrap;
-mod certificates;
 mod clients;
 mod components;
 mod controller_history;
 mod foundation;
-mod membership;
-mod node_names;
-mod operations;
-mod rotation;
 mod services;
 mod store_only;
-mod tokens;
 mod vip;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use kontiki_api::user::UserInfo;
 use kontiki_apiserver::ApiServer;
-use kontiki_base::{
-    tasks::Tasks,
-    tls::{self, ClientCertificates},
-};
+use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates};
 use kontiki_client::Client;
-use kontiki_netproxy::announce::{self, heartbeats};
+use kontiki_config::Server;
+use kontiki_host::preflight;
+use kontiki_membership::{
+    join::state::{DataFolder, Origin},
+    server::{bootstrap, bootstrap::Prepared, rotation, tokens},
+    servers,
+};
+use kontiki_netproxy::{announce, announce::heartbeats};
+use kontiki_pki::ServerIdentities;
+use kontiki_routes::paths::PREFIX;
+use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
 
-use self::{announcements::Announcements, bootstrap::Prepared, foundation::BaseServer};
+use self::{announcements::Announcements, foundation::BaseServer};
 use crate::{
-    agent::{node, preflight, tunnels},
-    config::Server,
-    join::{
-        state::{DataFolder, Origin},
-        wire,
-    },
+    agent::{node, tunnels},
     metrics_ports,
-    pki::ServerIdentities,
-    servers,
-    signals::Signals,
 };
 
 /// Runs a server until it is stopped.
@@ -65,10 +57,10 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     let tasks = Tasks::new();
     let mut signals = Signals::listen()?;
     let folder = DataFolder::open(&config.common.data_dir)?;
-    crate::pki::Folder::of(&folder.path).sync()?;
-    metrics_ports::of_store(&config.common, &tasks)?;
+    kontiki_pki::Folder::new(&folder.path).sync()?;
+    metrics_ports::serve_store(&config.common, &tasks)?;
     if config.with_agent {
-        metrics_ports::of_node(&config.common, &tasks)?;
+        metrics_ports::serve_node(&config.common, &tasks)?;
     }
     let Some(prepared) =
         signals.unless_stopped(&tasks, bootstrap::prepare(&config, &folder)).await?
@@ -117,10 +109,10 @@ impl Running {
         base.clients.protect(&options.prefix);
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
-        api.extend(announce::PATH, Arc::new(Announcements::new(&base.store)));
+        kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(folder, prepared, Some(own_client(&api)));
-        api.extend(wire::PREFIX, Arc::new(operations));
+        kontiki_routes::mount(&api, PREFIX, operations);
         let tls = tls::server_config(
             &base.identities.api,
             &prepared.secrets.cluster.roots(),
@@ -129,8 +121,8 @@ impl Running {
         )?;
         let component_tasks = tasks.child();
         let tasks = &component_tasks;
-        services::start(&services::Parts { config, prepared, base: &base, api: &api, tasks })?;
-        metrics_ports::of_components(&config.common, &api, &tls, &base.api_tasks)?;
+        services::start(config, &prepared.state, &base, &api, tasks)?;
+        metrics_ports::serve_components(&config.common, &api, &tls, &base.api_tasks)?;
         api.serve(listener, tls, &base.api_tasks);
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;
@@ -150,7 +142,7 @@ impl Running {
         rotation::start(keys, own_client(&self.api), discard, &self.component_tasks).await?;
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
-        components::start(config, prepared, &self.api, store, keys.of_controllers(), tasks);
+        components::start(config, prepared, &self.api, store, keys.controller_keys(), tasks);
         tokens::delete_restored(&own_client(&self.api), keys, folder).await?;
         if prepared.state.origin == Origin::Founder {
             let fingerprint = keys.secrets().await.fingerprint()?;
@@ -190,7 +182,7 @@ impl Running {
         others: watch::Receiver<Vec<String>>,
     ) -> Result<()> {
         let name = prepared.state.node_name.clone();
-        let parts = node::Parts {
+        let identity = node::NodeIdentity {
             serving: self.base.identities.kubelet.clone(),
             roots: prepared.secrets.cluster.roots(),
             cluster: prepared.state.cluster.clone(),
@@ -198,15 +190,15 @@ impl Running {
             addresses: self.base.node_addresses.clone(),
             store_dir: Some(config.common.data_dir.join("store")),
         };
-        let client = self.client(&format!("system:node:{}", parts.name), &["system:nodes"]);
+        let client = self.client(&format!("system:node:{}", identity.name), &["system:nodes"]);
         let credentials = self.base.identities.node.clone();
         let servers = heartbeats::Servers {
             own: Some(client.clone()),
             others: others.clone(),
-            tls: tls::renewable_client_config(&parts.roots, &credentials, &[b"h2"])?,
+            tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
         };
-        node::start(&config.common, &parts, &client, servers, &self.component_tasks);
-        tunnels::start(&parts, credentials, others, &self.component_tasks)
+        node::start(&config.common, &identity, &client, servers, &self.component_tasks);
+        tunnels::start(&identity, credentials, others, &self.component_tasks)
     }
 
     fn client(&self, user: &str, groups: &[&str]) -> Client {

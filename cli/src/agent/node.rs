@@ -11,21 +11,17 @@ use kontiki_base::{
     tls::{Credentials, Roots},
 };
 use kontiki_client::Client;
+use kontiki_config::{ClusterSettings, Common};
+use kontiki_host::node_record::NodeRecord;
 use kontiki_kubelet::PodNetwork;
 use kontiki_netproxy::announce::heartbeats::Servers;
-
-use crate::{
-    config::{ClusterSettings, Common},
-    node_record::NodeRecord,
-    upgrade,
-};
 
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
 const PROXY: TaskKind = TaskKind::vital("proxy");
 
 /// Identity and network of the node.
-pub(crate) struct Parts {
+pub(crate) struct NodeIdentity {
     pub(crate) name: String,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) serving: Credentials,
@@ -38,26 +34,26 @@ pub(crate) struct Parts {
 /// Starts the kubelet, the service proxy and Ingress.
 pub(crate) fn start(
     config: &Common,
-    parts: &Parts,
+    identity: &NodeIdentity,
     client: &Client,
     servers: Servers,
     tasks: &Tasks,
 ) {
-    let proxy = kontiki_netproxy::Service::new(proxy_options(config, parts), client.clone());
+    let proxy = kontiki_netproxy::Service::new(proxy_options(config, identity), client.clone());
     let proxy = proxy.announcing(servers);
     let policies = proxy.policies();
     let prepare = move |pod: &Pod, addresses: &[IpAddr]| policies.prepare(pod, addresses);
     let options = kontiki_kubelet::Options {
         pod_network: PodNetwork::new(prepare),
         pod_mtu: Some(proxy.pod_mtu()),
-        ..kubelet_options(config, parts)
+        ..kubelet_options(config, identity)
     };
     record(config, &options);
-    upgrade::node::reap_inherited_children(tasks);
+    kontiki_upgrade::node::reap_inherited_children(tasks);
     // A server gets the orders for its worker too.
-    if parts.store_dir.is_none() {
-        let worker = upgrade::node::Worker::new(&parts.name, client);
-        upgrade::node::follow_orders(worker, &proxy.objects().nodes, tasks);
+    if identity.store_dir.is_none() {
+        let worker = kontiki_upgrade::node::Worker::new(&identity.name, client);
+        kontiki_upgrade::node::follow_orders(worker, &proxy.objects().nodes, tasks);
     }
     let kubelet = kontiki_kubelet::Service::new(options, client.clone());
     let kubelet_tasks = tasks.clone();
@@ -65,7 +61,7 @@ pub(crate) fn start(
     let kontiki_netproxy::Objects { services, slices, nodes } = proxy.objects().clone();
     let proxy_tasks = tasks.clone();
     tasks.spawn(PROXY, async move { proxy.run(&proxy_tasks).await });
-    let options = config.ingress.options(&parts.name);
+    let options = config.ingress.options(&identity.name);
     let objects = kontiki_ingress::Objects { services, slices, nodes };
     let ingress = kontiki_ingress::Service::new(options, client.clone(), objects);
     let ingress_tasks = tasks.clone();
@@ -84,20 +80,20 @@ fn record(config: &Common, options: &kontiki_kubelet::Options) {
     }
 }
 
-fn kubelet_options(config: &Common, parts: &Parts) -> kontiki_kubelet::Options {
-    let cluster = &parts.cluster;
+fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet::Options {
+    let cluster = &identity.cluster;
     let interval = config.node_status_update_frequency;
     let mut defaults = kontiki_kubelet::Options::new(
-        &parts.name,
-        parts.addresses.clone(),
+        &identity.name,
+        identity.addresses.clone(),
         config.data_dir.join("kubelet"),
-        parts.serving.clone(),
-        parts.roots.clone(),
+        identity.serving.clone(),
+        identity.roots.clone(),
     );
     config.worker.apply(&mut defaults);
     config.eviction.apply(&mut defaults);
     config.resources.apply(&mut defaults);
-    defaults.store_dir.clone_from(&parts.store_dir);
+    defaults.store_dir.clone_from(&identity.store_dir);
     kontiki_kubelet::Options {
         manifest_dir: Some(config.data_dir.join("manifests")),
         well_known_dir: Some("/var/lib/kubelet".into()),
@@ -119,11 +115,11 @@ fn kubelet_options(config: &Common, parts: &Parts) -> kontiki_kubelet::Options {
     }
 }
 
-fn proxy_options(config: &Common, parts: &Parts) -> kontiki_netproxy::Options {
-    let cluster = &parts.cluster;
+fn proxy_options(config: &Common, identity: &NodeIdentity) -> kontiki_netproxy::Options {
+    let cluster = &identity.cluster;
     kontiki_netproxy::Options {
-        node_name: parts.name.clone(),
-        node_ips: parts.addresses.clone(),
+        node_name: identity.name.clone(),
+        node_ips: identity.addresses.clone(),
         cluster_cidrs: cluster.cluster_cidr.clone(),
         service_cidrs: cluster.service_cidr.clone(),
         dns_addresses: cluster.cluster_dns.clone(),

@@ -11,20 +11,22 @@ use kontiki_base::{
 };
 use tokio::sync::watch;
 
-use super::node::Parts;
+use super::node::NodeIdentity;
 
 const TUNNELS: TaskKind = TaskKind::logged("tunnels");
 
 /// Keeps a tunnel to each of the servers in a list that may change.
 pub(crate) fn start(
-    parts: &Parts,
+    identity: &NodeIdentity,
     credentials: Credentials,
     servers: watch::Receiver<Vec<String>>,
     tasks: &Tasks,
 ) -> Result<()> {
-    let destinations =
-        Destinations { node: parts.addresses.clone(), pods: parts.cluster.cluster_cidr.clone() };
-    let options = Options { roots: parts.roots.clone(), credentials, destinations };
+    let destinations = Destinations {
+        node: identity.addresses.clone(),
+        pods: identity.cluster.cluster_cidr.clone(),
+    };
+    let options = Options { roots: identity.roots.clone(), credentials, destinations };
     let service = Service::new(options).context("cannot set up the tunnels to the servers")?;
     tasks.spawn_infallible(TUNNELS, service.run(servers, tasks.clone()));
     Ok(())

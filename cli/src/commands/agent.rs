@@ -5,12 +5,10 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use futures::FutureExt;
+use kontiki_config::{AgentSettings, start_logging};
+use kontiki_upgrade::Process;
 
-use crate::{
-    agent,
-    config::{self, AgentSettings},
-    upgrade::Process,
-};
+use crate::agent;
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
@@ -22,9 +20,9 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let settings = config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
-    super::start_logging(&settings.common)?;
-    let config = config::agent(settings)?;
+    let settings = kontiki_config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
+    start_logging(&settings.common)?;
+    let config = kontiki_config::agent(settings)?;
     let process = Process::begin(&config.data_dir, None);
     let running = agent::run(config).map(|outcome| process.end(outcome));
     super::daemon(running, agent::allocator::share_arena)

@@ -3,8 +3,7 @@
 use anyhow::Result;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
-
-use crate::output::Output;
+use kontiki_command::output::Output;
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {

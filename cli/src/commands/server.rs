@@ -5,12 +5,10 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use futures::FutureExt;
+use kontiki_config::{ServerSettings, start_logging};
+use kontiki_upgrade::Process;
 
-use crate::{
-    config::{self, ServerSettings},
-    server,
-    upgrade::Process,
-};
+use crate::server;
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
@@ -22,9 +20,9 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let settings = config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
-    super::start_logging(&settings.common)?;
-    let mut config = config::Server::from_settings(settings)?;
+    let settings = kontiki_config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
+    start_logging(&settings.common)?;
+    let mut config = kontiki_config::Server::from_settings(settings)?;
     let process = Process::begin(&config.common.data_dir, config.cluster_version);
     config.cluster_version = process.cluster_version_limit();
     super::daemon(server::run(config).map(|outcome| process.end(outcome)), || ())

@@ -3,14 +3,12 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::Request;
 use kontiki_api::{Status, user::UserInfo};
-use kontiki_apiserver::{Body, Extension};
-use kontiki_netproxy::announce::{Answer, Heartbeat, PATH, leader::Nodes};
+use kontiki_netproxy::announce::{Heartbeat, leader::Nodes};
 use kontiki_raft::Store;
+use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, json};
 use parking_lot::Mutex;
-
-use super::operations::{decode, encode, forbidden, respond};
 
 /// Most addresses in a heartbeat.
 const ADDRESSES_MAX: usize = 10_000;
@@ -25,24 +23,16 @@ impl Announcements {
     pub(super) fn new(store: &Store) -> Announcements {
         Announcements { store: store.clone(), nodes: Mutex::default() }
     }
+}
 
-    fn answer(&self, user: &UserInfo, request: &Request<Bytes>) -> Result<Answer, Status> {
-        if request.method() != Method::POST || request.uri().path() != PATH {
-            return Err(Status::no_such_resource());
-        }
-        let name =
-            user.node_name().ok_or_else(|| forbidden(user, "only nodes announce addresses"))?;
+impl Handler for Announcements {
+    async fn handle(&self, _: Route, user: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
+        let name = calling_node(user)?;
         let heartbeat: Heartbeat = decode(request)?;
         if heartbeat.offered.len().max(heartbeat.held.len()) > ADDRESSES_MAX {
             return Err(Status::bad_request(format!("more than {ADDRESSES_MAX} addresses")));
         }
         let term = self.store.leadership().borrow().fence.map(|fence| fence.term);
-        Ok(self.nodes.lock().heartbeat(name, heartbeat, term, Instant::now()))
-    }
-}
-
-impl Extension for Announcements {
-    async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
-        respond(self.answer(user, &request).and_then(|answer| encode(&answer)))
+        json(&self.nodes.lock().heartbeat(name, heartbeat, term, Instant::now()))
     }
 }

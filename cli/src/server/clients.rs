@@ -5,10 +5,10 @@ use std::{path::Path, sync::Mutex, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
 use kontiki_base::{errors::error_chain, tasks::Tasks, tls::Roots};
+use kontiki_config::Server;
+use kontiki_pki::ServerIdentities;
 use kontiki_raft::{Store, etcd};
 use tokio::net::TcpListener;
-
-use crate::{config::Server, files, pki::ServerIdentities};
 
 /// For `. FILE; etcdctl ...`.
 const ENVIRONMENT: &str = "etcdctl.env";
@@ -67,7 +67,7 @@ fn write_environment(config: &Server, folder: &Path) -> Result<()> {
     let endpoint = std::net::SocketAddr::new(host, config.store_port);
     let pki = folder.join("pki/store");
     let text = environment(&format!("https://{endpoint}"), &pki);
-    files::write_private(&folder.join(ENVIRONMENT), &text)
+    kontiki_files::write_private(&folder.join(ENVIRONMENT), &text)
 }
 
 fn environment(endpoint: &str, pki: &Path) -> String {

@@ -8,15 +8,14 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use kontiki_client::Client;
+use kontiki_config::{Component, Server};
 use kontiki_controllers::ClusterKeys;
+use kontiki_membership::server::bootstrap::Prepared;
 use kontiki_raft::{Store, mutations::Mutation};
+use kontiki_routes::paths::CONTROLLERS_PATH;
 use tokio::sync::watch;
 
-use super::{
-    bootstrap::Prepared,
-    controller_history::{self, ControllerHistory},
-};
-use crate::config::{Component, Server};
+use super::controller_history::ControllerHistory;
 
 const SCHEDULER: TaskKind = TaskKind::vital("scheduler");
 const CONTROLLERS: TaskKind = TaskKind::vital("controllers");
@@ -48,7 +47,7 @@ pub(super) fn start(
         );
         let service = service.following(api.used_definitions());
         let history = ControllerHistory { store: store.clone(), history: service.history() };
-        api.extend(controller_history::PATH, std::sync::Arc::new(history));
+        kontiki_routes::mount(api, CONTROLLERS_PATH, history);
         tasks.spawn_infallible(CONTROLLERS, service.run(tasks.clone()));
     }
 }

@@ -3,16 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Method, Request, Response};
-use kontiki_api::{Status, user::UserInfo};
-use kontiki_apiserver::{Body, Extension};
+use http::Request;
+use kontiki_api::user::UserInfo;
 use kontiki_controllers::{AttemptReport, History, HistoryFilter};
 use kontiki_raft::Store;
+use kontiki_routes::{Handler, HandlerResult, Route, json};
 use serde::Serialize;
-
-use super::operations::{MASTERS, allow, encode, respond};
-
-pub(super) const PATH: &str = "/debug/controllers";
 
 /// Serves the history of this server's controllers.
 pub(super) struct ControllerHistory {
@@ -27,23 +23,13 @@ struct Reply {
     attempts: Vec<AttemptReport>,
 }
 
-impl Extension for ControllerHistory {
-    async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
-        respond(self.reply(user, &request))
-    }
-}
-
-impl ControllerHistory {
-    fn reply(&self, user: &UserInfo, request: &Request<Bytes>) -> Result<Vec<u8>, Status> {
-        if request.method() != Method::GET || request.uri().path() != PATH {
-            return Err(Status::no_such_resource());
-        }
-        allow(user, &[MASTERS])?;
+impl Handler for ControllerHistory {
+    async fn handle(&self, _: Route, _: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
         let leader = self.store.leadership().borrow().leader;
         let members = self.store.members();
         let leader = members.into_iter().find(|member| Some(member.id) == leader);
         let filter = HistoryFilter::from_query(request.uri().query().unwrap_or_default());
-        encode(&Reply {
+        json(&Reply {
             leader: leader.map(|leader| leader.api_address),
             attempts: self.history.report(&filter),
         })

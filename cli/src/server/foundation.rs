@@ -9,28 +9,27 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail};
+use kontiki_api::cluster_version::Feature;
 use kontiki_base::{errors::error_chain, listen, tasks::Tasks};
 use kontiki_client::Client;
+use kontiki_config::{ClusterSettings, Server, second_address};
 use kontiki_kubelet::options::RESERVED_SPACE_FILE;
+use kontiki_membership::{
+    join::state::{DataFolder, Origin, State},
+    server::{
+        bootstrap::Prepared, certificates::Certificates, membership, operations::Operations,
+        rotation::ServerKeys,
+    },
+};
 use kontiki_netproxy::plan::Family;
+use kontiki_pki::ServerIdentities;
 use kontiki_raft::{PeerTls, Start, Store, Timing, Tuning};
 use tokio::{net::TcpListener, time::timeout};
 
-use super::{
-    bootstrap::Prepared, certificates::Certificates, clients::Clients, membership,
-    operations::Operations, rotation::ServerKeys,
-};
-use crate::{
-    config::{ClusterSettings, Server, second_address},
-    join::state::{DataFolder, Origin, State},
-    pki::ServerIdentities,
-};
+use super::clients::Clients;
 
 /// Timeout of a shutdown: slightly longer than that of each port.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-
-/// The level of data that servers announce whose release can add a second address family.
-const SECOND_FAMILY_LEVEL: u32 = 3;
 
 /// An open store with its ports. Each group of tasks is stopped separately.
 pub(super) struct BaseServer {
@@ -151,8 +150,8 @@ impl BaseServer {
 }
 
 /// Whether all members know what a second address family is. A single one is this server.
-fn can_add_family(members: usize, level: u32) -> bool {
-    members <= 1 || level >= SECOND_FAMILY_LEVEL
+fn can_add_family(members: usize, version: u32) -> bool {
+    members <= 1 || Feature::SecondAddressFamily.is_allowed_by(version)
 }
 
 /// The addresses of `--node-ip`, or the advertised one with that of the cluster's other family.
@@ -191,7 +190,6 @@ pub(super) struct SavedServers {
 }
 
 impl SavedServers {
-    /// The saved servers.
     pub(super) fn servers(&self) -> &[String] {
         &self.state.servers
     }

@@ -10,10 +10,15 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_config::Server;
+use kontiki_membership::{
+    join::state::DataFolder,
+    server::{bootstrap::Prepared, operations},
+};
+use kontiki_upgrade::signals::Signals;
 
 use self::endpoint::Endpoint;
-use super::{bootstrap::Prepared, foundation::BaseServer, operations};
-use crate::{config::Server, files, join::state::DataFolder, signals::Signals};
+use super::foundation::BaseServer;
 
 /// How often the list of servers is updated.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(30);
@@ -52,7 +57,7 @@ async fn start(
          save` from a timer"
     );
     let token = token::derive(&prepared.secrets)?;
-    files::write_private(&folder.path.join("server-token"), &format!("{token}\n"))?;
+    kontiki_files::write_private(&folder.path.join("server-token"), &format!("{token}\n"))?;
     let (base, listener) = BaseServer::start(config, folder, prepared, tasks).await?;
     let endpoint = Arc::new(Endpoint::new(base.operations(folder, prepared, None), &token));
     let roots = prepared.secrets.cluster.roots();

@@ -1,20 +1,17 @@
 //! Serves `kontiki.v1` on the API's port.
 
-use anyhow::Result;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::BodyExt;
-use kontiki_apiserver::server::{Caller, Gateway, GatewayBody};
-use kontiki_base::https::RequestBody;
+use kontiki_apiserver::{
+    ApiServer,
+    server::{Caller, Gateway, GatewayBody},
+};
+use kontiki_base::{https::RequestBody, tasks::Tasks};
 use kontiki_client::{Body, Client};
 
-use super::Parts;
-
-pub(super) fn start(parts: &Parts<'_>) -> Result<()> {
-    // Calls end with the API, after the components.
-    let service = kontiki_grpc::Service::new(parts.base.api_tasks.clone());
-    parts.api.set_gateway(Box::new(Grpc(service)));
-    Ok(())
+pub(super) fn start(api: &ApiServer, tasks: &Tasks) {
+    api.set_gateway(Box::new(Grpc(kontiki_grpc::Service::new(tasks.clone()))));
 }
 
 struct Grpc(kontiki_grpc::Service);

@@ -6,16 +6,18 @@ mod targets;
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::Result;
 use bytes::Bytes;
-use http::{Method, Request, Response};
-use kontiki_access::{authz::Attributes, request_info::RequestInfo};
+use http::Request;
 use kontiki_api::{Status, user::UserInfo};
-use kontiki_apiserver::{
-    Body, Extension, cache::object::Object, metrics::scrapes, response, server_state::ServerState,
-};
-use kontiki_base::{query::Query, tasks::TaskKind};
+use kontiki_apiserver::{ApiServer, cache::object::Object, metrics::scrapes};
+use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_json::Value;
+use kontiki_raft::Store;
+use kontiki_routes::{
+    Handler, HandlerResult, Route,
+    paths::{STATE_METRICS_PATH, TARGETS_PREFIX},
+    server_state,
+};
 use kontiki_statemetrics::{Cache, Kind, Stored};
 use tokio::{
     sync::{Mutex, Notify},
@@ -23,61 +25,30 @@ use tokio::{
 };
 
 use self::targets::Targets;
-use super::Parts;
 
-const PATH: &str = "/metrics/state";
 /// The samples are freed after this time without a scrape.
 const UNUSED_MAX: Duration = Duration::from_secs(600);
 
-pub(super) fn start(parts: &Parts<'_>) -> Result<()> {
+pub(super) fn start(api: &ApiServer, store: &Store, tasks: &Tasks) {
     crate::agent::metrics::register_process();
-    let service = Arc::new(StateMetrics::default());
-    parts.api.extend(PATH, service.clone());
-    parts.api.extend(targets::PREFIX, Arc::new(Targets(parts.base.store.clone())));
-    let shutdown = parts.tasks.shutdown();
-    parts.tasks.spawn_infallible(TaskKind::logged("state metrics"), async move {
+    let service = StateMetrics::default();
+    kontiki_routes::mount(api, STATE_METRICS_PATH, service.clone());
+    kontiki_routes::mount(api, TARGETS_PREFIX, Targets(store.clone()));
+    let shutdown = tasks.shutdown();
+    tasks.spawn_infallible(TaskKind::logged("state metrics"), async move {
         shutdown.run_until_cancelled(service.free_when_unused()).await;
     });
-    Ok(())
 }
 
-/// The server's state, if the request gets one of `paths` and the user may get that URL.
-fn authorize(
-    user: &UserInfo,
-    request: &Request<Bytes>,
-    paths: &[&str],
-) -> Result<Arc<ServerState>, Status> {
-    let path = request.uri().path();
-    let is_known = request.method() == Method::GET && paths.contains(&path);
-    let state = request.extensions().get::<Arc<ServerState>>().filter(|_| is_known);
-    let state = state.ok_or_else(Status::no_such_resource)?;
-    let info = RequestInfo::parse(&Method::GET, path, &Query::default());
-    let attributes = Attributes::of_request(user, &info);
-    if !state.allows(&attributes) {
-        return Err(Status::forbidden("", "", "", &attributes.forbidden_message()));
-    }
-    Ok(state.clone())
-}
-
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct StateMetrics {
     cache: Arc<Mutex<Cache>>,
-    scraped: Notify,
+    scraped: Arc<Notify>,
 }
 
-impl Extension for StateMetrics {
-    async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
-        self.scrape(user, &request).await.unwrap_or_else(|status| response::status(&status))
-    }
-}
-
-impl StateMetrics {
-    async fn scrape(
-        &self,
-        user: &UserInfo,
-        request: &Request<Bytes>,
-    ) -> Result<Response<Body>, Status> {
-        let state = authorize(user, request, &[PATH])?;
+impl Handler for StateMetrics {
+    async fn handle(&self, _: Route, user: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
+        let state = server_state(request)?.clone();
         // Scrapes wait here, where their timeout ends them, and not on a thread.
         let mut cache = self.cache.clone().lock_owned().await;
         // A leader that is cut off may have a successor already.
@@ -95,7 +66,9 @@ impl StateMetrics {
             Err(error) => Err(Status::internal_error(&format!("cannot read objects: {error}"))),
         }
     }
+}
 
+impl StateMetrics {
     async fn free_when_unused(&self) {
         loop {
             self.scraped.notified().await;

@@ -2,17 +2,13 @@
 
 use std::sync::Arc;
 
-use anyhow::Result;
 use bytes::Bytes;
 use http::{Request, Response};
 use kontiki_api::user::UserInfo;
-use kontiki_apiserver::{Body, Extension};
+use kontiki_apiserver::{ApiServer, Body, Extension};
 
-use super::Parts;
-
-pub(super) fn start(parts: &Parts<'_>) -> Result<()> {
-    parts.api.extend(kontiki_ui::PREFIX, Arc::new(Files));
-    Ok(())
+pub(super) fn start(api: &ApiServer) {
+    api.extend(kontiki_ui::PREFIX, Arc::new(Files));
 }
 
 struct Files;

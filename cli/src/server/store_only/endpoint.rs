@@ -9,20 +9,19 @@ use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use kontiki_access::authn::certificate;
 use kontiki_api::{Status, user::UserInfo};
-use kontiki_apiserver::{Body, Extension, response};
+use kontiki_apiserver::{Body, response};
 use kontiki_base::{
-    https::{self, Http2, Limits, Peer, RequestBody},
+    https,
+    https::{Http2, Limits, Peer, RequestBody},
     pki::fingerprint,
     tasks::{TaskKind, Tasks},
-    tls::{self, ClientCertificates, Credentials, Roots},
+    tls,
+    tls::{ClientCertificates, Credentials, Roots},
 };
+use kontiki_membership::server::operations::Operations;
+use kontiki_pki::token::{Role, Token};
+use kontiki_routes::paths::PREFIX;
 use tokio::net::TcpListener;
-
-use super::super::operations::Operations;
-use crate::{
-    join::wire,
-    token::{Role, Token},
-};
 
 /// Size of a request's body.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -98,7 +97,7 @@ impl https::Serve for Endpoint {
             "/readyz" => {
                 return response::text(StatusCode::SERVICE_UNAVAILABLE, "the store is not ready");
             }
-            path if path.starts_with(wire::PREFIX) => {}
+            path if path.starts_with(PREFIX) => {}
             _ => return response::status(&Status::no_such_resource()),
         }
         let Some(user) = shown.or_else(|| self.user_of_token(&request)) else {
@@ -116,7 +115,8 @@ impl https::Serve for Endpoint {
         match Limited::new(body, BODY_BYTES_MAX).collect().await {
             Ok(body) => {
                 let body: Bytes = body.to_bytes();
-                self.operations.call(&user, Request::from_parts(parts, body)).await
+                kontiki_routes::serve(&self.operations, &user, &Request::from_parts(parts, body))
+                    .await
             }
             Err(error) => response::status(&Status::bad_request(format!("the body: {error}"))),
         }

@@ -3,8 +3,7 @@
 
 use anyhow::Result;
 use kontiki_base::pki::fingerprint;
-
-use crate::{pki::Secrets, token::Token};
+use kontiki_pki::{Secrets, token::Token};
 
 /// The token, the same on every member.
 pub(super) fn derive(secrets: &Secrets) -> Result<Token> {

@@ -6,34 +6,25 @@
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode};
+use http::{Request, StatusCode};
 use kontiki_api::{meta, user::UserInfo};
-use kontiki_apiserver::{Body, Extension, response};
+use kontiki_apiserver::response;
 use kontiki_json::{Value, json};
 use kontiki_raft::Store;
-
-use super::authorize;
-
-pub(super) const PREFIX: &str = "/metrics/targets/";
-const SERVERS: &str = "/metrics/targets/servers";
-const NODES: &str = "/metrics/targets/nodes";
+use kontiki_routes::{Handler, HandlerResult, Route, server_state};
 
 pub(super) struct Targets(pub(super) Store);
 
-impl Extension for Targets {
-    async fn call(&self, user: &UserInfo, request: Request<Bytes>) -> Response<Body> {
-        let state = match authorize(user, &request, &[SERVERS, NODES]) {
-            Ok(state) => state,
-            Err(status) => return response::status(&status),
-        };
-        let groups: Value = if request.uri().path() == SERVERS {
+impl Handler for Targets {
+    async fn handle(&self, route: Route, _: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
+        let groups: Value = if route == Route::ServerTargets {
             let members = self.0.members().into_iter();
             members.map(|member| json!({ "targets": [member.api_address] })).collect()
         } else {
-            let nodes = state.caches.in_namespace("", "nodes", "");
+            let nodes = server_state(request)?.caches.in_namespace("", "nodes", "");
             nodes.iter().filter_map(|node| kubelet(&node.value())).collect()
         };
-        response::value(StatusCode::OK, &groups)
+        Ok(response::value(StatusCode::OK, &groups))
     }
 }
 

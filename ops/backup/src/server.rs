@@ -1,0 +1,70 @@
+//! Scheduled backups, and the endpoint that lists them and takes one on request.
+//!
+//! ```text
+//! scheduler (on the leader) -> contents -> destination: folder or s3
+//!     |
+//!     '-> record (in the store) -> metrics (on every server), the next leader's schedule
+//! ```
+//!
+//! What is due and what is deleted is decided in [`plan`].
+
+mod contents;
+mod destination;
+mod endpoint;
+mod folder;
+mod metrics;
+mod name;
+mod plan;
+mod record;
+mod s3;
+mod scheduler;
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use kontiki_apiserver::ApiServer;
+use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_config::{ClusterSettings, Server};
+use kontiki_pki::Folder;
+use kontiki_raft::Store;
+use kontiki_routes::paths::BACKUPS_PATH;
+
+use self::{
+    contents::Contents, destination::Destination, endpoint::Endpoint, scheduler::Scheduler,
+};
+use crate::encrypted_keys;
+
+const SCHEDULER: TaskKind = TaskKind::logged("scheduled backups");
+
+/// Adds the endpoint, and starts the schedule if there is one. `cluster` has the settings of the first
+/// server, which can differ from those in `config`.
+pub fn start(
+    config: &Server,
+    cluster: &ClusterSettings,
+    store: &Store,
+    api: &ApiServer,
+    tasks: &Tasks,
+) -> Result<()> {
+    let server = &config.common.node_name;
+    let pki = Folder::new(&config.common.data_dir);
+    let contents = Arc::new(Contents::new(store.clone(), cluster, pki)?);
+    let mut endpoint = Endpoint {
+        store: store.clone(),
+        server: server.clone(),
+        contents: contents.clone(),
+        destination: None,
+    };
+    if let Some(schedule) = &config.backups.schedule {
+        // Files are read for each backup. A mistake should show now, not when this server leads.
+        if let Some(path) = &schedule.passphrase_file {
+            encrypted_keys::read_passphrase(path).context("--backup-passphrase-file")?;
+        }
+        let destination = Arc::new(Destination::new(&schedule.location)?);
+        endpoint.destination = Some(destination.clone());
+        let scheduler =
+            Scheduler::new(store.clone(), server.clone(), schedule.clone(), contents, destination);
+        tasks.spawn_infallible(SCHEDULER, scheduler.run(tasks.shutdown()));
+    }
+    kontiki_routes::mount(api, BACKUPS_PATH, endpoint);
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Where backups are written: a folder or a bucket.
+
+use std::fmt;
+
+use anyhow::Result;
+use kontiki_base::CancellationToken;
+use kontiki_config::backups::Location;
+use kontiki_raft::backup::Backup;
+
+use super::{
+    folder::Folder,
+    name::{Name, Stored},
+    s3::Bucket,
+};
+
+/// A place for backups, which may have other files too.
+pub(super) enum Destination {
+    Folder(Folder),
+    S3(Box<Bucket>),
+}
+
+impl Destination {
+    /// Checks the settings without reaching the destination.
+    pub(super) fn new(location: &Location) -> Result<Destination> {
+        Ok(match location {
+            Location::Folder(path) => Destination::Folder(Folder::new(path.clone())),
+            Location::S3(location) => Destination::S3(Box::new(Bucket::new((**location).clone())?)),
+        })
+    }
+
+    /// The backups of any cluster, in no order.
+    pub(super) async fn list(&self) -> Result<Vec<Stored>> {
+        match self {
+            Destination::Folder(folder) => folder.list().await,
+            Destination::S3(bucket) => bucket.list().await,
+        }
+    }
+
+    /// Writes a backup, whole or not at all. What earlier attempts have left is removed.
+    pub(super) async fn write(&self, backup: Backup, cancel: &CancellationToken) -> Result<()> {
+        let file = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
+        match self {
+            Destination::Folder(folder) => folder.write(file, backup, cancel.clone()).await,
+            Destination::S3(bucket) => bucket.write(file, backup, cancel).await,
+        }
+    }
+
+    pub(super) async fn delete(&self, name: Name) -> Result<()> {
+        match self {
+            Destination::Folder(folder) => folder.delete(name).await,
+            Destination::S3(bucket) => bucket.delete(name).await,
+        }
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Destination::Folder(folder) => folder.fmt(f),
+            Destination::S3(bucket) => bucket.fmt(f),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Names of scheduled backups: `kontiki-CLUSTER-GENERATION-TIME-REVISION.backup`.
+//!
+//! The name is all that tells a backup of ours from other files, so only exact ones are recognized.
+
+use std::fmt;
+
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use kontiki_raft::backup::Manifest;
+use serde::{Deserialize, Serialize};
+
+pub(super) const PREFIX: &str = "kontiki-";
+const TIME: &str = "%Y%m%dT%H%M%SZ";
+
+/// The name of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Name {
+    pub(super) cluster: u64,
+    pub(super) generation: u64,
+    /// In whole seconds.
+    pub(super) time: Timestamp,
+    pub(super) revision: u64,
+}
+
+impl Name {
+    pub(super) fn from_manifest(manifest: &Manifest) -> Name {
+        let seconds = i64::try_from(manifest.taken_at).unwrap_or_default();
+        Name {
+            cluster: manifest.cluster,
+            generation: manifest.generation,
+            time: Timestamp::from_second(seconds).unwrap_or_default(),
+            revision: manifest.revision.0,
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Name> {
+        let parts = text.strip_prefix(PREFIX)?.strip_suffix(".backup")?;
+        let [cluster, generation, time, revision] =
+            parts.split('-').collect::<Vec<_>>().try_into().ok()?;
+        let name = Name {
+            cluster: u64::from_str_radix(cluster, 16).ok()?,
+            generation: generation.parse().ok()?,
+            time: TimeZone::UTC.to_timestamp(DateTime::strptime(TIME, time).ok()?).ok()?,
+            revision: revision.parse().ok()?,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+
+    /// Whether both are of one generation of one cluster. A restored cluster has the generation
+    /// after that of its backup.
+    pub(super) fn has_origin_of(&self, other: &Name) -> bool {
+        (self.cluster, self.generation) == (other.cluster, other.generation)
+    }
+
+    /// Whether it is an earlier one of the same origin.
+    pub(super) fn precedes(&self, other: &Name) -> bool {
+        self.has_origin_of(other) && self < other
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Name { cluster, generation, time, revision } = self;
+        write!(f, "{PREFIX}{cluster:016x}-{generation}-{}-{revision}.backup", time.strftime(TIME))
+    }
+}
+
+/// A backup at a destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Stored {
+    pub(super) name: Name,
+    pub(super) bytes: u64,
+}
+
+/// A backup as the store and clients have it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) name: String,
+    /// Seconds since 1970.
+    pub(super) time: i64,
+    pub(super) revision: u64,
+    pub(super) bytes: u64,
+}
+
+impl From<Stored> for Summary {
+    fn from(Stored { name, bytes }: Stored) -> Summary {
+        let (time, revision) = (name.time.as_second(), name.revision);
+        Summary { name: name.to_string(), time, revision, bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_exact_names_are_recognized() {
+        let text = "kontiki-00000000000000ab-2-20261120T143012Z-1204.backup";
+        let time = "2026-11-20T14:30:12Z".parse().unwrap();
+        let name = Name { cluster: 0xab, generation: 2, time, revision: 1204 };
+        assert_eq!((Name::parse(text), name.to_string().as_str()), (Some(name), text));
+        for (from, to) in [
+            (".backup", ".backup.partial"),
+            (".backup", "-keep.backup"),
+            ("kontiki", "old/kontiki"),
+            ("00000000000000ab", "ab"),
+            ("-2-", "-02-"),
+            ("1120", "1320"),
+        ] {
+            assert_eq!(Name::parse(&text.replace(from, to)), None, "{to}");
+        }
+    }
+}

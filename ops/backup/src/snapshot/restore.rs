@@ -1,0 +1,108 @@
+//! `kontiki snapshot restore`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use kontiki_command::output::Output;
+use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, node_name};
+use kontiki_files::DATA_DIR;
+use kontiki_membership::join::state::{DataFolder, Origin, State};
+use kontiki_pki::{Folder, Secrets, keyring, restored_tokens};
+use kontiki_raft::{backup, backup::Inspection};
+
+use super::SECRETS;
+use crate::{encrypted_keys, encrypted_keys::PassphraseArguments};
+
+#[derive(Args, Debug)]
+pub struct Arguments {
+    #[command(flatten)]
+    passphrase: PassphraseArguments,
+    /// The new data folder
+    #[arg(long, env = "KONTIKI_DATA_DIR", value_name = "DIR", default_value = DATA_DIR)]
+    data_dir: PathBuf,
+    /// Name of this host in the cluster [default: the hostname]
+    #[arg(long, env = "KONTIKI_NODE_NAME", value_name = "NAME")]
+    node_name: Option<String>,
+    /// Create new keys: existing agents, kubeconfigs and service account tokens stop working
+    #[arg(long)]
+    new_keys: bool,
+    /// The backup
+    #[arg(value_name = "FILE")]
+    path: PathBuf,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<()> {
+    let node_name = node_name(arguments.node_name.clone())?;
+    let folder = DataFolder::open(&arguments.data_dir)?;
+    let at = folder.path.display();
+    if folder.state()?.is_some() {
+        bail!("{at} is the data folder of an existing server; restore into a new one");
+    }
+    let inspection = backup::inspect(&arguments.path)?;
+    let pki = Folder::new(&folder.path);
+    let secrets = secrets(arguments, &inspection, &pki)?;
+    restored_tokens::mark(&folder.path)?;
+    let (inspection, restored) =
+        backup::restore(&arguments.path, &folder.path.join("store"), &node_name)?;
+    if let Some(secrets) = &secrets {
+        pki.save(secrets)?;
+    }
+    match attachment(&inspection, CLUSTER_ATTACHMENT) {
+        Some(text) => {
+            let cluster: ClusterSettings =
+                serde_json::from_slice(text).context("the cluster's settings in the backup")?;
+            let servers = Vec::new();
+            folder.save_state(&State { origin: Origin::Founder, node_name, cluster, servers })?;
+        }
+        None => Output.note(
+            "The backup does not say which networks the cluster used: start the server with the \
+             same --cluster-cidr, --service-cidr and so on as before, if they were not the \
+             defaults.",
+        ),
+    }
+    if secrets.is_none() && pki.load()?.is_none() {
+        Output.note(&format!(
+            "The cluster's keys are not in this backup: before the server is started, put the \
+             `pki` folder of a former server at {}.",
+            folder.path.join("pki").display()
+        ));
+    }
+    if let Some(secrets) = pki.load()?
+        && keyring::lacks_keys(&folder.path.join("store"), &secrets)?
+    {
+        Output.note(&format!("The server will not start yet: {}.", keyring::OTHER_KEYS));
+    }
+    Output.line(&format!(
+        "restored revision {} as generation {} of cluster {:016x} in {at}, which goes on at \
+         revision {}; start it with `kontiki server --data-dir {at}`",
+        restored.before, restored.generation, restored.cluster, restored.revision
+    ))
+}
+
+/// The keys of the restored cluster; `None` if the folder has them already.
+fn secrets(
+    arguments: &Arguments,
+    inspection: &Inspection,
+    pki: &Folder,
+) -> Result<Option<Secrets>> {
+    if pki.load()?.is_some() {
+        return Ok(None);
+    }
+    if arguments.new_keys {
+        return Secrets::generate().map(Some);
+    }
+    let Some(sealed) = attachment(inspection, SECRETS) else { return Ok(None) };
+    let Some(passphrase) = arguments.passphrase.read()? else {
+        bail!(
+            "the cluster's keys are in this backup: give --passphrase-file to open them, or \
+             --new-keys to create new ones"
+        );
+    };
+    encrypted_keys::open(sealed, &passphrase).map(Some)
+}
+
+fn attachment<'a>(inspection: &'a Inspection, name: &str) -> Option<&'a [u8]> {
+    let mut attachments = inspection.attachments.iter();
+    attachments.find(|attachment| attachment.name == name).map(|found| found.contents.as_ref())
+}

@@ -1,0 +1,135 @@
+//! `kontiki snapshot save`.
+
+use std::{
+    fs,
+    fs::{OpenOptions, Permissions},
+    io::Write,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use clap::Args;
+use http::Method;
+use http_body_util::BodyExt;
+use kontiki_command::{
+    output::Output,
+    session::{ConnectionArguments, Session},
+};
+use kontiki_config::CLUSTER_ATTACHMENT;
+use kontiki_membership::join::{
+    state::DataFolder,
+    wire,
+    wire::{SecretsReply, SnapshotRequest},
+};
+use kontiki_pki::{Folder, Secrets};
+use kontiki_raft::{
+    backup,
+    backup::{Attachment, Manifest},
+};
+use kontiki_routes::paths::{SECRETS_PATH, SNAPSHOT_PATH};
+
+use super::SECRETS;
+use crate::{encrypted_keys, encrypted_keys::PassphraseArguments};
+
+#[derive(Args, Debug)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    #[command(flatten)]
+    passphrase: PassphraseArguments,
+    /// Read --data-dir, whose server must be stopped, instead of asking a running server
+    #[arg(long)]
+    offline: bool,
+    /// Save the state of one server, which may be behind: works without a quorum
+    #[arg(long, conflicts_with = "offline")]
+    stale: bool,
+    /// The file to write
+    #[arg(value_name = "FILE")]
+    path: PathBuf,
+}
+
+pub(super) async fn run(arguments: Arguments) -> Result<()> {
+    let path = &arguments.path;
+    if path.exists() {
+        bail!("{} exists already; a backup never replaces a file", path.display());
+    }
+    let passphrase = arguments.passphrase.read()?;
+    // The file gets its name once it is complete.
+    let partial = path.with_added_extension("partial");
+    kontiki_files::remove_if_exists(&partial)?;
+    let written = if arguments.offline {
+        offline(arguments.connection.data_dir(), passphrase.as_deref(), &partial)
+    } else {
+        let session = arguments.connection.open()?;
+        online(&session, passphrase.as_deref(), arguments.stale, &partial).await
+    };
+    // What is left of it may have filled the disk.
+    let manifest = written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    kontiki_base::fs::rename(&partial, path)
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    if passphrase.is_none() {
+        Output.note(
+            "The cluster's keys are not in this backup: give --passphrase-file to put them in, or \
+             keep a copy of a server's `pki` folder somewhere safe.",
+        );
+    }
+    let Manifest { revision, keys, .. } = manifest;
+    Output.line(&format!("saved revision {revision} with {keys} keys to {}", path.display()))
+}
+
+/// Writes the backup of a running server.
+async fn online(
+    session: &Session,
+    passphrase: Option<&str>,
+    stale: bool,
+    path: &Path,
+) -> Result<Manifest> {
+    let mut attachments = Vec::new();
+    if let Some(passphrase) = passphrase {
+        let answer = session.client.call(Method::GET, SECRETS_PATH, None).await?;
+        let reply: SecretsReply =
+            serde_json::from_slice(&answer.body).context("the server's keys")?;
+        let contents = STANDARD.encode(encrypted_keys::seal(&reply.secrets, passphrase)?);
+        attachments.push(wire::Attachment { name: SECRETS.to_owned(), contents });
+    }
+    let request = serde_json::to_vec(&SnapshotRequest { attachments, stale })?;
+    let mut body = session.post(SNAPSHOT_PATH, request).await?;
+    let failed = || format!("cannot write {}", path.display());
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .with_context(failed)?;
+    while let Some(frame) = body.frame().await {
+        let frame = frame.context("the backup was interrupted")?;
+        if let Ok(piece) = frame.into_data() {
+            file.write_all(&piece).with_context(failed)?;
+        }
+    }
+    file.sync_all().with_context(failed)?;
+    // Verifies the checksums.
+    Ok(backup::inspect(path)?.manifest)
+}
+
+fn offline(folder: &Path, passphrase: Option<&str>, path: &Path) -> Result<Manifest> {
+    let folder = DataFolder::open(folder)?;
+    let mut attachments = Vec::new();
+    if let Some(state) = folder.state()? {
+        let contents = serde_json::to_vec_pretty(&state.cluster)?.into();
+        attachments.push(Attachment { name: CLUSTER_ATTACHMENT.to_owned(), contents });
+    }
+    if let Some(passphrase) = passphrase {
+        let secrets: Secrets = Folder::new(&folder.path)
+            .load()?
+            .with_context(|| format!("{} has no pki folder", folder.path.display()))?;
+        let contents = encrypted_keys::seal(&secrets, passphrase)?.into();
+        attachments.push(Attachment { name: SECRETS.to_owned(), contents });
+    }
+    let manifest = backup::save_folder(&folder.path.join("store"), path, attachments)?;
+    fs::set_permissions(path, Permissions::from_mode(0o600))
+        .with_context(|| format!("cannot restrict {}", path.display()))?;
+    Ok(manifest)
+}

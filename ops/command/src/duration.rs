@@ -1,0 +1,65 @@
+//! Durations in settings: Go's, as `300ms` or `1h30m`, and days, as `7d`.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Deserializer, Serializer};
+
+const DAY: Duration = Duration::from_hours(24);
+
+/// Reads numbers with units. Days come first.
+pub fn parse(text: &str) -> Result<Duration, String> {
+    let of_go = |text: &str| Duration::try_from(kontiki_api::duration::parse(text).ok()?).ok();
+    let parsed = match text.split_once('d') {
+        None => of_go(text),
+        Some((days, rest)) => {
+            let rest = if rest.is_empty() { Some(Duration::ZERO) } else { of_go(rest) };
+            days.parse().ok().and_then(|days| DAY.checked_mul(days)?.checked_add(rest?))
+        }
+    };
+    // Settings are passed on in milliseconds.
+    parsed.filter(|parsed| parsed.subsec_nanos() % 1_000_000 == 0).ok_or_else(|| {
+        format!("{text:?} is not a duration; write a number and a unit, as in 300ms, 2s or 24h")
+    })
+}
+
+/// For serde's `with`, on optional fields.
+pub mod option {
+    use super::{Deserialize, Deserializer, Duration, Serializer, parse};
+
+    pub fn serialize<S: Serializer>(
+        value: &Option<Duration>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        match value {
+            Some(value) => serializer.serialize_str(&format!("{}ms", value.as_millis())),
+            None => serializer.serialize_none(),
+        }
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Duration>, D::Error> {
+        let text = Option::<String>::deserialize(deserializer)?;
+        text.map(|text| parse(&text)).transpose().map_err(serde::de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_need_a_unit() {
+        assert_eq!(parse("300ms"), Ok(Duration::from_millis(300)));
+        assert_eq!(parse("2s"), Ok(Duration::from_secs(2)));
+        assert_eq!(parse("24h"), Ok(Duration::from_secs(86_400)));
+        for (text, seconds) in
+            [("1h30m", 5400), ("1m0s", 60), ("1.5m", 90), ("7d", 604_800), ("1d1s", 86_401)]
+        {
+            assert_eq!(parse(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+        for text in ["", "5", "s", "d", "1us", "-1s", "3 s", "99999999999999999999d"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+}

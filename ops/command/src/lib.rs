@@ -1,0 +1,22 @@
+//! What all commands share: the [`session`] with a cluster, [`output`], and the forms of durations and
+//! errors.
+
+pub mod duration;
+mod failure;
+pub mod object;
+pub mod output;
+pub mod render;
+pub mod session;
+
+use anyhow::{Context, Result};
+
+pub use self::{duration::parse as parse_duration, failure::error_line};
+
+/// Client commands need one thread. Ctrl-C kills them.
+pub fn block_on<T>(verb: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the runtime")?
+        .block_on(verb)
+}

@@ -1,0 +1,224 @@
+//! Scheduled backups: how often, how many, and where to.
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::bail;
+use anyhow::ensure;
+use clap::Args;
+use serde::Deserialize;
+use serde::Serialize;
+use url::Url;
+
+use kontiki_command::duration;
+
+const INTERVAL: Duration = Duration::from_secs(3_600);
+const INTERVAL_MAX: Duration = Duration::from_secs(366 * 86_400);
+const RETENTION: usize = 24;
+
+/// Flags, variables and file keys.
+#[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub(crate) struct BackupSettings {
+    /// Folder for scheduled backups [default: no scheduled backups]
+    #[arg(long, env = "KONTIKI_BACKUP_DIR", value_name = "DIR")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_dir: Option<PathBuf>,
+    /// Time between scheduled backups [default: 1h]
+    #[arg(long, env = "KONTIKI_BACKUP_INTERVAL", value_name = "TIME", value_parser = duration::parse)]
+    #[serde(skip_serializing_if = "Option::is_none", with = "duration::option")]
+    backup_interval: Option<Duration>,
+    /// Scheduled backups to keep [default: 24]
+    #[arg(long, env = "KONTIKI_BACKUP_RETENTION", value_name = "NUMBER")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_retention: Option<usize>,
+    /// File with the passphrase for the cluster's keys in scheduled backups [default: keys are left out]
+    #[arg(long, env = "KONTIKI_BACKUP_PASSPHRASE_FILE", value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_passphrase_file: Option<PathBuf>,
+    /// S3 bucket for scheduled backups [default: no scheduled backups]
+    #[arg(long, env = "KONTIKI_BACKUP_S3_BUCKET", value_name = "NAME")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_s3_bucket: Option<String>,
+    /// Address of the S3 server with that bucket
+    #[arg(long, env = "KONTIKI_BACKUP_S3_ENDPOINT", value_name = "URL")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_s3_endpoint: Option<String>,
+    /// Folder in the bucket [default: none]
+    #[arg(long, env = "KONTIKI_BACKUP_S3_PREFIX", value_name = "PATH")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_s3_prefix: Option<String>,
+    /// Region of the bucket [default: us-east-1]
+    #[arg(long, env = "KONTIKI_BACKUP_S3_REGION", value_name = "NAME")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_s3_region: Option<String>,
+    /// File with the CA certificates of the S3 server [default: the system's]
+    #[arg(long, env = "KONTIKI_BACKUP_S3_CA_FILE", value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_s3_ca_file: Option<PathBuf>,
+    /// AWS credentials file for the bucket [default: the variables AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY]
+    #[arg(long, env = "KONTIKI_BACKUP_S3_CREDENTIALS_FILE", value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_s3_credentials_file: Option<PathBuf>,
+}
+
+/// Validated settings.
+#[derive(Clone, Debug)]
+pub struct Backups {
+    /// `None` if no backups are scheduled.
+    pub schedule: Option<Schedule>,
+}
+
+/// When and where backups are written.
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    pub interval: Duration,
+    pub retention: NonZeroUsize,
+    pub passphrase_file: Option<PathBuf>,
+    pub location: Location,
+}
+
+/// Where backups are written.
+#[derive(Clone, Debug)]
+pub enum Location {
+    Folder(PathBuf),
+    S3(Box<S3Location>),
+}
+
+/// A folder in a bucket.
+#[derive(Clone, Debug)]
+pub struct S3Location {
+    /// Scheme, host and port only.
+    pub endpoint: Url,
+    pub bucket: String,
+    /// Empty, or with a slash at the end.
+    pub prefix: String,
+    pub region: String,
+    pub ca_file: Option<PathBuf>,
+    pub credentials_file: Option<PathBuf>,
+}
+
+impl Backups {
+    pub fn from_settings(settings: &BackupSettings) -> Result<Backups> {
+        let location = match (&settings.backup_dir, &settings.backup_s3_bucket) {
+            (Some(_), Some(_)) => bail!("give --backup-dir or --backup-s3-bucket, not both"),
+            (Some(folder), None) => {
+                let s3 = [
+                    settings.backup_s3_endpoint.is_some(),
+                    settings.backup_s3_prefix.is_some(),
+                    settings.backup_s3_region.is_some(),
+                    settings.backup_s3_ca_file.is_some(),
+                    settings.backup_s3_credentials_file.is_some(),
+                ];
+                ensure!(!s3.contains(&true), "--backup-s3-* flags do not go with --backup-dir");
+                Location::Folder(std::path::absolute(folder).context("--backup-dir")?)
+            }
+            (None, Some(bucket)) => Location::S3(Box::new(s3_location(settings, bucket)?)),
+            (None, None) => {
+                ensure!(
+                    *settings == BackupSettings::default(),
+                    "--backup-* flags need a destination: give --backup-dir or --backup-s3-bucket"
+                );
+                return Ok(Backups { schedule: None });
+            }
+        };
+        let interval = settings.backup_interval.unwrap_or(INTERVAL);
+        ensure!(
+            (Duration::from_secs(1)..=INTERVAL_MAX).contains(&interval)
+                && interval.subsec_nanos() == 0,
+            "--backup-interval {interval:?} must be whole seconds between 1s and 366d"
+        );
+        let retention = NonZeroUsize::new(settings.backup_retention.unwrap_or(RETENTION))
+            .context("--backup-retention 0 would keep no backup; it must be positive")?;
+        let passphrase_file = settings.backup_passphrase_file.clone();
+        Ok(Backups { schedule: Some(Schedule { interval, retention, passphrase_file, location }) })
+    }
+}
+
+fn s3_location(settings: &BackupSettings, bucket: &str) -> Result<S3Location> {
+    let is_name = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+    };
+    ensure!(
+        is_name(bucket),
+        "--backup-s3-bucket {bucket:?} is no name of a bucket; a folder in it is --backup-s3-prefix"
+    );
+    let region = settings.backup_s3_region.as_deref().unwrap_or("us-east-1");
+    ensure!(is_name(region), "--backup-s3-region {region:?} is no name of a region");
+    let prefix = settings.backup_s3_prefix.as_deref().unwrap_or_default();
+    let folders: Vec<&str> = prefix.split('/').filter(|folder| !folder.is_empty()).collect();
+    ensure!(
+        !folders.iter().any(|folder| matches!(*folder, "." | "..")),
+        "--backup-s3-prefix {prefix:?} may not have the folders . and .."
+    );
+    Ok(S3Location {
+        endpoint: endpoint(settings.backup_s3_endpoint.as_deref())?,
+        bucket: bucket.to_owned(),
+        prefix: folders.iter().map(|folder| format!("{folder}/")).collect(),
+        region: region.to_owned(),
+        ca_file: settings.backup_s3_ca_file.clone(),
+        credentials_file: settings.backup_s3_credentials_file.clone(),
+    })
+}
+
+fn endpoint(text: Option<&str>) -> Result<Url> {
+    let text = text.context("--backup-s3-bucket needs --backup-s3-endpoint https://HOST[:PORT]")?;
+    // Errors show the value, so this comes first.
+    ensure!(
+        !text.contains('@'),
+        "--backup-s3-endpoint may not have credentials; use --backup-s3-credentials-file"
+    );
+    let is_origin = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && (url.path(), url.query(), url.fragment()) == ("/", None, None)
+    };
+    Url::parse(text).ok().filter(is_origin).with_context(|| {
+        format!("--backup-s3-endpoint {text:?} must be https://HOST[:PORT], without a path")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(yaml: &str) -> Result<Option<Schedule>> {
+        let settings = serde_saphyr::from_str(&format!("{{{yaml}}}"))?;
+        Ok(Backups::from_settings(&settings)?.schedule)
+    }
+
+    #[test]
+    fn destination_turns_backups_on() {
+        assert!(check("").unwrap().is_none());
+        let schedule = check("backup-dir: /b").unwrap().unwrap();
+        assert_eq!((schedule.interval, schedule.retention.get()), (INTERVAL, RETENTION));
+        let yaml = "backup-s3-bucket: b, backup-s3-endpoint: 'https://h', backup-s3-prefix: /x//y";
+        let Location::S3(s3) = check(yaml).unwrap().unwrap().location else { panic!("a folder") };
+        assert_eq!([s3.prefix, s3.region], ["x/y/", "us-east-1"]);
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (yaml, expected) in [
+            ("backup-interval: 1h", "need a destination"),
+            ("backup-dir: /b, backup-s3-bucket: b", "not both"),
+            ("backup-dir: /b, backup-s3-prefix: p", "do not go with --backup-dir"),
+            ("backup-dir: /b, backup-interval: 0s", "between 1s and 366d"),
+            ("backup-dir: /b, backup-interval: 1500ms", "whole seconds"),
+            ("backup-dir: /b, backup-retention: 0", "would keep no backup"),
+            ("backup-s3-bucket: b", "needs --backup-s3-endpoint"),
+            ("backup-s3-bucket: 's3://b/p'", "no name of a bucket"),
+            ("backup-s3-bucket: b, backup-s3-prefix: ../c", "the folders . and .."),
+            ("backup-s3-bucket: b, backup-s3-endpoint: 'h:9000'", "must be https://HOST"),
+            ("backup-s3-bucket: b, backup-s3-endpoint: 'https://h/b'", "without a path"),
+            ("backup-s3-bucket: b, backup-s3-endpoint: 'https://u:secret@h'", "have credentials"),
+        ] {
+            let error = check(yaml).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("secret"), "{yaml}: {error}");
+        }
+    }
+}

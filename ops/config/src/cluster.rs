@@ -1,0 +1,154 @@
+//! The address families of a cluster.
+
+use anyhow::Result;
+use anyhow::bail;
+use anyhow::ensure;
+use ipnet::IpNet;
+use kontiki_netproxy::plan::Family;
+
+use super::ClusterSettings;
+
+/// Size of a node's range of IPv6 addresses for pods.
+const NODE_MASK_SIZE_IPV6: u8 = 64;
+
+impl ClusterSettings {
+    /// The address families of pods, the main one first.
+    pub fn families(&self) -> Vec<Family> {
+        self.cluster_cidr.iter().map(|cidr| Family::of(cidr.addr())).collect()
+    }
+
+    /// These settings with the second ranges of `wanted`. `None` if it has none to add.
+    pub fn with_second_family(&self, wanted: &ClusterSettings) -> Option<ClusterSettings> {
+        let cluster_cidr = second(&self.cluster_cidr, &wanted.cluster_cidr);
+        let service_cidr = second(&self.service_cidr, &wanted.service_cidr);
+        if self.store_only || (cluster_cidr.is_none() && service_cidr.is_none()) {
+            return None;
+        }
+        let mut extended = self.clone();
+        extended.cluster_cidr.extend(cluster_cidr);
+        extended.service_cidr.extend(service_cidr);
+        let servers = wanted
+            .cluster_dns
+            .iter()
+            .filter(|address| service_cidr.is_some_and(|range| range.contains(*address)));
+        extended.cluster_dns.extend(servers);
+        Some(extended)
+    }
+
+    /// A warning about ranges that were given and do not apply, because the cluster has others.
+    pub fn ignored(&self, given: &ClusterSettings) -> Option<String> {
+        let ranges = [
+            ("--cluster-cidr", &self.cluster_cidr, &given.cluster_cidr),
+            ("--service-cidr", &self.service_cidr, &given.service_cidr),
+        ];
+        // One range may be the default.
+        let (flag, own, given) =
+            ranges.into_iter().find(|(_, own, given)| given.len() > 1 && own != given)?;
+        Some(format!(
+            "{flag} {} does not apply: the cluster has {}, and a second range can only be added \
+             after it",
+            list(given),
+            list(own)
+        ))
+    }
+}
+
+/// The range that `wanted` has in addition.
+fn second(own: &[IpNet], wanted: &[IpNet]) -> Option<IpNet> {
+    match (own, wanted) {
+        ([own], [first, second]) if own == first => Some(*second),
+        _ => None,
+    }
+}
+
+fn list(cidrs: &[IpNet]) -> String {
+    cidrs.iter().map(IpNet::to_string).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn check_ranges(cluster_cidr: &[IpNet], service_cidr: &[IpNet]) -> Result<()> {
+    for (flag, cidrs) in [("--cluster-cidr", cluster_cidr), ("--service-cidr", service_cidr)] {
+        for (name, family) in [("IPv4", Family::V4), ("IPv6", Family::V6)] {
+            let of_family = cidrs.iter().filter(|cidr| Family::of(cidr.addr()) == family);
+            ensure!(of_family.count() < 2, "{flag} has two ranges of {name}; give one per family");
+        }
+    }
+    for (pods, services) in
+        cluster_cidr.iter().flat_map(|c| service_cidr.iter().map(move |s| (c, s)))
+    {
+        ensure!(
+            !pods.contains(services) && !services.contains(pods),
+            "--cluster-cidr {pods} and --service-cidr {services} overlap"
+        );
+    }
+    let family = |cidrs: &[IpNet], index: usize| cidrs.get(index).map(|c| Family::of(c.addr()));
+    ensure!(
+        family(cluster_cidr, 0) == family(service_cidr, 0)
+            && service_cidr.len() <= cluster_cidr.len(),
+        "--cluster-cidr {} and --service-cidr {} must have the same address families in the same \
+         order; give both",
+        list(cluster_cidr),
+        list(service_cidr)
+    );
+    let small = cluster_cidr
+        .iter()
+        .find(|cidr| matches!(cidr, IpNet::V6(_)) && cidr.prefix_len() > NODE_MASK_SIZE_IPV6);
+    if let Some(small) = small {
+        bail!(
+            "--cluster-cidr {small} is too small: every node gets a /{NODE_MASK_SIZE_IPV6} of it; \
+             give a /56 or larger"
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+    use crate::ServerSettings;
+    use crate::cluster_settings;
+
+    fn settings(cluster_cidr: &str, service_cidr: &str) -> Result<ClusterSettings> {
+        let ranges = |text: &str| {
+            Some(text.split(' ').map(|range| range.parse().expect("a range")).collect())
+        };
+        cluster_settings(&ServerSettings {
+            cluster_cidr: ranges(cluster_cidr),
+            service_cidr: ranges(service_cidr),
+            ..ServerSettings::default()
+        })
+    }
+
+    #[test]
+    fn ranges_have_the_same_families() {
+        let both = settings("10.42.0.0/16 fd42::/56", "10.43.0.0/16 fd43::/112").unwrap();
+        assert_eq!(both.families(), [Family::V4, Family::V6]);
+        let dns: Vec<String> = both.cluster_dns.iter().map(IpAddr::to_string).collect();
+        assert_eq!(dns, ["10.43.0.10", "fd43::a"]);
+        for (pods, services, expected) in [
+            ("fd42::/56", "10.43.0.0/16", "must have the same address families"),
+            ("10.42.0.0/16 fd42::/56", "fd43::/112 10.43.0.0/16", "must have the same"),
+            ("10.42.0.0/16", "10.43.0.0/16 fd43::/112", "must have the same"),
+            ("fd42::/56 fd44::/56", "fd43::/112", "--cluster-cidr has two ranges of IPv6"),
+            ("fd42::/80", "fd43::/112", "--cluster-cidr fd42::/80 is too small"),
+        ] {
+            let error = settings(pods, services).unwrap_err().to_string();
+            assert!(error.contains(expected), "{pods} {services}: {error}");
+        }
+    }
+
+    #[test]
+    fn second_family_is_added_after_the_first() {
+        let own = settings("10.42.0.0/16", "10.43.0.0/16").unwrap();
+        let both = settings("10.42.0.0/16 fd42::/56", "10.43.0.0/16 fd43::/112").unwrap();
+        assert_eq!(own.with_second_family(&both), Some(both.clone()));
+        assert_eq!(own.ignored(&own), None);
+        assert_eq!(both.with_second_family(&both), None);
+        assert_eq!(both.with_second_family(&own), None);
+        let others = settings("fd42::/56 10.42.0.0/16", "fd43::/112 10.43.0.0/16").unwrap();
+        assert_eq!(own.with_second_family(&others), None);
+        let warning = own.ignored(&others).unwrap();
+        assert!(warning.starts_with("--cluster-cidr fd42::/56,10.42.0.0/16 does"), "{warning}");
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads configuration files and merges them with variables and flags.
+
+use std::path::Path;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::anyhow;
+use kontiki_json::Map;
+use kontiki_json::Value;
+use kontiki_json::json;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use kontiki_files::read_if_exists;
+
+const DEFAULT_FILE: &str = "/etc/kontiki/config.yaml";
+
+/// Settings of the files, with `given` (variables and flags) over them.
+///
+/// A file of `--config` must exist; the default one need not.
+pub fn read<T: Serialize + DeserializeOwned>(file: Option<&Path>, given: &T) -> Result<T> {
+    let main = file.unwrap_or(Path::new(DEFAULT_FILE));
+    let mut merged = Map::new();
+    match read_if_exists(main)? {
+        Some(text) => overlay::<T>(&mut merged, &text, main)?,
+        None if file.is_some() => anyhow::bail!("there is no configuration {}", main.display()),
+        None => {}
+    }
+    for path in drop_ins(&main.with_added_extension("d"))? {
+        let text = read_if_exists(&path)?.unwrap_or_default();
+        overlay::<T>(&mut merged, &text, &path)?;
+    }
+    let flags = kontiki_json::to_value(given).context("cannot serialize the flags")?;
+    if let Value::Object(flags) = flags {
+        merged.extend(flags);
+    }
+    kontiki_json::from_value(Value::Object(merged)).context("cannot read the configuration")
+}
+
+/// Validates one file, so that errors have its name, and merges it over the earlier ones.
+fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Result<()> {
+    if text.trim().is_empty() {
+        return Ok(());
+    }
+    let wrong = || format!("in configuration {}", path.display());
+    let value: Option<Map> = kontiki_files::parse_secret_yaml(text).with_context(wrong)?;
+    for (key, value) in value.unwrap_or_default() {
+        let value = in_its_form::<T>(&key, value).with_context(wrong)?;
+        merged.insert(key, value);
+    }
+    Ok(())
+}
+
+/// The value in the form that its key has. A key takes what its flag takes: a list as one text with
+/// commas, and numbers and truth values with or without quotes.
+fn in_its_form<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value> {
+    let read = |value: &Value| kontiki_json::from_value::<T>(json!({key: value})).map(drop);
+    let Err(error) = read(&value) else { return Ok(value) };
+    let text_of = |value: &Value| match value {
+        Value::Number(_) | Value::Bool(_) => value.to_string().into(),
+        other => other.clone(),
+    };
+    let mut forms = vec![text_of(&value)];
+    match &forms[0].clone() {
+        Value::Array(items) => forms.push(items.iter().map(text_of).collect()),
+        Value::String(text) => {
+            let scalar = Value::parse(text.as_bytes()).ok();
+            forms.extend(scalar.filter(|one| matches!(one, Value::Number(_) | Value::Bool(_))));
+            forms.push(text.split(',').map(Value::from).collect());
+        }
+        _ => {}
+    }
+    forms.into_iter().find(|form| read(form).is_ok()).ok_or_else(|| match read(&Value::Null) {
+        Ok(()) => anyhow!("{key}: {error}"),
+        // The key is unknown, and the error names it.
+        Err(_) => error.into(),
+    })
+}
+
+fn drop_ins(folder: &Path) -> Result<Vec<PathBuf>> {
+    let Ok(entries) = std::fs::read_dir(folder) else { return Ok(Vec::new()) };
+    let mut paths = Vec::new();
+    for entry in entries {
+        let path = entry.with_context(|| format!("cannot list {}", folder.display()))?.path();
+        if path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ServerSettings;
+
+    fn settings(yaml: &str) -> ServerSettings {
+        serde_saphyr::from_str(yaml).unwrap()
+    }
+
+    #[test]
+    fn flags_override_drop_ins_and_drop_ins_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let main = folder.path().join("config.yaml");
+        std::fs::write(&main, "api-port: 1\npeer-port: 2\nstore-port: 3\n").unwrap();
+        let drop_in = folder.path().join("config.yaml.d");
+        std::fs::create_dir(&drop_in).unwrap();
+        std::fs::write(drop_in.join("10.yaml"), "peer-port: 20\nstore-port: 30\n").unwrap();
+        std::fs::write(drop_in.join("20.yaml"), "# nothing here\n").unwrap();
+        let merged = read(Some(&main), &settings("store-port: 300")).unwrap();
+        let merged = kontiki_json::to_value(merged).unwrap();
+        assert_eq!(merged, json!({"api-port": 1, "peer-port": 20, "store-port": 300}));
+    }
+
+    #[test]
+    fn errors_have_the_name_of_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let main = folder.path().join("config.yaml");
+        assert!(read(Some(&main), &settings("{}")).is_err());
+        std::fs::write(&main, "api-prot: 1\n").unwrap();
+        let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
+        assert!(error.contains("config.yaml: unknown field `api-prot`"), "{error}");
+        std::fs::write(&main, "token: hunter2\n  : [\n").unwrap();
+        let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
+        assert!(error.contains("line 2") && !error.contains("hunter2"), "{error}");
+    }
+
+    #[test]
+    fn the_packaged_file_is_inert_and_its_examples_are_valid() {
+        let packaged = include_str!("../../../xtask/packaging/config.yaml");
+        assert!(packaged.lines().all(|line| line.is_empty() || line.starts_with('#')));
+        let examples = packaged.lines().filter_map(|line| line.strip_prefix('#'));
+        let examples: Vec<&str> = examples.filter(|line| !line.starts_with(' ')).collect();
+        let keys = kontiki_json::to_value(settings(&examples.join("\n"))).unwrap();
+        assert!(keys.as_object().is_some_and(|keys| keys.contains_key("cluster-cidr")), "{keys}");
+    }
+
+    #[test]
+    fn keys_take_what_their_flags_take() {
+        let folder = tempfile::tempdir().unwrap();
+        let main = folder.path().join("config.yaml");
+        let read = |line: &str| {
+            std::fs::write(&main, line).unwrap();
+            read(Some(&main), &settings("{}")).map(|all| kontiki_json::to_value(all).unwrap())
+        };
+        for (line, expected) in [
+            ("tls-san: a.example", json!({"tls-san": ["a.example"]})),
+            ("tls-san: a,b", json!({"tls-san": ["a", "b"]})),
+            ("tls-san: [a, 7]", json!({"tls-san": ["a", "7"]})),
+            ("api-port: '41001'", json!({"api-port": 41001})),
+            ("anonymous-auth: 'false'", json!({"anonymous-auth": false})),
+            ("node-name: 101", json!({"node-name": "101"})),
+        ] {
+            assert_eq!(read(line).unwrap(), expected, "{line}");
+        }
+        let error = format!("{:#}", read("peer-port: many").unwrap_err());
+        assert!(error.contains("config.yaml: peer-port: invalid type"), "{error}");
+    }
+}

@@ -1,0 +1,42 @@
+//! The time that pods get when the machine shuts down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use anyhow::ensure;
+use kontiki_kubelet::node::shutdown::plan::Periods;
+
+use super::WorkerSettings;
+use super::duration;
+use super::each;
+
+const BY_PRIORITY: &str = "--shutdown-grace-period-by-pod-priority";
+
+pub(super) fn periods(settings: &WorkerSettings) -> Result<Periods> {
+    let total = settings.shutdown_grace_period.unwrap_or_default();
+    let critical = settings.shutdown_grace_period_critical_pods.unwrap_or_default();
+    ensure!(
+        critical <= total,
+        "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period \
+         {total:?} and cannot be longer"
+    );
+    let listed = settings.shutdown_grace_period_by_pod_priority.as_deref();
+    let listed: Vec<(i32, Duration)> = each(BY_PRIORITY, listed, range)?;
+    let ranges: BTreeMap<i32, Duration> = listed.iter().copied().collect();
+    ensure!(ranges.len() == listed.len(), "{BY_PRIORITY} has a priority twice");
+    for period in ranges.values().chain([&total, &critical]) {
+        ensure!(period.subsec_nanos() == 0, "the shutdown period {period:?} must be whole seconds");
+    }
+    if ranges.is_empty() {
+        return Ok(Periods::Total { total, critical });
+    }
+    ensure!(total.is_zero(), "give either --shutdown-grace-period or {BY_PRIORITY}");
+    Ok(Periods::ByPriority(ranges))
+}
+
+fn range(text: &str) -> Result<(i32, Duration), String> {
+    let parts = text.split_once('=').and_then(|(from, time)| Some((from.parse().ok()?, time)));
+    let (priority, time) = parts.ok_or_else(|| format!("{text:?} is not PRIORITY=TIME"))?;
+    Ok((priority, duration::parse(time)?))
+}

@@ -1,0 +1,17 @@
+//! `kontiki why` and `kontiki plan`, with the endpoints of a [`server`] that they ask. Both sides share
+//! the differences between objects, an object's history, and the placement of pods.
+
+mod denial;
+pub mod diff;
+mod field_path;
+mod history;
+mod placement;
+pub mod plan;
+pub mod server;
+pub mod why;
+
+/// An object in a test.
+#[cfg(test)]
+fn yaml(text: &str) -> kontiki_json::Value {
+    kontiki_api::yaml::first(text).unwrap().value
+}

@@ -1,0 +1,82 @@
+//! Why a node is not ready, or gets no pods.
+
+use kontiki_api::meta;
+use kontiki_command::object::{condition, is_true, items, text};
+use kontiki_json::Value;
+
+use super::{
+    facts::{Facts, LEASES, Lookup, NODES},
+    report::{Cause, Explanation, name, reason_and_message, through},
+};
+
+/// Conditions that are bad when they are true, and their remedies.
+const PRESSURES: [(&str, &str); 4] = [
+    ("MemoryPressure", "move pods away, or give them memory limits"),
+    ("DiskPressure", "free space on the disk of its data folder"),
+    ("PIDPressure", "find the pod or program that starts so many processes"),
+    ("NetworkUnavailable", "run `kontiki doctor` on it, and read its log"),
+];
+
+pub(super) fn explain(facts: &Facts, node: &Value) -> Explanation {
+    let mut causes: Vec<Cause> = not_ready(facts, node).into_iter().collect();
+    for (kind, remedy) in PRESSURES.into_iter().filter(|(kind, _)| is_true(node, kind)) {
+        let details = condition(node, kind).map(reason_and_message);
+        causes.push(Cause::new(format!("it has the condition {kind}"), remedy).with(details));
+    }
+    let node_name = meta::name(node);
+    if node["spec"]["unschedulable"] == true {
+        causes.push(Cause::new("it is cordoned", format!("kubectl uncordon {node_name}")));
+    }
+    // Taints of this domain follow from the conditions above.
+    let is_own = |taint: &&Value| !text(&taint["key"]).starts_with("node.kubernetes.io/");
+    for taint in items(&node["spec"]["taints"]).iter().filter(is_own) {
+        let taint = format!("{}:{}", text(&taint["key"]), text(&taint["effect"]));
+        let remedy = format!("tolerate it, or remove it: kubectl taint node {node_name} {taint}-");
+        causes.push(Cause::new(format!("it has the taint {taint}"), remedy));
+    }
+    let state = match (is_true(node, "Ready"), causes.is_empty()) {
+        (true, true) => "is ready",
+        (true, false) => "is ready, but not for all pods",
+        (false, _) => "is not ready",
+    };
+    Explanation::new(state, causes)
+}
+
+/// Why the pods of a node are not looked after; nothing if it is ready or cannot be read.
+pub(super) fn outage(facts: &Facts, node: &str) -> Vec<Cause> {
+    match facts.get(NODES, "", node) {
+        Lookup::Found(node) => through(&name(node), not_ready(facts, node).into_iter().collect()),
+        Lookup::Missing => vec![Cause::new(
+            format!("its node {node} does not exist"),
+            "correct spec.nodeName; pods of a deleted node are removed within minutes",
+        )],
+        Lookup::Unknown => Vec::new(),
+    }
+}
+
+fn not_ready(facts: &Facts, node: &Value) -> Option<Cause> {
+    let name = meta::name(node);
+    let ready = condition(node, "Ready").unwrap_or(&Value::Null);
+    match text(&ready["status"]) {
+        "True" => None,
+        "False" => Some(Cause::new(
+            format!("the kubelet of node {name} reports {}", reason_and_message(ready)),
+            format!("run `kontiki doctor` on {name}, and read its log"),
+        )),
+        _ => {
+            let heartbeat = match facts.get(LEASES, "kube-node-lease", name) {
+                Lookup::Found(lease) => &lease["spec"]["renewTime"],
+                _ => &ready["lastHeartbeatTime"],
+            };
+            let message = match heartbeat {
+                Value::Null => format!("node {name} has never sent a heartbeat"),
+                time => format!("node {name} has sent no heartbeat for {}", facts.since(time)),
+            };
+            let remedy = format!(
+                "check that {name} runs and reaches a server (`kontiki doctor` there); if it is \
+                 gone for good: kontiki delete node/{name}"
+            );
+            Some(Cause::new(message, remedy))
+        }
+    }
+}

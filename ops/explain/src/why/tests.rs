@@ -1,0 +1,313 @@
+use super::{facts::Response, *};
+use crate::yaml;
+
+/// Explains the first of these objects, which are the whole cluster. Lists ignore selectors. Returns
+/// the state, then each cause with its path, details and remedy, in one line.
+fn explained(objects: &[&str], forbidden: &[&str]) -> String {
+    let complete = |text: &&str| {
+        let mut object = yaml(&format!("{{{text}}}"));
+        let (kind, name) = super::text(&object["is"])
+            .split_once('/')
+            .map(|(a, b)| (a.to_owned(), b.to_owned()))
+            .unwrap();
+        object["apiVersion"] = match kind.as_str() {
+            "Deployment" | "DaemonSet" | "ReplicaSet" | "StatefulSet" => "apps/v1",
+            "Job" | "CronJob" => "batch/v1",
+            _ => "v1",
+        }
+        .into();
+        object["kind"] = kind.into();
+        (object["metadata"]["uid"], object["metadata"]["name"]) =
+            (name.clone().into(), name.into());
+        if let Some(owner) = object["of"].as_str().map(str::to_owned) {
+            object["involvedObject"] =
+                yaml(&format!("{{uid: {owner}, fieldPath: 'spec.containers{{c}}'}}"));
+            object["metadata"]["ownerReferences"] =
+                yaml(&format!("[{{uid: {owner}, controller: true}}]"));
+        }
+        object
+    };
+    let objects: Vec<Value> = objects.iter().map(complete).collect();
+    let mut facts = Facts::new("2026-01-01T00:10:00Z".parse().unwrap());
+    for _ in 0..ROUNDS_MAX {
+        explain(&facts, &objects[0]);
+        for uri in facts.take_wanted() {
+            let answer = answer(&objects, forbidden, &uri);
+            facts.insert(uri, answer);
+        }
+    }
+    facts.unseen();
+    let Explanation { state, causes, .. } = explain(&facts, &objects[0]);
+    let causes = causes.into_iter().map(|cause| {
+        let lines = cause.path.into_iter().chain([cause.message]).chain(cause.details);
+        format!(" | {} => {}", lines.collect::<Vec<_>>().join(": "), cause.remedy)
+    });
+    let unseen = facts.unseen().into_iter().map(|what| format!(" | not seen {what}"));
+    [state].into_iter().chain(causes).chain(unseen).collect()
+}
+
+fn answer(objects: &[Value], forbidden: &[&str], uri: &str) -> Response {
+    let path = uri.split('?').next().unwrap();
+    let resource = |object: &Value| {
+        format!("/{}s", text(&object["kind"]).to_lowercase()).replace("sss", "sses")
+    };
+    if forbidden.iter().any(|resource| path.contains(resource)) {
+        return Response::Failed("forbidden".to_owned());
+    }
+    if uri.contains("?limit") {
+        let items: Vec<&Value> =
+            objects.iter().filter(|object| path.ends_with(&resource(object))).collect();
+        return Response::Found(kontiki_json::json!({"items": items}));
+    }
+    let is_named =
+        |object: &&Value| path.ends_with(&format!("{}/{}", resource(object), meta::name(object)));
+    let found = objects.iter().find(is_named).filter(|_| path.starts_with("/api"));
+    found.cloned().map_or(Response::NotFound, Response::Found)
+}
+
+/// Each row has objects, and the parts of the expected text in their order, separated by `...`.
+fn check(rows: &[(&[&str], &str)]) {
+    for (objects, expected) in rows {
+        let found = explained(objects, &[]);
+        let rest = expected
+            .split("...")
+            .try_fold(found.as_str(), |rest, part| Some(rest.split_once(part)?.1));
+        let causes = |text: &str| text.matches(" | ").count();
+        assert!(rest.is_some() && causes(&found) == causes(expected), "{expected}\nbut:\n{found}");
+    }
+}
+
+const NODE: &str = "is: Node/a, status: {conditions: [{type: Ready, status: 'True'}]}";
+const LOST_NODE: &str = "is: Node/a, status: {conditions: [{type: Ready, status: Unknown}]}";
+const LEASE: &str = "is: Lease/a, spec: {renewTime: '2026-01-01T00:07:00Z'}";
+const GATED: &str = "spec: {schedulingGates: [{name: g}]}";
+
+/// A pod on the node `a`, with the status of its container `c`.
+fn pod(status: &str) -> String {
+    format!(
+        "is: Pod/web, spec: {{nodeName: a, restartPolicy: Always, containers: [{{name: c, image: 'i:1', \
+         resources: {{limits: {{memory: 1Gi}}}}}}]}}, status: {{containerStatuses: [{{name: c, {status}}}]}}"
+    )
+}
+
+fn event(owner: &str, reason: &str, message: &str) -> String {
+    format!("is: Event/e, of: {owner}, type: Warning, reason: {reason}, message: '{message}'")
+}
+
+#[test]
+fn containers_are_explained_by_their_state_and_events() {
+    let waiting =
+        |reason: &str| pod(&format!("state: {{waiting: {{reason: {reason}, message: m}}}}"));
+    let crashed = |end: &str| {
+        pod(&format!(
+            "restartCount: 3, state: {{waiting: {{reason: CrashLoopBackOff}}}}, lastState: {{terminated: {{{end}}}}}"
+        ))
+    };
+    let running = pod("started: true, state: {running: {startedAt: '2026-01-01T00:05:00Z'}}");
+    let liveness = event("web", "Unhealthy", "Liveness probe failed: 500");
+    let killing = event("web", "Killing", "Container c failed liveness probe, will be restarted");
+    check(&[
+        (
+            &[
+                &waiting("ImagePullBackOff"),
+                NODE,
+                &event("web", "Failed", "Failed to pull image: 404"),
+            ],
+            "is not ready on node a | the image i:1 of container c cannot be pulled: Failed to pull image: 404 => ...imagePullSecrets",
+        ),
+        (&[&waiting("CreateContainerConfigError"), NODE], " | container c cannot be configured: m"),
+        (
+            &[&waiting("ContainerCreating"), NODE, &event("web", "FailedMount", "no secret")],
+            " | FailedMount: no secret",
+        ),
+        (&[&waiting("ContainerCreating"), NODE], " | the kubelet has not started"),
+        (&[&waiting("ContainerCreating")], " | its node a does not exist"),
+        (
+            &[&crashed("exitCode: 2"), NODE],
+            " | container c exits with code 2...3 restarts => ...logs pod/web -c c --previous",
+        ),
+        (&[&crashed("exitCode: 0"), NODE], " | container c exits with code 0...Job"),
+        (&[&crashed("exitCode: 137, reason: OOMKilled"), NODE], " | ...its memory limit of 1Gi"),
+        (
+            &[&crashed("exitCode: 137"), NODE, &liveness, &killing],
+            " | ...its probe fails: Liveness probe failed: 500",
+        ),
+        (
+            &[&running, NODE, &liveness, &event("web", "Unhealthy", "Readiness probe failed: 503")],
+            " | container c has run for 5m, and does not pass its readiness probe: Readiness probe failed: 503",
+        ),
+        (&[&running, LOST_NODE, LEASE], " | node/a: node a has sent no heartbeat for 3m"),
+        (
+            &[
+                "is: Pod/web, spec: {nodeName: a, readinessGates: [{conditionType: lb}]}, status: {containerStatuses: [{ready: true}]}",
+                NODE,
+            ],
+            " | its readiness gates lb are not True",
+        ),
+        (
+            &["is: Pod/web, status: {phase: Failed, reason: Evicted, message: low}"],
+            "has failed | Evicted: low",
+        ),
+    ]);
+}
+
+#[test]
+fn pods_without_a_node_are_explained_by_their_claims_and_the_scheduler() {
+    let user = "is: Pod/web, spec: {volumes: [{persistentVolumeClaim: {claimName: data}}]}, status: {conditions: \
+                [{type: PodScheduled, message: '0/1 nodes are available: 1 Insufficient cpu. preemption: no'}]}";
+    let claim =
+        "is: PersistentVolumeClaim/data, spec: {storageClassName: fast}, status: {phase: Pending}";
+    let late = "is: StorageClass/fast, volumeBindingMode: WaitForFirstConsumer";
+    let full = "0/1 nodes are available: 1 Insufficient cpu => lower the pod's requests";
+    check(&[
+        (&[&format!("is: Pod/web, {GATED}")], "has had no node... | it has the scheduling gates g"),
+        (&["is: Pod/web, spec: {schedulerName: own}"], " | its scheduler own has not bound it"),
+        (
+            &["is: Pod/web, status: {nominatedNodeName: a}"],
+            " | it waits for the pods that it has preempted",
+        ),
+        (&[user], " | the PersistentVolumeClaim data does not exist"),
+        (
+            &[user, claim, "is: StorageClass/local"],
+            " | persistentvolumeclaim/data: the StorageClass fast does not exist: there are: local",
+        ),
+        (&[user, claim, late], &format!(" | {full}")),
+        (&[claim, user, late], &format!("is not bound | pod/web: {full}")),
+        (&[claim, late], " | its StorageClass binds a claim when a pod uses it"),
+        (
+            &[
+                claim,
+                "is: StorageClass/fast, provisioner: csi",
+                &event("data", "ProvisioningFailed", "full"),
+            ],
+            " | the provisioner csi has not made a volume for it: ProvisioningFailed: full",
+        ),
+        (
+            &["is: PersistentVolumeClaim/data, spec: {volumeName: v}"],
+            " | the PersistentVolume v that it names does not exist",
+        ),
+    ]);
+    // What may not be read is not taken as missing.
+    let found = explained(&[user], &["persistentvolumeclaims"]);
+    assert!(
+        found.contains(full) && found.ends_with("| not seen persistentvolumeclaims: forbidden"),
+        "{found}"
+    );
+}
+
+#[test]
+fn workloads_are_explained_by_what_they_own() {
+    let status = |fields: &str| {
+        format!("metadata: {{generation: 1}}, status: {{observedGeneration: 1, {fields}}}")
+    };
+    let deployment = format!(
+        "is: Deployment/d, spec: {{replicas: 2}}, {}",
+        status("replicas: 3, updatedReplicas: 1")
+    );
+    let set = "is: ReplicaSet/r, of: d, spec: {replicas: 2}";
+    let refused = format!(
+        "{set}, status: {{conditions: [{{type: ReplicaFailure, message: exceeded quota}}]}}"
+    );
+    let [one, two, other] = [("p", "r"), ("q", "r"), ("x", "other")]
+        .map(|(name, of)| format!("is: Pod/{name}, of: {of}, {GATED}"));
+    let partitioned = "spec: {replicas: 2, updateStrategy: {rollingUpdate: {partition: 1}}}";
+    let failed = "is: Job/r, of: c, status: {conditions: [{type: Failed, status: 'True', reason: BackoffLimitExceeded}]}";
+    check(&[
+        (
+            &[&deployment, set, &one, &two, &other],
+            "has 0 of 2 replicas available and 1 updated | replicaset/r: pod/p and 1 more: it has the scheduling gates...rollout undo deployment/d",
+        ),
+        (
+            &[&deployment, &refused],
+            " | replicaset/r: pods cannot be created: exceeded quota => raise the ResourceQuota",
+        ),
+        (
+            &["is: Deployment/d, spec: {replicas: 1, paused: true}"],
+            " | it is paused => kontiki rollout resume",
+        ),
+        (
+            &["is: Deployment/d, metadata: {generation: 2}, spec: {replicas: 1}"],
+            " | its controller has not seen",
+        ),
+        (&[&format!("is: Deployment/d, {}", status(""))], "is rolled out"),
+        (
+            &[&format!(
+                "is: StatefulSet/s, {partitioned}, {}",
+                status("replicas: 2, readyReplicas: 2, updatedReplicas: 1")
+            )],
+            "has 2 of 2 pods ready and 1 updated | pods below its partition 1",
+        ),
+        (&[&format!("is: DaemonSet/s, {}", status(""))], " | no node matches"),
+        (
+            &[
+                &format!("is: DaemonSet/s, {}", status("desiredNumberScheduled: 1")),
+                &event("s", "FailedCreate", "violates PodSecurity"),
+            ],
+            " | pods cannot be created: violates PodSecurity => change the template's securityContext",
+        ),
+        (&["is: CronJob/c", failed], "has not run yet | job/r: BackoffLimitExceeded"),
+        (&["is: Job/j, spec: {suspend: true}"], " | it is suspended"),
+    ]);
+}
+
+#[test]
+fn services_nodes_deletions_and_other_kinds_are_explained() {
+    let service = "is: Service/s, spec: {selector: {app: web}, ports: [{targetPort: http}]}";
+    let ready = "is: Pod/web, status: {conditions: [{type: Ready, status: 'True'}]}";
+    let deleted =
+        |more: &str| format!("metadata: {{deletionTimestamp: '2026-01-01T00:08:00Z', {more}}}");
+    let user = "is: Pod/web, spec: {volumes: [{persistentVolumeClaim: {claimName: data}}]}";
+    check(&[
+        (
+            &[service],
+            "has no ready endpoints | no running pod in its namespace has the labels app=web",
+        ),
+        (&[service, ready], " | none of its pods has a port named http"),
+        (
+            &["is: Service/s, spec: {type: LoadBalancer}"],
+            " | it has no selector... | its load balancer has no address",
+        ),
+        (
+            &[
+                "is: Service/s",
+                "is: EndpointSlice/e, addressType: IPv4, endpoints: [{}, {conditions: {ready: false}}]",
+            ],
+            "has 1 ready endpoint",
+        ),
+        (&[NODE], "is ready"),
+        (
+            &[&format!("{NODE}, spec: {{unschedulable: true}}")],
+            "is ready, but not for all pods | it is cordoned",
+        ),
+        (
+            &[
+                "is: Node/a, status: {conditions: [{type: Ready, status: 'False', message: no runtime}]}",
+            ],
+            "is not ready | ...reports no runtime",
+        ),
+        (
+            &[&format!("is: Pod/web, spec: {{nodeName: a}}, {}", deleted("")), LOST_NODE, LEASE],
+            "is being deleted | node/a: ...no heartbeat",
+        ),
+        (
+            &[&format!("is: Pod/web, spec: {{nodeName: a}}, {}", deleted("")), NODE],
+            " | its grace period ended 2m ago",
+        ),
+        (
+            &[
+                &format!(
+                    "is: PersistentVolumeClaim/data, {}",
+                    deleted("finalizers: [kubernetes.io/pvc-protection]")
+                ),
+                user,
+            ],
+            " | pods still use it: pod/web",
+        ),
+        (
+            &[
+                "is: Certificate/c, status: {conditions: [{type: Ready, status: 'False', message: m}, {type: Degraded, status: 'False'}]}",
+            ],
+            "reports problems | its condition Ready is False: m",
+        ),
+    ]);
+}

@@ -1,0 +1,235 @@
+//! The checks of the data folder: its disk, the modes of its secrets, and its certificates.
+
+use std::{
+    fs,
+    fs::File,
+    io::Write,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use jiff::{SignedDuration, Timestamp};
+use kontiki_command::render::some_of;
+use rustix::fs::{Mode, OFlags};
+
+use super::{
+    installation::Installation,
+    report::{Finding, Outcome},
+};
+
+/// The store refuses puts below a twentieth of the disk, or below this.
+const STORE_RESERVE_MAX: u64 = 1 << 30;
+/// The store calls its disk slow from here on.
+pub(super) const FSYNC_MAX: Duration = Duration::from_millis(150);
+const FSYNCS: usize = 9;
+/// Renewal is due much earlier, so a certificate that ends within this time was not renewed.
+const VALIDITY_MIN: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// The data folder, or before the first start the folder in which it will be.
+fn existing_folder(host: &Installation) -> &Path {
+    host.data_dir.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("."))
+}
+
+pub(super) fn disk(host: &Installation) -> Outcome {
+    let folder = existing_folder(host);
+    match rustix::fs::statvfs(folder) {
+        Ok(disk) => {
+            let bytes =
+                [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+            Outcome::Found(space(folder, bytes, [disk.f_favail, disk.f_files], host.is_worker))
+        }
+        Err(error) => Outcome::Skipped(format!("{}: {error}", folder.display())),
+    }
+}
+
+/// Bytes and inodes are each the free ones, then all.
+fn space(folder: &Path, [free, all]: [u64; 2], inodes: [u64; 2], is_worker: bool) -> Vec<Finding> {
+    let (folder, reserve) = (folder.display(), STORE_RESERVE_MAX.min(all / 20));
+    let gigabytes = |bytes: u64| bytes as f64 / 1e9;
+    let left =
+        format!("the disk of {folder} has {:.1} of {:.1} GB free", gigabytes(free), gigabytes(all));
+    let remedy = "free space on it, or enlarge it";
+    let mut findings = Vec::new();
+    if free < reserve {
+        findings.push(Finding::error(format!("{left}: it is full"), remedy));
+    } else if is_worker && free < all / 100 * 15 {
+        findings.push(Finding::warning(
+            format!("{left}; by default, pods are evicted below 15%"),
+            remedy,
+        ));
+    } else if free < reserve * 3 {
+        findings.push(Finding::warning(format!("{left}: it is nearly full"), remedy));
+    }
+    if inodes[0] < inodes[1] / 20 {
+        let message = format!("the disk of {folder} has only {} free inodes", inodes[0]);
+        findings.push(Finding::warning(message, "remove files from it"));
+    }
+    findings
+}
+
+pub(super) fn fsync(host: &Installation) -> Outcome {
+    if host.server.is_none() {
+        return Outcome::Irrelevant;
+    }
+    let folder = existing_folder(host);
+    let finding = match median_fsync(folder) {
+        Ok(time) if time <= FSYNC_MAX => return Outcome::Found(Vec::new()),
+        Ok(time) => Finding::warning(
+            format!(
+                "an fsync in {} takes {} ms, and every write waits for one",
+                folder.display(),
+                time.as_millis()
+            ),
+            "put the data folder on a faster disk, or stop what else uses it",
+        ),
+        Err(error) => match error.kind() {
+            std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::Unsupported => {
+                return Outcome::Skipped(format!("cannot write in {}: {error}", folder.display()));
+            }
+            _ => Finding::error(
+                format!("cannot write in {}: {error}", folder.display()),
+                "check the disk and its mount",
+            ),
+        },
+    };
+    Outcome::Found(vec![finding])
+}
+
+/// The file has no name, so nothing is left if the process is killed.
+fn median_fsync(folder: &Path) -> std::io::Result<Duration> {
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    let mut file = File::from(rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?);
+    let mut times = Vec::new();
+    for _ in 0..FSYNCS {
+        let began = Instant::now();
+        file.write_all(&[1; 4096])?;
+        file.sync_data()?;
+        times.push(began.elapsed());
+    }
+    times.sort();
+    Ok(times[FSYNCS / 2])
+}
+
+/// The files of a folder, and of its folders to a depth.
+fn files_in(folder: &Path, depth: usize) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut files = Vec::new();
+    for path in entries.map(|entry| entry.path()) {
+        match depth.checked_sub(1) {
+            _ if path.is_file() => files.push(path),
+            Some(depth) => files.extend(files_in(&path, depth)),
+            None => {}
+        }
+    }
+    files.sort();
+    files
+}
+
+fn ends_with(path: &Path, endings: &[&str]) -> bool {
+    endings.iter().any(|ending| path.to_string_lossy().ends_with(ending))
+}
+
+pub(super) fn permissions(host: &Installation) -> Outcome {
+    let mut secrets = files_in(&host.data_dir, 0);
+    secrets.retain(|path| ends_with(path, &["-token", ".key", ".kubeconfig"]));
+    secrets.extend(
+        files_in(&host.data_dir.join("pki"), 2)
+            .into_iter()
+            .filter(|path| !ends_with(path, &[".crt"])),
+    );
+    let has_token = |path: &PathBuf| {
+        fs::read_to_string(path)
+            .is_ok_and(|text| text.lines().any(|line| line.starts_with("token:")))
+    };
+    let drop_ins = files_in(&host.config_file.with_added_extension("d"), 0);
+    secrets.extend(drop_ins.into_iter().chain([host.config_file.clone()]).filter(has_token));
+    secrets
+        .retain(|path| fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0));
+    let names: Vec<String> = secrets.iter().map(|path| path.display().to_string()).collect();
+    let finding = Finding::warning(
+        format!("secrets are open to other users: {}", some_of(&names)),
+        "chmod 600 these files; replace what may have been read",
+    );
+    Outcome::Found(if names.is_empty() { Vec::new() } else { vec![finding] })
+}
+
+pub(super) fn certificates(host: &Installation) -> Outcome {
+    let mut paths = files_in(&host.data_dir.join("pki"), 2);
+    paths.retain(|path| ends_with(path, &[".crt"]));
+    if paths.is_empty() {
+        return Outcome::Irrelevant;
+    }
+    let check = |path: &PathBuf| {
+        let pem = fs::read_to_string(path).unwrap_or_default();
+        certificate(path, &pem, Timestamp::now())
+    };
+    Outcome::Found(paths.iter().filter_map(check).collect())
+}
+
+fn certificate(path: &Path, pem: &str, now: Timestamp) -> Option<Finding> {
+    let name = path.display().to_string();
+    let Ok(end) = kontiki_pki::expiry(pem) else {
+        return Some(Finding::error(
+            format!("{name} is no certificate"),
+            "restore it from a backup or another server",
+        ));
+    };
+    let remedy = match path.ends_with("ca.crt") {
+        true => "check this host's clock; replace the CA with `kontiki rotate`",
+        false => {
+            "check this host's clock, and the log for why it is not renewed; an agent gets a new one with --token"
+        }
+    };
+    if end < now {
+        return Some(Finding::error(format!("{name} expired on {end}"), remedy));
+    }
+    if now.duration_until(end) < VALIDITY_MIN {
+        return Some(Finding::warning(format!("{name} expires on {end}"), remedy));
+    }
+    let early = kontiki_kubeconfig::check_validity(&name, pem).err();
+    early.map(|error| Finding::error(error.to_string(), "correct this host's clock"))
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_base::pki::Authority;
+
+    use super::{super::report::lines, *};
+
+    #[test]
+    fn little_space_is_a_warning_and_less_than_the_reserve_an_error() {
+        const GB: u64 = 1_000_000_000;
+        for (free, inodes, is_worker, expected) in [
+            (10, 50, false, ""),
+            (
+                10,
+                50,
+                true,
+                "warning: the disk of /d has 10.0 of 100.0 GB free; by default, pods are evicted below 15%",
+            ),
+            (3, 50, false, "warning: the disk of /d has 3.0 of 100.0 GB free: it is nearly full"),
+            (1, 50, true, "error: the disk of /d has 1.0 of 100.0 GB free: it is full"),
+            (50, 4, true, "warning: the disk of /d has only 4 free inodes"),
+        ] {
+            let found = space(Path::new("/d"), [free * GB, 100 * GB], [inodes, 100], is_worker);
+            assert_eq!(lines(&found), expected);
+        }
+    }
+
+    #[test]
+    fn certificates_are_reported_a_month_before_they_expire() {
+        let pem = Authority::generate("test").unwrap().certificate_pem;
+        let end = kontiki_pki::expiry(&pem).unwrap();
+        for (days_left, expected) in [
+            (31, String::new()),
+            (29, format!("warning: a.crt expires on {end}")),
+            (-1, format!("error: a.crt expired on {end}")),
+        ] {
+            let now = end - SignedDuration::from_hours(days_left * 24);
+            assert_eq!(lines(certificate(Path::new("a.crt"), &pem, now).as_slice()), expected);
+        }
+        let damaged = certificate(Path::new("a.crt"), "", end);
+        assert_eq!(lines(damaged.as_slice()), "error: a.crt is no certificate");
+    }
+}

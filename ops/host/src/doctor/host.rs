@@ -1,0 +1,324 @@
+//! The checks of this host: its process, programs, kernel, ports and clock.
+
+use std::{
+    fs,
+    io::Read,
+    net::IpAddr,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use kontiki_netproxy::pod_network::Mode;
+
+use super::{
+    files,
+    installation::Installation,
+    report::{Finding, Outcome},
+};
+use crate::preflight;
+
+/// A check may block.
+pub(super) type HostCheck = fn(&Installation) -> Outcome;
+
+pub(super) const CHECKS: [(&str, HostCheck); 11] = [
+    ("process", process),
+    ("programs", programs),
+    ("cgroups", cgroups),
+    ("kernel", kernel),
+    ("network", network),
+    ("ports", ports),
+    ("clock", clock),
+    ("disk", files::disk),
+    ("fsync", files::fsync),
+    ("permissions", files::permissions),
+    ("certificates", files::certificates),
+];
+
+/// Programs without which a worker starts, their Debian packages, and what needs them.
+const OPTIONAL_PROGRAMS: [(&str, &str, &str); 2] =
+    [("iptables", "iptables", "host ports of pods"), ("mkfs.ext4", "e2fsprogs", "local volumes")];
+/// Options of the kernel, and what needs them.
+const KERNEL_OPTIONS: [(&str, &str); 13] = [
+    ("NET_NS", "pods"),
+    ("VETH", "pods"),
+    ("OVERLAY_FS", "images"),
+    ("SECCOMP", "containers"),
+    ("NF_TABLES", "Services"),
+    ("NF_CONNTRACK", "Services"),
+    ("NFT_NAT", "Services"),
+    ("NFT_CT", "Services"),
+    ("NFT_FIB_INET", "Services"),
+    ("NFT_MASQ", "Services"),
+    ("NFT_NUMGEN", "Services"),
+    ("NFT_REDIR", "Services"),
+    ("NFT_REJECT_INET", "Services"),
+];
+/// The port of the service proxy's health checks.
+const PROXY_PORT: u16 = 10256;
+
+fn read(path: &str) -> Option<String> {
+    fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
+}
+
+fn process(host: &Installation) -> Outcome {
+    let (folder, unit) = (host.data_dir.display(), host.unit());
+    match (&host.state, &host.process) {
+        (None, None) => Outcome::Irrelevant,
+        (_, Some(_)) => Outcome::Found(Vec::new()),
+        (Some(_), None) => Outcome::Found(vec![Finding::error(
+            format!("no kontiki process uses the data folder {folder}"),
+            format!(
+                "start it: systemctl start {unit}; if it ends, see why: journalctl -u {unit} -n 20"
+            ),
+        )]),
+    }
+}
+
+fn programs(host: &Installation) -> Outcome {
+    if !host.is_worker {
+        return Outcome::Irrelevant;
+    }
+    let remedy = "provide that; a server with --no-agent needs none of it";
+    let required =
+        preflight::check(&host.common).err().map(|error| Finding::error(error.to_string(), remedy));
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let search: Vec<_> =
+        std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).collect();
+    let is_missing = |program: &str| !search.iter().any(|folder| folder.join(program).exists());
+    let optional = OPTIONAL_PROGRAMS.iter().filter(|(program, ..)| is_missing(program));
+    let optional = optional.map(|(program, package, user)| {
+        Finding::warning(
+            format!("{program} is missing; {user} need it"),
+            format!("apt-get install {package}"),
+        )
+    });
+    Outcome::Found(required.into_iter().chain(optional).collect())
+}
+
+fn cgroups(host: &Installation) -> Outcome {
+    match host.is_worker {
+        true => Outcome::Found(missing_controllers(Path::new("/sys/fs/cgroup"))),
+        false => Outcome::Irrelevant,
+    }
+}
+
+/// Version 2 lists its controllers in a file, version 1 has a folder for each.
+fn missing_controllers(root: &Path) -> Vec<Finding> {
+    let listed = fs::read_to_string(root.join("cgroup.controllers")).ok();
+    let is_missing = |name: &&str| match &listed {
+        Some(listed) => !listed.split_whitespace().any(|listed| listed == *name),
+        None => !root.join(name).exists(),
+    };
+    let finding = |name| {
+        Finding::error(
+            format!("the cgroup controller {name} is not available"),
+            format!(
+                "boot with cgroup_enable={name}; in a container, delegate the controller to it"
+            ),
+        )
+    };
+    ["cpu", "memory", "pids"].into_iter().filter(is_missing).map(finding).collect()
+}
+
+fn kernel(host: &Installation) -> Outcome {
+    if !host.is_worker {
+        return Outcome::Irrelevant;
+    }
+    let release = read("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let built_in = || {
+        let mut text = String::new();
+        let file = fs::File::open("/proc/config.gz").ok()?;
+        flate2::read::GzDecoder::new(file).read_to_string(&mut text).ok().map(|_| text)
+    };
+    let Some(options) = built_in().or_else(|| read(&format!("/boot/config-{release}"))) else {
+        return Outcome::Skipped(format!(
+            "there is neither /proc/config.gz nor /boot/config-{release}"
+        ));
+    };
+    let own = host.server.as_ref().map(|server| &server.cluster);
+    let cluster = host.state.as_ref().map(|state| &state.cluster).or(own);
+    Outcome::Found(missing_options(
+        &options,
+        cluster.map(|cluster| cluster.pod_network).unwrap_or_default(),
+    ))
+}
+
+fn missing_options(options: &str, network: Mode) -> Vec<Finding> {
+    let tunnel = match network {
+        Mode::Routes => None,
+        Mode::Wireguard => Some(("WIREGUARD", "pods of different nodes")),
+        Mode::Vxlan => Some(("VXLAN", "pods of different nodes")),
+        Mode::VxlanCrossSubnet => Some(("VXLAN", "nodes in different network segments")),
+    };
+    let is_missing = |(name, _): &(&str, &str)| {
+        let enabled = [format!("CONFIG_{name}=y"), format!("CONFIG_{name}=m")];
+        !options.lines().any(|line| enabled.iter().any(|enabled| enabled == line))
+    };
+    let finding = |(name, user): (&str, &str)| {
+        let message = format!("the kernel is built without CONFIG_{name}, which {user} need");
+        match Some((name, user)) == tunnel {
+            true => Finding::warning(message, "use a kernel that has it, or another --pod-network"),
+            false => Finding::error(message, "use a kernel that has it, such as Debian's"),
+        }
+    };
+    KERNEL_OPTIONS.into_iter().chain(tunnel).filter(is_missing).map(finding).collect()
+}
+
+fn network(host: &Installation) -> Outcome {
+    // The agent enables forwarding when it starts.
+    let Some(state) = host.state.as_ref().filter(|_| host.is_worker && host.process.is_some())
+    else {
+        return Outcome::Irrelevant;
+    };
+    let has_ipv4 = state.cluster.cluster_cidr.iter().any(|range| range.addr().is_ipv4());
+    let key = if has_ipv4 { "net.ipv4.ip_forward" } else { "net.ipv6.conf.all.forwarding" };
+    let number =
+        |key: &str| read(&format!("/proc/sys/{}", key.replace('.', "/")))?.parse::<u64>().ok();
+    let connections =
+        number("net.netfilter.nf_conntrack_count").zip(number("net.netfilter.nf_conntrack_max"));
+    Outcome::Found(network_findings(key, number(key), connections))
+}
+
+fn network_findings(
+    key: &str,
+    forwarding: Option<u64>,
+    connections: Option<(u64, u64)>,
+) -> Vec<Finding> {
+    let off = forwarding.filter(|value| *value == 0).map(|_| {
+        let remedy = format!("sysctl -w {key}=1, and remove what disables it from /etc/sysctl.d");
+        Finding::error(format!("{key} is 0, so packets of pods are not forwarded"), remedy)
+    });
+    let full = connections.filter(|(used, most)| *most > 0 && used * 10 >= most * 9).map(|(used, most)| {
+        Finding::warning(
+            format!("the kernel tracks {used} of at most {most} connections, and drops new ones beyond"),
+            "raise the sysctl net.netfilter.nf_conntrack_max",
+        )
+    });
+    off.into_iter().chain(full).collect()
+}
+
+/// Ports are looked up and not bound, which could make a start fail.
+fn ports(host: &Installation) -> Outcome {
+    if host.process.is_some() {
+        return Outcome::Irrelevant;
+    }
+    let any = IpAddr::from([0; 4]);
+    let mut wanted = Vec::new();
+    if let Some(server) = &host.server {
+        let ports = [
+            (server.api_port, "--api-port"),
+            (server.store_port, "--store-port"),
+            (server.peer_port, "--peer-port"),
+        ];
+        wanted.extend(ports.map(|(port, flag)| (server.bind_address, port, Some(flag))));
+    }
+    if host.is_worker {
+        wanted.extend([
+            (any, host.common.kubelet_port, Some("--kubelet-port")),
+            (any, PROXY_PORT, None),
+        ]);
+    }
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| read(path).unwrap_or_default());
+    let taken: Vec<(IpAddr, u16)> =
+        tables.iter().flat_map(|table| table.lines()).filter_map(listener).collect();
+    wanted.retain(|(own, port, _)| {
+        let overlaps =
+            |other: &IpAddr| own.is_unspecified() || other.is_unspecified() || own == other;
+        taken.iter().any(|(address, other)| other == port && overlaps(address))
+    });
+    let finding = |(_, port, flag): (IpAddr, u16, Option<&str>)| {
+        let choice = flag.map(|flag| format!(", or choose another {flag}")).unwrap_or_default();
+        let remedy = format!("stop the program that `ss -ltnp 'sport = {port}'` names{choice}");
+        Finding::error(format!("port {port} is in use"), remedy)
+    };
+    Outcome::Found(wanted.into_iter().map(finding).collect())
+}
+
+/// A listening socket of `/proc/net/tcp`, whose addresses are hexadecimal words in the host's byte order.
+fn listener(line: &str) -> Option<(IpAddr, u16)> {
+    let [_, local, _, "0A", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let (address, port) = local.split_once(':')?;
+    let word =
+        |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let words: Vec<[u8; 4]> = (0..address.len()).step_by(8).map(word).collect::<Option<_>>()?;
+    let address = match words[..] {
+        [only] => IpAddr::from(only),
+        _ => IpAddr::from(<[u8; 16]>::try_from(words.concat()).ok()?).to_canonical(),
+    };
+    Some((address, u16::from_str_radix(port, 16).ok()?))
+}
+
+/// Without systemd, the clock is only compared with those of the servers.
+fn clock(_: &Installation) -> Outcome {
+    let mut command = Command::new("timedatectl");
+    let output = command
+        .args(["show", "--property=NTPSynchronized", "--value"])
+        .stdin(Stdio::null())
+        .output();
+    match output.as_ref().map(|output| output.stdout.trim_ascii()) {
+        Ok(b"yes") => Outcome::Found(Vec::new()),
+        Ok(b"no") => Outcome::Found(vec![Finding::warning(
+            "the clock is not synchronized; certificates, tokens and schedules depend on it",
+            "timedatectl set-ntp true",
+        )]),
+        _ => Outcome::Irrelevant,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::report::lines, *};
+
+    #[test]
+    fn controllers_are_found_in_both_versions_of_cgroups() {
+        let root = tempfile::tempdir().unwrap();
+        for name in ["cpu", "memory"] {
+            fs::create_dir(root.path().join(name)).unwrap();
+        }
+        let missing = || lines(&missing_controllers(root.path()));
+        assert_eq!(missing(), "error: the cgroup controller pids is not available");
+        fs::write(root.path().join("cgroup.controllers"), "cpuset memory pids\n").unwrap();
+        assert_eq!(missing(), "error: the cgroup controller cpu is not available");
+    }
+
+    #[test]
+    fn kernel_needs_the_tunnel_of_the_pod_network() {
+        let all: String =
+            KERNEL_OPTIONS.iter().map(|(name, _)| format!("CONFIG_{name}=m\n")).collect();
+        assert_eq!(missing_options(&all, Mode::Routes), []);
+        let without = all.replace("CONFIG_VETH=m", "# CONFIG_VETH is not set");
+        let expected = "error: the kernel is built without CONFIG_VETH, which pods need\n\
+            warning: the kernel is built without CONFIG_WIREGUARD, which pods of different nodes need";
+        assert_eq!(lines(&missing_options(&without, Mode::Wireguard)), expected);
+    }
+
+    #[test]
+    fn forwarding_and_room_for_connections_are_needed() {
+        for (forwarding, connections, expected) in [
+            (1, (89, 100), ""),
+            (0, (0, 0), "error: k is 0"),
+            (1, (90, 100), "warning: the kernel tracks 90"),
+        ] {
+            let found = lines(&network_findings("k", Some(forwarding), Some(connections)));
+            assert!(
+                found.starts_with(expected) && found.is_empty() == expected.is_empty(),
+                "{found}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_listening_sockets_count() {
+        for (line, expected) in [
+            ("0: 0100007F:192B 00000000:0000 0A 0", Some("127.0.0.1 6443")),
+            ("0: 0100007F:192B 0100007F:1000 01 0", None),
+            ("1: 00000000000000000000000001000000:0050 0:0 0A 0", Some("::1 80")),
+            ("sl local_address rem_address st", None),
+        ] {
+            let found = listener(line).map(|(address, port)| format!("{address} {port}"));
+            assert_eq!(found.as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! What Kontiki needs of a host and what it leaves there: the checks at the start ([`preflight`]) and of
+//! [`doctor`], the archive of [`support`], and [`reset`].
+
+pub mod doctor;
+pub mod node_record;
+pub mod preflight;
+pub mod reset;
+pub mod support;
+
+/// An object in a test.
+#[cfg(test)]
+fn yaml(text: &str) -> kontiki_json::Value {
+    kontiki_api::yaml::first(text).unwrap().value
+}

@@ -1,0 +1,90 @@
+//! `kontiki reset`: removes what a server or agent has made on this host.
+//!
+//! After the [`checks`] come [`containers`], the [`network`] and the [`data`]. Each step finds its
+//! work on the host and the data goes last, so a reset that has failed can be run again.
+
+mod checks;
+mod containers;
+mod data;
+mod iptables;
+mod layout;
+mod name;
+mod network;
+mod processes;
+
+use std::{
+    io::{IsTerminal, stdin},
+    path::PathBuf,
+    process::ExitCode,
+};
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use kontiki_command::{block_on, output::Output};
+
+use self::layout::Layout;
+
+#[derive(Args, Debug)]
+pub struct Arguments {
+    /// Configuration file [default: /etc/kontiki/config.yaml]
+    #[arg(long, env = "KONTIKI_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Data folder [default: that of the configuration, or /var/lib/kontiki]
+    #[arg(long, env = "KONTIKI_DATA_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Also reset a server that may still be a member of its cluster
+    #[arg(long)]
+    force: bool,
+    /// Also delete the data of local volumes
+    #[arg(long)]
+    delete_local_volumes: bool,
+}
+
+pub fn run(arguments: Arguments) -> Result<ExitCode> {
+    block_on(reset(arguments)).map(|()| ExitCode::SUCCESS)
+}
+
+async fn reset(arguments: Arguments) -> Result<()> {
+    let layout = Layout::find(arguments.config.as_deref(), arguments.data_dir)?;
+    // Held to the end, so that the service does not start meanwhile.
+    let _lock = checks::stopped(&layout)?;
+    if !arguments.force {
+        checks::no_member(&layout).await?;
+    }
+    if !arguments.delete_local_volumes {
+        checks::no_local_volumes(&layout)?;
+    }
+    if !arguments.yes {
+        confirm(&layout)?;
+    }
+    // Without root, only a server without a worker can have run.
+    if rustix::process::geteuid().is_root() {
+        containers::remove(&layout).await?;
+        network::remove(&layout).await?;
+    }
+    if let Some(note) = name::release(&layout).await {
+        Output.note(&note);
+    }
+    for note in data::remove(&layout).await? {
+        Output.note(&note);
+    }
+    Output.line("this host is reset")
+}
+
+fn confirm(layout: &Layout) -> Result<()> {
+    let state =
+        if layout.is_server() { ", with this server's copy of the cluster's state" } else { "" };
+    Output.note(&format!(
+        "This ends all pods of this host, removes their network, and deletes the data in {}{state}.",
+        layout.data_dir.display()
+    ));
+    ensure!(stdin().is_terminal(), "nothing was changed; run this again with --yes");
+    Output.note("Go on? [y/N]");
+    let mut answer = String::new();
+    stdin().read_line(&mut answer)?;
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
+}

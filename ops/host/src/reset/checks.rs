@@ -1,0 +1,87 @@
+//! Reasons not to reset a host.
+
+use std::{fs::File, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
+use http::Method;
+use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_membership::join::wire::MemberList;
+use kontiki_routes::paths::MEMBERS_PATH;
+
+use super::{layout::Layout, processes};
+
+/// How long the other servers may take to list the members.
+const MEMBERS_MAX: Duration = Duration::from_secs(10);
+const STOP_IT: &str = "stop it first, as with `systemctl disable --now kontiki kontiki-agent`";
+
+/// Fails while a server or agent runs, also with another data folder: the network is that of the
+/// whole host. Returns the lock of the data folder.
+pub(super) fn stopped(layout: &Layout) -> Result<Option<File>> {
+    let folder = layout.data_dir.display();
+    let lock = match File::open(layout.data_dir.join("lock")) {
+        Ok(lock) => Some(lock),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        Err(error) => bail!("cannot open the data folder {folder}: {error}; run this with sudo"),
+    };
+    let all = processes::all();
+    if let Some(service) = all.iter().find(|process| process.is_service()) {
+        bail!("kontiki runs on this host as process {}; {STOP_IT}", service.pid);
+    }
+    let mut workers = all.iter().filter_map(processes::Process::data_dir);
+    if let Some(other) = workers.find(|other| *other != layout.data_dir) {
+        bail!("the containers of this host belong to {0}; add --data-dir {0}", other.display());
+    }
+    let is_free = lock.as_ref().is_none_or(|lock| lock.try_lock().is_ok());
+    ensure!(is_free, "another process uses the data folder {folder}; {STOP_IT}");
+    ensure!(
+        !layout.is_worker() || rustix::process::geteuid().is_root(),
+        "only root can reset a worker; run this with sudo"
+    );
+    Ok(lock)
+}
+
+/// Fails unless the other servers have removed this one: they would go on counting its vote.
+pub(super) async fn no_member(layout: &Layout) -> Result<()> {
+    let Some(state) = layout.state.as_ref().filter(|_| layout.is_server()) else { return Ok(()) };
+    if state.servers.len() < 2 {
+        return Ok(());
+    }
+    let name = &state.node_name;
+    let remedy = format!(
+        "run `kontiki member remove {name}` first, or add --force if the whole cluster is given up"
+    );
+    match tokio::time::timeout(MEMBERS_MAX, members(layout)).await.context("no answer").flatten() {
+        Ok(list) if list.members.iter().all(|member| member.name != *name) => Ok(()),
+        Ok(_) => bail!("the server {name} is still a member of its cluster; {remedy}"),
+        Err(error) => bail!(
+            "the server {name} may still be a member of its cluster, which cannot be asked \
+             ({error:#}); {remedy}"
+        ),
+    }
+}
+
+async fn members(layout: &Layout) -> Result<MemberList> {
+    let access = kontiki_kubeconfig::load(&[layout.data_dir.join("admin.kubeconfig")], None)?;
+    let client = Client::remote(ConnectOptions {
+        servers: ServerList::new(access.servers),
+        roots: access.roots.context("admin.kubeconfig has no CA")?,
+        identity: access.identity,
+    })?;
+    let reply = client.call(Method::GET, MEMBERS_PATH, None).await?;
+    serde_json::from_slice(&reply.body).context("the list of members")
+}
+
+/// Fails if the host has data of which there is no other copy.
+pub(super) fn no_local_volumes(layout: &Layout) -> Result<()> {
+    let images = layout.local_volumes();
+    let Some(first) = images.first() else { return Ok(()) };
+    let others = match images.len() {
+        1 => String::new(),
+        count => format!(" and {} more", count - 1),
+    };
+    bail!(
+        "this host has the only copy of the data of local volumes, in {}{others}; copy what you \
+         need, and add --delete-local-volumes",
+        first.display()
+    )
+}

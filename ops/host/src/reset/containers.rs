@@ -1,0 +1,124 @@
+//! Ends the worker's containers and its containerd, and removes their cgroups.
+
+use std::{fs, path::Path, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use futures::future::join_all;
+use kontiki_command::output::Output;
+use kontiki_kubelet::{
+    node::cgroups::remove_cgroup,
+    runtime::{Error, Runtime},
+};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    layout::{Layout, names},
+    processes,
+};
+
+/// How long containers get after SIGTERM.
+const GRACE: Duration = Duration::from_secs(10);
+/// How long containerd may take to remove all pods.
+const RUNTIME_MAX: Duration = Duration::from_secs(60);
+/// How long killed processes may take to exit, and their cgroups to be empty.
+const EXIT_MAX: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CGROUPS: &str = "/sys/fs/cgroup";
+
+pub(super) async fn remove(layout: &Layout) -> Result<()> {
+    let has_processes = !processes::worker_processes(&processes::all(), layout).is_empty();
+    if let Some(socket) = &layout.node.runtime_endpoint {
+        if !layout.pods.is_empty() {
+            remove_pods(socket, layout).await.with_context(|| {
+                format!("cannot remove the pods of the containerd at {}", socket.display())
+            })?;
+        }
+    } else if has_processes
+        && let Err(error) = remove_pods(&layout.containerd().join("containerd.sock"), layout).await
+    {
+        Output.note(&format!("Killing the containers, which containerd does not stop: {error:#}"));
+    }
+    kill_all(layout).await?;
+    remove_shim_sockets(layout)?;
+    // Otherwise the cgroups are those of another kubelet.
+    if has_processes || layout.is_worker() {
+        remove_cgroups(&layout.node.cgroup_root).await;
+    }
+    Ok(())
+}
+
+/// A containerd that is not the worker's own may have pods of others.
+async fn remove_pods(socket: &Path, layout: &Layout) -> Result<()> {
+    let runtime = Runtime::new(socket);
+    let remove = async {
+        let mut sandboxes = runtime.sandboxes(None).await?;
+        sandboxes.retain(|sandbox| {
+            let is_ours =
+                sandbox.metadata.as_ref().is_some_and(|pod| layout.pods.contains(&pod.uid));
+            is_ours || layout.node.runtime_endpoint.is_none()
+        });
+        let mut containers = runtime.containers(None).await?;
+        containers.retain(|one| sandboxes.iter().any(|sandbox| sandbox.id == one.pod_sandbox_id));
+        // Those that are left are killed with their sandbox.
+        join_all(containers.iter().map(|one| runtime.stop_container(&one.id, GRACE))).await;
+        let removals = sandboxes.iter().map(|sandbox| async {
+            runtime.stop_pod_sandbox(&sandbox.id).await?;
+            runtime.remove_pod_sandbox(&sandbox.id).await
+        });
+        join_all(removals).await.into_iter().collect::<Result<(), Error>>()
+    };
+    Ok(timeout(RUNTIME_MAX, remove).await.context("it does not respond")??)
+}
+
+async fn kill_all(layout: &Layout) -> Result<()> {
+    let deadline = Instant::now() + EXIT_MAX;
+    loop {
+        let left = processes::worker_processes(&processes::all(), layout);
+        if left.is_empty() {
+            return Ok(());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "the processes {left:?} do not exit after SIGKILL; reboot, and run this again"
+        );
+        for pid in left.into_iter().filter_map(Pid::from_raw) {
+            let _ = kill_process(pid, Signal::KILL);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Killed shims leave their sockets in the folder that all containerds share.
+fn remove_shim_sockets(layout: &Layout) -> Result<()> {
+    let tasks = layout.containerd_state().join("io.containerd.runtime.v2.task/k8s.io");
+    for task in names(&tasks) {
+        let address = fs::read_to_string(tasks.join(task).join("address")).unwrap_or_default();
+        if let Some(name) = address.trim().strip_prefix("unix:///run/containerd/s/") {
+            kontiki_files::remove_if_exists(&Path::new("/run/containerd/s").join(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// The kernel refuses to remove a cgroup with processes, so those of others stay.
+async fn remove_cgroups(root: &str) {
+    let root = root.trim_matches('/');
+    let runtime = Path::new(root).with_file_name("kontiki-runtime").display().to_string();
+    let mut hierarchies = names(Path::new(CGROUPS));
+    hierarchies.retain(|name| Path::new(CGROUPS).join(name).join("tasks").exists());
+    hierarchies.extend([String::new(), "unified".to_owned()]);
+    // With the root of the hierarchy as that of pods, all empty cgroups of the host would go.
+    for cgroup in [root, &runtime].into_iter().filter(|cgroup| !cgroup.is_empty()) {
+        let exists = |hierarchy: &String| Path::new(CGROUPS).join(hierarchy).join(cgroup).exists();
+        let deadline = Instant::now() + EXIT_MAX / 4;
+        while hierarchies.iter().any(exists) {
+            if Instant::now() > deadline {
+                Output.note(&format!("The cgroup /{cgroup} stays: it has processes of others."));
+                break;
+            }
+            remove_cgroup(&format!("/{cgroup}")).await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

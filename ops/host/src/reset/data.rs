@@ -1,0 +1,206 @@
+//! Unmounts volumes, and deletes logs and the data folder.
+//!
+//! Nothing is deleted below a mount, except on disks that hold folders of ours. Symbolic links are not
+//! followed.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_kubelet::volumes::filesystem::{mounts_below, unmount_and_remove_empty};
+use kontiki_netproxy::command;
+
+use super::layout::{Layout, is_ours, names};
+
+/// Folders for which an administrator may have mounted a disk. It stays mounted, and is emptied.
+const DISKS: [&str; 9] = [
+    "kubelet",
+    "kubelet/containerd",
+    "kubelet/containerd/root",
+    "kubelet/local-volumes",
+    "kubelet/pods",
+    "store",
+    "store/log",
+    "store/snapshots",
+    "store/state",
+];
+/// Folders of the kubelet in which it, containerd or drivers mount volumes and containers.
+const MOUNTED_IN: [&str; 5] =
+    ["containerd/root", "containerd/state", "local-volumes", "plugins", "pods"];
+const CONTAINER_LOGS: &str = "/var/log/containers";
+const KUBELET_LINK: &str = "/var/lib/kubelet";
+const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
+
+/// Returns notes about what is kept.
+pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
+    remove_runtime_state(&layout.containerd_state())?;
+    // The table of mounts has paths without links.
+    let Ok(folder) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };
+    for inner in MOUNTED_IN {
+        if let Ok(inner) = fs::canonicalize(layout.kubelet().join(inner)) {
+            unmount_below(&inner)?;
+        }
+    }
+    for image in layout.local_volumes() {
+        detach(&image).await.with_context(|| format!("cannot detach {}", image.display()))?;
+    }
+    if layout.is_worker() {
+        remove_logs(layout)?;
+        kontiki_files::remove_if_exists(Path::new(LOGIND_SETTINGS))?;
+    }
+    if fs::read_link(KUBELET_LINK).is_ok_and(|target| target == layout.kubelet()) {
+        kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
+    }
+    kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
+    empty_data_folder(&folder, &mounts(&folder)?)
+}
+
+/// Mount points below a folder, outer ones first.
+fn mounts(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mounts = mounts_below(folder).context("cannot read the table of mounts")?;
+    Ok(mounts.into_iter().map(|mount| mount.path).filter(|path| path != folder).collect())
+}
+
+fn unmount_below(folder: &Path) -> Result<()> {
+    let mut problem = None;
+    for mount in mounts(folder)?.iter().rev() {
+        // It also fails for a mount point that is not empty, which does not matter here.
+        problem = unmount_and_remove_empty(mount).err().or(problem);
+    }
+    let left = mounts(folder)?;
+    let problem = problem.map(|error| format!(": {error}")).unwrap_or_default();
+    ensure!(left.is_empty(), "cannot unmount {}{problem}", left[0].display());
+    Ok(())
+}
+
+fn remove_runtime_state(folder: &Path) -> Result<()> {
+    let Ok(real) = fs::canonicalize(folder) else { return Ok(()) };
+    unmount_below(&real)?;
+    delete(&real, &[])?;
+    for parent in folder.ancestors().skip(1).take_while(|parent| *parent != Path::new("/run")) {
+        let _ = fs::remove_dir(parent);
+    }
+    Ok(())
+}
+
+/// Frees the loop devices of an image. Those of file systems go with their mount.
+async fn detach(image: &Path) -> Result<()> {
+    let image = image.to_string_lossy();
+    let words = ["--noheadings", "--output", "NAME", "--associated", &image];
+    for device in command::run("losetup", &words, "").await?.split_whitespace() {
+        if let Err(error) = command::run("losetup", &["--detach", device], "").await
+            && !command::run("losetup", &words, "").await?.trim().is_empty()
+        {
+            return Err(error.into());
+        }
+    }
+    Ok(())
+}
+
+/// Another kubelet may have logs in the same folders.
+fn remove_logs(layout: &Layout) -> Result<()> {
+    let logs = &layout.node.pod_logs_dir;
+    let is_of_pod =
+        |name: &str| name.rsplit_once('_').is_some_and(|(_, uid)| layout.pods.contains(uid));
+    for link in names(Path::new(CONTAINER_LOGS)) {
+        let link = Path::new(CONTAINER_LOGS).join(link);
+        let target = fs::read_link(&link).unwrap_or_default();
+        let pod = target.strip_prefix(logs).ok().and_then(|rest| rest.iter().next()?.to_str());
+        if pod.is_some_and(is_of_pod) {
+            kontiki_files::remove_if_exists(&link)?;
+        }
+    }
+    let Ok(logs) = fs::canonicalize(logs) else { return Ok(()) };
+    let mounts = mounts(&logs)?;
+    let of_pods = names(&logs).into_iter().filter(|name| is_of_pod(name));
+    of_pods.map(|name| logs.join(name)).try_for_each(|folder| delete(&folder, &mounts))
+}
+
+/// Deletes our entries, and the folder if they were all. Returns notes about what is kept.
+fn empty_data_folder(folder: &Path, mounts: &[PathBuf]) -> Result<Vec<String>> {
+    let is_disk = |mount: &&PathBuf| DISKS.iter().any(|disk| folder.join(disk) == **mount);
+    let (disks, foreign): (Vec<&PathBuf>, Vec<&PathBuf>) = mounts.iter().partition(is_disk);
+    let (mut ours, others): (Vec<String>, Vec<String>) =
+        names(folder).into_iter().partition(|name| is_ours(name));
+    let mut notes = Vec::new();
+    // By these two a second run knows the folder.
+    ours.sort_by_key(|name| (name == "lock", name == "cluster.json"));
+    if mounts.iter().any(|mount| ours.iter().any(|name| mount.starts_with(folder.join(name)))) {
+        ours.retain(|name| name != "lock");
+    }
+    for path in ours.iter().map(|name| folder.join(name)) {
+        if let Ok(target) = fs::read_link(&path) {
+            notes.push(format!(
+                "Kept {}, to which {} was a link.",
+                target.display(),
+                path.display()
+            ));
+        }
+        for disk in disks.iter().filter(|disk| disk.starts_with(&path)) {
+            let entries = names(disk).into_iter().filter(|name| name != "lost+found");
+            entries.map(|name| disk.join(name)).try_for_each(|entry| delete(&entry, mounts))?;
+        }
+        delete(&path, mounts)?;
+    }
+    let kept = foreign.into_iter().map(|mount| format!("Kept the mount {}.", mount.display()));
+    notes.extend(kept);
+    let others = others.iter().filter(|name| *name != "lost+found");
+    notes.extend(others.map(|name| format!("Kept {}.", folder.join(name).display())));
+    // It may be a mount point, too.
+    let _ = fs::remove_dir(folder);
+    Ok(notes)
+}
+
+/// Deletes a file or a tree, but no mount, and no folder that leads to one.
+fn delete(path: &Path, mounts: &[PathBuf]) -> Result<()> {
+    if mounts.iter().any(|mount| mount == path) {
+        return Ok(());
+    }
+    if mounts.iter().any(|mount| mount.starts_with(path)) {
+        return names(path).iter().try_for_each(|name| delete(&path.join(name), mounts));
+    }
+    let deleted = match fs::symlink_metadata(path) {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        _ => fs::remove_file(path),
+    };
+    match deleted {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error).with_context(|| format!("cannot delete {}", path.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_mounts_links_and_files_are_kept_and_disks_emptied() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("data");
+        let files = [
+            ("data/lock", true),
+            ("data/cluster.json", false),
+            ("data/pki/ca.key", false),
+            ("data/store/log/1.sst", false),
+            ("data/store/lost+found/1", true),
+            ("data/kubelet/pods/1/etc-hosts", false),
+            ("data/kubelet/seccomp/profile.json", true),
+            ("data/backup.tar", true),
+            ("elsewhere/pod.yaml", true),
+        ];
+        for (file, _) in files {
+            fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+            fs::write(root.path().join(file), "").unwrap();
+        }
+        std::os::unix::fs::symlink("../elsewhere", data.join("manifests")).unwrap();
+        let mounts = ["kubelet/seccomp", "store"].map(|mount| data.join(mount));
+        let notes = empty_data_folder(&data, &mounts).unwrap();
+        assert_eq!(files.map(|(file, _)| (file, root.path().join(file).exists())), files);
+        assert_eq!(names(&data), ["backup.tar", "kubelet", "lock", "store"]);
+        assert_eq!(notes.len(), 3, "{notes:?}");
+    }
+}

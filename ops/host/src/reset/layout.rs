@@ -1,0 +1,160 @@
+//! Where the service of this host has kept things.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_files::DATA_DIR;
+use kontiki_membership::join::state::State;
+use serde::{Deserialize, Serialize};
+
+use crate::node_record::NodeRecord;
+
+/// The keys of a server's or agent's configuration that matter here.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+struct Settings {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_dir: Option<PathBuf>,
+    #[serde(skip_serializing)]
+    cgroup_root: Option<String>,
+    #[serde(skip_serializing)]
+    pod_logs_dir: Option<PathBuf>,
+    #[serde(skip_serializing)]
+    container_runtime_endpoint: Option<String>,
+}
+
+/// The folders and settings of the service.
+pub(super) struct Layout {
+    /// Absolute, as the service has named it.
+    pub(super) data_dir: PathBuf,
+    /// `None` if it is missing or damaged.
+    pub(super) state: Option<State>,
+    pub(super) node: NodeRecord,
+    /// The UIDs of the node's pods.
+    pub(super) pods: BTreeSet<String>,
+}
+
+impl Layout {
+    /// Fails if the data folder is not one of ours.
+    pub(super) fn find(config: Option<&Path>, data_dir: Option<PathBuf>) -> Result<Layout> {
+        let settings =
+            kontiki_config::read_layers(config, &Settings { data_dir, ..Settings::default() })?;
+        let data_dir = settings.data_dir.unwrap_or_else(|| DATA_DIR.into());
+        let data_dir: PathBuf =
+            std::path::absolute(&data_dir).context("--data-dir")?.components().collect();
+        let state = State::load(&data_dir).ok().flatten();
+        let has_lock = fs::symlink_metadata(data_dir.join("lock"))
+            .is_ok_and(|lock| lock.is_file() && lock.len() == 0);
+        ensure!(
+            state.is_some() || has_lock || !names(&data_dir).iter().any(|name| is_ours(name)),
+            "{} is not the data folder of a server or agent; name that with --data-dir",
+            data_dir.display()
+        );
+        let endpoint = settings.container_runtime_endpoint;
+        let node = NodeRecord::load(&data_dir).unwrap_or_else(|| NodeRecord {
+            cgroup_root: settings.cgroup_root.unwrap_or_else(|| "/kubepods".to_owned()),
+            pod_logs_dir: settings.pod_logs_dir.unwrap_or_else(|| "/var/log/pods".into()),
+            runtime_endpoint: endpoint.map(|path| path.trim_start_matches("unix://").into()),
+        });
+        let pods = names(&data_dir.join("kubelet/pods")).into_iter().collect();
+        Ok(Layout { data_dir, state, node, pods })
+    }
+
+    pub(super) fn is_server(&self) -> bool {
+        !names(&self.data_dir.join("store")).is_empty()
+    }
+
+    pub(super) fn is_worker(&self) -> bool {
+        let made = ["node.json", "kubelet/containerd/config.toml"];
+        !self.pods.is_empty() || made.iter().any(|file| self.data_dir.join(file).exists())
+    }
+
+    pub(super) fn kubelet(&self) -> PathBuf {
+        self.data_dir.join("kubelet")
+    }
+
+    /// The folder of the worker's own containerd.
+    pub(super) fn containerd(&self) -> PathBuf {
+        self.kubelet().join("containerd")
+    }
+
+    /// Its state until the next boot.
+    pub(super) fn containerd_state(&self) -> PathBuf {
+        Path::new("/run/kontiki").join(self.containerd().components().skip(1).collect::<PathBuf>())
+    }
+
+    /// The images of local volumes.
+    pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
+        let folder = self.kubelet().join("local-volumes");
+        let images = names(&folder).into_iter().filter(|name| name.ends_with(".img"));
+        images.map(|name| folder.join(name)).collect()
+    }
+}
+
+/// Whether servers or agents make an entry of the data folder.
+pub(super) fn is_ours(name: &str) -> bool {
+    const NAMES: [&str; 20] = [
+        "admin.kubeconfig",
+        "agent-token",
+        "cluster.json",
+        "etcdctl.env",
+        "history-erased",
+        "kubelet",
+        "lock",
+        "manifests",
+        "node-secret",
+        "node.json",
+        "pki",
+        "restored-tokens",
+        "server-token",
+        "store",
+        "store.recovering",
+        "store.restoring",
+        "store.saving",
+        "upgrade.json",
+        "wireguard.key",
+        "wireguard.next",
+    ];
+    // `kontiki recover` keeps the earlier store.
+    name.starts_with("store.generation-")
+        || NAMES.contains(&name.strip_suffix(".partial").unwrap_or(name))
+}
+
+/// The names in a folder, sorted; none if it cannot be read.
+pub(super) fn names(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut names: Vec<String> =
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_of_the_worker_counts_more_than_the_configuration() {
+        let folder = tempfile::tempdir().unwrap();
+        let (config, data) = (folder.path().join("config.yaml"), folder.path().join("data"));
+        let text = format!("data-dir: {}/\ncgroup-root: /a\njoin: host\n", data.display());
+        fs::write(&config, text).unwrap();
+        let layout = Layout::find(Some(&config), None).unwrap();
+        assert_eq!(
+            (layout.data_dir.as_os_str(), &*layout.node.cgroup_root),
+            (data.as_os_str(), "/a")
+        );
+
+        fs::create_dir_all(data.join("pki")).unwrap();
+        let error = Layout::find(Some(&config), None).err().unwrap().to_string();
+        assert!(error.contains("is not the data folder of a server or agent"), "{error}");
+
+        fs::write(data.join("lock"), "").unwrap();
+        NodeRecord { cgroup_root: "/b".to_owned(), ..layout.node }.save(&data).unwrap();
+        assert_eq!(Layout::find(Some(&config), None).unwrap().node.cgroup_root, "/b");
+    }
+}

@@ -1,0 +1,47 @@
+//! Gives up an agent's name, so that the host can join again without its secret.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use k8s_openapi::api::core::v1::Node;
+use kontiki_base::tls::Roots;
+use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_membership::join::{
+    holder,
+    holder::Holder,
+    state::{Origin, State},
+};
+use kontiki_pki::Folder;
+
+use super::layout::Layout;
+
+/// How long the servers may take.
+const RELEASE_MAX: Duration = Duration::from_secs(5);
+
+/// Returns what is left to do if the cluster could not be told.
+pub(super) async fn release(layout: &Layout) -> Option<String> {
+    let state = layout.state.as_ref().filter(|state| state.origin == Origin::Agent)?;
+    let released = tokio::time::timeout(RELEASE_MAX, ask(layout, state)).await;
+    let error = released.context("no answer").flatten().err()?;
+    Some(format!(
+        "The cluster could not be told ({error:#}). Before a host joins it under this name, run \
+         `kontiki node release {}`.",
+        state.node_name
+    ))
+}
+
+async fn ask(layout: &Layout, state: &State) -> Result<()> {
+    let pki = Folder::new(&layout.data_dir);
+    let (identity, _) = pki.node()?.context("the node has no certificates")?;
+    let client = Client::remote(ConnectOptions {
+        servers: ServerList::new(state.servers.clone()),
+        roots: Roots::load(&pki.file("ca.crt"))?,
+        identity: Some(identity),
+    })?;
+    let secret = holder::saved_secret(&layout.data_dir)?;
+    let node = client.find::<Node>("", &state.node_name).await?;
+    if node.is_some_and(|node| holder::identify(&node, secret.as_deref()) != Holder::Other) {
+        holder::release(&client, &state.node_name).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! The processes of this host, and which of them are ours.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use super::layout::{Layout, names};
+
+/// A process that has not exited.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Process {
+    pub(super) pid: i32,
+    parent: i32,
+    words: Vec<String>,
+    /// Its cgroups, as in `/proc/PID/cgroup`.
+    cgroups: String,
+}
+
+/// All of them, but this one.
+pub(super) fn all() -> Vec<Process> {
+    let pids = names(Path::new("/proc")).into_iter().filter_map(|name| name.parse().ok());
+    pids.filter(|pid: &i32| pid.unsigned_abs() != std::process::id()).filter_map(read).collect()
+}
+
+fn read(pid: i32) -> Option<Process> {
+    let text = |file: &str| {
+        let bytes = fs::read(format!("/proc/{pid}/{file}")).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let stat = text("stat")?;
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+    fields.next().filter(|state| *state != "Z")?;
+    Some(Process {
+        pid,
+        parent: fields.next()?.parse().ok()?,
+        words: text("cmdline")?.split('\0').map(str::to_owned).collect(),
+        cgroups: text("cgroup").unwrap_or_default(),
+    })
+}
+
+impl Process {
+    fn program(&self) -> &str {
+        self.words.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
+    }
+
+    /// Whether it is a server or agent in the network of this process, or a watchdog that may start one.
+    pub(super) fn is_service(&self) -> bool {
+        let words: Vec<&str> = self.words.iter().skip(1).take(2).map(String::as_str).collect();
+        self.program().starts_with("kontiki")
+            && matches!(words[..], ["server" | "agent", ..] | ["upgrade", "watchdog"])
+            && self.shares_network()
+    }
+
+    /// The data folder of the worker whose shim or containerd it is, in the network of this process.
+    pub(super) fn data_dir(&self) -> Option<&Path> {
+        let mut found =
+            self.words.iter().filter_map(|word| word.split_once("/kubelet/containerd/"));
+        let (folder, _) = found.next().filter(|_| self.program().starts_with("containerd"))?;
+        self.shares_network().then(|| Path::new(folder))
+    }
+
+    fn shares_network(&self) -> bool {
+        let network = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
+        network(&self.pid.to_string()) == network("self")
+    }
+
+    /// Whether it is the worker's own containerd, or one of its shims.
+    fn is_runtime(&self, folder: &Path) -> bool {
+        self.program().starts_with("containerd")
+            && self.words.iter().any(|word| Path::new(word).starts_with(folder))
+    }
+
+    fn is_in_pod(&self, layout: &Layout) -> bool {
+        let cgroups = self.cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
+        let below =
+            cgroups.filter_map(|path| Path::new(path).strip_prefix(&layout.node.cgroup_root).ok());
+        let mut uids = below.flatten().filter_map(|name| name.to_str()?.strip_prefix("pod"));
+        uids.any(|uid| layout.pods.contains(uid))
+    }
+}
+
+/// The worker's own containerd, its shims, the processes of its pods, and all their descendants. Pure.
+pub(super) fn worker_processes(all: &[Process], layout: &Layout) -> BTreeSet<i32> {
+    let folder = layout.containerd();
+    let known =
+        all.iter().filter(|process| process.is_runtime(&folder) || process.is_in_pod(layout));
+    let mut found: BTreeSet<i32> = known.map(|process| process.pid).collect();
+    loop {
+        let children = all.iter().filter(|process| found.contains(&process.parent));
+        let new: Vec<i32> =
+            children.map(|process| process.pid).filter(|pid| !found.contains(pid)).collect();
+        if new.is_empty() {
+            return found;
+        }
+        found.extend(new);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node_record::NodeRecord;
+
+    #[test]
+    fn processes_of_other_runtimes_and_kubelets_are_not_ours() {
+        let table = [
+            (true, 1, "containerd --config /data/kubelet/containerd/config.toml", "/"),
+            (true, 1, "/bin/containerd-shim-runc-v2 -address /data/kubelet/containerd/c.sock", "/"),
+            (true, 11, "/pause", "/"),
+            (true, 12, "sleep", "/"),
+            (true, 1, "lost", "/kubepods/burstable/podu1/c1"),
+            (false, 1, "foreign", "/kubepods/burstable/podu2/c1"),
+            (false, 1, "foreign", "/other/podu1/c1"),
+            (false, 1, "containerd", "/"),
+            (false, 1, "containerd --config /data/kubelet/containerd2/config.toml", "/"),
+            (false, 1, "less /data/kubelet/containerd/containerd.log", "/"),
+        ];
+        let process = |(pid, (_, parent, line, cgroup)): (i32, (bool, i32, &str, &str))| Process {
+            pid,
+            parent,
+            words: line.split(' ').map(str::to_owned).collect(),
+            cgroups: format!("0::{cgroup}\n"),
+        };
+        let all: Vec<Process> = (10..).zip(table).map(process).collect();
+        let node = NodeRecord {
+            cgroup_root: "/kubepods".to_owned(),
+            pod_logs_dir: "/logs".into(),
+            runtime_endpoint: None,
+        };
+        let layout =
+            Layout { data_dir: "/data".into(), state: None, node, pods: ["u1".into()].into() };
+        let ours = (10..).zip(table).filter(|(_, row)| row.0).map(|(pid, _)| pid);
+        assert_eq!(worker_processes(&all, &layout), ours.collect());
+    }
+}

@@ -1,0 +1,206 @@
+//! Joins an agent to its cluster: gets its certificates signed and keeps them in the data folder.
+
+use std::net::IpAddr;
+
+use anyhow::{Context, Result, anyhow, bail};
+use jiff::Timestamp;
+use kontiki_base::{
+    pki::signing_request,
+    tls::{Credentials, Identity, Roots},
+};
+use kontiki_config::{ClusterSettings, Common, own_addresses, present_addresses};
+use kontiki_pki::Folder;
+use kontiki_routes::paths::JOIN_AGENT_PATH;
+
+use super::rotation::{CA, Followed};
+use crate::join::{
+    call, holder,
+    state::{DataFolder, Origin, State},
+    wire::{AgentReply, AgentRequest},
+};
+
+const NEEDS_CLUSTER: &str = "an agent needs a cluster: give --join HOST --token TOKEN, with the \
+                             token from `agent-token` in a server's data folder";
+
+/// Checks the flags first, so that their errors come before those of the machine.
+pub fn check_arguments(config: &Common) -> Result<()> {
+    let is_new = !config.data_dir.join("cluster.json").exists();
+    if is_new && config.join.is_none() {
+        bail!(NEEDS_CLUSTER);
+    }
+    if is_new {
+        call::required_token(config.token.as_deref())?;
+    }
+    Ok(())
+}
+
+/// The identity of this node.
+pub struct Node {
+    pub name: String,
+    pub client: Credentials,
+    pub serving: Credentials,
+    pub roots: Roots,
+    pub state: State,
+    pub pki: Folder,
+}
+
+impl Node {
+    /// Adopts a second address family that the cluster got since this node joined.
+    pub fn follow_settings(
+        &mut self,
+        current: Option<ClusterSettings>,
+        folder: &DataFolder,
+    ) -> Result<()> {
+        let extended = current.and_then(|current| self.state.cluster.with_second_family(&current));
+        if let Some(extended) = extended {
+            tracing::info!("the cluster has a second address family now");
+            self.state.cluster = extended;
+            folder.save_state(&self.state)?;
+        }
+        Ok(())
+    }
+
+    /// The node's addresses, the main one first.
+    pub async fn addresses(&self, config: &Common) -> Result<Vec<IpAddr>> {
+        match &config.node_ip {
+            Some(given) => Ok(given.addresses().to_vec()),
+            None => own_addresses(&self.state.cluster.families(), config.join.as_deref()).await,
+        }
+    }
+}
+
+/// Reads the data folder, or joins the cluster with the token.
+pub async fn enroll(config: &Common, folder: &DataFolder) -> Result<Node> {
+    let pki = Folder::new(&folder.path);
+    let state = match folder.state()? {
+        Some(state) if state.origin != Origin::Agent => bail!(
+            "the data folder {} belongs to the server {}; choose another --data-dir",
+            folder.path.display(),
+            state.node_name
+        ),
+        Some(state) => {
+            check(config, folder, &pki, &state)?;
+            match unusable(&pki, &state, Timestamp::now())? {
+                None => state,
+                Some(problem) => join_again(config, folder, &pki, &state, &problem).await?,
+            }
+        }
+        None => {
+            let host = config.join.as_deref().context(NEEDS_CLUSTER)?;
+            join(config, host, folder, &pki).await?
+        }
+    };
+    let (client, serving) = pki.node()?.context("the node's certificates are gone")?;
+    kontiki_kubeconfig::check_validity(
+        &format!("the certificate of node {}", state.node_name),
+        &client.chain_pem,
+    )?;
+    Ok(Node {
+        name: state.node_name.clone(),
+        client: client.into(),
+        serving: serving.into(),
+        roots: Roots::load(&pki.file(CA))?,
+        state,
+        pki,
+    })
+}
+
+/// Checks that the flags match the data folder.
+fn check(config: &Common, folder: &DataFolder, pki: &Folder, state: &State) -> Result<()> {
+    // Without its `pki` folder the node joins again, which it has to if it missed a rotation of the CA.
+    if pki.file(CA).exists() {
+        let mut hashes = kontiki_pki::fingerprints(&Roots::load(&pki.file(CA))?)?;
+        hashes.extend(Followed::load(pki)?.former_hashes);
+        folder.check_cluster(&hashes, config.token.as_deref())?;
+    }
+    if config.node_name != state.node_name {
+        bail!(
+            "the data folder {} is that of node {}, not of {}; choose another --data-dir or \
+             --node-name {}",
+            folder.path.display(),
+            state.node_name,
+            config.node_name,
+            state.node_name
+        );
+    }
+    Ok(())
+}
+
+/// Why the node's certificates cannot be used, if they cannot.
+fn unusable(pki: &Folder, state: &State, now: Timestamp) -> Result<Option<String>> {
+    let Some((client, _)) = pki.node()? else {
+        return Ok(Some(format!("the certificates of node {} are missing", state.node_name)));
+    };
+    let end = kontiki_pki::expiry(&client.chain_pem)?;
+    let expired = || format!("the certificate of node {} expired on {end}", state.node_name);
+    Ok((end < now).then(expired))
+}
+
+/// Gets new certificates with the token when the old ones have expired. Pods and data are kept.
+async fn join_again(
+    config: &Common,
+    folder: &DataFolder,
+    pki: &Folder,
+    state: &State,
+    problem: &str,
+) -> Result<State> {
+    if config.token.is_none() {
+        bail!(
+            "{problem}; start the agent once with --token TOKEN, from `agent-token` in a server's \
+             data folder, to have new ones signed: its pods and its data stay"
+        );
+    }
+    tracing::warn!("{problem}: joining again with the token");
+    let hosts =
+        config.join.as_ref().map_or_else(|| state.servers.clone(), |host| vec![host.clone()]);
+    let mut failure = anyhow!("{problem}, and no server is known; give --join HOST");
+    for host in hosts {
+        match join(config, &host, folder, pki).await {
+            Ok(state) => return Ok(state),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) -> Result<State> {
+    // Which of them the node needs depends on the cluster.
+    let addresses = match &config.node_ip {
+        Some(given) => given.addresses().to_vec(),
+        None => present_addresses(Some(host))?,
+    };
+    let token = call::required_token(config.token.as_deref())?;
+    let (client_request, client_key) = signing_request()?;
+    let (serving_request, serving_key) = signing_request()?;
+    let request = AgentRequest {
+        node_name: config.node_name.clone(),
+        node_secret: Some(holder::secret(&folder.path)?),
+        addresses,
+        client_request,
+        serving_request,
+    };
+    let reply: AgentReply = call::post(host, &token, JOIN_AGENT_PATH, &request).await?;
+    let roots = Roots { pem: reply.ca };
+    if !kontiki_pki::fingerprints(&roots)
+        .context("the cluster's CA")?
+        .contains(&token.ca_fingerprint)
+    {
+        bail!("{host} has sent a CA certificate that does not match the token's hash");
+    }
+    kontiki_files::create_private_folder(&pki.file(""))?;
+    kontiki_files::write_private(&pki.file(CA), &roots.pem)?;
+    let pair = |chain_pem, key_pem| Identity { chain_pem, key_pem };
+    let client = pair(reply.client_chain, client_key);
+    pki.save_node(&client, &pair(reply.serving_chain, serving_key))?;
+    let (ca_serial, certificates_serial) = (reply.serial, reply.serial);
+    Followed { ca_serial, certificates_serial, ..Followed::load(pki)? }.save(pki)?;
+    let state = State {
+        origin: Origin::Agent,
+        node_name: config.node_name.clone(),
+        cluster: reply.cluster,
+        servers: reply.servers,
+    };
+    folder.save_state(&state)?;
+    tracing::info!("joined the cluster of {host} as node {}", config.node_name);
+    Ok(state)
+}

@@ -1,0 +1,61 @@
+//! Marks the Node as that of this machine, and ends the agent if another machine has it: both would
+//! run the same pods.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Result, bail};
+use k8s_openapi::api::core::v1::Node;
+use kontiki_base::{
+    backoff::Backoff,
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::{Client, Error};
+
+use crate::join::{holder, holder::Holder};
+
+const NAME: TaskKind = TaskKind::vital("node name");
+/// A Node that was deleted and registered again has no mark.
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Holds the name until the tasks are stopped.
+pub fn hold(name: &str, data_dir: &Path, client: &Client, tasks: &Tasks) {
+    let secret = match holder::secret(data_dir) {
+        Ok(secret) => secret,
+        // An agent has to start on a full disk too.
+        Err(error) => {
+            return tracing::warn!("another machine can take this node's name: {error:#}");
+        }
+    };
+    let (name, client, shutdown) = (name.to_owned(), client.clone(), tasks.shutdown());
+    tasks.spawn(NAME, async move {
+        shutdown.run_until_cancelled(keep(&name, &secret, &client)).await.unwrap_or(Ok(()))
+    });
+}
+
+async fn keep(name: &str, secret: &str, client: &Client) -> Result<()> {
+    let mut backoff = Backoff::new(Duration::from_millis(200), CHECK_INTERVAL);
+    loop {
+        let pause = match claim(name, secret, client).await {
+            Ok(Holder::Other) => bail!(holder::taken(name)),
+            Ok(_) => {
+                backoff.reset();
+                CHECK_INTERVAL
+            }
+            Err(error) => {
+                tracing::debug!("the node's name is not marked yet: {error}");
+                backoff.next_delay()
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Takes the name if it is free. Returns who had it.
+async fn claim(name: &str, secret: &str, client: &Client) -> Result<Holder, Error> {
+    let node: Node = client.get("", name).await?;
+    let found = holder::identify(&node, Some(secret));
+    if matches!(found, Holder::Released | Holder::Unknown) {
+        holder::write(client, &node, &holder::hash(secret)).await?;
+    }
+    Ok(found)
+}

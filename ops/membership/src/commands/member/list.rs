@@ -1,0 +1,31 @@
+//! `kontiki member list`.
+
+use anyhow::Result;
+use kontiki_routes::paths::MEMBERS_PATH;
+
+use super::{ListArguments, role};
+use crate::join::wire::MemberList;
+
+pub(super) async fn run(arguments: ListArguments) -> Result<()> {
+    arguments.print(MEMBERS_PATH, names, table).await
+}
+
+fn names(list: &MemberList) -> Vec<&str> {
+    list.members.iter().map(|member| member.name.as_str()).collect()
+}
+
+fn table(list: &MemberList) -> Vec<Vec<String>> {
+    let header = ["ID", "NAME", "ROLE", "PEER ADDRESS", "API ADDRESS"];
+    let mut lines = vec![header.map(str::to_owned).to_vec()];
+    for member in &list.members {
+        let leads = list.leader.as_ref() == Some(&member.id);
+        lines.push(vec![
+            member.id.clone(),
+            member.name.clone(),
+            role(leads, member.voter),
+            member.peer_address.clone(),
+            member.api_address.clone(),
+        ]);
+    }
+    lines
+}

@@ -1,0 +1,160 @@
+//! The state of a data folder, with which a restart needs no flags.
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail};
+use kontiki_config::ClusterSettings;
+use serde::{Deserialize, Serialize};
+
+use super::pin::head;
+
+const FILE: &str = "cluster.json";
+const LOCK: &str = "lock";
+
+/// How the node came into the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Origin {
+    /// The first server of its cluster.
+    Founder,
+    /// A server that joined.
+    Server,
+    Agent,
+}
+
+/// The contents of `cluster.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct State {
+    pub origin: Origin,
+    pub node_name: String,
+    pub cluster: ClusterSettings,
+    /// `host:port` of the API servers at the last update.
+    pub servers: Vec<String>,
+}
+
+impl State {
+    /// Reads the state of the folder at `path`; `None` in a new one.
+    pub fn load(path: &Path) -> Result<Option<State>> {
+        let path = path.join(FILE);
+        let Some(text) = kontiki_files::read_if_exists(&path)? else { return Ok(None) };
+        serde_json::from_str(&text)
+            .map(Some)
+            .with_context(|| format!("{} is damaged", path.display()))
+    }
+
+    /// Writes the state of the folder at `path`, which this process must have locked.
+    pub fn save(&self, path: &Path) -> Result<()> {
+        let text = serde_json::to_string_pretty(self).context("cannot write the state")?;
+        kontiki_files::write_private(&path.join(FILE), &format!("{text}\n"))
+    }
+}
+
+/// The data folder, locked by this process.
+pub struct DataFolder {
+    pub path: PathBuf,
+    _lock: File,
+}
+
+impl DataFolder {
+    /// Creates the folder if necessary, and locks it.
+    pub fn open(path: &Path) -> Result<DataFolder> {
+        kontiki_files::create_private_folder(path)?;
+        let lock_path = path.join(LOCK);
+        let lock = File::create(&lock_path)
+            .with_context(|| format!("cannot write {}", lock_path.display()))?;
+        if lock.try_lock().is_err() {
+            bail!(
+                "the data folder {} is in use by another kontiki process; stop that one or choose \
+                 another --data-dir",
+                path.display()
+            );
+        }
+        Ok(DataFolder { path: path.to_path_buf(), _lock: lock })
+    }
+
+    /// The saved state; `None` in a new folder.
+    pub fn state(&self) -> Result<Option<State>> {
+        State::load(&self.path)
+    }
+
+    pub fn save_state(&self, state: &State) -> Result<()> {
+        state.save(&self.path)
+    }
+
+    /// Refuses a token for a cluster that is not this folder's. `hashes` are those of all CAs that its
+    /// cluster has had, the current one first.
+    pub(crate) fn check_cluster(&self, hashes: &[String], token: Option<&str>) -> Result<()> {
+        let Some(token) = token else { return Ok(()) };
+        let pinned = token.parse::<kontiki_pki::token::Token>()?.ca_fingerprint;
+        if !hashes.contains(&pinned) {
+            bail!(
+                "the data folder {} belongs to another cluster: its CA hash is {}…, the token's is \
+                 {}…; choose another --data-dir, or remove the folder to give up what it holds",
+                self.path.display(),
+                head(hashes.first().map_or("", String::as_str)),
+                head(&pinned)
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_pki::token::Token;
+
+    use super::*;
+
+    #[test]
+    fn folder_is_locked_and_keeps_its_state() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = DataFolder::open(folder.path()).unwrap();
+        let error = DataFolder::open(folder.path()).err().unwrap().to_string();
+        assert!(error.contains("is in use by another kontiki process"), "{error}");
+        assert_eq!(data.state().unwrap(), None);
+        let state = State {
+            origin: Origin::Agent,
+            node_name: "w1".to_owned(),
+            cluster: ClusterSettings {
+                cluster_cidr: vec![],
+                service_cidr: vec![],
+                cluster_dns: vec![],
+                cluster_domain: "cluster.local".to_owned(),
+                service_node_port_range: kontiki_config::PortRange::default(),
+                pod_network: kontiki_netproxy::pod_network::Mode::Wireguard,
+                store_only: false,
+            },
+            servers: vec!["10.0.0.1:6443".to_owned()],
+        };
+        data.save_state(&state).unwrap();
+        assert_eq!(data.state().unwrap(), Some(state));
+    }
+
+    #[test]
+    fn state_of_an_earlier_release_gets_the_default_pod_network() {
+        let text = r#"{"origin": "agent", "nodeName": "w1", "servers": [], "cluster": {
+            "clusterCidr": ["10.42.0.0/16"], "serviceCidr": ["10.43.0.0/16"],
+            "clusterDns": ["10.43.0.10"], "clusterDomain": "cluster.local",
+            "serviceNodePortRange": "30000-32767"}}"#;
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(FILE), text).unwrap();
+        let state = State::load(folder.path()).unwrap().unwrap();
+        assert_eq!(state.cluster.pod_network.to_string(), "vxlan-cross-subnet");
+    }
+
+    #[test]
+    fn token_of_another_cluster_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = DataFolder::open(folder.path()).unwrap();
+        let own = ["0a".repeat(32), "0c".repeat(32)];
+        let token = Token::generate(&"0b".repeat(32)).to_string();
+        data.check_cluster(&own, None).unwrap();
+        data.check_cluster(&own, Some(&Token::generate(&own[1]).to_string())).unwrap();
+        let error = data.check_cluster(&own, Some(&token)).unwrap_err().to_string();
+        assert!(error.contains("belongs to another cluster: its CA hash is 0a0a"), "{error}");
+    }
+}

@@ -1,0 +1,159 @@
+//! Requests and responses of `/kontiki/v1/` on the API's port: joining, members, backups.
+
+pub mod rotation;
+
+use std::net::IpAddr;
+
+use kontiki_config::ClusterSettings;
+use kontiki_pki::Secrets;
+use serde::{Deserialize, Serialize};
+
+/// Options of a backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SnapshotRequest {
+    pub attachments: Vec<Attachment>,
+    /// Whether to read the server's own state, which may be behind.
+    pub stale: bool,
+}
+
+/// A file in a backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Attachment {
+    pub name: String,
+    /// Base64.
+    pub contents: String,
+}
+
+/// The cluster's private keys.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SecretsReply {
+    pub secrets: Secrets,
+}
+
+/// An agent's request. Its private keys are not sent.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AgentRequest {
+    pub node_name: String,
+    /// Proves that this machine has the name. Renewals and agents of earlier releases send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node_secret: Option<String>,
+    pub addresses: Vec<IpAddr>,
+    /// Signing request (PEM) of the kubelet as a client.
+    pub(crate) client_request: String,
+    /// Signing request (PEM) of the kubelet as a server.
+    pub(crate) serving_request: String,
+}
+
+/// The response to an agent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AgentReply {
+    /// The cluster's trusted CAs.
+    pub ca: String,
+    /// The serial of the cluster's secrets.
+    #[serde(default)]
+    pub(crate) serial: u64,
+    pub(crate) client_chain: String,
+    pub(crate) serving_chain: String,
+    pub servers: Vec<String>,
+    pub cluster: ClusterSettings,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ServerRequest {
+    pub name: String,
+}
+
+/// The response to a server.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ServerReply {
+    pub secrets: Secrets,
+    pub servers: Vec<String>,
+    pub cluster: ClusterSettings,
+}
+
+/// A member of the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Member {
+    /// Hexadecimal, 16 digits.
+    pub id: String,
+    pub name: String,
+    pub peer_address: String,
+    pub api_address: String,
+    #[serde(default)]
+    pub client_address: String,
+    #[serde(default)]
+    pub voter: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberList {
+    /// Id of the leader, if one is known.
+    pub leader: Option<String>,
+    pub members: Vec<Member>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberStatus {
+    #[serde(flatten)]
+    pub member: Member,
+    pub leader: bool,
+    pub reachable: bool,
+    /// Why it is not reachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    #[serde(flatten)]
+    pub report: Option<MemberReport>,
+}
+
+/// The part of the status that the member itself reports.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberReport {
+    pub release: String,
+    pub version: u32,
+    pub term: u64,
+    pub(crate) applied_index: u64,
+    /// Entries behind the member that is furthest.
+    pub lag: u64,
+    pub revision: u64,
+    pub(crate) database_bytes: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberStatusList {
+    /// The version that all members understand.
+    pub cluster_version: u32,
+    pub members: Vec<MemberStatus>,
+}
+
+/// `host:port` of all API servers, and the cluster's settings.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServerListReply {
+    pub servers: Vec<String>,
+    /// Servers of earlier releases do not send them.
+    #[serde(default)]
+    pub cluster: Option<ClusterSettings>,
+    /// Absent until the first rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<rotation::Announcement>,
+}
+
+/// The state of one member at a revision, as a hash.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HashReply {
+    /// Id of the member that has responded.
+    pub member: String,
+    pub revision: u64,
+    /// Hexadecimal, 16 digits.
+    pub hash: String,
+}

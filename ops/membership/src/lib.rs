@@ -1,0 +1,11 @@
+//! How a host becomes a member of a cluster and stays one: joining, and the renewal and rotation of its
+//! credentials.
+//!
+//! [`join`] has the protocol and what a host saves of it. [`agent`] and [`server`] are the two kinds of
+//! hosts, and both follow the list of [`servers`]. Operators use the [`commands`].
+
+pub mod agent;
+pub mod commands;
+pub mod join;
+pub mod server;
+pub mod servers;

@@ -1,0 +1,9 @@
+//! A server founds or joins a cluster, becomes a member of its store, and lets other hosts join.
+
+pub mod bootstrap;
+pub mod certificates;
+pub mod membership;
+mod node_names;
+pub mod operations;
+pub mod rotation;
+pub mod tokens;

@@ -1,0 +1,113 @@
+//! Prepares a server: creates a cluster, joins one, or reads the data folder of an earlier run.
+
+use anyhow::{Context, Result, bail};
+use kontiki_config::Server;
+use kontiki_pki::{Folder, Secrets, fingerprints};
+use kontiki_routes::paths::JOIN_SERVER_PATH;
+
+use crate::join::{
+    call,
+    state::{DataFolder, Origin, State},
+    wire::{ServerReply, ServerRequest},
+};
+
+/// Secrets and state of this server.
+pub struct Prepared {
+    /// As they were at the start. `BaseServer::keys` has them after rotations.
+    pub secrets: Secrets,
+    pub state: State,
+    pub pki: Folder,
+    /// Whether the settings of `state` have a second address family that is not saved yet.
+    pub adds_family: bool,
+}
+
+/// Reads or creates the data folder. After a crash in between it starts over.
+pub async fn prepare(config: &Server, folder: &DataFolder) -> Result<Prepared> {
+    let pki = Folder::new(&folder.path);
+    let (secrets, mut state) = match (folder.state()?, pki.load()?) {
+        (Some(state), _) if state.origin == Origin::Agent => bail!(
+            "the data folder {} belongs to the agent {}; choose another --data-dir",
+            folder.path.display(),
+            state.node_name
+        ),
+        (Some(state), Some(secrets)) => {
+            folder.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
+            (secrets, state)
+        }
+        (Some(_), None) => bail!(
+            "{} is missing; restore the pki folder from another server",
+            pki.file("ca.crt").display()
+        ),
+        (None, saved) => {
+            let (secrets, state) = match &config.common.join {
+                None => create(config, saved)?,
+                Some(host) => join(config, host, folder, saved).await?,
+            };
+            pki.save(&secrets)?;
+            folder.save_state(&state)?;
+            (secrets, state)
+        }
+    };
+    check_kind(config.cluster.store_only, state.cluster.store_only)?;
+    let extended = state.cluster.with_second_family(&config.cluster);
+    let adds_family = extended.is_some();
+    state.cluster = extended.unwrap_or(state.cluster);
+    if let Some(warning) = state.cluster.ignored(&config.cluster) {
+        tracing::warn!("{warning}");
+    }
+    Ok(Prepared { secrets, state, pki, adds_family })
+}
+
+/// A cluster is either a store for other software or a Kubernetes cluster, because other clients must
+/// not write to an API server's store.
+fn check_kind(requested: bool, actual: bool) -> Result<()> {
+    match (requested, actual) {
+        (false, true) => bail!("this cluster is a store only; start its servers with --store-only"),
+        (true, false) => bail!("this cluster is a Kubernetes; --store-only is not for its servers"),
+        _ => Ok(()),
+    }
+}
+
+fn create(config: &Server, saved: Option<Secrets>) -> Result<(Secrets, State)> {
+    // Ranges of a family that this host lacks must not be saved: they are there for good.
+    config.advertised(&config.cluster)?;
+    let secrets = match saved {
+        Some(secrets) => secrets,
+        None => Secrets::generate()?,
+    };
+    tracing::info!("creating a new cluster");
+    let state = State {
+        origin: Origin::Founder,
+        node_name: config.common.node_name.clone(),
+        cluster: config.cluster.clone(),
+        servers: Vec::new(),
+    };
+    Ok((secrets, state))
+}
+
+async fn join(
+    config: &Server,
+    host: &str,
+    folder: &DataFolder,
+    saved: Option<Secrets>,
+) -> Result<(Secrets, State)> {
+    let token = call::required_token(config.common.token.as_deref())?;
+    if let Some(secrets) = saved {
+        folder.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
+    }
+    let request = ServerRequest { name: config.common.node_name.clone() };
+    let reply: ServerReply = call::post(host, &token, JOIN_SERVER_PATH, &request).await?;
+    let trusted = fingerprints(&reply.secrets.cluster.roots()).context("the cluster's CA")?;
+    if !trusted.contains(&token.ca_fingerprint) {
+        bail!("{host} has sent a CA certificate that does not match the token's hash");
+    }
+    check_kind(config.cluster.store_only, reply.cluster.store_only)?;
+    tracing::info!("joining the cluster of {host}");
+    let state = State {
+        origin: Origin::Server,
+        node_name: config.common.node_name.clone(),
+        cluster: reply.cluster,
+        servers: reply.servers,
+    };
+    Ok((reply.secrets, state))
+}

@@ -1,0 +1,76 @@
+//! The endpoints that let agents and servers join, and that renew the certificates of nodes.
+
+use k8s_openapi::api::core::v1::Node;
+use kontiki_api::Status;
+use kontiki_pki::{node_requests, restored_tokens};
+
+use super::{Operations, servers};
+use crate::{
+    join::{
+        holder,
+        wire::{AgentReply, AgentRequest, ServerReply, ServerRequest},
+    },
+    server::node_names::Reserved,
+};
+
+impl Operations {
+    pub(super) async fn join_agent(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
+        tracing::info!("agent {:?} joins", request.node_name);
+        self.check_tokens()?;
+        // First, so that a name that no node may have is refused as such.
+        let reply = self.sign(request).await?;
+        let Some(api) = &self.api else { return Ok(reply) };
+        let name = &request.node_name;
+        let node = api.find::<Node>("", name).await;
+        let node = node.map_err(|error| Status::service_unavailable(error.to_string()))?;
+        if node.is_some_and(|node| !holder::may_join(&node, request.node_secret.as_deref())) {
+            tracing::warn!("a second machine was refused the name of node {name:?}");
+            return Err(Status {
+                code: 409,
+                reason: "Conflict".into(),
+                ..Status::bad_request(holder::taken(name))
+            });
+        }
+        Ok(reply)
+    }
+
+    /// Signs a node's certificates.
+    pub async fn sign(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
+        let (name, members) = (&request.node_name, self.store.members());
+        let services = &self.cluster.service_cidr;
+        let reserved = Reserved { own: &self.names, members: &members, services };
+        reserved.check(name, &request.addresses).map_err(Status::bad_request)?;
+        let secrets = self.keys.secrets().await;
+        let authority = secrets.cluster.signer();
+        let (client, serving) = node_requests(name, &request.addresses);
+        let sign = |csr: &str, certificate| {
+            authority.sign(csr, certificate).map_err(|e| Status::bad_request(e.to_string()))
+        };
+        Ok(AgentReply {
+            ca: secrets.cluster.roots().pem,
+            serial: secrets.serial,
+            client_chain: sign(&request.client_request, &client)?,
+            serving_chain: sign(&request.serving_request, &serving)?,
+            servers: servers(&members),
+            cluster: self.cluster.clone(),
+        })
+    }
+
+    pub(super) async fn join_server(&self, request: &ServerRequest) -> Result<ServerReply, Status> {
+        tracing::info!("server {:?} joins", request.name);
+        self.check_tokens()?;
+        Ok(ServerReply {
+            secrets: self.keys.secrets().await,
+            servers: servers(&self.store.members()),
+            cluster: self.cluster.clone(),
+        })
+    }
+
+    /// The API answers a moment before the tokens of a backup are deleted.
+    fn check_tokens(&self) -> Result<(), Status> {
+        if self.api.is_some() && restored_tokens::exist(&self.data_dir) {
+            return Err(Status::service_unavailable("the join tokens are being replaced"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,65 @@
+//! Rotation of keys and certificates on servers.
+//!
+//! ```text
+//! kontiki rotate -> endpoint -> keyring in the store -> keys: every server puts it to use
+//!                                                   `-> leader: rewrites Secrets, tells the agents
+//! ```
+//!
+//! Each step is one write of the [keyring](kontiki_pki::keyring), and everything else follows from its
+//! contents. So a rotation goes on whichever server or command is interrupted, and a server that was
+//! down follows when it returns.
+
+mod endpoint;
+mod keys;
+mod leader;
+mod overview;
+mod stored_secrets;
+mod sync;
+
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
+use kontiki_apiserver::ApiServer;
+use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_client::Client;
+use kontiki_routes::paths::ROTATION_PATH;
+
+pub use self::keys::ServerKeys;
+
+/// Connects the keys with the API server, and adds the endpoint. `client` is an administrator.
+pub fn attach(keys: &Arc<ServerKeys>, api: &ApiServer, client: Client) -> Result<()> {
+    keys.attach(api.token_keys())?;
+    kontiki_routes::mount(api, ROTATION_PATH, endpoint::Endpoint { keys: keys.clone(), client });
+    Ok(())
+}
+
+/// Reads the keyring from a store that is ready, and follows it until the tasks are stopped.
+pub async fn start(
+    keys: &Arc<ServerKeys>,
+    client: Client,
+    discard_encrypted_secrets: bool,
+    tasks: &Tasks,
+) -> Result<()> {
+    sync::open(keys, discard_encrypted_secrets).await?;
+    let (keys, shutdown) = (keys.clone(), tasks.shutdown());
+    tasks.spawn_infallible(TaskKind::logged("rotation"), async move {
+        let all = async {
+            tokio::join!(sync::follow(&keys), sync::erase(&keys), leader::run(&keys, &client))
+        };
+        shutdown.run_until_cancelled(Box::pin(all)).await;
+    });
+    Ok(())
+}
+
+/// Removes the join tokens of the last rotation from the keyring, from which servers write their files.
+pub(super) async fn forget_tokens(keys: &ServerKeys) -> Result<()> {
+    let failed = |status: kontiki_api::Status| anyhow!("{}", status.message);
+    if keys.current().await.map_err(failed)?.keyring.tokens.is_empty() {
+        return Ok(());
+    }
+    let forget = keys.update(|keyring| {
+        keyring.tokens.clear();
+        Ok(())
+    });
+    forget.await.map_err(failed)
+}

@@ -1,0 +1,90 @@
+//! The list of the cluster's servers, refreshed when it may have changed.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, Result};
+use http::Method;
+use kontiki_api::k8s_openapi::api::discovery::v1::EndpointSlice;
+use kontiki_base::{
+    backoff::{Backoff, retry},
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::{Client, Informer, ListOptions};
+use kontiki_config::ClusterSettings;
+use kontiki_kubeconfig::{API_PORT, with_port};
+use kontiki_routes::paths::SERVERS_PATH;
+use tokio::sync::{Notify, watch};
+
+use crate::join::wire::{ServerListReply, rotation::Announcement};
+
+/// Servers are endpoints of this Service: a change of it triggers a refresh.
+const SELECTOR: &str = "kubernetes.io/service-name=kubernetes";
+
+/// How long a starting node waits for the cluster's settings.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Calls `changed` with `host:port` of all servers, now and after every change, until the tasks are
+/// stopped. Returns what the same answers say of rotations.
+pub fn follow(
+    client: Client,
+    tasks: &Tasks,
+    mut changed: impl FnMut(Vec<String>) -> Result<()> + Send + 'static,
+) -> watch::Receiver<Option<Announcement>> {
+    let (announce, announced) = watch::channel(None);
+    let options = ListOptions::namespace("default").labels(SELECTOR);
+    let slices = Informer::start::<EndpointSlice>(client.clone(), options, tasks);
+    let refresh = Arc::new(Notify::new());
+    let wake = refresh.clone();
+    slices.on_change(move |_| wake.notify_one());
+    refresh.notify_one();
+    let shutdown = tasks.shutdown();
+    tasks.spawn_infallible(TaskKind::logged("server list"), async move {
+        let mut known = Vec::new();
+        let follow = async {
+            loop {
+                refresh.notified().await;
+                let ServerListReply { servers, rotation, .. } = fetch(&client).await;
+                if rotation.is_some() && *announce.borrow() != rotation {
+                    announce.send_replace(rotation);
+                }
+                if servers.is_empty() || servers == known {
+                    continue;
+                }
+                tracing::info!("servers are {}", servers.join(", "));
+                known.clone_from(&servers);
+                if let Err(error) = changed(servers) {
+                    tracing::error!("cannot save the list of servers: {error:#}");
+                }
+            }
+        };
+        tokio::select! { biased;
+            () = shutdown.cancelled() => {}
+            () = follow => {}
+        }
+        drop(slices);
+    });
+    announced
+}
+
+/// The servers, and last the one of `--join`: it is the only one left if all have new addresses.
+pub fn with_join(servers: &[String], join: Option<&str>) -> Vec<String> {
+    let join = join.map(|host| with_port(host, API_PORT)).filter(|join| !servers.contains(join));
+    servers.iter().cloned().chain(join).collect()
+}
+
+/// The cluster's current settings. `None` if no server sends them soon: a node starts without.
+pub async fn cluster_settings(client: &Client) -> Option<ClusterSettings> {
+    tokio::time::timeout(SETTINGS_TIMEOUT, fetch(client)).await.ok()?.cluster
+}
+
+/// Retries until a server responds.
+async fn fetch(client: &Client) -> ServerListReply {
+    let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
+    retry(backoff, "refresh the list of servers", || list(client)).await
+}
+
+/// Asks a server for the servers, and for what was rotated.
+pub async fn list(client: &Client) -> Result<ServerListReply> {
+    let answer = client.call(Method::GET, SERVERS_PATH, None).await?;
+    serde_json::from_slice(&answer.body).context("the list of servers")
+}

@@ -1,0 +1,23 @@
+//! The mark of a data folder whose store still has the join tokens of a backup. They may have been
+//! revoked since it was made, so its server replaces them before any machine can join.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+const FILE: &str = "restored-tokens";
+
+pub fn mark(data_dir: &Path) -> Result<()> {
+    kontiki_files::write_private(&data_dir.join(FILE), "")
+}
+
+/// Whether a folder has the mark.
+pub fn exist(data_dir: &Path) -> bool {
+    data_dir.join(FILE).exists()
+}
+
+/// Removes the mark durably: if it came back, the new tokens would be replaced too.
+pub fn unmark(data_dir: &Path) -> Result<()> {
+    kontiki_files::remove_if_exists(&data_dir.join(FILE))?;
+    Ok(kontiki_base::fs::sync_directory(data_dir)?)
+}

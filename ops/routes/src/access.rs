@@ -1,0 +1,83 @@
+//! Who may call a route.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::Request;
+use kontiki_access::{authz::Attributes, request_info::RequestInfo};
+use kontiki_api::{
+    Status,
+    user::{MASTERS, UserInfo},
+};
+use kontiki_apiserver::server_state::ServerState;
+use kontiki_base::query::Query;
+use kontiki_pki::token::Role;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// The group `system:masters`. No role can grant these routes: they give out the cluster's keys.
+    Administrators,
+    AdministratorsAndNodes,
+    /// The route acts for the node that calls it.
+    Nodes,
+    /// A join token of either role, or an administrator.
+    AnyJoinToken,
+    /// The join token of a server, or an administrator.
+    ServerJoinToken,
+    /// The authorizer decides, as for other URLs that are no resource.
+    RightOnUrl,
+    /// The handler asks the API as the caller for each object that the request names.
+    RightsOnObjects,
+}
+
+impl Access {
+    pub(crate) fn check(self, user: &UserInfo, request: &Request<Bytes>) -> Result<(), Status> {
+        let (agent, server) = (Role::Agent.group(), Role::Server.group());
+        match self {
+            Access::Administrators => require_group(user, &[MASTERS]),
+            Access::AdministratorsAndNodes => require_group(user, &[MASTERS, "system:nodes"]),
+            Access::Nodes => calling_node(user).map(drop),
+            Access::AnyJoinToken => require_group(user, &[agent, server, MASTERS]),
+            Access::ServerJoinToken if user.in_group(agent) && !user.in_group(server) => {
+                Err(forbidden(
+                    user,
+                    "this token lets a machine join as an agent, not as a server; use the one in \
+                     `server-token`, or make one with `kontiki token create --server`",
+                ))
+            }
+            Access::ServerJoinToken => require_group(user, &[server, MASTERS]),
+            Access::RightOnUrl => {
+                let info =
+                    RequestInfo::parse(request.method(), request.uri().path(), &Query::default());
+                let attributes = Attributes::of_request(user, &info);
+                if server_state(request)?.allows(&attributes) {
+                    return Ok(());
+                }
+                Err(Status::forbidden("", "", "", &attributes.forbidden_message()))
+            }
+            Access::RightsOnObjects => Ok(()),
+        }
+    }
+}
+
+fn require_group(user: &UserInfo, groups: &[&str]) -> Result<(), Status> {
+    if groups.iter().any(|group| user.in_group(group)) {
+        return Ok(());
+    }
+    Err(forbidden(user, "not for this user"))
+}
+
+/// The name of the node that the user is.
+pub fn calling_node(user: &UserInfo) -> Result<&str, Status> {
+    user.node_name().ok_or_else(|| forbidden(user, "only for nodes"))
+}
+
+/// The state of the API server that has taken a request. There is none with `--store-only`.
+pub fn server_state(request: &Request<Bytes>) -> Result<&Arc<ServerState>, Status> {
+    request.extensions().get().ok_or_else(Status::no_such_resource)
+}
+
+pub fn forbidden(user: &UserInfo, why: &str) -> Status {
+    let message = format!("user {:?}: {why}", user.name);
+    Status { code: 403, reason: "Forbidden".into(), ..Status::bad_request(message) }
+}

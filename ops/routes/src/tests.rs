@@ -1,0 +1,90 @@
+use kontiki_api::user::MASTERS;
+use kontiki_pki::token::Role;
+
+use super::*;
+use crate::{
+    access::Access,
+    table::{Path, ROWS, Row},
+};
+
+fn request(method: &str, path: &str) -> Request<Bytes> {
+    Request::builder().method(method).uri(path).body(Bytes::new()).unwrap()
+}
+
+fn example_path(row: &Row) -> String {
+    match row.path {
+        Path::Exact(path) => path.to_owned(),
+        Path::Prefix(path) => format!("{path}/..."),
+    }
+}
+
+fn example(row: &Row) -> Request<Bytes> {
+    request(&row.method.replace('*', "POST"), &example_path(row))
+}
+
+#[test]
+fn no_row_hides_another() {
+    for row in ROWS {
+        let request = example(row);
+        assert_eq!(table::find(request.method(), request.uri().path()).unwrap().route, row.route);
+    }
+}
+
+#[test]
+fn users_who_are_no_administrators_reach_only_their_routes() {
+    use Route::*;
+    let cases: [(&str, &str, &[Route]); 6] = [
+        ("system:anonymous", "system:unauthenticated", &[]),
+        ("developer", "system:authenticated", &[]),
+        ("system:node:w1", "system:authenticated", &[]),
+        ("system:node:w1", "system:nodes", &[Renew, ListServers, Announce, UpgradeOrder]),
+        ("system:bootstrap:abcdef", Role::Agent.group(), &[JoinAgent]),
+        ("system:bootstrap:abcdef", Role::Server.group(), &[JoinAgent, JoinServer]),
+    ];
+    for (name, group, own) in cases {
+        let user = UserInfo::new(name, &[group]);
+        let reached: Vec<Route> =
+            ROWS.iter().filter_map(|row| authorize(&user, &example(row)).ok()).collect();
+        // The handlers of these three use the caller's own rights.
+        assert_eq!(reached, [own, &[ObjectHistory, PlaceWorkloads, PlacePod]].concat(), "{group}");
+    }
+}
+
+#[test]
+fn agent_token_does_not_get_the_private_keys() {
+    let user = UserInfo::new("system:bootstrap:abcdef", &[Role::Agent.group()]);
+    let status = authorize(&user, &request("POST", paths::JOIN_SERVER_PATH)).unwrap_err();
+    assert_eq!(status.code, 403);
+    assert!(status.message.contains("join as an agent, not as a server"));
+}
+
+#[test]
+fn a_request_without_a_row_reaches_no_handler() {
+    let user = UserInfo::new("admin", &[MASTERS]);
+    for (method, path) in
+        [("PUT", paths::SECRETS_PATH), ("GET", "/kontiki/v1/secrets/"), ("GET", paths::PREFIX)]
+    {
+        assert_eq!(authorize(&user, &request(method, path)).unwrap_err().code, 404, "{path}");
+    }
+}
+
+#[test]
+fn the_manual_has_the_table() {
+    const HEAD: &str = "| route | who may call it | what it does |\n|---|---|---|\n";
+    let page = expect_test::expect_file!["../../../docs/operations/routes.md"];
+    let mut text = page.data().split(HEAD).next().unwrap().to_owned() + HEAD;
+    for row in ROWS {
+        let callers = match row.access {
+            Access::Administrators => "administrators",
+            Access::AdministratorsAndNodes => "nodes, administrators",
+            Access::Nodes => "nodes",
+            Access::AnyJoinToken => "any join token, administrators",
+            Access::ServerJoinToken => "a server's join token, administrators",
+            Access::RightOnUrl => "users who may get this URL",
+            Access::RightsOnObjects => "users with rights on the objects",
+        };
+        text +=
+            &format!("| `{} {}` | {callers} | {} |\n", row.method, example_path(row), row.purpose);
+    }
+    page.assert_eq(&text);
+}

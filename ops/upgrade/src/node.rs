@@ -1,0 +1,144 @@
+//! How an agent gets its orders, and when a worker is ready after a restart.
+
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use http::Method;
+use jiff::Timestamp;
+use k8s_openapi::api::{coordination::v1::Lease, core::v1::Node};
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Client, Error, ObjectKey, Patch, Store};
+use kontiki_json::json;
+use kontiki_routes::paths::ORDER_PATH;
+use rustix::process::{WaitOptions, waitpid};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+
+use super::{
+    orders,
+    orders::{Host, UPGRADE, retry},
+    process::Process,
+    watchdog,
+    wire::{ORDER_ANNOTATION, Order, REPORT_ANNOTATION, Report},
+};
+
+/// Between checks of a host that is not ready.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The limit of one check.
+const CHECK_MAX: Duration = Duration::from_secs(5);
+
+/// The worker of this process.
+pub struct Worker {
+    name: String,
+    client: Client,
+    started: Timestamp,
+}
+
+impl Worker {
+    /// Called before its kubelet starts.
+    pub fn new(name: &str, client: &Client) -> Worker {
+        Worker { name: name.to_owned(), client: client.clone(), started: Timestamp::now() }
+    }
+
+    async fn is_ready(&self) -> bool {
+        if !proxy_is_healthy().await.unwrap_or(false) {
+            return false;
+        }
+        // The Node's condition may be that of the earlier process.
+        let lease = self.client.get::<Lease>("kube-node-lease", &self.name).await;
+        let renewed = lease.ok().and_then(|lease| lease.spec?.renew_time);
+        renewed.is_some_and(|time| time.0 >= self.started)
+            && self.client.get::<Node>("", &self.name).await.is_ok_and(|node| is_ready(&node))
+    }
+}
+
+#[async_trait]
+impl Host for Worker {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn store(&self) -> Option<&kontiki_raft::Store> {
+        None
+    }
+
+    async fn ready(&self) {
+        while timeout(CHECK_MAX, self.is_ready()).await != Ok(true) {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn send(&self, report: &Report) -> Result<(), Error> {
+        let annotations = json!({ REPORT_ANNOTATION: json!(report).to_string() });
+        let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
+        self.client.patch::<Node>(&ObjectKey::new("", &self.name), patch).await.map(drop)
+    }
+}
+
+/// Whether a Node has the condition `Ready`.
+pub fn is_ready(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+/// Whether the proxy of this process has written its rules.
+async fn proxy_is_healthy() -> std::io::Result<bool> {
+    let Some(address) = kontiki_netproxy::Options::default().health_listen else { return Ok(true) };
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, address.port())).await?;
+    stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await?;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await?;
+    Ok(status.ends_with(b" 200"))
+}
+
+/// Follows the orders for an agent. It uses the Nodes that the proxy watches anyway.
+pub fn follow_orders(worker: Worker, nodes: &Store<Node>, tasks: &Tasks) {
+    let announced = Arc::new(Notify::new());
+    let (wake, name) = (announced.clone(), worker.name.clone());
+    nodes.on_change(move |change| {
+        let order = |node: &Option<Arc<Node>>| {
+            node.as_ref()?.metadata.annotations.as_ref()?.get(ORDER_ANNOTATION).cloned()
+        };
+        if change.key.name == name && order(&change.old) != order(&change.new) {
+            wake.notify_one();
+        }
+    });
+    let (sender, receiver) = watch::channel(None);
+    let (client, shutdown) = (worker.client.clone(), tasks.shutdown());
+    tasks.spawn_infallible(UPGRADE, async move {
+        while shutdown.run_until_cancelled(announced.notified()).await.is_some() {
+            let order = shutdown.run_until_cancelled(Box::pin(fetch(&client))).await;
+            orders::publish(&sender, order.flatten());
+        }
+    });
+    orders::follow(worker, receiver, tasks);
+}
+
+async fn fetch(client: &Client) -> Option<Order> {
+    match retry(|| client.call(Method::GET, ORDER_PATH, None)).await {
+        Ok(reply) => serde_json::from_slice(&reply.body).ok()?,
+        Err(error) => {
+            tracing::info!("cannot fetch the order of `kontiki upgrade`: {error}");
+            None
+        }
+    }
+}
+
+/// Reaps what this process has started while it ran another binary, such as containerd.
+pub fn reap_inherited_children(tasks: &Tasks) {
+    for &child in Process::current().iter().flat_map(|process| &process.inherited) {
+        let Ok(exit) = watchdog::watch(child) else {
+            continue;
+        };
+        let shutdown = tasks.shutdown();
+        tasks.spawn_infallible(UPGRADE, async move {
+            if shutdown.run_until_cancelled(exit.readable()).await.is_some() {
+                let _ = waitpid(Some(child), WaitOptions::NOHANG);
+            }
+        });
+    }
+}

@@ -1,0 +1,164 @@
+//! Carries out the orders for this host, and reports.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use async_trait::async_trait;
+use kontiki_base::{
+    backoff::{Backoff, retry_if},
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::Error;
+use kontiki_raft::Store;
+use tokio::sync::watch;
+
+use super::{
+    process::Process,
+    wire::{Action, HostState, Order, Report},
+};
+
+pub(super) const UPGRADE: TaskKind = TaskKind::logged("upgrade");
+/// Longer than the restart of a server.
+const RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// What differs between servers and agents.
+#[async_trait]
+pub(crate) trait Host: Send + Sync + 'static {
+    fn name(&self) -> &str;
+    /// The store of a server.
+    fn store(&self) -> Option<&Store>;
+    /// Waits until this process does all of its work.
+    async fn ready(&self);
+    async fn send(&self, report: &Report) -> Result<(), Error>;
+}
+
+/// Follows the orders until the tasks are stopped. A new order ends the work on the last one.
+pub(crate) fn follow(host: impl Host, mut orders: watch::Receiver<Option<Order>>, tasks: &Tasks) {
+    let Some(process) = Process::current() else { return };
+    let shutdown = tasks.shutdown();
+    tasks.spawn_infallible(UPGRADE, async move {
+        let follower = Follower { host: &host, process };
+        let follow = async {
+            let mut has_reported = false;
+            loop {
+                let order = orders.borrow_and_update().clone();
+                // Boxed, so that it takes no memory without an order.
+                let work = order.map(|order| Box::pin(follower.receive(order, &mut has_reported)));
+                let work = async {
+                    if let Some(work) = work {
+                        work.await;
+                    }
+                    std::future::pending().await
+                };
+                tokio::select! { biased;
+                    changed = orders.changed() => if changed.is_err() { return },
+                    () = work => {}
+                }
+            }
+        };
+        let both = async { tokio::join!(follower.pass_trial(), follow) };
+        shutdown.run_until_cancelled(both).await;
+    });
+}
+
+/// Passes an order on, unless it is the current one.
+pub(crate) fn publish(orders: &watch::Sender<Option<Order>>, order: Option<Order>) {
+    orders.send_if_modified(|current| {
+        let is_new = *current != order;
+        *current = order;
+        is_new
+    });
+}
+
+/// Repeats a request while servers restart.
+pub(crate) async fn retry<T, F>(request: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+    let started = tokio::time::Instant::now();
+    let is_retryable = |error: &Error| error.is_transient() && started.elapsed() < RETRY_MAX;
+    retry_if(backoff, "send a request of the upgrade", is_retryable, request).await
+}
+
+struct Follower<'a> {
+    host: &'a dyn Host,
+    process: &'static Process,
+}
+
+impl Follower<'_> {
+    /// Needs no order: the command may have died.
+    async fn pass_trial(&self) {
+        if self.process.is_on_trial()
+            && let Err(error) = self.await_ready().await
+        {
+            tracing::error!("cannot record that this binary is ready: {error:#}");
+        }
+    }
+
+    async fn await_ready(&self) -> Result<()> {
+        self.host.ready().await;
+        self.blocking(Process::set_ready).await
+    }
+
+    async fn receive(&self, order: Order, has_reported: &mut bool) {
+        if !order.is_for(self.host.name()) {
+            // By this the command learns of a restart that it has not ordered.
+            if !*has_reported {
+                self.report("", None).await;
+                *has_reported = true;
+            }
+            return;
+        }
+        self.report(&order.id, None).await;
+        *has_reported = true;
+        let outcome = self.carry_out(order.action).await.map_err(|error| format!("{error:#}"));
+        if let Err(problem) = &outcome {
+            tracing::warn!("cannot follow an order of `kontiki upgrade`: {problem}");
+        }
+        self.report(&order.id, Some(outcome)).await;
+    }
+
+    async fn carry_out(&self, action: Action) -> Result<HostState> {
+        let store = self.host.store();
+        match action {
+            Action::Inspect => {}
+            Action::Stage { upgrade } => self.blocking(move |this| this.stage(&upgrade)).await?,
+            Action::Restart { process, timeout_seconds } if process == self.process.id => {
+                let version = store.map(Store::cluster_version);
+                self.blocking(move |this| this.restart(timeout_seconds, version)).await?;
+                return std::future::pending().await;
+            }
+            Action::RollBack { process } if process == self.process.id => {
+                self.blocking(Process::roll_back).await?;
+                return std::future::pending().await;
+            }
+            Action::AwaitReady | Action::Restart { .. } | Action::RollBack { .. } => {
+                self.await_ready().await?;
+            }
+            Action::Commit => self.blocking(Process::commit).await?,
+            Action::RaiseClusterVersion => {
+                // No await between the two: the next order would end the work there.
+                if let (true, Some(store)) = (self.process.free_cluster_version()?, store) {
+                    store.allow_cluster_version(self.process.cluster_version_max);
+                }
+            }
+        }
+        self.blocking(Process::inspect).await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Process) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let process = self.process;
+        tokio::task::spawn_blocking(move || work(process)).await?
+    }
+
+    async fn report(&self, order: &str, outcome: Option<Result<HostState, String>>) {
+        let report = Report { order: order.to_owned(), process: self.process.id.clone(), outcome };
+        if let Err(error) = retry(|| self.host.send(&report)).await {
+            tracing::info!("cannot report to `kontiki upgrade`: {error}");
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! The process of a server or agent, which replaces itself by another binary.
+//!
+//! It stops as for SIGTERM, and then calls `exec`. So its service manager notices nothing.
+
+use std::{
+    ffi::CString,
+    os::unix::{ffi::OsStrExt, process::CommandExt},
+    path::{Path, PathBuf},
+    process::Command,
+    sync::OnceLock,
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_base::CancellationToken;
+use parking_lot::Mutex;
+use rustix::process::{Pid, getpid};
+
+use super::{
+    binaries::{Binaries, Descriptions, RUNNING},
+    record::Record,
+    watchdog::Watchdog,
+    wire::HostState,
+};
+
+/// `SERVICE:WATCHDOG`, the process ids, in the environment of a binary on trial.
+const TRIAL: &str = "KONTIKI_UPGRADE_TRIAL";
+
+static CURRENT: OnceLock<Process> = OnceLock::new();
+
+/// This process. Its methods for orders block, and exclude each other.
+pub struct Process {
+    /// Differs with each start.
+    pub(super) id: String,
+    /// The children of the binary that this process ran before.
+    pub(super) inherited: Vec<Pid>,
+    /// `--cluster-version`.
+    pub(super) cluster_version_max: Option<u32>,
+    data_dir: PathBuf,
+    binaries: Binaries,
+    restart: CancellationToken,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    on_trial: bool,
+    watchdog: Option<Watchdog>,
+    /// What to run after the stop.
+    successor: Option<PathBuf>,
+    descriptions: Descriptions,
+}
+
+impl Process {
+    /// Called by the main thread, before others are started.
+    pub fn begin(data_dir: &Path, cluster_version_max: Option<u32>) -> &'static Process {
+        CURRENT.get_or_init(|| {
+            let watchdog = inherited_watchdog();
+            let binaries = Binaries::for_this_process(watchdog.is_some());
+            if watchdog.is_some() {
+                tracing::info!("this binary is on trial until the upgrade is complete");
+                rename_process(&binaries.installed);
+            }
+            let mut inherited = children();
+            inherited.retain(|child| watchdog.is_none_or(|watchdog| watchdog.0 != *child));
+            Process {
+                id: format!("{:016x}", rand::random::<u64>()),
+                inherited,
+                cluster_version_max,
+                data_dir: data_dir.to_owned(),
+                binaries,
+                restart: CancellationToken::new(),
+                state: Mutex::new(State {
+                    on_trial: watchdog.is_some(),
+                    watchdog,
+                    ..State::default()
+                }),
+            }
+        })
+    }
+
+    /// `None` if this is no server or agent.
+    pub fn current() -> Option<&'static Process> {
+        CURRENT.get()
+    }
+
+    /// The highest cluster version to use: until an upgrade is complete, the old binary may come back.
+    pub fn cluster_version_limit(&self) -> Option<u32> {
+        let held = held_cluster_version(&Record::load(&self.data_dir), self.is_on_trial());
+        if let Some(version) = held {
+            tracing::info!(
+                version,
+                "the cluster version stays until `kontiki upgrade` is complete"
+            );
+        }
+        held.into_iter().chain(self.cluster_version_max).min()
+    }
+
+    /// Waits until it has to stop for a restart.
+    pub(crate) async fn restart_ordered(&self) {
+        self.restart.cancelled().await;
+    }
+
+    /// It has to stop for good.
+    pub(crate) fn cancel_restart(&self) {
+        self.state.lock().successor = None;
+    }
+
+    /// Called when the server or agent has stopped. Does not return if another binary takes over.
+    pub fn end(&self, outcome: Result<()>) -> Result<()> {
+        let mut state = self.state.lock();
+        if let Some(successor) = state.successor.take() {
+            if let Err(error) = &outcome {
+                tracing::warn!("before the restart: {error:#}");
+            }
+            return Err(self.exec(&successor, state.watchdog));
+        }
+        match (&outcome, state.watchdog.take()) {
+            (_, None) => {}
+            (Err(error), Some(_)) => Record::note_failure(&self.data_dir, &format!("{error:#}")),
+            (Ok(()), Some(watchdog)) => {
+                watchdog.stop();
+                Record::note_failure(&self.data_dir, "it was stopped");
+            }
+        }
+        outcome
+    }
+
+    fn exec(&self, program: &Path, watchdog: Option<Watchdog>) -> anyhow::Error {
+        tracing::info!("running {}", program.display());
+        let mut command = Command::new(program);
+        command.arg0(&self.binaries.installed).args(std::env::args_os().skip(1)).env_remove(TRIAL);
+        if let Some(Watchdog(pid)) = watchdog {
+            command.env(TRIAL, format!("{}:{}", getpid().as_raw_nonzero(), pid.as_raw_nonzero()));
+        }
+        // The next binary passes this limit on to containers.
+        let _ = kontiki_base::open_files::restore();
+        anyhow::Error::new(command.exec()).context(format!("cannot run {}", program.display()))
+    }
+
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.state.lock().on_trial
+    }
+
+    pub(super) fn inspect(&self) -> Result<HostState> {
+        let mut state = self.state.lock();
+        let (record, on_trial) = (Record::load(&self.data_dir), state.on_trial);
+        let known = &mut state.descriptions;
+        let running = known.describe(Path::new(RUNNING))?.context("/proc is not mounted")?;
+        let newest = known.describe(&self.binaries.newest(&record))?;
+        let previous = known.describe(&self.binaries.previous())?;
+        Ok(HostState {
+            process: self.id.clone(),
+            on_trial,
+            next: newest.filter(|newest| on_trial || newest.digest != running.digest),
+            previous: previous.filter(|previous| on_trial || previous.digest != running.digest),
+            running,
+            previous_level: record.previous_level,
+            holds_cluster_version: held_cluster_version(&record, on_trial).is_some(),
+            upgrade: record.upgrade,
+            failure: record.failure,
+        })
+    }
+
+    pub(super) fn stage(&self, upgrade: &str) -> Result<()> {
+        let state = self.state.lock();
+        // On trial, the way back leads to the binary that ran before.
+        if !state.on_trial {
+            self.binaries.keep(Path::new(RUNNING))?;
+        }
+        Record::update(&self.data_dir, |record| {
+            upgrade.clone_into(&mut record.upgrade);
+            if !state.on_trial {
+                record.previous_level = kontiki_raft::DATA_LEVEL;
+            }
+        })?;
+        self.binaries.install_previous(&self.data_dir)
+    }
+
+    /// Stops, to run the next binary on trial.
+    pub(super) fn restart(&self, timeout_seconds: u64, cluster_version: Option<u32>) -> Result<()> {
+        let mut state = self.state.lock();
+        let installed = &self.binaries.installed;
+        ensure!(
+            self.binaries.is_staged(&Record::load(&self.data_dir)),
+            "{} was replaced during the upgrade",
+            installed.display()
+        );
+        Record::update(&self.data_dir, |record| {
+            (record.ready, record.failure) = (false, None);
+            record.cluster_version = cluster_version;
+        })?;
+        let watchdog = Watchdog::start(installed, &self.data_dir, timeout_seconds);
+        let watchdog = watchdog.context("cannot start the watchdog")?;
+        if let Some(earlier) = state.watchdog.replace(watchdog) {
+            earlier.stop();
+        }
+        state.successor = Some(self.binaries.next());
+        self.restart.cancel();
+        Ok(())
+    }
+
+    /// Stops, to run the previous binary.
+    pub(super) fn roll_back(&self) -> Result<()> {
+        let mut state = self.state.lock();
+        self.binaries.install_previous(&self.data_dir)?;
+        if let Some(watchdog) = state.watchdog.take() {
+            watchdog.stop();
+        }
+        state.successor = Some(self.binaries.installed.clone());
+        self.restart.cancel();
+        Ok(())
+    }
+
+    /// Tells the watchdog that this process is ready.
+    pub(super) fn set_ready(&self) -> Result<()> {
+        let state = self.state.lock();
+        if !state.on_trial || state.successor.is_some() {
+            return Ok(());
+        }
+        Record::update(&self.data_dir, |record| record.ready = true)
+    }
+
+    pub(super) fn commit(&self) -> Result<()> {
+        let mut state = self.state.lock();
+        ensure!(state.on_trial, "it does not run the new binary any more");
+        self.binaries.install_next(&self.data_dir)?;
+        state.on_trial = false;
+        if let Some(watchdog) = state.watchdog.take() {
+            watchdog.stop();
+        }
+        tracing::info!("this binary is installed as {}", self.binaries.installed.display());
+        Ok(())
+    }
+
+    /// Lets later processes raise the cluster version. Returns whether it was held back.
+    pub(super) fn free_cluster_version(&self) -> Result<bool> {
+        let state = self.state.lock();
+        ensure!(!state.on_trial, "its binary is still on trial");
+        let was_held = held_cluster_version(&Record::load(&self.data_dir), false).is_some();
+        Record::update(&self.data_dir, |record| record.cluster_version = None)?;
+        Ok(was_held)
+    }
+}
+
+/// The old binary needs no limit. The new one has it beyond its own commit: other servers may still
+/// be on trial.
+fn held_cluster_version(record: &Record, on_trial: bool) -> Option<u32> {
+    record.cluster_version.filter(|_| on_trial || record.staged.is_none())
+}
+
+fn inherited_watchdog() -> Option<Watchdog> {
+    let text = std::env::var(TRIAL).ok()?;
+    let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
+    let (service, watchdog) = text.split_once(':')?;
+    pid(watchdog).filter(|_| pid(service) == Some(getpid())).map(Watchdog)
+}
+
+fn children() -> Vec<Pid> {
+    let text = std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
+    text.split_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
+}
+
+/// For `ps` and the journal, which would show the name of the file on trial.
+fn rename_process(installed: &Path) {
+    if let Ok(name) = CString::new(installed.file_name().unwrap_or_default().as_bytes()) {
+        let _ = rustix::thread::set_name(&name);
+    }
+}
