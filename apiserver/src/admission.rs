@@ -2,7 +2,7 @@
 
 mod certificates;
 mod chain;
-mod conversion_level;
+mod conversion_gate;
 mod default_ingress_class;
 mod default_toleration_seconds;
 mod device_access;

@@ -16,8 +16,11 @@ pub mod upgrade;
 
 use std::{sync::Arc, time::Duration};
 
+use backend::{Backend, BackendError};
 use bytes::Bytes;
-use kontiki_api::Status;
+pub(crate) use keys::DEFAULT_PREFIX;
+pub use keys::{Keys, object_key};
+use kontiki_api::{Status, cluster_version::Feature};
 use kontiki_base::Fence;
 use kontiki_raft::{
     mutations::Mutation,
@@ -27,16 +30,13 @@ use kontiki_raft::{
     },
 };
 use kontiki_resources::strategy::Reservation;
-
-use backend::{Backend, BackendError};
-pub(crate) use keys::DEFAULT_PREFIX;
-pub use keys::{Keys, object_key};
 use leases::SharedLeases;
 
-/// Longest wait for all members to understand a level of data.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The level of data with compressed objects.
-const COMPRESSED_LEVEL: u32 = 3;
+/// Longest wait for the cluster version to allow a feature.
+const VERSION_WAIT_MAX: Duration = Duration::from_secs(5);
+
+// The store announces the version, and does not know what it stands for.
+const _: () = assert!(kontiki_raft::DATA_LEVEL == kontiki_api::cluster_version::LATEST);
 
 /// Reads and writes objects.
 pub struct Storage {
@@ -109,26 +109,32 @@ impl Storage {
         &self.backend
     }
 
-    /// Waits a moment until all members understand a level of data: a new cluster gets there after its
-    /// start. `what` begins the error's sentence.
-    pub async fn require_data_level(&self, wanted: u32, what: &str) -> Result<(), Status> {
-        if self.backend.data_level() < wanted {
-            let waiting = self.backend.wait_data_level(wanted);
-            let _ = tokio::time::timeout(LEVEL_WAIT_MAX, waiting).await;
+    /// Whether all servers can read the feature's data.
+    pub fn allows(&self, feature: Feature) -> bool {
+        feature.is_allowed_by(self.backend.cluster_version())
+    }
+
+    /// Waits a moment until the feature is allowed: a new cluster raises its version after its start.
+    /// `what` begins the error's sentence.
+    pub async fn require(&self, feature: Feature, what: &str) -> Result<(), Status> {
+        let wanted = feature.since();
+        if !self.allows(feature) {
+            let waiting = self.backend.wait_cluster_version(wanted);
+            let _ = tokio::time::timeout(VERSION_WAIT_MAX, waiting).await;
         }
-        let level = self.backend.data_level();
-        if level >= wanted {
+        let version = self.backend.cluster_version();
+        if feature.is_allowed_by(version) {
             return Ok(());
         }
         Err(Status::service_unavailable(format!(
-            "{what} when all servers know them: the cluster version is {level}, and {wanted} is \
+            "{what} when all servers know them: the cluster version is {version}, and {wanted} is \
              needed. Upgrade all servers, and start them without a lower --cluster-version"
         )))
     }
 
     /// Whether all members read compressed objects.
     pub fn reads_compressed(&self) -> bool {
-        self.backend.data_level() >= COMPRESSED_LEVEL
+        self.allows(Feature::CompressedDefinitions)
     }
 
     /// The layout of the keys.

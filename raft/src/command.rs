@@ -53,7 +53,7 @@ pub(crate) enum Command {
         /// The oldest revision that stays readable.
         revision: Revision,
     },
-    /// Sets the cluster version: the level of data that all members understand.
+    /// Sets the cluster version, once all members support it.
     SetClusterVersion {
         /// The new version; lower than the current one only to allow a downgrade.
         version: u32,

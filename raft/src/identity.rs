@@ -22,16 +22,8 @@ use crate::{
 /// other.
 pub const PROTOCOL_VERSION: u32 = 1;
 
-/// What the data in the store may contain. A member announces the level that its release knows; the
-/// cluster version is the lowest of them. A release that stores what earlier ones would misread
-/// raises it, and writes such data only when the cluster version has reached the new level.
-///
-/// | level | adds |
-/// |---|---|
-/// | 2 | CustomResourceDefinitions and custom resources |
-/// | 3 | conversion webhooks: definitions whose versions differ in more than their names; definitions are stored compressed; a second address family |
-/// | 4 | the keyring: rotated keys and certificate authorities; encrypted Secrets |
-/// | 5 | join tokens of servers whose Secrets have only a hash |
+/// The newest cluster version that this release supports. Each member announces its own, and the
+/// cluster version is the lowest of them. What a version allows is up to the store's users.
 pub const DATA_LEVEL: u32 = 5;
 
 /// The numbers by which members know what others understand.
@@ -39,8 +31,8 @@ pub const DATA_LEVEL: u32 = 5;
 pub(crate) struct Versions {
     /// The version of the peer protocol.
     pub(crate) protocol: u32,
-    /// The level of data that it announces.
-    pub(crate) level: u32,
+    /// The newest cluster version that it supports.
+    pub(crate) cluster: u32,
 }
 
 /// A cluster and its generation.

@@ -40,7 +40,7 @@ pub struct Tuning {
     pub cluster_version_max: Option<u32>,
     /// The version of the peer protocol that this member speaks.
     pub version: u32,
-    /// The level of data that this member understands.
+    /// The newest cluster version that this member supports.
     pub level: u32,
     /// Bytes that are kept free on the disk of the data folder by refusing puts; `None` is a
     /// twentieth of the disk, at most one GiB.

@@ -21,7 +21,7 @@ pub(crate) struct MemberNode {
     pub(crate) api_address: String,
     /// Where it serves etcd's API.
     pub(crate) client_address: String,
-    /// The level of data that it announced; 0 if unknown.
+    /// The newest cluster version that it supports; 0 if unknown.
     pub(crate) version: u32,
 }
 

@@ -4,7 +4,7 @@ use kontiki_api::Status;
 use kontiki_json::Value;
 
 use super::{
-    Attributes, DynPlugin, Operation, certificates, conversion_level, default_ingress_class,
+    Attributes, DynPlugin, Operation, certificates, conversion_gate, default_ingress_class,
     default_toleration_seconds, device_access, limit_ranger, namespace_lifecycle, node_restriction,
     optional, pod_security, pod_topology_labels,
     policies::Policies,
@@ -57,7 +57,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &rbac_escalation::RbacEscalation),
     enabled("", &policy_params::PolicyParams),
     enabled("", &device_access::DeviceAccess),
-    enabled("", &conversion_level::ConversionLevel),
+    enabled("", &conversion_gate::ConversionGate),
     enabled("", &server_tokens::ServerTokens),
     enabled("TaintNodesByCondition", &taint_nodes_by_condition::TaintNodesByCondition),
     disabled("AlwaysPullImages", &optional::AlwaysPullImages),

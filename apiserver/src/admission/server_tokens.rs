@@ -2,7 +2,7 @@
 //! does not show one, and the right to write Secrets does not make one.
 
 use kontiki_access::{authn::bootstrap_token, authz};
-use kontiki_api::{Status, user::MASTERS};
+use kontiki_api::{Status, cluster_version::Feature, user::MASTERS};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -24,7 +24,7 @@ impl Plugin for ServerTokens {
         let is_fixed = attributes.old.is_some_and(|old| old["immutable"] == true);
         if writes_token(attributes)
             && !is_fixed
-            && cluster.storage.backend().data_level() >= bootstrap_token::HASHED_LEVEL
+            && cluster.storage.allows(Feature::HashedServerTokens)
         {
             bootstrap_token::hash_secret(attributes.object);
         }

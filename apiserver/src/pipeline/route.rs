@@ -5,14 +5,16 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use futures::FutureExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use kontiki_access::authn::openid_metadata;
-use kontiki_api::Status;
+use kontiki_api::{Status, cluster_version::Feature};
 use kontiki_base::tunnel;
 
 use super::{Flow, StageFuture};
 use crate::{
     discovery, health, metrics, openapi,
     request_context::RequestContext,
-    response::{self, Body},
+    response::{
+        Body, {self},
+    },
     reviews,
     server_state::ServerState,
     subresources, tunnels, verbs,
@@ -51,13 +53,12 @@ async fn check_definitions_allowed(
     state: &ServerState,
     context: &RequestContext,
 ) -> Result<(), Status> {
-    const LEVEL: u32 = 2;
     let info = &context.info;
     let writes = info.group == "apiextensions.k8s.io"
         && !matches!(info.verb, "get" | "list" | "watch" | "delete" | "deletecollection");
     if writes {
         let what = "CustomResourceDefinitions can be written";
-        state.storage.require_data_level(LEVEL, what).await?;
+        state.storage.require(Feature::CustomResources, what).await?;
     }
     Ok(())
 }

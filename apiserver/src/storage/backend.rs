@@ -29,12 +29,12 @@ pub trait Backend: Send + Sync + 'static {
     async fn wait_isolated(&self, _is_isolated: bool) {
         std::future::pending().await
     }
-    /// The level of data that all members understand; see `kontiki_raft::DATA_LEVEL`.
-    fn data_level(&self) -> u32 {
-        kontiki_raft::DATA_LEVEL
+    /// See [`kontiki_api::cluster_version`].
+    fn cluster_version(&self) -> u32 {
+        kontiki_api::cluster_version::LATEST
     }
-    /// Waits until all members understand a level of data.
-    async fn wait_data_level(&self, _level: u32) {}
+    /// Waits until the cluster version is at least this one.
+    async fn wait_cluster_version(&self, _version: u32) {}
     /// Whether this member leads.
     fn is_leader(&self) -> bool;
     /// A new lease.

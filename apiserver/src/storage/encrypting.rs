@@ -196,12 +196,12 @@ impl Backend for Encrypting {
         self.store.wait_isolated(is_isolated).await;
     }
 
-    fn data_level(&self) -> u32 {
-        self.store.data_level()
+    fn cluster_version(&self) -> u32 {
+        self.store.cluster_version()
     }
 
-    async fn wait_data_level(&self, level: u32) {
-        self.store.wait_data_level(level).await;
+    async fn wait_cluster_version(&self, version: u32) {
+        self.store.wait_cluster_version(version).await;
     }
 
     fn is_leader(&self) -> bool {

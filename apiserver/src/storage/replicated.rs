@@ -87,12 +87,12 @@ impl Backend for Store {
         let _ = self.isolation().wait_for(|now| *now == is_isolated).await;
     }
 
-    fn data_level(&self) -> u32 {
-        self.cluster_version()
+    fn cluster_version(&self) -> u32 {
+        Store::cluster_version(self)
     }
 
-    async fn wait_data_level(&self, level: u32) {
-        self.wait_cluster_version(level).await;
+    async fn wait_cluster_version(&self, version: u32) {
+        Store::wait_cluster_version(self, version).await;
     }
 
     fn is_leader(&self) -> bool {

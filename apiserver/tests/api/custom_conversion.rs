@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::Method;
+use kontiki_api::cluster_version::Feature;
 use kontiki_json::{Value, json};
 
 use crate::{
@@ -301,7 +302,7 @@ async fn conversion_webhook_waits_until_all_servers_know_it() {
     let cluster = Cluster::start().await;
     let webhook = Webhook::start(&cluster, |_, request| at_once(convert(request))).await;
     let mut older = FaultyStore::new(&cluster.store);
-    older.data_level = 2;
+    older.cluster_version = Feature::ConversionWebhooks.since() - 1;
     let admin = cluster.another_on(Arc::new(older)).await;
     let mut definition = definition(&webhook);
     let refused = admin.create(DEFINITIONS, &definition).await;

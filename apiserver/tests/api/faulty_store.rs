@@ -22,8 +22,7 @@ pub(crate) struct FaultyStore {
     pub(crate) not_serving: CancellationToken,
     /// Number of updates of deployments that are to lose their race.
     pub(crate) lost_races: AtomicUsize,
-    /// The level of data that all members understand.
-    pub(crate) data_level: u32,
+    pub(crate) cluster_version: u32,
 }
 
 impl FaultyStore {
@@ -32,7 +31,7 @@ impl FaultyStore {
             store: store.clone(),
             not_serving: CancellationToken::new(),
             lost_races: AtomicUsize::new(0),
-            data_level: kontiki_raft::DATA_LEVEL,
+            cluster_version: kontiki_raft::DATA_LEVEL,
         }
     }
 
@@ -83,8 +82,8 @@ impl Backend for FaultyStore {
         self.not_serving.cancelled().await;
         reason()
     }
-    fn data_level(&self) -> u32 {
-        self.data_level
+    fn cluster_version(&self) -> u32 {
+        self.cluster_version
     }
     fn is_leader(&self) -> bool {
         Backend::is_leader(&self.store)

@@ -50,3 +50,27 @@ impl Feature {
         cluster_version >= self.since()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn features_are_ordered_by_version() {
+        assert!(Feature::ALL.is_sorted_by_key(|feature| feature.since()));
+    }
+
+    /// `UPDATE_EXPECT=1` rewrites the table.
+    #[test]
+    fn the_manual_lists_all_features() {
+        const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/upgrade.md");
+        const HEAD: &str = "| from version | allowed |\n|---|---|\n";
+        let page = std::fs::read_to_string(PAGE).unwrap();
+        let (before, rest) = page.split_once(HEAD).expect("the page has the table");
+        let (_, after) = rest.split_once("\n\n").expect("text follows the table");
+        let row =
+            |feature: &Feature| format!("| {} | {} |\n", feature.since(), feature.description());
+        let rows: String = Feature::ALL.iter().map(row).collect();
+        expect_test::expect_file![PAGE].assert_eq(&format!("{before}{HEAD}{rows}\n{after}"));
+    }
+}

@@ -46,8 +46,8 @@ pub(crate) struct StateMachine {
     recent: RecentKeys,
     read_times: Arc<ReadTimes>,
     prefetches: Prefetches,
-    /// The highest level of data that this member understands.
-    level: u32,
+    /// The newest cluster version that this member supports.
+    supported_version: u32,
 }
 
 impl StateMachine {
@@ -57,16 +57,25 @@ impl StateMachine {
         entry: AppliedEntry,
         durable: Durable,
     ) -> StateMachine {
-        let (recent, level) = (RecentKeys::default(), crate::DATA_LEVEL);
+        let (recent, supported_version) = (RecentKeys::default(), crate::DATA_LEVEL);
         let read_times = Arc::new(ReadTimes::default());
         let prefetches = Prefetches::new(shared.clone(), read_times.clone());
-        StateMachine { shared, machine, entry, durable, recent, read_times, prefetches, level }
+        StateMachine {
+            shared,
+            machine,
+            entry,
+            durable,
+            recent,
+            read_times,
+            prefetches,
+            supported_version,
+        }
     }
 
-    /// The machine of a member that understands data up to `level`. Fails if there is more.
-    pub(crate) fn understanding(self, level: u32) -> io::Result<StateMachine> {
-        check_level(&self.machine, level)?;
-        Ok(StateMachine { level, ..self })
+    /// Limits the cluster version. Fails if the state's is newer.
+    pub(crate) fn supporting(self, supported_version: u32) -> io::Result<StateMachine> {
+        check_cluster_version(&self.machine, supported_version)?;
+        Ok(StateMachine { supported_version, ..self })
     }
 
     /// What the log has to tell of the entries that are appended.
@@ -112,7 +121,7 @@ impl StateMachine {
                 replies.push((responder, reply));
             }
         }
-        check_level(&self.machine, self.level)?;
+        check_cluster_version(&self.machine, self.supported_version)?;
         self.machine.finish(&mut overlay);
         overlay.put(Space::Meta, keys::APPLIED.to_vec(), codec::seal(&self.entry));
         let writes = overlay.into_writes();
@@ -160,14 +169,14 @@ impl StateMachine {
 }
 
 /// Fails if the data may contain what this member would misread.
-fn check_level(machine: &Applier, level: u32) -> io::Result<()> {
+fn check_cluster_version(machine: &Applier, supported_version: u32) -> io::Result<()> {
     let present = machine.header.cluster_version;
-    if present <= level {
+    if present <= supported_version {
         return Ok(());
     }
     Err(io::Error::other(format!(
         "the cluster's data is at level {present}, and this release understands up to level \
-         {level}: install the release of the other members"
+         {supported_version}: install the release of the other members"
     )))
 }
 
@@ -227,7 +236,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 entry.log_id, meta.last_log_id
             )));
         }
-        check_level(&machine, self.level)?;
+        check_cluster_version(&machine, self.supported_version)?;
         db.replace(&root, &before)?;
         (self.machine, self.entry) = (machine, entry);
         self.recent.clear();

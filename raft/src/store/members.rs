@@ -27,7 +27,7 @@ pub struct MemberStatus {
 pub struct MemberReport {
     /// Its release.
     pub release: String,
-    /// The level of data that it understands.
+    /// The newest cluster version that it supports.
     pub version: u32,
     /// Its term.
     pub term: u64,
@@ -51,12 +51,12 @@ impl Store {
         self.0.members()
     }
 
-    /// The level of data that all members understand: what may be written to the store.
+    /// The newest version that all members support: it limits what may be written to the store.
     pub fn cluster_version(&self) -> u32 {
         self.0.state.applied().cluster_version
     }
 
-    /// Waits until all members understand a level of data.
+    /// Waits until the cluster version is at least this one.
     pub async fn wait_cluster_version(&self, version: u32) {
         let mut applied = self.0.state.watch_applied();
         // It fails only when the store has ended.

@@ -49,7 +49,7 @@ impl Store {
         let tasks = tasks.child();
         let folder = options.data_dir.clone();
         let (disks, first) = (environment.clone(), options.start);
-        let versions = Versions { protocol: options.tuning.version, level: options.tuning.level };
+        let versions = Versions { protocol: options.tuning.version, cluster: options.tuning.level };
         let opened = blocking(move || prepare(&*disks, &folder, first, versions))
             .await
             .map_err(|error| Error::Storage(io::Error::other(error)))??;
@@ -113,7 +113,7 @@ fn prepare(
     check_log_reaches_state(&log, &entry).map_err(unusable)?;
     let corrupt = log.read_meta(CORRUPT).map_err(unusable)?;
     let machine = StateMachine::new(state.clone(), machine, entry, log.durable())
-        .understanding(versions.level)
+        .supporting(versions.cluster)
         .map_err(unusable)?;
     let prefetcher = machine.prefetcher();
     let log = log.on_append(move |entries| prefetcher.start(entries));

@@ -1,6 +1,6 @@
-//! The cluster version: the level of data that all members understand.
+//! The cluster version: the newest version of stored data that all members understand.
 //!
-//! Each member announces the level that its release knows ([`crate::DATA_LEVEL`]). The leader
+//! Each member announces the version that its release knows ([`crate::DATA_LEVEL`]). The leader
 //! raises the cluster version when all members announce a higher one, and never lowers it.
 //! An operator can hold it back, so that members can still be downgraded.
 

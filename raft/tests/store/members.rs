@@ -234,20 +234,20 @@ async fn members_find_each_other_after_all_addresses_changed() {
     stop(nodes).await;
 }
 
-fn understanding(level: u32) -> Tuning {
+fn supporting(level: u32) -> Tuning {
     Tuning { level, ..Tuning::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_older_data_or_another_protocol_cannot_join() {
     let lab = Lab::new();
-    let first = start_with(&lab, "m1", Start::Bootstrap, understanding(2)).await;
+    let first = start_with(&lab, "m1", Start::Bootstrap, supporting(2)).await;
     eventually("alone", async || first.store.cluster_version() == 2).await;
-    let older = start_with(&lab, "m2", Start::Join, understanding(1)).await;
+    let older = start_with(&lab, "m2", Start::Join, supporting(1)).await;
     let refused = first.store.add_member(older.member()).await.unwrap_err().to_string();
     assert!(refused.contains("up to level 1, and the cluster is at level 2"), "{refused}");
     // Versions of the protocol may differ by one.
-    let speaking = |version| Tuning { version, ..understanding(2) };
+    let speaking = |version| Tuning { version, ..supporting(2) };
     let next = start_with(&lab, "m3", Start::Join, speaking(2)).await;
     first.store.add_member(next.member()).await.unwrap();
     next.store.ready().await.unwrap();
@@ -268,7 +268,7 @@ async fn rolling_upgrade_raises_the_cluster_version_at_its_end() {
     for upgraded in 0..3 {
         assert!(is(&nodes, present), "{upgraded}");
         let (mut options, folder) = nodes.remove(0).stop().await;
-        options.tuning = Tuning { cluster_version_max: Some(present), ..understanding(next) };
+        options.tuning = Tuning { cluster_version_max: Some(present), ..supporting(next) };
         nodes.push(Node::reopen((options, folder)).await);
         nodes[2].store.ready().await.unwrap();
         eventually("the others know", async || {
@@ -282,13 +282,13 @@ async fn rolling_upgrade_raises_the_cluster_version_at_its_end() {
     assert!(is(&nodes, present), "held back");
     for _ in 0..3 {
         let (mut options, folder) = nodes.remove(0).stop().await;
-        options.tuning = understanding(next);
+        options.tuning = supporting(next);
         nodes.push(Node::reopen((options, folder)).await);
         nodes[2].store.ready().await.unwrap();
     }
     eventually("raised", async || is(&nodes, next)).await;
     let (mut options, _folder) = nodes.remove(0).stop().await;
-    options.tuning = understanding(present);
+    options.tuning = supporting(present);
     let refused = Store::open(options, &Tasks::new()).await.err().unwrap().to_string();
     assert!(refused.contains("install the release of the other members"), "{refused}");
     stop(nodes).await;

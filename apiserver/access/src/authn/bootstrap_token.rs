@@ -17,8 +17,6 @@ const TYPE: &str = "bootstrap.kubernetes.io/token";
 
 /// The group of tokens with which a server can join.
 pub const SERVER_GROUP: &str = "system:bootstrappers:kontiki:server";
-/// The cluster version from which all servers accept a token by its hash.
-pub const HASHED_LEVEL: u32 = 5;
 /// The key of a Secret that has the private part of the token.
 pub const SECRET_KEY: &str = "token-secret";
 /// The key that has its hash instead.

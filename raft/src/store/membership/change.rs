@@ -82,7 +82,7 @@ impl Inner {
         }
         // A wrong address or a folder of another cluster has to be found before the change.
         let version = if member.id == self.identity.member {
-            self.identity.versions.level
+            self.identity.versions.cluster
         } else {
             self.peers.set_announced_address(member.id, &member.peer_address);
             match self.peers.hello(member.id).await {

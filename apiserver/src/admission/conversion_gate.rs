@@ -1,17 +1,14 @@
 //! Servers of an older release would change custom resources that a webhook converts as if all
 //! versions had the same fields. So definitions get one only when all servers know them.
 
-use kontiki_api::Status;
+use kontiki_api::{Status, cluster_version::Feature};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
 
-/// The level of data with conversion webhooks.
-const LEVEL: u32 = 3;
+pub(super) struct ConversionGate;
 
-pub(super) struct ConversionLevel;
-
-impl Plugin for ConversionLevel {
+impl Plugin for ConversionGate {
     async fn validate(
         &self,
         cluster: ClusterReader<'_>,
@@ -26,6 +23,9 @@ impl Plugin for ConversionLevel {
         {
             return Ok(());
         }
-        cluster.storage.require_data_level(LEVEL, "conversion webhooks can be used").await
+        cluster
+            .storage
+            .require(Feature::ConversionWebhooks, "conversion webhooks can be used")
+            .await
     }
 }
