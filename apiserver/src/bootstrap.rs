@@ -39,19 +39,20 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
         () = shutdown.cancelled() => return,
         attempt = ensure(&state) => attempt,
         };
-        match attempt {
+        let pause = match attempt {
             Ok(()) => break,
             // Without a leader nothing can be written yet; that is no error.
             Err(status) if status.code >= 500 || status.code == 409 => {
-                tracing::debug!("cluster bootstrap not possible yet, retrying: {}", status.message);
+                backoff.failed("bootstrap the cluster", &status.message)
             }
             Err(status) => {
-                tracing::error!("cluster bootstrap failed, retrying: {}", status.message)
+                tracing::error!("cluster bootstrap failed, retrying: {}", status.message);
+                tokio::time::sleep(backoff.next_delay())
             }
-        }
+        };
         tokio::select! { biased;
         () = shutdown.cancelled() => return,
-        () = tokio::time::sleep(backoff.next_delay()) => {}
+        () = pause => {}
         }
     }
     endpoints::run(state, shutdown).await;

@@ -11,11 +11,11 @@ mod trust;
 use std::{iter, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::{TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, Request, Response, header};
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt;
 use kontiki_base::{
-    splice,
+    CancellationToken, http1, splice,
     tasks::{TaskKind, Tasks},
     tls,
 };
@@ -32,7 +32,7 @@ pub use self::trust::{NamedTls, Trust, client_config, go_error};
 pub use crate::tunnels::Location;
 use crate::{
     metrics,
-    response::BodyError,
+    response::{Body, BodyError},
     tunnels::{Route, Tunnel, Tunnels},
 };
 
@@ -110,6 +110,8 @@ pub enum Error {
     /// The request is invalid.
     #[error("{0}")]
     Request(#[from] http::Error),
+    #[error("the server is shutting down")]
+    ShutDown,
 }
 
 /// Opens connections.
@@ -188,12 +190,13 @@ impl Dialer {
         });
     }
 
-    /// Sends a request over a new connection; returns when the response starts.
+    /// Sends a request over a new connection; returns when the response starts. Its body owns
+    /// the connection; after an upgrade, the caller does.
     pub async fn send<B>(
         &self,
         target: &DialTarget,
         request: Request<B>,
-    ) -> Result<Response<Incoming>, Error>
+    ) -> Result<Response<Body>, Error>
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BodyError>,
@@ -202,12 +205,22 @@ impl Dialer {
         let stream = connected.unwrap_or_else(|_| {
             Err(Error::Connect { address: target.address, reason: "i/o timeout".to_owned() })
         })?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // If the connection breaks, reading the body fails.
-        self.drive(async move { drop(connection.with_upgrades().await) });
-        Ok(sender.send_request(request).await?)
+        let stop = self.tasks.shutdown();
+        let response = stop.run_until_cancelled(http1::send_once(stream, request)).await;
+        Ok(response.ok_or(Error::ShutDown)??.map(|body| until_shutdown(body, stop)))
     }
+}
+
+/// A followed log or a watch has no end, and would keep the server from stopping. The body fails
+/// instead of ending, so that the client does not take it for complete.
+fn until_shutdown(body: http1::ResponseBody, stop: CancellationToken) -> Body {
+    Body::stream(stream::try_unfold(
+        (body.into_data_stream(), stop),
+        |(mut data, stop)| async move {
+            let next = stop.run_until_cancelled(data.try_next()).await.ok_or(Error::ShutDown)??;
+            Ok(next.map(|bytes| (bytes, (data, stop))))
+        },
+    ))
 }
 
 async fn open_by(address: SocketAddr, route: Route<Arc<Tunnel>>) -> Result<Stream, Failure> {

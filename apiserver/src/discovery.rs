@@ -13,14 +13,16 @@ use kontiki_api::{
     Catalogue,
     catalogue::{ApiResource, GroupVersion},
 };
+use kontiki_base::digest::sha256;
 use kontiki_json::{Value, json};
 use kontiki_resources::reviews;
-use sha2::{Digest, Sha256};
 
 use crate::{
     aggregation::{local, servers::Registered},
     request_context::RequestContext,
-    response::{self, Body},
+    response::{
+        Body, {self},
+    },
     server_state::ServerState,
 };
 
@@ -214,7 +216,7 @@ fn resources(catalogue: &Catalogue, group: &str, version: &str) -> Option<Value>
 /// Changes with the version in which objects are stored: tools for storage migration wait for that.
 fn storage_version_hash(row: &ApiResource) -> String {
     let GroupVersion { group, version } = row.storage_version();
-    let digest = Sha256::digest(format!("{group}/{version}/{}", row.kind));
+    let digest = sha256(format!("{group}/{version}/{}", row.kind));
     STANDARD.encode(&digest[..8])
 }
 

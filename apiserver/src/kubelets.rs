@@ -5,12 +5,12 @@ use std::{net::SocketAddr, time::Duration};
 use bytes::Bytes;
 use http::{Request, Response, header};
 use http_body_util::Empty;
-use hyper::body::Incoming;
 use kontiki_api::{Status, meta};
 use kontiki_json::Value;
 
 use crate::{
     dial::{DialTarget, Dialer, Location, Security},
+    response::Body,
     server_state::ServerState,
 };
 
@@ -36,7 +36,7 @@ pub async fn get(
     target: &DialTarget,
     path: &str,
     timeout: Duration,
-) -> Result<Response<Incoming>, Status> {
+) -> Result<Response<Body>, Status> {
     let address = target.address;
     let failed = |error: &dyn std::fmt::Display| {
         Status::internal_error(&format!("Get \"https://{address}{path}\": {error}"))

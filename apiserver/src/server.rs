@@ -185,7 +185,7 @@ impl ApiServer {
         );
         tasks.spawn_infallible(QUOTAS, sync::resource_quota::run(state.clone(), tasks.shutdown()));
         if let Some(oidc) = &state.authenticator.oidc {
-            tasks.spawn_infallible(OIDC, oidc.keys.clone().run(tasks.clone(), tasks.shutdown()));
+            tasks.spawn_infallible(OIDC, oidc.keys.clone().run(tasks.shutdown()));
         }
         tasks.spawn_infallible(
             FLOW_CONTROL,

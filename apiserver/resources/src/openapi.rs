@@ -22,9 +22,9 @@ use kontiki_api::{
     Catalogue,
     catalogue::{ApiResource, GroupVersion, Scope},
 };
+use kontiki_base::digest::{Sha256, sha256};
 use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 use crate::reviews;
 
@@ -58,7 +58,7 @@ pub struct Document {
 impl Document {
     fn new(value: &Value) -> Document {
         let bytes = value.to_vec();
-        let hash = hex(&Sha256::digest(&bytes));
+        let hash = hex::encode_upper(sha256(&bytes));
         Document { media_type: JSON, bytes: bytes.into(), hash: Some(hash) }
     }
 }
@@ -173,17 +173,13 @@ fn custom_hashes(catalogue: &Catalogue) -> BTreeMap<String, (GroupVersion, Strin
         let Some(schema) = &row.schema else { continue };
         let group_version = row.group_version();
         let entry = digests.entry(base_path(&group_version));
-        let (_, digest) = entry.or_insert_with(|| (group_version, Sha256::new()));
+        let (_, digest) = entry.or_insert_with(|| (group_version, Sha256::default()));
         digest.update(format!("{VERSION} {} {}\n", row.resource, schema.identity()));
     }
     let finish = |(path, (group_version, digest)): (String, (GroupVersion, Sha256))| {
-        (path, (group_version, hex(&digest.finalize())))
+        (path, (group_version, hex::encode_upper(digest.finalize())))
     };
     digests.into_iter().map(finish).collect()
-}
-
-fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
 fn fingerprint<'a>(rows: impl Iterator<Item = &'a ApiResource>) -> u64 {

@@ -12,7 +12,6 @@ mod cron_job;
 mod daemon_set;
 mod deployment;
 mod devices;
-mod duration;
 mod endpoint_slice;
 mod endpoints;
 mod event;
@@ -44,10 +43,8 @@ mod workload;
 use std::borrow::Borrow;
 
 use jiff::Timestamp;
-use kontiki_api::meta;
+use kontiki_api::{age::age, meta};
 use kontiki_json::{Value, json};
-
-pub use duration::age;
 
 /// One column of a table.
 #[derive(Clone, Copy, Debug)]

@@ -315,7 +315,7 @@ fn summary(body: &[u8]) -> String {
     let mut shown = match start.first() {
         None => return "<empty>".to_owned(),
         Some(b'{') => String::from_utf8_lossy(start).into_owned(),
-        Some(_) => start.iter().map(|byte| format!("{byte:02x}")).collect(),
+        Some(_) => hex::encode(start),
     };
     if start.len() < body.len() {
         shown.push_str(" ...");

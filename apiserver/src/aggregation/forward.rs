@@ -5,7 +5,6 @@
 
 use std::{any::Any, net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::TryStreamExt;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
 use kontiki_access::upgrade::is_requested;
@@ -14,9 +13,13 @@ use kontiki_base::tls::peer::PeerAddress;
 
 use super::{Aggregated, endpoint, identity, probe::Network, servers::Registered};
 use crate::{
-    dial::{self, DialTarget, remove_hop_by_hop},
+    dial::{
+        DialTarget, remove_hop_by_hop, {self},
+    },
     request_context::{RequestBody, RequestContext},
-    response::{self, Body, BodyError},
+    response::{
+        Body, {self},
+    },
     streams::{Streams, upgrade},
 };
 
@@ -99,8 +102,7 @@ async fn plain(
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     parts.version = http::Version::HTTP_11;
-    let data = body.into_data_stream().map_err(|error| -> BodyError { error.into() });
-    Ok(Ok(Response::from_parts(parts, Body::stream(data).holding(permit))))
+    Ok(Ok(Response::from_parts(parts, body.holding(permit))))
 }
 
 async fn upgraded(

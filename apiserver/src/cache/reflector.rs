@@ -50,7 +50,7 @@ pub async fn run(caches: Arc<Caches>, storage: Arc<Storage>, shutdown: Cancellat
         tracing::debug!("watch on the store failed, restarting: {failed}");
         tokio::select! { biased;
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(backoff.next_delay()) => {}
+            () = backoff.wait() => {}
         }
     }
 }

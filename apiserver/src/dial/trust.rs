@@ -5,12 +5,16 @@ mod authority;
 
 use std::{fmt, io, net::IpAddr, sync::Arc};
 
-use kontiki_base::tls::{self, Credentials, peer::Validity};
+use kontiki_base::tls::{
+    CertificateVerifier, Credentials,
+    peer::Validity,
+    {self},
+};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, Error, RootCertStore,
     client::{
         WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
     pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime},
@@ -56,7 +60,7 @@ pub fn client_config(
     let mut config = match trust {
         Trust::Authorities(bundle) => ClientConfig::builder()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier::new(bundle)?))
+            .with_custom_certificate_verifier(tls::verifier(Verifier::new(bundle)?))
             .with_no_client_auth(),
         Trust::Any => tls::insecure::client_config().map_err(|error| error.to_string())?,
     };
@@ -94,7 +98,7 @@ impl Verifier {
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl CertificateVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -115,28 +119,6 @@ impl ServerCertVerifier for Verifier {
             Some(validity) if validity.contains(now) => Ok(ServerCertVerified::assertion()),
             _ => Err(CertificateError::Expired.into()),
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
     }
 }
 

@@ -5,17 +5,19 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Empty};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use http_body_util::Empty;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use kontiki_api::Status;
 use kontiki_base::splice;
 
 use super::{IDLE_MAX, StreamPermit, Streams};
 use crate::{
-    dial::{self, DialTarget, Dialer},
+    dial::{
+        DialTarget, Dialer, {self},
+    },
     request_context::RequestContext,
-    response::{Body, BodyError},
+    response::Body,
 };
 
 /// The client's connection, available once it has switched protocols.
@@ -31,7 +33,7 @@ pub async fn request_upgrade(
     method: Method,
     path: &str,
     headers: HeaderMap,
-) -> Result<Response<Incoming>, Status> {
+) -> Result<Response<Body>, Status> {
     let failed = |error: &dyn std::fmt::Display| {
         Status::unknown_error(format!("error dialing backend: {error}"))
     };
@@ -76,7 +78,7 @@ pub fn join(
     streams: &Streams,
     place: StreamPermit,
     client: OnUpgrade,
-    mut response: Response<Incoming>,
+    mut response: Response<Body>,
 ) -> Response<Body> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return forward_response(response);
@@ -94,13 +96,11 @@ pub fn join(
 }
 
 /// The backend's response without hop-by-hop headers.
-pub fn forward_response(response: Response<Incoming>) -> Response<Body> {
+pub fn forward_response(response: Response<Body>) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE] {
         parts.headers.remove(name);
     }
     parts.version = http::Version::HTTP_11;
-    let data = body.into_data_stream();
-    let data = futures::TryStreamExt::map_err(data, |error| -> BodyError { error.into() });
-    Response::from_parts(parts, Body::stream(data))
+    Response::from_parts(parts, body)
 }

@@ -10,12 +10,11 @@ mod target;
 
 use std::sync::Arc;
 
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
 };
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use kontiki_api::Status;
 
 use self::{html::Rewriter, links::Links};
@@ -25,7 +24,7 @@ use crate::{
         remove_hop_by_hop, {self},
     },
     request_context::RequestContext,
-    response::{Body, BodyError},
+    response::Body,
     server_state::ServerState,
     streams::{StreamPermit, upgrade},
 };
@@ -123,11 +122,7 @@ fn headers_for(headers: &HeaderMap, host: &str, path: &str) -> HeaderMap {
     passed
 }
 
-fn client_response(
-    response: Response<Incoming>,
-    links: Links,
-    place: StreamPermit,
-) -> Response<Body> {
+fn client_response(response: Response<Body>, links: Links, place: StreamPermit) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     for name in CORS {
@@ -139,7 +134,7 @@ fn client_response(
         value.unwrap_or_default().to_owned()
     };
     let (location, kind) = (text(header::LOCATION), text(header::CONTENT_TYPE));
-    let data = body.into_data_stream().map_err(|error| -> BodyError { error.into() });
+    let data = body.into_data_stream();
     // The permit is held until the body is read.
     let data = data.inspect(move |_| {
         let _ = &place;

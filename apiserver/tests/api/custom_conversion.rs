@@ -5,11 +5,12 @@ use std::sync::Arc;
 use http::Method;
 use kontiki_api::cluster_version::Feature;
 use kontiki_json::{Value, json};
+use kontiki_testkit::Wait;
 
 use crate::{
     custom_resources::{DEFINITIONS, establish_definition},
     faulty_store::FaultyStore,
-    support::{Caller, Cluster},
+    support::{APPLY_MAX, Caller, Cluster},
     test_webhook::{Webhook, at_once, patch},
 };
 
@@ -183,7 +184,8 @@ async fn admission_webhooks_see_the_version_of_their_rules() {
         "sideEffects": "None", "admissionReviewVersions": ["v1"]}]});
     let uri = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
     admin.create(uri, &configuration).await.ok();
-    for _ in 0..500 {
+    let wait = Wait::new("the webhook applies", APPLY_MAX);
+    loop {
         let new = hat("a", &json!({"diameter": 7}));
         let made = admin.create(&format!("{V2}?dryRun=All"), &new).await.ok();
         let questions = webhook.questions();
@@ -192,9 +194,8 @@ async fn admission_webhooks_see_the_version_of_their_rules() {
             assert_eq!(made["spec"]["diameter"], 40);
             return cluster.stop().await;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        wait.again("not yet").await.unwrap();
     }
-    panic!("the webhook does not apply");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use kontiki_json::{Value, json};
 use kontiki_raft::types::{KeyRange, RangeRequest};
+use kontiki_testkit::Wait;
 
-use crate::support::{Caller, Cluster};
+use crate::support::{APPLY_MAX, Caller, Cluster};
 
 pub(crate) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 pub(crate) const SHIRTS: &str = "/apis/example.com/v1/namespaces/default/shirts";
@@ -37,14 +38,14 @@ pub(crate) async fn until(
     uri: &str,
     is_done: impl Fn(u16, &Value) -> bool,
 ) -> Value {
-    for _ in 0..400 {
+    let wait = Wait::new(uri, APPLY_MAX);
+    loop {
         let answer = client.get(uri).await;
         if is_done(answer.code.as_u16(), &answer.value) {
             return answer.value;
         }
-        tokio::time::sleep(Duration::from_millis(25)).await;
+        wait.again(&answer.value).await.unwrap();
     }
-    panic!("{uri} has not changed as expected");
 }
 
 /// Defines shirts.

@@ -14,16 +14,19 @@ use hyper_util::rt::TokioIo;
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::TaskKind,
-    tls::{self, ClientCertificates},
+    tls::{
+        ClientCertificates, {self},
+    },
 };
 use kontiki_json::{Value, json};
+use kontiki_testkit::eventually;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
     sync::watch,
 };
 
-use crate::support::{Caller, Cluster};
+use crate::support::{APPLY_MAX, Caller, Cluster};
 
 const SERVING: TaskKind = TaskKind::logged("test extension server");
 const SERVICES: &str = "/api/v1/namespaces/default/services";
@@ -160,9 +163,8 @@ impl Extension {
         admin.delete(&format!("{REGISTRATIONS}/{}", self.name())).await.ok();
         let echoes =
             |value: &Value| value["kind"] == "APIResourceList" && value["extension"] == true;
-        while echoes(&admin.get(&self.path()).await.value) {
-            tokio::task::yield_now().await;
-        }
+        let is_gone = async || !echoes(&admin.get(&self.path()).await.value);
+        eventually("the group is gone", APPLY_MAX, is_gone).await.unwrap();
     }
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::Full;
 use kontiki_json::json;
+use kontiki_testkit::eventually;
 
 use crate::support::{CONFIG_MAPS, Cluster, config_map};
 
@@ -90,12 +91,8 @@ async fn labelling_a_role_needs_its_rights() {
     admin.create(&format!("{RBAC}/clusterrolebindings"), &binding).await.ok();
     let reader = format!("{RBAC}/clusterroles/reader");
     let finalizer = json!({"metadata": {"finalizers": ["a.b/c"]}});
-    let allowed = async {
-        while !eve.merge(&reader, &finalizer).await.code.is_success() {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(20), allowed).await.unwrap();
+    let allowed = async || eve.merge(&reader, &finalizer).await.code.is_success();
+    eventually("the role applies", std::time::Duration::from_secs(20), allowed).await.unwrap();
     let labels = json!({"rbac.authorization.k8s.io/aggregate-to-view": "true"});
     let refused = eve.merge(&reader, &json!({"metadata": {"labels": labels}})).await.refusal();
     assert!(refused.contains("RBAC permissions not currently held"), "{refused}");

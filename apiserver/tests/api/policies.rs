@@ -3,8 +3,9 @@
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use kontiki_json::{Value, json};
+use kontiki_testkit::Wait;
 
-use crate::support::{Caller, Cluster};
+use crate::support::{APPLY_MAX, Caller, Cluster};
 
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
 const BINDINGS: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings";
@@ -35,7 +36,8 @@ fn map(name: &str, data: &Value) -> Value {
 /// Creates ConfigMaps until one is refused or has a warning: policies apply a moment after they are
 /// written.
 async fn until_applied(caller: &Caller, data: &Value) -> (u16, Vec<String>, Value) {
-    for _ in 0..500 {
+    let wait = Wait::new("a policy applies", APPLY_MAX);
+    loop {
         let request = Request::builder()
             .method(Method::POST)
             .uri(format!("{MAPS}?dryRun=All"))
@@ -54,9 +56,8 @@ async fn until_applied(caller: &Caller, data: &Value) -> (u16, Vec<String>, Valu
             let body = response.into_body().collect().await.unwrap().to_bytes();
             return (code, warnings, serde_json::from_slice(&body).unwrap());
         }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        wait.again("not yet").await.unwrap();
     }
-    panic!("no policy applies");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,14 +117,14 @@ async fn policies_warn_and_their_types_are_checked() {
         ["299 - \"Validation failed for ValidatingAdmissionPolicy 'small' with binding 'small': \
           failed expression: object.data.size() < 1\""]
     );
-    let mut found = Value::Null;
-    for _ in 0..500 {
-        found = admin.get(&format!("{POLICIES}/small")).await.ok();
+    let wait = Wait::new("the policy has a status", APPLY_MAX);
+    let found = loop {
+        let found = admin.get(&format!("{POLICIES}/small")).await.ok();
         if !found["status"]["observedGeneration"].is_null() {
-            break;
+            break found;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+        wait.again(&found).await.unwrap();
+    };
     assert_eq!(
         found["status"],
         json!({"observedGeneration": 1, "typeChecking": {"expressionWarnings": [{
@@ -154,15 +155,10 @@ async fn policies_see_deletions_and_do_not_lock_themselves_in() {
     assert_eq!(admin.delete(&format!("{MAPS}/missing")).await.code, 404);
     admin.delete(&format!("{BINDINGS}/all")).await.ok();
     admin.delete(&format!("{POLICIES}/all")).await.ok();
-    let mut is_deleted = false;
-    for _ in 0..500 {
-        is_deleted = admin.delete(&format!("{MAPS}/kept")).await.code == 200;
-        if is_deleted {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    let wait = Wait::new("the deleted binding ends", APPLY_MAX);
+    while admin.delete(&format!("{MAPS}/kept")).await.code != 200 {
+        wait.again("not yet").await.unwrap();
     }
-    assert!(is_deleted, "a deleted binding still applies");
     cluster.stop().await;
 }
 
@@ -199,15 +195,15 @@ async fn policies_change_objects() {
             "spec": {"containers": [{"name": "c", "image": "i"}]},
         },
     }});
-    let mut made = Value::Null;
-    for _ in 0..500 {
+    let wait = Wait::new("the mutation applies", APPLY_MAX);
+    let made = loop {
         let path = "/apis/apps/v1/namespaces/default/deployments?dryRun=All";
-        made = admin.create(path, &deployment).await.ok();
+        let made = admin.create(path, &deployment).await.ok();
         if made["spec"]["replicas"] == 2 {
-            break;
+            break made;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+        wait.again(&made).await.unwrap();
+    };
     assert_eq!(made["metadata"]["labels"], json!({"image": "i", "a/b": "c"}));
     let containers = made["spec"]["template"]["spec"]["containers"].as_array().unwrap();
     let names: Vec<&Value> = containers.iter().map(|container| &container["name"]).collect();
@@ -233,15 +229,10 @@ async fn who_cannot_read_parameters_cannot_use_them_in_policies() {
     admin.create(&format!("{ROLES}/clusterrolebindings"), &bound).await.ok();
     let ann = cluster.user("ann", &[]);
     let spec = json!({"validations": [{"expression": "true"}]});
-    let mut allowed = false;
-    for _ in 0..500 {
-        allowed = ann.create(POLICIES, &policy("plain", &spec)).await.code == 201;
-        if allowed {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    let wait = Wait::new("the role applies", APPLY_MAX);
+    while ann.create(POLICIES, &policy("plain", &spec)).await.code != 201 {
+        wait.again("not yet").await.unwrap();
     }
-    assert!(allowed, "the role does not apply");
     let mut secret = spec;
     secret["paramKind"] = json!({"apiVersion": "v1", "kind": "Secret"});
     assert_eq!(

@@ -5,9 +5,12 @@ use std::{sync::Arc, time::Duration};
 use kontiki_base::{
     pki::{CertificateRequest, Usage},
     tasks::TaskKind,
-    tls::{self, ClientCertificates, Roots},
+    tls::{
+        ClientCertificates, Roots, {self},
+    },
 };
 use kontiki_json::json;
+use kontiki_testkit::eventually;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -102,12 +105,8 @@ impl ExecFixture {
 
     /// Waits until no stream is left.
     pub(crate) async fn all_ended(&self) {
-        let ending = async {
-            while self.cluster.server.open_streams() > 0 {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(SOON, ending).await.expect("all streams to end");
+        let ended = async || self.cluster.server.open_streams() == 0;
+        eventually("all streams end", SOON, ended).await.unwrap();
     }
 }
 

@@ -21,6 +21,9 @@ use kontiki_json::{Value, json};
 use kontiki_raft::{PeerTls, Start, Store, Timing};
 use tower::{Service, ServiceExt};
 
+/// How long a definition, policy, role or webhook may take to apply after it is written.
+pub(crate) const APPLY_MAX: Duration = Duration::from_secs(10);
+
 /// A running server.
 pub(crate) struct Cluster {
     pub(crate) server: ApiServer,

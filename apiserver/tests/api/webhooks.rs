@@ -6,11 +6,12 @@ use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use kontiki_api::meta;
 use kontiki_json::{Value, json};
+use kontiki_testkit::{Wait, eventually};
 
 use crate::{
     custom_resources::{SHIRTS, establish, shirt},
     fairness::allow,
-    support::{Caller, Cluster},
+    support::{APPLY_MAX, Caller, Cluster},
     test_webhook::{Webhook, at_once, patch},
 };
 
@@ -43,14 +44,14 @@ fn map(name: &str, data: &Value) -> Value {
 
 /// Waits until the server has been asked: webhooks apply a moment after they are written.
 async fn until_asked(admin: &Caller, server: &Webhook) {
-    for _ in 0..500 {
+    let wait = Wait::new("the webhook applies", APPLY_MAX);
+    loop {
         admin.create(&format!("{MAPS}?dryRun=All"), &map("probe", &json!({}))).await;
         if !server.questions().is_empty() {
             return;
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.again("not yet").await.unwrap();
     }
-    panic!("the webhook does not apply");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,16 +76,15 @@ async fn webhooks_change_and_refuse_objects() {
     until_asked(&admin, &server).await;
     let size = webhook("size.example.com", &server.client("/size"), &all);
     configure(&admin, "validating", "size", &[size]).await;
-    let mut refusal = String::new();
-    for _ in 0..500 {
+    let wait = Wait::new("the webhook applies", APPLY_MAX);
+    let refusal = loop {
         let big = map("big", &json!({"size": "7"}));
         let answer = admin.create(&format!("{MAPS}?dryRun=All"), &big).await;
         if answer.code == 403 {
-            refusal = answer.refusal();
-            break;
+            break answer.refusal();
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        wait.again("not yet").await.unwrap();
+    };
     let denied = "admission webhook \"size.example.com\" denied the request: too big";
     assert_eq!(refusal, format!("403 Forbidden: {denied}"));
     server.questions();
@@ -149,14 +149,12 @@ async fn a_webhook_that_hangs_delays_only_its_own_requests() {
         let account = json!({"metadata": {"name": "stuck"}});
         // It passes until the webhook applies.
         let accounts = "/api/v1/namespaces/default/serviceaccounts?dryRun=All";
-        while admin.create(accounts, &account).await.code == 201 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_refused = async || admin.create(accounts, &account).await.code != 201;
+        eventually("the webhook applies", APPLY_MAX, is_refused).await.unwrap();
     };
     let free = async {
-        while server.questions().is_empty() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_called = async || !server.questions().is_empty();
+        eventually("the webhook is called", APPLY_MAX, is_called).await.unwrap();
         admin.create(secrets, &json!({"metadata": {"name": "free"}})).await.ok();
     };
     tokio::select! { biased;
@@ -284,7 +282,8 @@ async fn webhooks_see_custom_resources_in_the_version_of_their_rules() {
     }]});
     let size = webhook("size.example.com", &server.client("/size"), &rules);
     configure(&admin, "mutating", "size", &[size]).await;
-    for _ in 0..500 {
+    let wait = Wait::new("the webhook applies", APPLY_MAX);
+    loop {
         let uri = format!("{SHIRTS}?dryRun=All");
         let made = admin.create(&uri, &shirt(&json!({"size": "M"}))).await.ok();
         if let [question] = &server.questions()[..] {
@@ -293,7 +292,6 @@ async fn webhooks_see_custom_resources_in_the_version_of_their_rules() {
             assert_eq!(made["spec"], json!({"replicas": 1, "size": "L"}));
             return cluster.stop().await;
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.again("not yet").await.unwrap();
     }
-    panic!("the webhook does not apply");
 }

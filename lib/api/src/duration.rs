@@ -50,9 +50,8 @@ pub fn parse(text: &str) -> Result<SignedDuration, String> {
         total = total.checked_add(part).ok_or_else(invalid)?;
         rest = after;
     }
-    let nanoseconds = i64::try_from(total).map_err(|_| invalid())?;
-    let duration = SignedDuration::from_nanos(nanoseconds);
-    Ok(if text.starts_with('-') { -duration } else { duration })
+    let total = if text.starts_with('-') { -i128::from(total) } else { i128::from(total) };
+    i64::try_from(total).map(SignedDuration::from_nanos).map_err(|_| invalid())
 }
 
 /// Parses a string with `format: duration`: Go's form, or numbers with words such as `3 weeks`.
@@ -133,14 +132,13 @@ fn split_where(text: &str, ends: impl Fn(char) -> bool) -> (&str, &str) {
 
 /// `whole.fraction` units in nanoseconds; `None` if that is too many.
 fn part(whole: &str, fraction: &str, unit: u64) -> Option<u64> {
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let mut nanoseconds = whole.checked_mul(unit)?;
-    let mut place = unit;
-    for digit in fraction.bytes() {
-        place /= 10;
-        nanoseconds = nanoseconds.checked_add(u64::from(digit - b'0') * place)?;
-    }
-    Some(nanoseconds)
+    let number =
+        |digits: &str| if digits.is_empty() { Some(0) } else { digits.parse::<u64>().ok() };
+    // More digits would overflow, and are far below a nanosecond.
+    let fraction = &fraction[..fraction.len().min(18)];
+    let rest =
+        u128::from(number(fraction)?) * u128::from(unit) / 10_u128.pow(fraction.len() as u32);
+    number(whole)?.checked_mul(unit)?.checked_add(rest.try_into().ok()?)
 }
 
 #[cfg(test)]
@@ -161,6 +159,18 @@ mod tests {
             let text = format(Duration::from_nanos(nanoseconds));
             assert_eq!(text, expected);
             assert_eq!(parse(&text).map(|parsed| parsed.as_nanos()), Ok(nanoseconds.into()));
+        }
+    }
+
+    #[test]
+    fn every_nanosecond_of_the_range_is_parsed() {
+        for (text, expected) in [
+            ("-9223372036854775808ns", Some(i64::MIN)),
+            ("9223372036854775808ns", None),
+            ("0.000000000009h", Some(32)),
+            ("1.5000000000000000000001s", Some(1_500_000_000)),
+        ] {
+            assert_eq!(parse(text).ok(), expected.map(SignedDuration::from_nanos), "{text}");
         }
     }
 

@@ -2,12 +2,11 @@
 
 use std::io;
 
-use aws_lc_rs::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256, digest};
 
+/// Does not allocate, unlike [`Sha256`].
 pub fn sha256(bytes: impl AsRef<[u8]>) -> [u8; 32] {
-    let mut hash = Sha256::default();
-    hash.update(bytes);
-    hash.finalize()
+    digest(&SHA256, bytes.as_ref()).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// In lower case, as in the digests of images.

@@ -12,6 +12,8 @@ use hyper_util::{
 use tokio::net::TcpStream;
 use tower::ServiceExt;
 
+use crate::errors::error_chain;
+
 /// The proxy settings.
 pub struct Proxies(Matcher);
 
@@ -68,10 +70,6 @@ fn is_local(host: &str) -> bool {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     let address = bare.parse::<std::net::IpAddr>();
     address.map_or_else(|_| bare.eq_ignore_ascii_case("localhost"), |address| address.is_loopback())
-}
-
-fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
-    crate::errors::error_chain(error)
 }
 
 #[cfg(test)]

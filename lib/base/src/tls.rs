@@ -9,21 +9,20 @@ pub mod peer;
 use std::{path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{
-        WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
-    },
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    ClientConfig, RootCertStore, ServerConfig,
+    crypto::aws_lc_rs,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 
 mod credentials;
 mod requested;
+mod server_verifier;
 mod system;
 mod trust;
 
 pub use credentials::Credentials;
+pub use server_verifier::{CertificateVerifier, ChainVerifier, verifier};
 pub use system::system_roots;
 pub use trust::Trust;
 
@@ -187,72 +186,11 @@ pub fn renewable_client_config(
 ) -> Result<ClientConfig, Error> {
     install_provider();
     credentials.key()?;
-    let verifier = Arc::new(trust::OfServers::new(credentials.trust(roots)?)?);
+    let verifier = verifier(trust::OfServers::new(credentials.trust(roots)?)?);
     let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_client_cert_resolver(Arc::new(credentials.clone()));
     config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();
     Ok(config)
-}
-
-/// Verifies a server's certificate chain where its name does not matter. [`verifier`] adds the check
-/// that the server has the key.
-pub trait ChainVerifier: std::fmt::Debug + Send + Sync {
-    /// Accepts the chain, or returns why not.
-    fn verify_chain(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<(), rustls::Error>;
-}
-
-/// A verifier of servers that uses `chain` for certificates and aws-lc for signatures.
-pub fn verifier(chain: impl ChainVerifier + 'static) -> Arc<dyn ServerCertVerifier> {
-    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-    Arc::new(ServerVerifier { chain, algorithms })
-}
-
-#[derive(Debug)]
-struct ServerVerifier<C> {
-    chain: C,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl<C: ChainVerifier> ServerCertVerifier for ServerVerifier<C> {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _dialled: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        self.chain.verify_chain(end_entity, intermediates, ocsp_response, now)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }
 
 /// All certificates of a PEM text; none is an error.

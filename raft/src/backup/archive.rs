@@ -13,13 +13,15 @@
 
 use std::{
     fs::File,
-    io::{self, BufReader, Read, Write},
+    io::{
+        BufReader, Read, Write, {self},
+    },
     path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
+use kontiki_base::digest::{Sha256, sha256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{Attachment, BackupError, Inspection, Manifest};
 use crate::codec;
@@ -98,13 +100,13 @@ impl Plan {
 
     /// Reads the files and pushes the archive in chunks.
     pub(super) fn write(self, push: &mut dyn FnMut(Bytes) -> io::Result<()>) -> io::Result<()> {
-        let mut output = Output { push, digest: Sha256::new(), written: 0 };
+        let mut output = Output { push, digest: Sha256::default(), written: 0 };
         output.push(self.head.into())?;
         for source in self.files {
             match source {
                 Source::File { path, bytes } => output.file(&path, bytes)?,
                 Source::Memory(contents) => {
-                    let hash = Sha256::digest(&contents);
+                    let hash = sha256(&contents);
                     output.push(contents)?;
                     output.push(Bytes::copy_from_slice(&hash))?;
                 }
@@ -135,7 +137,7 @@ impl Output<'_> {
 
     fn file(&mut self, path: &Path, bytes: u64) -> io::Result<()> {
         let mut file = File::open(path)?;
-        let (mut digest, mut left) = (Sha256::new(), bytes);
+        let (mut digest, mut left) = (Sha256::default(), bytes);
         while left > 0 {
             let most = left.min(CHUNK_BYTES as u64);
             let mut piece = Vec::with_capacity(CHUNK_BYTES);
@@ -159,7 +161,7 @@ pub(super) fn read(path: &Path, unpack: &mut Unpack<'_>) -> Result<Inspection, B
     let file = File::open(path).map_err(BackupError::io("open", path))?;
     let bytes = file.metadata().map_err(BackupError::io("read", path))?.len();
     let input = BufReader::with_capacity(CHUNK_BYTES, file);
-    let mut input = Input { path, input, digest: Sha256::new(), read: 0 };
+    let mut input = Input { path, input, digest: Sha256::default(), read: 0 };
     let contents = input.contents()?;
     let mut attachments = Vec::new();
     for (kind, entry) in &contents.files {
@@ -235,7 +237,7 @@ impl Input<'_> {
         entry: &Entry,
         write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<(), BackupError> {
-        let (mut digest, mut left) = (Sha256::new(), entry.bytes);
+        let (mut digest, mut left) = (Sha256::default(), entry.bytes);
         let mut buffer = vec![0; CHUNK_BYTES];
         while left > 0 {
             let most = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
@@ -246,7 +248,7 @@ impl Input<'_> {
         }
         let mut expected = [0; HASH_BYTES as usize];
         self.exactly(&mut expected)?;
-        if expected != *digest.finalize() {
+        if expected != digest.finalize() {
             let reason = format!("the checksum of {} in it is wrong", entry.name);
             return Err(BackupError::damaged(self.path, reason));
         }
@@ -258,7 +260,7 @@ impl Input<'_> {
         self.exactly(&mut vec![0; usize::try_from(padding).unwrap_or(0)])?;
         let mut expected = [0; HASH_BYTES as usize];
         self.unhashed(&mut expected)?;
-        if expected != *self.digest.finalize() {
+        if expected != self.digest.finalize() {
             return Err(BackupError::damaged(self.path, "the checksum at its end is wrong"));
         }
         let mut more = [0; 1];

@@ -1,16 +1,21 @@
 //! Copies and replaces the folders of stores that are not open.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     io,
     path::{Path, PathBuf},
 };
 
+use kontiki_base::fs::sync_directory;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::{
     disk::folder::create,
-    state::current::{self, FIRST},
+    state::current::{
+        FIRST, {self},
+    },
 };
 
 /// Whether a folder exists and is not empty.
@@ -98,9 +103,9 @@ pub(super) fn sync_all(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         File::open(entry?.path())?.sync_all()?;
     }
-    File::open(folder)?.sync_all()?;
+    sync_directory(folder)?;
     match folder.parent() {
-        Some(parent) => File::open(parent)?.sync_all(),
+        Some(parent) => sync_directory(parent),
         None => Ok(()),
     }
 }
@@ -114,7 +119,7 @@ pub(super) fn replace(fresh: &Path, folder: &Path) -> io::Result<()> {
         fs::remove_dir(fresh)?;
     }
     match folder.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
+        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => Ok(()),
     }
 }

@@ -1,10 +1,12 @@
 //! Creates folders durably.
 
 use std::{
-    fs::{self, File},
+    fs::{self},
     io,
     path::Path,
 };
+
+use kontiki_base::fs::sync_directory;
 
 /// Creates a folder and its missing parents, durably: synced files are lost in a crash if the name
 /// of their folder is not on disk.
@@ -19,7 +21,7 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
         _ => {}
     }
     let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
-    File::open(above)?.sync_all()
+    sync_directory(above)
 }
 
 #[cfg(test)]

@@ -8,9 +8,13 @@
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io::{
+        Read, {self},
+    },
     path::{Path, PathBuf},
 };
+
+use crc32c::{crc32c, crc32c_append};
 
 const BLOCK: usize = 32 << 10;
 /// The bytes before the payload of a record.
@@ -175,7 +179,7 @@ fn fragment(block: &[u8], look: ScanDepth) -> Fragment<'_> {
     }
     let number = if RECYCLED.contains(&kind) { LOG_NUMBER } else { 0 };
     let Some(payload) = rest.get(..length + number) else { return Fragment::Broken };
-    if look == ScanDepth::Checksums && masked(crc32c(payload, crc32c(&[kind], 0))) != stored {
+    if look == ScanDepth::Checksums && checksum(kind, payload) != stored {
         return Fragment::Broken;
     }
     Fragment::Whole { kind, payload: &payload[number..], bytes: HEADER + number + length }
@@ -195,31 +199,9 @@ fn is_used(rest: &[u8], log: &mut impl Read) -> io::Result<bool> {
     }
 }
 
-fn masked(crc: u32) -> u32 {
-    crc.rotate_right(15).wrapping_add(0xa282_ead8)
-}
-
-/// CRC-32C, byte by byte: it is only needed for a few files after a failure.
-fn crc32c(bytes: &[u8], before: u32) -> u32 {
-    const TABLE: [u32; 256] = table();
-    let next = |crc: u32, byte: &u8| (crc >> 8) ^ TABLE[usize::from(crc.to_le_bytes()[0] ^ byte)];
-    !bytes.iter().fold(!before, next)
-}
-
-const fn table() -> [u32; 256] {
-    let mut table = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = byte as u32;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = (crc >> 1) ^ (0x82f6_3b78 & 0u32.wrapping_sub(crc & 1));
-            bit += 1;
-        }
-        table[byte] = crc;
-        byte += 1;
-    }
-    table
+/// The CRC-32C of a record, masked as RocksDB stores it.
+fn checksum(kind: u8, payload: &[u8]) -> u32 {
+    crc32c_append(crc32c(&[kind]), payload).rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
 #[cfg(test)]
@@ -227,7 +209,7 @@ mod tests {
     use super::*;
 
     fn record(kind: u8, payload: &[u8]) -> Vec<u8> {
-        let crc = masked(crc32c(payload, crc32c(&[kind], 0)));
+        let crc = checksum(kind, payload);
         let length = u16::try_from(payload.len()).unwrap();
         [&crc.to_le_bytes()[..], &length.to_le_bytes(), &[kind], payload].concat()
     }
@@ -243,7 +225,8 @@ mod tests {
 
     #[test]
     fn crc32c_matches_the_check_value() {
-        assert_eq!(crc32c(b"123456789", 0), 0xe306_9283);
+        let unmasked = checksum(b'1', b"23456789").wrapping_sub(0xa282_ead8).rotate_left(15);
+        assert_eq!(unmasked, 0xe306_9283);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::Full;
+use kontiki_base::query::Query;
 use prometheus::{Encoder, TextEncoder};
 use tonic::body::Body;
 
@@ -41,7 +42,7 @@ pub(super) async fn answer(
 /// As in etcd, a member is healthy if it can serve a linearizable read, or any read with
 /// `serializable=true`.
 async fn health(api: &Api, query: &str) -> Response<Body> {
-    let serializable = query.split('&').any(|pair| pair == "serializable=true");
+    let serializable = Query::parse(query).all("serializable").any(|value| value == "true");
     match problem(api, serializable).await {
         None => respond(StatusCode::OK, JSON, r#"{"health":"true","reason":""}"#),
         Some(problem) => {

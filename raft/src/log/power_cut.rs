@@ -10,17 +10,22 @@
 //! before anything is changed.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{
+        OpenOptions, {self},
+    },
     io,
     path::{Path, PathBuf},
 };
 
+use kontiki_base::fs::sync_directory;
 use rocksdb::{DB, DBRecoveryMode};
 
 use super::rocks::{columns, options};
 use crate::disk::{
     damage,
-    wal::{self, Damage, ScanDepth},
+    wal::{
+        Damage, ScanDepth, {self},
+    },
 };
 
 /// The folder of the copy, in the log's folder.
@@ -104,5 +109,5 @@ fn cut(log: &Path, offset: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(log)?;
     file.set_len(offset + 1)?;
     file.sync_all()?;
-    log.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    log.parent().map_or(Ok(()), sync_directory)
 }

@@ -6,11 +6,15 @@
 //! power failure it may be older than the log, never newer.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read},
+    fs::{File, OpenOptions},
+    io::{
+        Read, {self},
+    },
     os::unix::fs::FileExt,
     path::Path,
 };
+
+use kontiki_base::fs::{PRIVATE, write_atomic};
 
 use crate::disk::damage;
 
@@ -25,12 +29,7 @@ impl SyncMark {
     pub(super) fn open(folder: &Path) -> io::Result<(SyncMark, u64)> {
         let path = folder.join(NAME);
         if !path.exists() {
-            let fresh = folder.join(format!("{NAME}.new"));
-            let file = File::create(&fresh)?;
-            file.write_all_at(&encode(0), 0)?;
-            file.sync_all()?;
-            fs::rename(&fresh, &path)?;
-            File::open(folder)?.sync_all()?;
+            write_atomic(&path, encode(0), PRIVATE)?;
         }
         let mut file = OpenOptions::new().read(true).write(true).open(&path)?;
         let mut bytes = Vec::new();
@@ -63,6 +62,8 @@ fn decode(bytes: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -9,14 +9,16 @@ mod receiving;
 
 use std::{
     collections::BTreeMap,
-    io::{self, Read},
+    io::{
+        Read, {self},
+    },
     path::Path,
 };
 
 use bytes::Bytes;
 use futures::Stream;
+use kontiki_base::digest::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 pub(super) use self::{rate_limiter::RateLimiter, receiving::Receiver};
 use super::{encode, proto::Frame};
@@ -112,12 +114,12 @@ fn read_file(
     chunk: &dyn Fn(Bytes) -> io::Result<()>,
 ) -> io::Result<[u8; 32]> {
     let mut file = std::fs::File::open(file)?;
-    let mut digest = Sha256::new();
+    let mut digest = Sha256::default();
     loop {
         let mut bytes = Vec::with_capacity(CHUNK_BYTES);
         Read::by_ref(&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut bytes)?;
         if bytes.is_empty() {
-            return Ok(digest.finalize().into());
+            return Ok(digest.finalize());
         }
         rate_limiter.acquire(bytes.len());
         digest.update(&bytes);

@@ -5,8 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use kontiki_base::digest::sha256;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 /// Shared by all parts of a simulation.
@@ -43,10 +43,7 @@ impl Trace {
 
     /// Its hash.
     pub(super) fn fingerprint(&self) -> String {
-        let digest = Sha256::digest(self.0.lock().text.as_bytes());
-        digest.iter().take(8).fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
+        let digest = sha256(self.0.lock().text.as_bytes());
+        hex::encode(&digest[..8])
     }
 }

@@ -40,12 +40,12 @@ pub(crate) fn read(root: &Path) -> io::Result<Option<String>> {
 
 /// Switches to a folder, atomically and durably.
 pub(crate) fn write(root: &Path, name: &str) -> io::Result<()> {
+    // Not `write_atomic`: tests crash between the write and the rename.
     let fresh = root.join("CURRENT.new");
     fs::write(&fresh, render(name))?;
     fs::File::open(&fresh)?.sync_all()?;
     pass(Step::CurrentWritten)?;
-    fs::rename(&fresh, root.join(CURRENT))?;
-    fs::File::open(root)?.sync_all()?;
+    kontiki_base::fs::rename(&fresh, &root.join(CURRENT))?;
     pass(Step::CurrentSwapped)
 }
 

@@ -34,12 +34,13 @@ pub(super) async fn run(inner: Arc<Inner>, configured: Vec<String>, shutdown: Ca
             tokio::time::sleep(PAUSE_MIN).await;
         }
     };
+    // No jitter: the simulation has to repeat exactly, and there are only a few members.
     let discovery = async {
         tokio::time::sleep(KNOWN_ADDRESSES_MAX).await;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             inner.discover(&configured).await;
-            tokio::time::sleep(backoff.next_delay()).await;
+            tokio::time::sleep(backoff.next_exact_delay()).await;
         }
     };
     let search = async {
@@ -49,7 +50,7 @@ pub(super) async fn run(inner: Arc<Inner>, configured: Vec<String>, shutdown: Ca
         }
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while !configured.is_empty() && !inner.discover(&configured).await {
-            tokio::time::sleep(backoff.next_delay()).await;
+            tokio::time::sleep(backoff.next_exact_delay()).await;
         }
     };
     shutdown.run_until_cancelled(search).await;

@@ -100,7 +100,8 @@ impl Inner {
             if now >= deadline {
                 return Err(Error::Timeout { waited: most, last });
             }
-            let pause = backoff.next_delay().min(deadline - now);
+            // No jitter: the simulation has to repeat exactly.
+            let pause = backoff.next_exact_delay().min(deadline - now);
             if timeout(pause, leadership.changed()).await.is_ok() {
                 backoff.reset();
             }

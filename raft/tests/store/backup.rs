@@ -110,14 +110,8 @@ async fn backup_of_a_stopped_folder_does_not_change_it() {
 
 /// Waits until a crashed store has released its files.
 async fn when_free<T>(attempt: impl Fn() -> Result<T, backup::BackupError>) -> T {
-    let start = std::time::Instant::now();
-    loop {
-        match attempt() {
-            Ok(done) => return done,
-            Err(error) => assert!(start.elapsed().as_secs() < 10, "{error}"),
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    let limit = std::time::Duration::from_secs(10);
+    kontiki_testkit::eventually("the files are free", limit, async || attempt()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

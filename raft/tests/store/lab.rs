@@ -129,9 +129,5 @@ pub(crate) fn revision(reply: &TxnReply) -> u64 {
 /// Waits for a condition that has no event: the state of another process, or files that a stopping
 /// store releases.
 pub(crate) async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
-    let start = std::time::Instant::now();
-    while !holds().await {
-        assert!(start.elapsed().as_secs() < 30, "not within 30 s: {what}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    kontiki_testkit::eventually(what, std::time::Duration::from_secs(30), holds).await.unwrap();
 }

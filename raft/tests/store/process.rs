@@ -21,6 +21,7 @@ use kontiki_raft::{
     Consistency, Error, KeyRange, LeaseGrant, LeaseId, Member, MemberId, Options, PeerTls,
     RangeRequest, Refusal, Revision, Start, Store, Timing, Tuning, WatchRequest, failpoints,
 };
+use kontiki_testkit::Wait;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
@@ -455,7 +456,7 @@ pub(crate) async fn three(lab: &Lab) -> Vec<Process> {
 
 /// Moves the leader to the front; all members must be running.
 pub(crate) async fn leader_first(members: &mut [Process]) {
-    let start = Instant::now();
+    let wait = Wait::new("a member leads", Duration::from_secs(30));
     loop {
         for at in 0..members.len() {
             if members[at].must("leads").await == "true" {
@@ -463,7 +464,6 @@ pub(crate) async fn leader_first(members: &mut [Process]) {
                 return;
             }
         }
-        assert!(start.elapsed() < Duration::from_secs(30), "there is no leader");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.again("there is no leader").await.unwrap();
     }
 }

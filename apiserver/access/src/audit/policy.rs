@@ -1,6 +1,9 @@
 //! The audit policy: the first rule that matches a request determines how much of it is logged.
 
-use kontiki_api::user::UserInfo;
+use std::fmt::Display;
+
+use kontiki_api::{user::UserInfo, yaml};
+use kontiki_json::Value;
 use serde::Deserialize;
 
 use crate::request_info::RequestInfo;
@@ -134,8 +137,14 @@ impl RequestConfig {
 impl Policy {
     /// Parses and validates a policy file.
     pub fn parse(text: &str) -> Result<Policy, PolicyError> {
-        let policy: Policy = serde_saphyr::from_str(text)
-            .map_err(|error| PolicyError::Unreadable(error.to_string()))?;
+        let unreadable = |error: &dyn Display| PolicyError::Unreadable(error.to_string());
+        let yaml::Document { mut value, duplicate_keys } =
+            yaml::first(text).map_err(|error| unreadable(&error))?;
+        if !duplicate_keys.0.is_empty() {
+            return Err(unreadable(&duplicate_keys));
+        }
+        remove_null_fields(&mut value);
+        let policy: Policy = kontiki_json::from_value(value).map_err(|error| unreadable(&error))?;
         if policy.kind != "Policy" || policy.api_version != "audit.k8s.io/v1" {
             let what = format!("{}, Kind={}", policy.api_version, policy.kind);
             return Err(PolicyError::Version(what));
@@ -160,6 +169,16 @@ impl Policy {
             omit_stages,
             omits_managed_fields: own.unwrap_or(self.omit_managed_fields),
         }
+    }
+}
+
+/// To Go, a key without a value is a missing one.
+fn remove_null_fields(value: &mut Value) {
+    if let Some(fields) = value.as_object_mut() {
+        fields.retain(|_, field| !field.is_null());
+        fields.values_mut().for_each(remove_null_fields);
+    } else if let Some(items) = value.as_array_mut() {
+        items.iter_mut().for_each(remove_null_fields);
     }
 }
 
@@ -300,6 +319,12 @@ rules:
         let config = Policy::parse(POLICY).unwrap().evaluate(&eve, &info);
         assert!(config.omits(Stage::RequestReceived) && config.omits(Stage::ResponseStarted));
         assert!(!config.omits(Stage::ResponseComplete));
+    }
+
+    #[test]
+    fn keys_may_be_empty_but_not_repeated() {
+        assert_eq!(Policy::parse(&format!("{POLICY}  users:\n")), Policy::parse(POLICY));
+        assert!(Policy::parse(&format!("{POLICY}  level: None\n")).is_err());
     }
 
     #[test]

@@ -7,8 +7,8 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::{meta, user::UserInfo};
+use kontiki_base::digest::sha256;
 use kontiki_json::Value;
-use sha2::{Digest, Sha256};
 
 use crate::object_reader::{ObjectReader, read};
 
@@ -41,7 +41,7 @@ pub fn hash_secret(object: &mut Value) {
 
 /// A secret is 82 random bits, so it needs neither salt nor a slow function.
 fn hash(secret: &str) -> String {
-    STANDARD.encode(Sha256::digest(secret))
+    STANDARD.encode(sha256(secret))
 }
 
 fn data(object: &Value, key: &str) -> String {
@@ -99,8 +99,9 @@ fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use kontiki_json::json;
+
+    use super::*;
 
     fn secret(changes: &[(&str, &str)]) -> Value {
         let mut data = json!({});

@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use kontiki_base::digest::sha256;
 use kontiki_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use super::{KeyError, service_account::TokenKeys};
 
@@ -38,7 +38,7 @@ impl PublicKey {
         }
         let (x, y) = point[1..].split_at(COORDINATE_BYTES);
         Ok(PublicKey {
-            id: URL_SAFE_NO_PAD.encode(Sha256::digest(pair.subject_public_key_info())),
+            id: URL_SAFE_NO_PAD.encode(sha256(pair.subject_public_key_info())),
             x: URL_SAFE_NO_PAD.encode(x),
             y: URL_SAFE_NO_PAD.encode(y),
         })

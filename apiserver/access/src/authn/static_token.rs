@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use kontiki_api::user::UserInfo;
-use sha2::{Digest, Sha256};
+use kontiki_base::digest::sha256;
 
 /// The users of a token file. Tokens are stored as digests, so that the duration of a lookup
 /// reveals nothing about other tokens.
@@ -60,7 +60,7 @@ impl StaticTokens {
 }
 
 fn digest(token: &str) -> [u8; 32] {
-    Sha256::digest(token.as_bytes()).into()
+    sha256(token)
 }
 
 /// The fields of a line of comma-separated values; `None` if a quote is unterminated.

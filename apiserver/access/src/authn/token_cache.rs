@@ -6,13 +6,15 @@
 
 use std::{collections::HashMap, mem, sync::Arc};
 
+use kontiki_base::digest::sha256;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 /// Most tokens in a generation; there are two.
 const TOKENS_MAX: usize = 1024;
 
-type Generation<T> = HashMap<[u8; 32], Arc<T>>;
+type Generation<T> = HashMap<Key, Arc<T>>;
+/// The epoch of the signing keys, and the hash of the token.
+type Key = (u64, [u8; 32]);
 
 /// The claims of recently used tokens.
 pub struct TokenCache<T>(Mutex<Generations<T>>);
@@ -38,32 +40,31 @@ impl<T> TokenCache<T> {
         token: &str,
         verify: impl FnOnce() -> Option<T>,
     ) -> Option<Arc<T>> {
-        let digest = Sha256::new().chain_update(epoch.to_le_bytes()).chain_update(token);
-        let digest: [u8; 32] = digest.finalize().into();
-        if let Some(known) = self.0.lock().get(&digest) {
+        let key = (epoch, sha256(token));
+        if let Some(known) = self.0.lock().get(&key) {
             return Some(known);
         }
         let claims = Arc::new(verify()?);
-        self.0.lock().insert(digest, claims.clone());
+        self.0.lock().insert(key, claims.clone());
         Some(claims)
     }
 }
 
 impl<T> Generations<T> {
-    fn get(&mut self, digest: &[u8; 32]) -> Option<Arc<T>> {
-        if let Some(known) = self.young.get(digest) {
+    fn get(&mut self, key: &Key) -> Option<Arc<T>> {
+        if let Some(known) = self.young.get(key) {
             return Some(known.clone());
         }
-        let known = self.old.remove(digest)?;
-        self.insert(*digest, known.clone());
+        let known = self.old.remove(key)?;
+        self.insert(*key, known.clone());
         Some(known)
     }
 
-    fn insert(&mut self, digest: [u8; 32], claims: Arc<T>) {
+    fn insert(&mut self, key: Key, claims: Arc<T>) {
         if self.young.len() >= TOKENS_MAX {
             self.old = mem::take(&mut self.young);
         }
-        self.young.insert(digest, claims);
+        self.young.insert(key, claims);
     }
 }
 

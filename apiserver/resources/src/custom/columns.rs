@@ -1,10 +1,8 @@
 //! The table columns of a custom resource.
 
 use jiff::Timestamp;
-use kontiki_api::{jsonpath::JsonPath, meta};
+use kontiki_api::{age::age, jsonpath::JsonPath, meta};
 use kontiki_json::{Value, json};
-
-use crate::printers::age;
 
 /// The columns after the name.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! CertificateSigningRequests.
 
-use kontiki_api::meta;
+use kontiki_api::{age::human_duration, meta};
 use kontiki_json::Value;
 
-use super::{Printer, age_of, column, duration};
+use super::{Printer, age_of, column};
 
 pub(super) const PRINTER: Printer = Printer {
     columns: &[
@@ -24,7 +24,7 @@ pub(super) const PRINTER: Printer = Printer {
             spec["username"].as_str().unwrap_or_default().into(),
             spec["expirationSeconds"]
                 .as_i64()
-                .map_or_else(|| "<none>".to_owned(), duration::human_duration)
+                .map_or_else(|| "<none>".to_owned(), human_duration)
                 .into(),
             condition(&request["status"]).into(),
         ]

@@ -1,10 +1,10 @@
 //! Jobs.
 
 use jiff::Timestamp;
-use kontiki_api::meta;
+use kontiki_api::{age::human_duration, meta};
 use kontiki_json::Value;
 
-use super::{Printer, age_of, column, duration, wide, workload};
+use super::{Printer, age_of, column, wide, workload};
 
 pub(super) const PRINTER: Printer = Printer {
     columns: &[
@@ -70,8 +70,6 @@ fn duration_text(status: &Value, now: Timestamp) -> String {
     let time = |field: &str| status[field].as_str().and_then(meta::parse_time);
     match (time("startTime"), time("completionTime")) {
         (None, _) => String::new(),
-        (Some(start), end) => {
-            duration::human_duration(end.unwrap_or(now).as_second() - start.as_second())
-        }
+        (Some(start), end) => human_duration(end.unwrap_or(now).as_second() - start.as_second()),
     }
 }

@@ -35,12 +35,13 @@ fn uses_sha1(certificate: &X509Certificate<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_base::tls::CertificateVerifier;
     use rcgen::{
         BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose,
         GeneralSubtree, IsCa, KeyPair, NameConstraints, PKCS_ECDSA_P256_SHA256,
         PKCS_ECDSA_P521_SHA512, SignatureAlgorithm,
     };
-    use rustls::{client::danger::ServerCertVerifier, pki_types::UnixTime};
+    use rustls::pki_types::UnixTime;
 
     use super::super::Verifier;
 

@@ -13,7 +13,9 @@ use rustls::{
 };
 use tokio::sync::watch;
 
-use super::{ClientCertificates, Error, Roots, client_verifier, peer::verify_client};
+use super::{
+    CertificateVerifier, ClientCertificates, Error, Roots, client_verifier, peer::verify_client,
+};
 
 /// Roots, and the same parsed.
 #[derive(Clone, Debug)]
@@ -139,7 +141,7 @@ impl OfServers {
     }
 }
 
-impl ServerCertVerifier for OfServers {
+impl CertificateVerifier for OfServers {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -153,28 +155,6 @@ impl ServerCertVerifier for OfServers {
             None => self.initial.clone(),
         };
         current.verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.initial.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.initial.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.initial.supported_verify_schemes()
     }
 }
 
@@ -190,7 +170,9 @@ mod tests {
     use super::*;
     use crate::{
         pki::{Authority, CertificateRequest, Usage},
-        tls::{self, Credentials},
+        tls::{
+            Credentials, {self},
+        },
     };
 
     fn roots(authorities: &[&Authority]) -> Roots {

@@ -14,9 +14,12 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::Empty;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn, upgrade::Upgraded};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rand::Rng;
 use rustls::pki_types::{ServerName, UnixTime};
-use tokio::{net::TcpStream, sync::watch, time::timeout};
+use tokio::{
+    net::TcpStream,
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +29,7 @@ use super::{
 use crate::{
     backoff::Backoff,
     errors::error_chain,
+    http1::send_once,
     splice,
     tasks::{TaskKind, Tasks},
     tls::{
@@ -93,15 +97,13 @@ enum Error {
 }
 
 impl Error {
-    /// The delay before the next attempt.
-    fn delay(&self, backoff: &mut Backoff) -> Duration {
+    /// Whether the server has no tunnels at all.
+    fn is_unsupported(&self) -> bool {
         match self {
             // Servers that are starting answer 503, full ones 429, those with a wrong clock 401.
-            Error::Refused(StatusCode::TOO_MANY_REQUESTS | StatusCode::UNAUTHORIZED) => {
-                backoff.next_delay()
-            }
-            Error::Refused(status) if status.is_client_error() => RETRY_UNSUPPORTED,
-            _ => backoff.next_delay(),
+            Error::Refused(StatusCode::TOO_MANY_REQUESTS | StatusCode::UNAUTHORIZED) => false,
+            Error::Refused(status) => status.is_client_error(),
+            _ => false,
         }
     }
 }
@@ -170,21 +172,22 @@ impl Service {
                     backoff.reset();
                     tokio::select! { biased;
                         () = stop.cancelled() => return,
-                        _ = tunnel => backoff.next_delay(),
-                        () = tokio::time::sleep(self.renew_after(UnixTime::now())) => {
+                        _ = tunnel => sleep(backoff.next_delay()),
+                        () = sleep(self.renew_after(UnixTime::now())) => {
                             previous = Some(retire);
                             continue;
                         }
                     }
                 }
+                Err(error) if error.is_unsupported() => {
+                    tracing::debug!(server, "no tunnel: {error}");
+                    sleep(Backoff::new(RETRY_UNSUPPORTED, RETRY_UNSUPPORTED).next_delay())
+                }
                 Err(error) => {
-                    tracing::debug!(server, "no tunnel: {}", error_chain(&error));
-                    error.delay(&mut backoff)
+                    backoff.failed(format!("open a tunnel to {server}"), error_chain(&error))
                 }
             };
-            // All agents lose a server at the same time and should not return at the same time.
-            let delay = delay.mul_f64(rand::rng().random_range(0.5..1.0));
-            if stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
+            if stop.run_until_cancelled(delay).await.is_none() {
                 return;
             }
         }
@@ -208,26 +211,17 @@ impl Service {
         stream.set_nodelay(true)?;
         splice::keep_alive(&stream)?;
         let stream = self.tls.connect(name, stream).await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let request = Request::get(PATH)
             .header(header::HOST, server)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, PROTOCOL)
             .body(Empty::<Bytes>::new())
             .map_err(|_| Error::Address(server.to_owned()))?;
-        let upgrading = async move {
-            let response = sender.send_request(request).await?;
-            if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                return Err(Error::Refused(response.status()));
-            }
-            Ok(hyper::upgrade::on(response).await?)
-        };
-        let (upgraded, ()) = tokio::join!(upgrading, async {
-            // Its errors are those of the request.
-            let _ = connection.with_upgrades().await;
-        });
-        upgraded
+        let response = send_once(stream, request).await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(Error::Refused(response.status()));
+        }
+        Ok(hyper::upgrade::on(response).await?)
     }
 
     /// Serves the connections through a tunnel until it is lost or retired.
@@ -252,7 +246,7 @@ impl Service {
                 connection.as_mut().graceful_shutdown();
                 let abandoned = async {
                     shutdown.cancelled().await;
-                    tokio::time::sleep(DRAIN_MAX).await;
+                    sleep(DRAIN_MAX).await;
                 };
                 tokio::select! { biased;
                     outcome = connection => outcome,
@@ -322,8 +316,7 @@ mod tests {
         for (code, is_long) in [(401, false), (403, true), (404, true), (429, false), (503, false)]
         {
             let error = Error::Refused(StatusCode::from_u16(code).unwrap());
-            let delay = error.delay(&mut Backoff::new(RETRY_FIRST, RETRY_MAX));
-            assert_eq!(delay > RETRY_MAX, is_long, "{code}");
+            assert_eq!(error.is_unsupported(), is_long, "{code}");
         }
     }
 }

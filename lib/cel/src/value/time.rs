@@ -148,51 +148,10 @@ impl fmt::Display for Moment {
 
 /// Parses a duration such as `1h30m` or `-1.5s` to nanoseconds.
 pub(crate) fn parse_duration(text: &str) -> Option<i64> {
-    const UNITS: &[(&str, i64)] = &[
-        ("ns", 1),
-        ("us", 1000),
-        ("\u{b5}s", 1000),
-        ("\u{3bc}s", 1000),
-        ("ms", 1_000_000),
-        ("s", NANOS),
-        ("m", 60 * NANOS),
-        ("h", 3600 * NANOS),
-    ];
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut total: i128 = 0;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at(end);
-        let length = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(length);
-        let (_, scale) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() && fraction.is_empty() {
-            return None;
-        }
-        let whole: i128 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-        total = total.checked_add(whole.checked_mul(i128::from(*scale))?)?;
-        // Digits beyond the 18th do not count.
-        let fraction = &fraction[..fraction.len().min(18)];
-        if !fraction.is_empty() {
-            let digits: i128 = fraction.parse().ok()?;
-            total += digits * i128::from(*scale) / 10_i128.pow(fraction.len() as u32);
-        }
-        rest = tail;
-    }
-    i64::try_from(if negative { -total } else { total }).ok()
+    kontiki_api::duration::parse(text).ok()?.as_nanos().try_into().ok()
 }
 
-/// A duration in seconds, such as `90.5s`.
+/// A duration in seconds, such as `90.5s`: CEL has protobuf's format, not Go's.
 pub(crate) fn duration_text(nanos: i64) -> String {
     let seconds = (nanos / NANOS) as f64 + (nanos % NANOS) as f64 / NANOS as f64;
     format!("{seconds}s")

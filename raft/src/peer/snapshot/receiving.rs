@@ -2,14 +2,18 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
-    io::{self, Write},
+    fs::{
+        File, {self},
+    },
+    io::{
+        Write, {self},
+    },
     path::{Path, PathBuf},
 };
 
 use futures::StreamExt;
+use kontiki_base::{digest::Sha256, fs::sync_directory};
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::{HeldFiles, Part};
@@ -118,7 +122,7 @@ impl Incoming {
             }
         }
         let path = self.files.path().to_owned();
-        on_disk(move || File::open(path)?.sync_all()).await?;
+        on_disk(move || sync_directory(&path)).await?;
         pass(Step::SnapshotReceived).map_err(failed)?;
         Ok((vote, meta))
     }
@@ -128,7 +132,7 @@ async fn receive_file(parts: &mut Frames, path: &Path) -> Result<[u8; 32], Statu
     pass(Step::SnapshotReceive).map_err(failed)?;
     let new = path.to_owned();
     let mut file = on_disk(move || File::create(new)).await?;
-    let mut digest = Sha256::new();
+    let mut digest = Sha256::default();
     loop {
         match next(parts).await? {
             Part::Chunk { bytes } => {
@@ -136,7 +140,7 @@ async fn receive_file(parts: &mut Frames, path: &Path) -> Result<[u8; 32], Statu
                 file = on_disk(move || file.write_all(&bytes).map(|()| file)).await?;
             }
             Part::FileEnd { sha256 } => {
-                let actual: [u8; 32] = digest.finalize().into();
+                let actual: [u8; 32] = digest.finalize();
                 if actual != sha256 {
                     return Err(Status::data_loss(format!(
                         "{} has a wrong checksum",

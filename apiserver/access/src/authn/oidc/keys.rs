@@ -13,14 +13,10 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use jsonwebtoken::{DecodingKey, jwk::JwkSet};
 use kontiki_base::{
-    CancellationToken,
-    backoff::Backoff,
-    https_proxy::Proxies,
-    tasks::{TaskKind, Tasks},
-    tls,
+    CancellationToken, backoff::Backoff, errors::error_chain, http1::send_once,
+    https_proxy::Proxies, tls,
 };
 use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use serde::Deserialize;
@@ -32,7 +28,6 @@ use tokio_rustls::TlsConnector;
 
 use super::Settings;
 
-const CONNECTION: TaskKind = TaskKind::logged("connection to the OIDC issuer");
 /// How long one fetch may take.
 const FETCH_MAX: Duration = Duration::from_secs(10);
 /// Largest size of a fetched document.
@@ -63,6 +58,20 @@ pub struct Keys {
 struct Discovery {
     issuer: String,
     jwks_uri: String,
+}
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("timed out")]
+    TimedOut,
+    #[error("{url}")]
+    Get { url: String, source: BoxError },
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the discovery document names another issuer: {0:?}")]
+    OtherIssuer(String),
 }
 
 impl Keys {
@@ -109,24 +118,24 @@ impl Keys {
     }
 
     /// Fetches the keys periodically until `shutdown`.
-    pub async fn run(self: Arc<Keys>, tasks: Tasks, shutdown: CancellationToken) {
+    pub async fn run(self: Arc<Keys>, shutdown: CancellationToken) {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
         loop {
-            let fetch = timeout(FETCH_MAX, self.fetch(&tasks));
+            let fetch = timeout(FETCH_MAX, self.fetch());
             let fetched = tokio::select! { biased;
                 () = shutdown.cancelled() => return,
-                fetched = fetch => fetched.unwrap_or_else(|_| Err("timed out".to_owned())),
+                fetched = fetch => fetched.unwrap_or(Err(FetchError::TimedOut)),
             };
             let pause = match fetched {
                 Ok(keys) => {
                     backoff.reset();
                     self.current.store(Arc::new(keys));
                     self.epoch.fetch_add(1, Ordering::Release);
-                    FETCH_INTERVAL
+                    sleep(FETCH_INTERVAL)
                 }
-                Err(why) => {
-                    tracing::warn!(issuer = self.issuer_url, "cannot fetch OIDC keys: {why}");
-                    backoff.next_delay()
+                Err(error) => {
+                    let action = format!("fetch OIDC keys of {}", self.issuer_url);
+                    backoff.failed(action, error_chain(&error))
                 }
             };
             self.fetched.send_modify(|times| *times += 1);
@@ -138,65 +147,52 @@ impl Keys {
             tokio::select! { biased;
                 () = shutdown.cancelled() => return,
                 () = requested => {}
-                () = sleep(pause) => {}
+                () = pause => {}
             }
         }
     }
 
-    async fn fetch(&self, tasks: &Tasks) -> Result<Vec<(Option<String>, DecodingKey)>, String> {
+    async fn fetch(&self) -> Result<Vec<(Option<String>, DecodingKey)>, FetchError> {
         let base = self.issuer_url.trim_end_matches('/');
-        let document = self.get(&format!("{base}/.well-known/openid-configuration"), tasks).await?;
-        let discovery: Discovery =
-            serde_json::from_slice(&document).map_err(|error| error.to_string())?;
+        let document = self.get(&format!("{base}/.well-known/openid-configuration")).await?;
+        let discovery: Discovery = serde_json::from_slice(&document)?;
         if discovery.issuer != self.issuer_url {
-            return Err(format!(
-                "the discovery document names another issuer: {:?}",
-                discovery.issuer
-            ));
+            return Err(FetchError::OtherIssuer(discovery.issuer));
         }
-        read_keys(&self.get(&discovery.jwks_uri, tasks).await?)
+        read_keys(&self.get(&discovery.jwks_uri).await?)
     }
 
-    async fn get(&self, url: &str, tasks: &Tasks) -> Result<Bytes, String> {
-        let uri: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
+    async fn get(&self, url: &str) -> Result<Bytes, FetchError> {
+        self.download(url).await.map_err(|source| FetchError::Get { url: url.to_owned(), source })
+    }
+
+    async fn download(&self, url: &str) -> Result<Bytes, BoxError> {
+        let uri: Uri = url.parse()?;
         let host = uri.host().filter(|_| uri.scheme_str() == Some("https"));
-        let host = host.ok_or_else(|| format!("{url} is not an https URL"))?;
-        let failed = |error: &dyn std::fmt::Display| format!("{url}: {error}");
+        let host = host.ok_or("not an https URL")?;
         let bare = host.trim_start_matches('[').trim_end_matches(']');
-        let stream = self.proxies.connect(&uri).await.map_err(|error| failed(&error))?;
-        let name = ServerName::try_from(bare.to_owned()).map_err(|error| failed(&error))?;
-        let stream =
-            self.connector()?.connect(name, stream).await.map_err(|error| failed(&error))?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| failed(&error))?;
-        let stop = tasks.shutdown();
-        tasks.spawn_infallible(CONNECTION, async move {
-            tokio::select! { biased;
-                () = stop.cancelled() => {}
-                _ = connection => {}
-            }
-        });
+        let stream = self.proxies.connect(&uri).await?;
+        let name = ServerName::try_from(bare.to_owned())?;
+        let stream = self.connector()?.connect(name, stream).await?;
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let authority = uri.authority().map_or(host, |authority| authority.as_str());
         let request = Request::get(path)
             .header(header::HOST, authority)
             .header(header::ACCEPT, "application/json")
             .header(header::CONNECTION, "close")
-            .body(Empty::<Bytes>::new())
-            .map_err(|error| failed(&error))?;
-        let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+            .body(Empty::<Bytes>::new())?;
+        let response = send_once(stream, request).await?;
         if response.status() != StatusCode::OK {
-            return Err(failed(&response.status()));
+            return Err(response.status().to_string().into());
         }
         let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX);
-        Ok(body.collect().await.map_err(|error| failed(&error))?.to_bytes())
+        Ok(body.collect().await?.to_bytes())
     }
 
-    fn connector(&self) -> Result<TlsConnector, String> {
+    fn connector(&self) -> Result<TlsConnector, tls::Error> {
         tls::install_provider();
         let mut store = RootCertStore::empty();
-        let roots = tls::certificates(&self.roots).map_err(|error| error.to_string())?;
+        let roots = tls::certificates(&self.roots)?;
         // A system bundle may contain certificates that cannot be parsed.
         store.add_parsable_certificates(roots);
         let config = ClientConfig::builder().with_root_certificates(store).with_no_client_auth();
@@ -205,8 +201,8 @@ impl Keys {
 }
 
 /// Reads a JSON Web Key Set; keys of unsupported types are skipped.
-fn read_keys(document: &[u8]) -> Result<Vec<(Option<String>, DecodingKey)>, String> {
-    let set: JwkSet = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+fn read_keys(document: &[u8]) -> Result<Vec<(Option<String>, DecodingKey)>, FetchError> {
+    let set: JwkSet = serde_json::from_slice(document)?;
     let keys = set.keys.iter().take(KEYS_MAX);
     Ok(keys
         .filter_map(|key| Some((key.common.key_id.clone(), DecodingKey::from_jwk(key).ok()?)))

@@ -212,7 +212,7 @@ fn sign(value: i64) -> &'static str {
 }
 
 fn hexadecimal(value: &Value<'_>) -> Option<String> {
-    let bytes = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let bytes = |bytes: &[u8]| hex::encode(bytes);
     Some(match value {
         Value::Int(value) => format!("{}{:x}", sign(*value), value.unsigned_abs()),
         Value::Uint(value) => format!("{value:x}"),
