@@ -20,6 +20,7 @@ use std::{
 
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
 use kontiki_api::{Status, catalogue::ApiResource, meta};
+use kontiki_base::errors::error_chain;
 use kontiki_json::{Value, json};
 use kontiki_resources::schema;
 use parking_lot::Mutex;
@@ -31,7 +32,7 @@ use crate::{
     cache::{ConvertedVersions, Resource, object::Object},
     shared_seat::SharedSeat,
     storage::upgrade,
-    webhook_client::{Client, Endpoint, Network},
+    webhook_client::{Client, ConfigError, Endpoint, Network},
 };
 
 /// Longest wait for an answer, as upstream.
@@ -55,7 +56,7 @@ pub(crate) struct Converters {
 struct Converter {
     /// That of the definition.
     identity: String,
-    webhook: Result<Webhook, String>,
+    webhook: Result<Webhook, ConfigError>,
     slots: Semaphore,
     memo: Memo,
     /// Watches ask one after the other, because they need the same objects.
@@ -215,7 +216,7 @@ impl Converters {
 impl Converter {
     async fn ask(&self, objects: &[Value], version: &str) -> Result<Vec<Value>, Failure> {
         let failed = |reason: String| Failure::call(&reason);
-        let webhook = self.webhook.as_ref().map_err(|error| failed(error.clone()))?;
+        let webhook = self.webhook.as_ref().map_err(|error| failed(error_chain(error)))?;
         let uid = uuid::Uuid::new_v4().to_string();
         let question = json!({
             "kind": "ConversionReview",
@@ -240,9 +241,8 @@ impl Converter {
     }
 }
 
-fn connect(config: &Value, network: &Network) -> Result<Webhook, String> {
-    let client: WebhookClientConfig = kontiki_json::from_value(config["clientConfig"].clone())
-        .map_err(|error| error.to_string())?;
+fn connect(config: &Value, network: &Network) -> Result<Webhook, ConfigError> {
+    let client: WebhookClientConfig = kontiki_json::from_value(config["clientConfig"].clone())?;
     let (mut endpoint, path) = Endpoint::new(&client)?;
     // Definitions whose certificates another program fills in begin with a line break.
     if endpoint.ca_bundle.trim_ascii().is_empty() {
@@ -254,7 +254,7 @@ fn connect(config: &Value, network: &Network) -> Result<Webhook, String> {
     Ok(Webhook {
         url: endpoint.url(&path, TIMEOUT),
         client: Client::new(endpoint, network)?,
-        review_version: accepted.next().ok_or("no supported conversion review versions")?,
+        review_version: accepted.next().ok_or(ConfigError::NoReviewVersion)?,
     })
 }
 

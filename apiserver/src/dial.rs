@@ -28,7 +28,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use self::attempts::Failure;
-pub use self::trust::{NamedTls, Trust, client_config, go_error};
+pub use self::trust::{NamedTls, TlsConfigError, Trust, client_config, go_error};
 pub use crate::tunnels::Location;
 use crate::{
     metrics,

@@ -11,10 +11,14 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::{client::legacy, rt::TokioTimer};
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
+use rustls::pki_types::InvalidDnsNameError;
 use serde::Deserialize;
 
 use self::connector::{Connector, Executor};
-use crate::{cache::Caches, dial::Dialer};
+use crate::{
+    cache::Caches,
+    dial::{Dialer, TlsConfigError},
+};
 
 const PORT_DEFAULT: u16 = 443;
 /// Idle connections that are kept, and for how long, as client-go.
@@ -50,7 +54,26 @@ pub(crate) struct Endpoint {
     pub(crate) ca_bundle: Vec<u8>,
 }
 
-/// Why there is no answer.
+/// Why a webhook cannot be called as it is configured.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("webhook configuration must have either service or URL")]
+    NoServer,
+    #[error("Unparsable URL")]
+    Url(#[from] http::uri::InvalidUri),
+    #[error("Unparsable URL: it has no host")]
+    NoHost,
+    #[error("server name {host:?}")]
+    ServerName { host: String, source: InvalidDnsNameError },
+    #[error(transparent)]
+    Tls(#[from] TlsConfigError),
+    #[error("no supported conversion review versions")]
+    NoReviewVersion,
+}
+
+/// Why a call has no usable response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unanswered {
     pub(crate) reason: String,
@@ -66,7 +89,7 @@ pub(crate) struct Client {
 
 impl Endpoint {
     /// Reads a `clientConfig`; also returns the path.
-    pub(crate) fn new(config: &WebhookClientConfig) -> Result<(Endpoint, String), String> {
+    pub(crate) fn new(config: &WebhookClientConfig) -> Result<(Endpoint, String), ConfigError> {
         let ca_bundle = config.ca_bundle.as_ref().map(|bundle| bundle.0.clone());
         let ca_bundle = ca_bundle.unwrap_or_default();
         let (endpoint, path) = if let Some(service) = &config.service {
@@ -78,12 +101,9 @@ impl Endpoint {
             let path = service.path.clone().unwrap_or_default();
             (Endpoint { authority, host, port, service: Some(named), ca_bundle }, path)
         } else {
-            let url = config
-                .url
-                .as_deref()
-                .ok_or("webhook configuration must have either service or URL")?;
-            let uri: Uri = url.parse().map_err(|error| format!("Unparsable URL: {error}"))?;
-            let authority = uri.authority().ok_or("Unparsable URL: it has no host")?;
+            let url = config.url.as_deref().ok_or(ConfigError::NoServer)?;
+            let uri: Uri = url.parse()?;
+            let authority = uri.authority().ok_or(ConfigError::NoHost)?;
             let endpoint = Endpoint {
                 authority: authority.to_string(),
                 host: authority.host().trim_matches(['[', ']']).to_owned(),
@@ -116,7 +136,7 @@ impl Endpoint {
 
 impl Client {
     /// A client without connections yet.
-    pub(crate) fn new(endpoint: Endpoint, network: &Network) -> Result<Client, String> {
+    pub(crate) fn new(endpoint: Endpoint, network: &Network) -> Result<Client, ConfigError> {
         let connector = Connector::new(&endpoint, network)?;
         let http = legacy::Client::builder(Executor(network.dialer.clone()))
             .pool_timer(TokioTimer::new())

@@ -47,7 +47,7 @@ pub(crate) use self::proto::Frame;
 use self::proto::Frame;
 pub(crate) use self::{
     attempt::Attempt,
-    dial::Peers,
+    dial::{HelloError, Peers},
     examine::{ExamineRequest, ExamineResponse, LeaderStatus, MemberHealth},
     greeting::{HelloResponse, MemberProgress},
     grpc::grpc,

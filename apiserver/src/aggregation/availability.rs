@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use kontiki_api::meta;
 use kontiki_json::{Value, json};
 
+use super::probe::ProbeError;
 use crate::services::{Backends, ServiceRef};
 
 /// The condition without its time.
@@ -20,14 +21,14 @@ impl Availability {
     }
 
     /// By the answer to a discovery request.
-    pub(crate) fn of_answer<T>(answer: &Result<T, String>) -> Availability {
+    pub(crate) fn of_answer<T>(answer: &Result<T, ProbeError>) -> Availability {
         match answer {
             Ok(_) => Availability {
                 is_available: true,
                 reason: "Passed",
                 message: "all checks passed".to_owned(),
             },
-            Err(message) => Availability::no("FailedDiscoveryCheck", message.clone()),
+            Err(error) => Availability::no("FailedDiscoveryCheck", error.to_string()),
         }
     }
 
@@ -127,7 +128,8 @@ mod tests {
     fn time_of_the_condition_changes_only_with_its_status() {
         let at = |seconds| Timestamp::from_second(seconds).unwrap();
         let no = Availability::no("MissingEndpoints", "none".to_owned());
-        let still = Availability::of_answer::<()>(&Err("refused".to_owned()));
+        let still =
+            Availability::of_answer::<()>(&Err(ProbeError::TimedOut { url: "/apis".to_owned() }));
         let yes = Availability::of_answer(&Ok(()));
         let time = |object: &Value| {
             object["status"]["conditions"][0]["lastTransitionTime"].as_str().unwrap().to_owned()

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
 use kontiki_access::upgrade::is_requested;
 use kontiki_api::Status;
-use kontiki_base::tls::peer::PeerAddress;
+use kontiki_base::{errors::error_chain, tls::peer::PeerAddress};
 
 use super::{Aggregated, endpoint, identity, probe::Network, servers::Registered};
 use crate::{
@@ -44,7 +44,7 @@ pub(crate) async fn run(
     }
     let tls = match &server.tls {
         Ok(tls) => tls,
-        Err(reason) => return Ok(refusal(StatusCode::INTERNAL_SERVER_ERROR, reason)),
+        Err(error) => return Ok(refusal(StatusCode::INTERNAL_SERVER_ERROR, &error_chain(error))),
     };
     let target = match endpoint::resolve(network, &server.service, tls).await {
         Ok(target) => target,
@@ -67,7 +67,21 @@ pub(crate) async fn run(
     }))
 }
 
-type Forwarded = Result<Response<Body>, String>;
+#[derive(Debug, thiserror::Error)]
+enum ForwardError {
+    #[error(transparent)]
+    User(#[from] identity::InvalidUser),
+    #[error(transparent)]
+    Host(#[from] header::InvalidHeaderValue),
+    #[error(transparent)]
+    Path(#[from] http::uri::InvalidUri),
+    #[error(transparent)]
+    Send(#[from] dial::Error),
+    #[error("context deadline exceeded")]
+    TimedOut,
+}
+
+type Forwarded = Result<Response<Body>, ForwardError>;
 
 async fn plain(
     network: Network<'_>,
@@ -93,8 +107,8 @@ async fn plain(
     let answer = tokio::time::timeout(limit, network.dialer.send(target, request));
     let response = match answer.await {
         Ok(Ok(response)) => response,
-        Ok(Err(error)) => return Ok(Err(error.to_string())),
-        Err(_) => return Ok(Err("context deadline exceeded".to_owned())),
+        Ok(Err(error)) => return Ok(Err(error.into())),
+        Err(_) => return Ok(Err(ForwardError::TimedOut)),
     };
     if response.status().is_redirection() && response.headers().contains_key(header::LOCATION) {
         return Ok(Ok(refusal(StatusCode::BAD_GATEWAY, REDIRECTED)));
@@ -127,25 +141,25 @@ async fn upgraded(
     let answer = network.dialer.send(target, request).await;
     Ok(answer
         .map(|response| upgrade::join(streams, place, client, response))
-        .map_err(|error| error.to_string()))
+        .map_err(ForwardError::Send))
 }
 
 fn request(
     context: &RequestContext,
     address: SocketAddr,
     body: RequestBody,
-) -> Result<Request<RequestBody>, String> {
+) -> Result<Request<RequestBody>, ForwardError> {
     let uri = &context.parts.uri;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut headers: HeaderMap = dial::without_credentials(&context.parts.headers);
     remove_hop_by_hop(&mut headers);
-    identity::set_headers(&mut headers, &context.user).map_err(|error| error.to_string())?;
-    let host = HeaderValue::from_str(&address.to_string()).map_err(|error| error.to_string())?;
+    identity::set_headers(&mut headers, &context.user)?;
+    let host = HeaderValue::from_str(&address.to_string())?;
     headers.insert(header::HOST, host);
     add_origin(&mut headers, context);
     let mut request = Request::new(body);
     *request.method_mut() = context.parts.method.clone();
-    *request.uri_mut() = path.parse().map_err(|error| format!("{error}"))?;
+    *request.uri_mut() = path.parse()?;
     *request.headers_mut() = headers;
     Ok(request)
 }

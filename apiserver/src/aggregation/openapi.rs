@@ -45,7 +45,10 @@ pub(crate) fn merge_index(index: &mut Value, others: &[Registered]) {
 }
 
 /// The document of a server.
-pub(crate) async fn document(network: Network<'_>, one: &Registered) -> Result<Bytes, String> {
+pub(crate) async fn document(
+    network: Network<'_>,
+    one: &Registered,
+) -> Result<Bytes, probe::ProbeError> {
     let path = format!("/openapi/v3/apis/{}", one.server.group_version);
     probe::get(network, &one.server, &path).await
 }

@@ -1,16 +1,25 @@
 //! Asks an aggregated API server for its discovery document, which shows that it is available.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::select_ok};
-use http::{HeaderMap, HeaderValue, Request, header};
+use http::{HeaderMap, HeaderValue, Request, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
-use kontiki_api::user::{MASTERS, UserInfo};
+use kontiki_api::{
+    Status,
+    user::{MASTERS, UserInfo},
+};
+use kontiki_base::errors::error_chain;
 use kontiki_json::Value;
 
 use super::{Aggregated, discovered::Discovered, endpoint, identity};
-use crate::{cache::Caches, dial::Dialer, options::Options};
+use crate::{
+    cache::Caches,
+    dial::{Dialer, TlsConfigError},
+    options::Options,
+    response::BodyError,
+};
 
 /// The user of these requests, as upstream.
 const USER: &str = "system:kube-aggregator";
@@ -21,6 +30,23 @@ const ATTEMPTS_MORE: usize = 4;
 /// Largest document.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 
+/// The messages are upstream's for the condition `Available`, and are complete without sources.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProbeError {
+    #[error("{}", error_chain(.0))]
+    Tls(Arc<TlsConfigError>),
+    #[error("{}", .0.message)]
+    NoEndpoint(Status),
+    #[error("failing or missing response from {url}: Get {url:?}: {cause}")]
+    Send { url: String, cause: BodyError },
+    #[error("failing or missing response from {url}: bad status from {url}: {code}")]
+    Status { url: String, code: u16 },
+    #[error("failing or missing response from {url}: {cause}")]
+    Body { url: String, cause: BodyError },
+    #[error("timed out waiting for {url}")]
+    TimedOut { url: String },
+}
+
 /// What is needed to reach aggregated servers.
 #[derive(Clone, Copy)]
 pub(crate) struct Network<'a> {
@@ -30,7 +56,10 @@ pub(crate) struct Network<'a> {
 }
 
 /// The discovery documents of a server; an error if no endpoint answers.
-pub(crate) async fn run(network: Network<'_>, server: &Aggregated) -> Result<Discovered, String> {
+pub(crate) async fn run(
+    network: Network<'_>,
+    server: &Aggregated,
+) -> Result<Discovered, ProbeError> {
     let path = format!("/apis/{}", server.group_version);
     let list = match get(network, server, &path).await {
         Ok(list) => list,
@@ -55,35 +84,34 @@ pub(crate) async fn get(
     network: Network<'_>,
     server: &Aggregated,
     path: &str,
-) -> Result<Bytes, String> {
-    let tls = server.tls.as_ref().map_err(Clone::clone)?;
+) -> Result<Bytes, ProbeError> {
+    let tls = server.tls.as_ref().map_err(|error| ProbeError::Tls(error.clone()))?;
     let target = endpoint::resolve(network, &server.service, tls).await;
-    let target = target.map_err(|status| status.message)?;
+    let target = target.map_err(ProbeError::NoEndpoint)?;
     let address = target.address;
     let url = format!("https://{address}{path}");
-    let failed = |reason: String| format!("failing or missing response from {url}: {reason}");
-    let unsent = |reason: String| failed(format!("Get {url:?}: {reason}"));
+    let unsent = |cause| ProbeError::Send { url: url.clone(), cause };
     let mut headers = HeaderMap::new();
     let user =
         UserInfo { name: USER.to_owned(), groups: vec![MASTERS.to_owned()], ..UserInfo::default() };
-    identity::set_headers(&mut headers, &user).map_err(|error| unsent(error.to_string()))?;
+    identity::set_headers(&mut headers, &user).map_err(|error| unsent(error.into()))?;
     headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
     if let Ok(host) = HeaderValue::from_str(&address.to_string()) {
         headers.insert(header::HOST, host);
     }
     let mut request = Request::new(Empty::<Bytes>::new());
-    *request.uri_mut() = path.parse().map_err(|error| unsent(format!("{error}")))?;
+    *request.uri_mut() = path.parse::<Uri>().map_err(|error| unsent(error.into()))?;
     *request.headers_mut() = headers;
     let exchange = async {
         let response = network.dialer.send(&target, request).await;
-        let response = response.map_err(|error| unsent(error.to_string()))?;
+        let response = response.map_err(|error| unsent(error.into()))?;
         if !response.status().is_success() {
             let code = response.status().as_u16();
-            return Err(failed(format!("bad status from {url}: {code}")));
+            return Err(ProbeError::Status { url: url.clone(), code });
         }
         let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await;
-        Ok(body.map_err(|error| failed(error.to_string()))?.to_bytes())
+        Ok(body.map_err(|cause| ProbeError::Body { url: url.clone(), cause })?.to_bytes())
     };
     let answered = tokio::time::timeout(ANSWER_MAX, exchange).await;
-    answered.unwrap_or_else(|_| Err(format!("timed out waiting for {url}")))
+    answered.unwrap_or(Err(ProbeError::TimedOut { url }))
 }

@@ -14,7 +14,9 @@ use tokio::sync::Semaphore;
 
 use super::{GROUP, Network, RESOURCE, discovered::Discovered, openapi};
 use crate::{
-    dial::{self, NamedTls, Trust},
+    dial::{
+        NamedTls, TlsConfigError, Trust, {self},
+    },
     options::Options,
     services::ServiceRef,
 };
@@ -31,7 +33,7 @@ pub(crate) struct Aggregated {
     /// The priority of the group, and of the version in it.
     pub(crate) priority: (i64, i64),
     /// How its certificate is verified; or why it cannot be.
-    pub(crate) tls: Result<NamedTls, String>,
+    pub(crate) tls: Result<NamedTls, Arc<TlsConfigError>>,
     /// Limits concurrent requests.
     pub(crate) requests: Arc<Semaphore>,
     /// Its discovery documents, once it has answered.
@@ -151,7 +153,7 @@ impl Aggregated {
                 group: text(&spec["group"]).into(),
                 version: text(&spec["version"]).into(),
             },
-            tls: named_tls(spec, &service, options),
+            tls: named_tls(spec, &service, options).map_err(Arc::new),
             service,
             priority: (priority("groupPriorityMinimum"), priority("versionPriority")),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
@@ -167,7 +169,11 @@ impl Aggregated {
 }
 
 /// TLS with the front proxy's certificate, and the CA of the APIService or else the system's.
-fn named_tls(spec: &Value, service: &ServiceRef, options: &Options) -> Result<NamedTls, String> {
+fn named_tls(
+    spec: &Value,
+    service: &ServiceRef,
+    options: &Options,
+) -> Result<NamedTls, TlsConfigError> {
     let bundle = ca_bundle(spec)?;
     let trust = match spec["insecureSkipTLSVerify"] == true {
         true => Trust::Any,
@@ -175,13 +181,13 @@ fn named_tls(spec: &Value, service: &ServiceRef, options: &Options) -> Result<Na
     };
     let config = dial::client_config(trust, Some(&options.front_proxy.client))?;
     let name = format!("{}.{}.svc", service.name, service.namespace);
-    NamedTls::new(config, &name).map_err(|error| format!("{name}: {error}"))
+    NamedTls::new(config, &name)
 }
 
 /// The authorities of the APIService; empty if it has none.
-fn ca_bundle(spec: &Value) -> Result<Vec<u8>, String> {
+fn ca_bundle(spec: &Value) -> Result<Vec<u8>, TlsConfigError> {
     let bundle = BASE64_STANDARD.decode(spec["caBundle"].as_str().unwrap_or_default());
-    bundle.map_err(|error| format!("unable to load root certificates: {error}"))
+    bundle.map_err(|error| TlsConfigError::Roots(error.into()))
 }
 
 #[cfg(test)]
@@ -205,8 +211,8 @@ mod tests {
 
     #[test]
     fn invalid_authorities_are_an_error_of_their_api_service() {
-        assert_eq!(ca_bundle(&json!({})), Ok(Vec::new()));
-        let error = ca_bundle(&json!({"caBundle": "%"})).unwrap_err();
+        assert_eq!(ca_bundle(&json!({})).unwrap(), b"");
+        let error = ca_bundle(&json!({"caBundle": "%"})).unwrap_err().to_string();
         assert!(error.starts_with("unable to load root certificates"), "{error}");
     }
 }

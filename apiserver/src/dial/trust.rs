@@ -22,6 +22,17 @@ use rustls::{
 };
 use tokio_rustls::TlsConnector;
 
+/// Why the TLS settings of a webhook or an APIService cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsConfigError {
+    #[error("unable to load root certificates")]
+    Roots(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("{name}")]
+    Name { name: String, source: InvalidDnsNameError },
+    #[error(transparent)]
+    Config(#[from] tls::Error),
+}
+
 /// Which certificates of a server are accepted.
 #[derive(Clone, Copy, Debug)]
 pub enum Trust<'a> {
@@ -40,8 +51,9 @@ pub struct NamedTls {
 
 impl NamedTls {
     /// TLS with this configuration; the server's certificate has to have the name.
-    pub fn new(config: ClientConfig, name: &str) -> Result<NamedTls, InvalidDnsNameError> {
-        let name = ServerName::try_from(name.to_owned())?;
+    pub fn new(config: ClientConfig, name: &str) -> Result<NamedTls, TlsConfigError> {
+        let name = ServerName::try_from(name.to_owned())
+            .map_err(|source| TlsConfigError::Name { name: name.to_owned(), source })?;
         Ok(NamedTls { connector: TlsConnector::from(Arc::new(config)), name })
     }
 }
@@ -56,13 +68,13 @@ impl fmt::Debug for NamedTls {
 pub fn client_config(
     trust: Trust<'_>,
     client: Option<&Credentials>,
-) -> Result<ClientConfig, String> {
+) -> Result<ClientConfig, TlsConfigError> {
     let mut config = match trust {
         Trust::Authorities(bundle) => ClientConfig::builder()
             .dangerous()
             .with_custom_certificate_verifier(tls::verifier(Verifier::new(bundle)?))
             .with_no_client_auth(),
-        Trust::Any => tls::insecure::client_config().map_err(|error| error.to_string())?,
+        Trust::Any => tls::insecure::client_config()?,
     };
     if let Some(client) = client {
         config.client_auth_cert_resolver = Arc::new(client.clone());
@@ -80,21 +92,21 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn new(bundle: &[u8]) -> Result<Verifier, String> {
-        let failed = |why: &dyn fmt::Display| format!("unable to load root certificates: {why}");
+    fn new(bundle: &[u8]) -> Result<Verifier, TlsConfigError> {
+        let failed = TlsConfigError::Roots;
         let pem = if bundle.is_empty() {
-            let file = tls::system_roots().ok_or_else(|| failed(&"the system has none"))?;
-            tls::Roots::load(&file).map_err(|error| failed(&error))?.pem
+            let file = tls::system_roots().ok_or_else(|| failed("the system has none".into()))?;
+            tls::Roots::load(&file).map_err(|error| failed(error.into()))?.pem
         } else {
             String::from_utf8_lossy(bundle).into_owned()
         };
-        let trusted =
-            tls::certificates(&pem).map_err(|_| failed(&"unable to parse bytes as PEM block"))?;
+        let trusted = tls::certificates(&pem)
+            .map_err(|_| failed("unable to parse bytes as PEM block".into()))?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         tls::install_provider();
         let chains = WebPkiServerVerifier::builder(Arc::new(roots)).build();
-        Ok(Verifier { chains: chains.map_err(|error| failed(&error))?, trusted })
+        Ok(Verifier { chains: chains.map_err(|error| failed(error.into()))?, trusted })
     }
 }
 
@@ -179,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificates_for_other_names_are_told_as_go_does() {
+    fn certificates_for_other_names_are_reported_as_go_does() {
         let presented = [r#"DnsName("a.n.svc")"#, r#"DnsName("a.n")"#].map(str::to_owned);
         for (expected, text) in [
             ("b.n.svc", "certificate is valid for a.n.svc, a.n, not b.n.svc"),

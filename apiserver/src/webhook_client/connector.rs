@@ -19,7 +19,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::{Endpoint, Network};
+use super::{ConfigError, Endpoint, Network};
 use crate::{
     dial::{
         DialTarget, Dialer, Location, Security, Stream, Trust, {self},
@@ -52,9 +52,9 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    pub(super) fn new(endpoint: &Endpoint, network: &Network) -> Result<Connector, String> {
+    pub(super) fn new(endpoint: &Endpoint, network: &Network) -> Result<Connector, ConfigError> {
         let name = ServerName::try_from(endpoint.host.clone())
-            .map_err(|error| format!("server name {:?}: {error}", endpoint.host))?;
+            .map_err(|source| ConfigError::ServerName { host: endpoint.host.clone(), source })?;
         // HTTP/2 would send all questions to one pod of a Service, and those to a webhook that hangs
         // could take the streams of others.
         let config = dial::client_config(Trust::Authorities(&endpoint.ca_bundle), None)?;

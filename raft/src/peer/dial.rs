@@ -60,6 +60,14 @@ struct Inner {
     read_indexes: ForwardStreams<ReadIndex>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HelloError {
+    #[error("{}", .0.message())]
+    Call(Status),
+    #[error("no response within {HELLO_MAX:?}")]
+    TimedOut,
+}
+
 impl Peers {
     /// Streams run on the runtime in which this is called.
     pub(crate) fn new(
@@ -264,13 +272,13 @@ impl Peers {
     }
 
     /// Sends `Hello` to a member.
-    pub(crate) async fn hello(&self, to: MemberId) -> Result<HelloResponse, String> {
+    pub(crate) async fn hello(&self, to: MemberId) -> Result<HelloResponse, HelloError> {
         self.send_hello(self.call(to, ConnectionClass::Forward)).await
     }
 
     /// Sends `Hello` to an address, whichever member is there. That member does not join a cluster
     /// by it.
-    pub(crate) async fn hello_at(&self, address: &str) -> Result<HelloResponse, String> {
+    pub(crate) async fn hello_at(&self, address: &str) -> Result<HelloResponse, HelloError> {
         let address = address.to_owned();
         let call = self.header(ANY_MEMBER).map(|header| Call {
             address,
@@ -289,7 +297,7 @@ impl Peers {
         }
     }
 
-    async fn send_hello(&self, call: Result<Call, Status>) -> Result<HelloResponse, String> {
+    async fn send_hello(&self, call: Result<Call, Status>) -> Result<HelloResponse, HelloError> {
         let exchange = async {
             let call = call?;
             let header = call.header;
@@ -301,11 +309,10 @@ impl Peers {
             }
             decode(&answer.map_err(|status| self.handle_rejection(to, status))?)
         };
-        match timeout(HELLO_MAX, exchange).await {
-            Ok(Ok(greeting)) => Ok(greeting),
-            Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err(format!("no response within {HELLO_MAX:?}")),
-        }
+        timeout(HELLO_MAX, exchange)
+            .await
+            .map_err(|_| HelloError::TimedOut)?
+            .map_err(HelloError::Call)
     }
 
     /// The files that a member holds of an interrupted snapshot transfer.

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::{HANDOVER_MAX, Inner, Store};
 use crate::{
     error::Error,
-    peer::{HelloResponse, MemberProgress, MembershipRequest},
+    peer::{HelloError, HelloResponse, MemberProgress, MembershipRequest},
     types::{Member, MemberId, Revision},
 };
 
@@ -78,7 +78,9 @@ impl Store {
         let last = greetings.iter().flatten().map(|greeting| greeting.progress.last_index).max();
         let statuses = members.into_iter().zip(greetings).map(|(member, greeting)| MemberStatus {
             leads: leader == Some(member.id),
-            report: greeting.map(|greeting| report(greeting, last.unwrap_or(0))),
+            report: greeting
+                .map(|greeting| report(greeting, last.unwrap_or(0)))
+                .map_err(|error| error.to_string()),
             member,
         });
         statuses.collect()
@@ -87,7 +89,8 @@ impl Store {
     /// The member at a peer address, which must have no cluster or be of this one.
     pub async fn member_at(&self, peer_address: &str) -> Result<Member, Error> {
         let at = |reason: String| Error::Declined { reason: format!("{peer_address}: {reason}") };
-        let greeting = self.0.peers.hello_at(peer_address).await.map_err(at)?;
+        let greeting =
+            self.0.peers.hello_at(peer_address).await.map_err(|error| at(error.to_string()))?;
         if greeting.cluster.is_some() && greeting.cluster != self.0.identity.cluster() {
             return Err(at("the member there belongs to another cluster".to_owned()));
         }
@@ -153,7 +156,7 @@ fn report(greeting: HelloResponse, last: u64) -> MemberReport {
 }
 
 impl Inner {
-    async fn request_member_state(&self, member: MemberId) -> Result<HelloResponse, String> {
+    async fn request_member_state(&self, member: MemberId) -> Result<HelloResponse, HelloError> {
         if member == self.identity.member {
             return Ok(self.greeting());
         }

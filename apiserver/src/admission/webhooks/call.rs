@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use kontiki_api::names;
+use kontiki_base::errors::error_chain;
 use kontiki_json::Value;
 use serde::Serialize;
 
 use super::{
-    answer::{self, Answer},
+    answer::{
+        Answer, {self},
+    },
     compiled::{CALLS_MAX, Webhook},
     metrics::Phase,
     outcome::Failure,
@@ -92,7 +95,7 @@ async fn send(
     seat: &SharedSeat,
 ) -> Result<bytes::Bytes, Failure> {
     let client = webhook.client.as_ref().map_err(|error| Failure::Call {
-        reason: format!("could not get REST client: {error}"),
+        reason: format!("could not get REST client: {}", error_chain(error)),
         code: 500,
     })?;
     let url = client.endpoint.url(&webhook.path, webhook.timeout);

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use crate::{
     admission::{match_resources::MatchResources, policies::Conditions},
     cache::object::Object,
-    webhook_client::{Client, Endpoint, Network},
+    webhook_client::{Client, ConfigError, Endpoint, Network},
 };
 
 /// Most calls of one webhook at a time: about as many as the requests that the API server serves at
@@ -44,7 +44,7 @@ pub(super) struct Webhook {
     /// The version of `AdmissionReview` that it understands.
     pub(super) review_version: Option<&'static str>,
     /// Whom to ask, or why there is no client.
-    pub(super) client: Result<Arc<Client>, String>,
+    pub(super) client: Result<Arc<Client>, ConfigError>,
     pub(super) path: String,
     pub(super) slots: Semaphore,
 }
@@ -91,7 +91,7 @@ impl Webhook {
     fn new(
         object: &Object,
         webhook: MutatingWebhook,
-        client: Result<(Arc<Client>, String), String>,
+        client: Result<(Arc<Client>, String), ConfigError>,
     ) -> Webhook {
         let (client, path) = match client {
             Ok((client, path)) => (Ok(client), path),
@@ -158,7 +158,7 @@ fn client<'a>(
     config: &WebhookClientConfig,
     known: impl Iterator<Item = &'a Arc<Client>>,
     network: &Network,
-) -> Result<(Arc<Client>, String), String> {
+) -> Result<(Arc<Client>, String), ConfigError> {
     let (endpoint, path) = Endpoint::new(config)?;
     let mut known = known.filter(|client| client.endpoint == endpoint);
     let client = match known.next() {
