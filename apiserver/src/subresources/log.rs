@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::TryStreamExt;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 use kontiki_api::Status;
@@ -13,7 +12,7 @@ use crate::{
     kubelets,
     request_context::RequestContext,
     response::{
-        Body, BodyError, {self},
+        Body, {self},
     },
     server_state::ServerState,
     streams::websocket_response,
@@ -79,9 +78,7 @@ async fn fetch(
         let text = body.collect().await.map(|all| all.to_bytes()).unwrap_or_default();
         return Err(Status::bad_request(String::from_utf8_lossy(&text).trim().to_owned()));
     }
-    let data =
-        response.into_body().into_data_stream().map_err(|error| -> BodyError { error.into() });
-    Ok(response::typed(StatusCode::OK, "text/plain", Body::stream(data)))
+    Ok(response::typed(StatusCode::OK, "text/plain", response.into_body()))
 }
 
 fn kubelet_query(query: &Query) -> String {

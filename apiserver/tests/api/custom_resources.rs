@@ -1,7 +1,5 @@
 //! Custom resources, from their definition to its deletion.
 
-use std::time::Duration;
-
 use kontiki_json::{Value, json};
 use kontiki_raft::types::{KeyRange, RangeRequest};
 use kontiki_testkit::Wait;

@@ -3,6 +3,7 @@
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -15,7 +16,9 @@ use kontiki_apiserver::{
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::Tasks,
-    tls::{self, ClientCertificates, Roots},
+    tls::{
+        ClientCertificates, Roots, {self},
+    },
 };
 use kontiki_json::{Value, json};
 use kontiki_raft::{PeerTls, Start, Store, Timing};
@@ -255,7 +258,7 @@ impl Lines {
 
     /// The next line as `TYPE NAME @REVISION`, bookmarks without name.
     pub(crate) async fn event(&mut self) -> String {
-        let waited = std::time::Duration::from_secs(20);
+        let waited = Duration::from_secs(20);
         let line = tokio::time::timeout(waited, self.next()).await.expect("an event in time");
         let Some(line) = line else { return "end".to_owned() };
         let meta = &line["object"]["metadata"];

@@ -5,12 +5,14 @@ use super::*;
 
 mod definitions;
 mod devices;
+mod fixtures;
 mod kinds;
 mod pods;
 mod policies;
 mod services;
 mod walk;
 mod webhooks;
+mod workloads;
 
 /// Decodes, defaults and validates an object, and compares the errors in one line.
 fn check(kind: &str, object: Value, expected: &str) {
@@ -80,7 +82,7 @@ fn every_resource_has_a_strategy_a_schema_and_a_printer() {
     assert_eq!(STRATEGIES.len(), stored.count());
 }
 
-/// Minimal valid objects of kinds that implement `Strategy`; `kinds::minimal` has the others.
+/// Minimal valid objects of kinds that implement `Strategy`; `fixtures::minimal` has the others.
 fn minimal_typed_objects() -> Vec<(&'static str, Value)> {
     vec![
         ("pods", pod(&json!({"containers": [{"name": "a", "image": "web"}]}))),
@@ -124,7 +126,7 @@ fn minimal_typed_objects() -> Vec<(&'static str, Value)> {
 fn defaults_are_idempotent_and_minimal_objects_are_valid() {
     let objects = minimal_typed_objects();
     // Those of `not_stored` are never written.
-    let others = kinds::minimal();
+    let others = fixtures::minimal();
     assert_eq!(objects.len() + others.len() + 4, STRATEGIES.len());
     for (kind, object) in objects.into_iter().chain(others) {
         let (strategy, once) = prepared(kind, object);

@@ -1,15 +1,18 @@
-//! Holds progress notifications back that might take a client backwards.
+//! Progress notifications of a watch stream. Those that might take a client backwards are held back.
 //!
 //! Clients resume from the revision of a notification. A watch that starts beyond this member's
 //! revision may have come from a member that is ahead, and would get events twice. After a read index
 //! this member is not behind: the watch has been reached, or it waits for a future revision.
 
+use std::{collections::VecDeque, time::Duration};
+
 use futures::future::BoxFuture;
+use tokio::time::{Instant, Interval, interval_at};
 
 use crate::{Store, types::Revision};
 
 /// Progress requests of one stream that wait for their response.
-pub(super) const PROGRESS_REQUESTS_MAX: usize = 64;
+const PROGRESS_REQUESTS_MAX: usize = 64;
 
 /// The reason for a progress request. Responses come in the order of the requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,6 +21,64 @@ pub(super) enum ProgressFor {
     Client,
     /// The timer fired, for watches with `progress_notify`.
     Notify,
+}
+
+/// The progress requests of one stream, and the timer that makes more.
+pub(super) struct ProgressRequests {
+    /// Passed to the inbox, which responds in order.
+    pending: VecDeque<ProgressFor>,
+    /// Whether the client requested progress while a watch was not synced.
+    is_deferred: bool,
+    pub(super) held: HeldProgress,
+    every: Duration,
+    /// `None` until a watch has `progress_notify`.
+    timer: Option<Interval>,
+}
+
+impl ProgressRequests {
+    pub(super) fn new(every: Duration) -> ProgressRequests {
+        ProgressRequests {
+            pending: VecDeque::new(),
+            is_deferred: false,
+            held: HeldProgress::default(),
+            every,
+            timer: None,
+        }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.pending.len() < PROGRESS_REQUESTS_MAX
+    }
+
+    pub(super) fn push(&mut self, reason: ProgressFor) {
+        self.pending.push_back(reason);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<ProgressFor> {
+        self.pending.pop_front()
+    }
+
+    pub(super) fn defer(&mut self) {
+        self.is_deferred = true;
+    }
+
+    pub(super) fn take_deferred(&mut self) -> bool {
+        std::mem::take(&mut self.is_deferred)
+    }
+
+    /// A running timer keeps its phase.
+    pub(super) fn start_timer(&mut self) {
+        self.timer.get_or_insert_with(|| interval_at(Instant::now() + self.every, self.every));
+    }
+
+    /// Waits for requests of the timer, or for held ones to be released. Cancel safe.
+    pub(super) async fn due(&mut self) -> Vec<ProgressFor> {
+        let Some(timer) = &mut self.timer else { return self.held.released().await };
+        tokio::select! { biased;
+            _ = timer.tick() => vec![ProgressFor::Notify],
+            reasons = self.held.released() => reasons,
+        }
+    }
 }
 
 /// The tag of the last watch that was created before a read index, and that read's revision.
@@ -48,7 +109,7 @@ impl HeldProgress {
     }
 
     /// The requests to repeat; none if there is no quorum. Cancel safe.
-    pub(super) async fn released(&mut self) -> Vec<ProgressFor> {
+    async fn released(&mut self) -> Vec<ProgressFor> {
         let Some(reading) = &mut self.reading else { return std::future::pending().await };
         self.last = reading.await;
         self.reading = None;

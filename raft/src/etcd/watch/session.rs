@@ -7,12 +7,11 @@ use std::{
 };
 
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture};
-use tokio::time::{Instant, Interval, interval_at};
 use tonic::Status;
 
 use super::{
     frame::Frame,
-    progress::{HeldProgress, PROGRESS_REQUESTS_MAX, ProgressFor},
+    progress::{ProgressFor, ProgressRequests},
     replay::{Replay, ReplayStep, Watchers, replay_step},
     request::{self, CreateWatch},
 };
@@ -85,12 +84,7 @@ pub(in crate::etcd) struct Session<R> {
     last_replay: Revision,
     /// Watches that are not synced, or not yet known to be.
     unsynced_count: usize,
-    progress_requests: VecDeque<ProgressFor>,
-    /// Whether the client requested progress while a watch was not synced.
-    progress_deferred: bool,
-    progress_held: HeldProgress,
-    progress_every: Duration,
-    progress_timer: Option<Interval>,
+    progress: ProgressRequests,
     ended: BoxFuture<'static, Status>,
     is_over: bool,
 }
@@ -131,11 +125,7 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Session<R> {
             replay: None,
             last_replay: Revision(0),
             unsynced_count: 0,
-            progress_requests: VecDeque::new(),
-            progress_deferred: false,
-            progress_held: HeldProgress::default(),
-            progress_every,
-            progress_timer: None,
+            progress: ProgressRequests::new(progress_every),
             is_over: false,
         }
     }
@@ -192,7 +182,7 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Session<R> {
     }
 
     async fn next_event(&mut self) -> Event {
-        let accepts_requests = self.progress_requests.len() < PROGRESS_REQUESTS_MAX;
+        let accepts_requests = self.progress.has_room();
         let request = async {
             match &mut self.requests {
                 Some(requests) if accepts_requests => requests.next().await,
@@ -205,19 +195,12 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Session<R> {
                 None => std::future::pending().await,
             }
         };
-        let progress_due = async {
-            match &mut self.progress_timer {
-                Some(timer) => timer.tick().await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! { biased;
             status = &mut self.ended => Event::Ended(status),
             request = request => Event::Request(request),
             () = self.inbox.ready() => Event::Delivered,
             step = replayed => Event::Replayed(step),
-            _ = progress_due => Event::ProgressDue(vec![ProgressFor::Notify]),
-            reasons = self.progress_held.released() => Event::ProgressDue(reasons),
+            reasons = self.progress.due() => Event::ProgressDue(reasons),
         }
     }
 
@@ -283,9 +266,8 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Session<R> {
 
     fn add(&mut self, id: i64, create: CreateWatch, now: Revision) {
         let CreateWatch { filter, from, previous, progress_notify, fragment, .. } = create;
-        if progress_notify && self.progress_timer.is_none() {
-            let every = self.progress_every;
-            self.progress_timer = Some(interval_at(Instant::now() + every, every));
+        if progress_notify {
+            self.progress.start_timer();
         }
         self.last_tag += 1;
         let tag = self.last_tag;
@@ -467,13 +449,13 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Session<R> {
     }
 
     fn request_progress(&mut self, reason: ProgressFor) {
-        self.progress_requests.push_back(reason);
+        self.progress.push(reason);
         self.inbox.request_progress(self.state.applied().revision);
     }
 
     /// Repeats the client's request once all watches are synced.
     fn request_deferred_progress(&mut self) {
-        if self.unsynced_count == 0 && std::mem::take(&mut self.progress_deferred) {
+        if self.unsynced_count == 0 && self.progress.take_deferred() {
             self.request_progress(ProgressFor::Client);
         }
     }
@@ -481,14 +463,14 @@ impl<R: Stream<Item = Result<WatchRequest, Status>> + Unpin> Session<R> {
     /// Responds to the oldest progress request: all synced watches have got everything up to
     /// `revision`.
     fn send_progress(&mut self, revision: Revision) {
-        let Some(reason) = self.progress_requests.pop_front() else { return };
-        let held = &mut self.progress_held;
+        let Some(reason) = self.progress.pop() else { return };
+        let held = &mut self.progress.held;
         if self.watches.iter().any(|(tag, watch)| held.may_be_ahead(*tag, watch.next, revision)) {
             return held.hold(reason, self.last_tag, self.api.store.clone());
         }
         let header = self.header(revision);
         match reason {
-            ProgressFor::Client if self.unsynced_count > 0 => self.progress_deferred = true,
+            ProgressFor::Client if self.unsynced_count > 0 => self.progress.defer(),
             ProgressFor::Client => {
                 self.responses.push_back(Frame { header, watch_id: NO_WATCH, ..Frame::default() });
             }

@@ -4,7 +4,7 @@
 use kontiki_api::Catalogue;
 use kontiki_json::{Value, json};
 
-use super::{super::strategy, kinds};
+use super::{super::strategy, fixtures};
 use crate::schema::{self, FieldValidation, GroupVersionKind};
 
 /// Kinds whose minimal object has only metadata to validate. Other tests cover their errors.
@@ -35,7 +35,7 @@ fn with_invalid_values(object: &Value) -> Vec<Value> {
 #[test]
 fn every_resource_accepts_its_minimal_object_and_rejects_invalid_ones() {
     let minimal: Vec<(&str, Value)> =
-        super::minimal_typed_objects().into_iter().chain(kinds::minimal()).collect();
+        super::minimal_typed_objects().into_iter().chain(fixtures::minimal()).collect();
     let mut unchecked = Vec::new();
     for row in Catalogue::builtin().resources() {
         let resource = row.resource.as_ref();

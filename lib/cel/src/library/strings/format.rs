@@ -212,12 +212,11 @@ fn sign(value: i64) -> &'static str {
 }
 
 fn hexadecimal(value: &Value<'_>) -> Option<String> {
-    let bytes = |bytes: &[u8]| hex::encode(bytes);
     Some(match value {
         Value::Int(value) => format!("{}{:x}", sign(*value), value.unsigned_abs()),
         Value::Uint(value) => format!("{value:x}"),
-        Value::String(text) => bytes(text.as_bytes()),
-        Value::Bytes(content) => bytes(content),
+        Value::String(text) => hex::encode(text.as_bytes()),
+        Value::Bytes(content) => hex::encode(content),
         _ => return None,
     })
 }
