@@ -38,7 +38,6 @@ use crate::{cache::Resource, cluster_reader::ClusterReader, writer::Writer};
 
 /// The operation of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Operation {
     Create,
     Update,
@@ -60,9 +59,7 @@ impl Operation {
 
 /// The write that plugins decide on, as upstream's `admission.Attributes`.
 pub struct Attributes<'a> {
-    /// The operation.
     pub operation: Operation,
-    /// The resource.
     pub resource: &'a Resource,
     /// The subresource; empty if the object itself is written.
     pub subresource: &'a str,
@@ -96,7 +93,6 @@ impl Attributes<'_> {
     }
 }
 
-/// An admission plugin.
 pub trait Plugin: Send + Sync {
     /// Mutating admission: may change the object.
     fn mutate(

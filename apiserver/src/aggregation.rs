@@ -27,5 +27,4 @@ pub(crate) use servers::{Aggregated, Servers};
 
 /// The group of APIServices.
 pub(crate) const GROUP: &str = "apiregistration.k8s.io";
-/// Their resource.
 pub(crate) const RESOURCE: &str = "apiservices";

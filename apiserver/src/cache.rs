@@ -61,7 +61,6 @@ pub struct Resource {
     pub converted: Option<Arc<ConvertedVersions>>,
 }
 
-/// The strategy of a resource.
 pub enum ResourceStrategy {
     /// Of a built-in kind.
     Builtin(&'static dyn Strategy),
@@ -116,11 +115,9 @@ impl Resource {
 /// An object by its resource, namespace and name; it may not exist.
 #[derive(Clone, Copy)]
 pub struct ObjectRef<'a> {
-    /// Its resource.
     pub resource: &'a Resource,
     /// Its namespace; empty if the resource is cluster-scoped.
     pub namespace: &'a str,
-    /// Its name.
     pub name: &'a str,
 }
 
@@ -182,7 +179,6 @@ impl Caches {
         }
     }
 
-    /// All built-in resources.
     pub fn resources(&self) -> &[Arc<Resource>] {
         &self.resources
     }
@@ -248,7 +244,6 @@ impl Caches {
         self.custom.catalogue(&self.resources)
     }
 
-    /// A built-in resource.
     pub fn builtin(&self, group: &str, resource: &str) -> &Arc<Resource> {
         let found = self
             .named(resource)

@@ -20,13 +20,11 @@ use crate::{
 pub struct ClusterReader<'a> {
     /// Settings of the server.
     pub options: &'a Options,
-    /// The watch caches.
     pub caches: &'a Caches,
     /// Converts custom resources between versions.
     pub(crate) converters: &'a Converters,
     /// Objects in the replicated store.
     pub storage: &'a Storage,
-    /// Authorizes requests.
     pub authorizer: &'a ArcSwap<Authorizer>,
 }
 

@@ -43,7 +43,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// How a connection is secured.
 #[derive(Clone, Debug)]
 pub enum Security {
-    /// Without TLS.
     Plain,
     /// TLS without verification of the certificate.
     Unverified,
@@ -56,11 +55,8 @@ pub enum Security {
 /// An address to connect to.
 #[derive(Clone, Debug)]
 pub struct DialTarget {
-    /// Its address.
     pub address: SocketAddr,
-    /// Plain or TLS.
     pub security: Security,
-    /// Where it is.
     pub location: Location,
     /// Other endpoints of the same Service, in case this one cannot be connected to.
     pub alternatives: Vec<(SocketAddr, Location)>,
@@ -93,10 +89,8 @@ impl DialTarget {
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The connection failed.
     #[error("dial tcp {address}: {reason}")]
     Connect {
-        /// The address.
         address: SocketAddr,
         /// The reason, worded as Go does.
         reason: String,
@@ -114,7 +108,6 @@ pub enum Error {
     ShutDown,
 }
 
-/// Opens connections.
 pub struct Dialer {
     kubelets: TlsConnector,
     pods: TlsConnector,
@@ -125,7 +118,6 @@ pub struct Dialer {
 /// A stream of bytes in both directions.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
-/// An open connection.
 pub type Stream = Box<dyn Connection>;
 
 impl Dialer {
@@ -147,7 +139,6 @@ impl Dialer {
         })
     }
 
-    /// The agents' tunnels.
     pub fn tunnels(&self) -> &Arc<Tunnels> {
         &self.tunnels
     }

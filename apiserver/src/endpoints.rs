@@ -29,7 +29,6 @@ const ALIVE_FOR: Duration = Duration::from_secs(15);
 /// How often a server renews its key.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 
-/// The Service.
 pub(crate) fn service(options: &Options) -> Value {
     // With IPv6, `hosts` begins with the address of the network.
     let address = options

@@ -11,7 +11,6 @@ use crate::response::Body;
 ///
 /// Requests are authenticated; the extension has to authorize them.
 pub trait Extension: Send + Sync + 'static {
-    /// Handles one request.
     fn call(
         &self,
         user: &UserInfo,
@@ -21,7 +20,6 @@ pub trait Extension: Send + Sync + 'static {
 
 /// An [`Extension`] as a trait object. `admission::DynPlugin` says why this is not `async_trait`.
 pub trait DynExtension: Send + Sync + 'static {
-    /// Handles one request.
     fn call<'a>(
         &'a self,
         user: &'a UserInfo,

@@ -42,7 +42,6 @@ pub static REQUESTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     .expect("the name is free")
 });
 
-/// Duration of requests.
 pub static DURATION: LazyLock<HistogramVec> = LazyLock::new(|| {
     register_histogram_vec!(
         "apiserver_request_duration_seconds",
@@ -83,7 +82,6 @@ pub static DEPRECATED: LazyLock<IntGaugeVec> = LazyLock::new(|| {
         .expect("the name is free")
 });
 
-/// Requests in flight.
 static INFLIGHT: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     register_int_gauge_vec!(
         "apiserver_current_inflight_requests",
@@ -104,7 +102,6 @@ pub static INFLIGHT_READING: LazyLock<IntGauge> =
 pub struct InFlight(&'static IntGauge);
 
 impl InFlight {
-    /// Counts one more.
     pub(crate) fn begin(mutates: bool) -> InFlight {
         let kind = if mutates { &INFLIGHT_MUTATING } else { &INFLIGHT_READING };
         kind.inc();
@@ -128,7 +125,6 @@ pub static LONG_RUNNING: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     .expect("the name is free")
 });
 
-/// Watch events sent.
 pub static WATCH_EVENTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     register_int_counter_vec!(
         "apiserver_watch_events_total",
@@ -188,7 +184,6 @@ pub static TUNNELS: LazyLock<IntGauge> = LazyLock::new(|| {
     .expect("the name is free")
 });
 
-/// Requests that panicked.
 pub static PANICS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     register_int_counter_vec!(
         "apiserver_request_panics_total",

@@ -17,7 +17,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests to kubelets at a time.
 const CONCURRENT_REQUESTS_MAX: usize = 200;
 
-/// The usage of the nodes.
 pub(crate) struct NodeUsages {
     nodes: Mutex<HashMap<String, Arc<Entry>>>,
     requests: Semaphore,

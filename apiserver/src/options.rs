@@ -24,7 +24,6 @@ pub struct Options {
     pub prefix: String,
     /// Ranges of Service addresses, at most one per family, the primary first.
     pub service_cidrs: Vec<IpNet>,
-    /// Range of node ports.
     pub node_ports: RangeInclusive<u16>,
     /// Address under which this server is reached, for the `kubernetes` Service.
     pub advertise_address: IpAddr,
@@ -58,7 +57,6 @@ pub struct Options {
     pub static_tokens: StaticTokens,
     /// The OpenID Connect issuer whose tokens are believed.
     pub oidc: Option<oidc::Settings>,
-    /// The audit log.
     pub audit: Option<audit::Options>,
     /// Admission plugins to enable in addition to the default ones.
     pub enable_admission_plugins: Vec<String>,
@@ -127,7 +125,6 @@ impl Options {
 pub struct Secrets {
     /// Private key, PKCS#8 PEM, that signs service account tokens.
     pub service_account_key: String,
-    /// The cluster's CA.
     pub cluster_roots: Roots,
     /// How this server shows itself to kubelets.
     pub kubelet_client: Credentials,
@@ -139,7 +136,6 @@ pub struct Secrets {
 /// headers say of the user.
 #[derive(Clone)]
 pub struct FrontProxy {
-    /// The client certificate.
     pub client: Credentials,
     /// The CA that has issued it, and no other certificates.
     pub roots: Roots,

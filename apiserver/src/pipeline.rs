@@ -47,9 +47,7 @@ pub type Run = for<'a> fn(&'a Arc<ServerState>, &'a mut RequestContext) -> Stage
 
 /// One row of the table.
 pub struct Stage {
-    /// Its name.
     pub name: &'static str,
-    /// Its function.
     pub run: Run,
 }
 
@@ -78,7 +76,6 @@ pub static STAGES: &[Stage] = &[
     // Round it, in [`handle`]: audit (complete).
 ];
 
-/// Handles one request.
 pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Response<Body> {
     let guarded = AssertUnwindSafe(within_deadline(&state, &mut context)).catch_unwind();
     let (guarded, waited) = metrics::sli::with_waits(guarded).await;

@@ -116,7 +116,6 @@ impl<'a> QuotaCharge<'a> {
         Ok(deltas)
     }
 
-    /// The charge to one quota.
     fn usage_delta(&self, object: &Object) -> Result<Option<UsageDelta>, Status> {
         let Some(resource) = self.resource() else { return Ok(None) };
         let before = object.value();

@@ -66,7 +66,6 @@ pub struct RequestContext {
     pub started: Instant,
     /// Arrival on the system clock, for timestamps.
     pub now: Timestamp,
-    /// The query.
     pub query: Query,
     /// Verb, resource and name, parsed from method and path.
     pub info: RequestInfo,

@@ -56,12 +56,10 @@ impl Body {
         matches!(self.kind, Kind::Full(_))
     }
 
-    /// No bytes.
     pub fn empty() -> Body {
         Body::of(Kind::Full(None))
     }
 
-    /// These bytes.
     pub fn full(bytes: impl Into<Bytes>) -> Body {
         Body::of(Kind::Full(Some(bytes.into()).filter(|bytes| !bytes.is_empty())))
     }
@@ -117,7 +115,6 @@ impl http_body::Body for Body {
     }
 }
 
-/// A response of JSON bytes.
 pub fn json(code: StatusCode, bytes: impl Into<Bytes>) -> Response<Body> {
     typed(code, "application/json", Body::full(bytes))
 }
@@ -132,7 +129,6 @@ pub fn text(code: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
     typed(code, "text/plain; charset=utf-8", Body::full(text))
 }
 
-/// A response of a media type.
 pub fn typed(code: StatusCode, media_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = code;

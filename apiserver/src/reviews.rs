@@ -47,7 +47,6 @@ fn status_of(
     }
 }
 
-/// Serves a review.
 pub async fn serve(
     state: &Arc<ServerState>,
     context: &mut RequestContext,

@@ -9,7 +9,6 @@ use kontiki_api::{
 };
 use kontiki_json::{Value, json};
 
-/// The Scale of an object.
 pub(crate) fn scale_of(object: &Value, paths: &ScalePaths) -> Value {
     let metadata = &object["metadata"];
     let count = |path: &[Name]| field_at(object, path).as_i64().unwrap_or(0);

@@ -295,7 +295,6 @@ struct Port {
     gateway: Arc<OnceLock<Box<dyn Gateway>>>,
 }
 
-/// A client's connection.
 struct Connection {
     peer: Peer,
     /// The user of its certificate, and its validity, once it has been verified.
@@ -395,7 +394,6 @@ where
     }
 }
 
-/// The settings of authentication.
 fn authentication(options: &Options) -> authn::Settings<'_> {
     authn::Settings {
         service_account_key: &options.service_account_key,

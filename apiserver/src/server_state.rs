@@ -33,7 +33,6 @@ use crate::{
 
 /// The state of one API server.
 pub struct ServerState {
-    /// Settings.
     pub options: Options,
     /// The resources of the API.
     pub catalogue: Arc<Catalogue>,
@@ -47,11 +46,8 @@ pub struct ServerState {
     pub shutdown: CancellationToken,
     /// Objects in the replicated store.
     pub storage: Arc<Storage>,
-    /// The watch caches.
     pub caches: Arc<Caches>,
-    /// Authenticates requests.
     pub authenticator: Authenticator,
-    /// Authorizes requests.
     pub authorizer: ArcSwap<Authorizer>,
     /// The audit log, if there is one.
     pub audit: Option<Arc<audit::Log>>,
@@ -122,7 +118,6 @@ impl ServerState {
         self.reader().allows(attributes)
     }
 
-    /// The extension for a path.
     pub fn extension_for(&self, path: &str) -> Option<Arc<dyn DynExtension>> {
         let extensions = self.extensions.read();
         let found = extensions.iter().find(|(prefix, _)| path.starts_with(prefix.as_str()));

@@ -27,9 +27,7 @@ const LOOKUP_MAX: Duration = Duration::from_secs(5);
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceRef {
-    /// The Service's namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// The number of the port.
     pub port: u16,
@@ -43,12 +41,7 @@ pub enum Error {
     NotFound(String),
     /// The Service does not have the port.
     #[error("no service port {port} found for service {service:?}")]
-    NoPort {
-        /// The Service.
-        service: String,
-        /// The port's number.
-        port: u16,
-    },
+    NoPort { service: String, port: u16 },
     /// No endpoint is ready.
     #[error("no endpoints available for service {0:?}")]
     NoEndpoints(String),
@@ -138,14 +131,12 @@ pub fn is_allowed(address: IpAddr) -> bool {
 pub struct Backends {
     /// The Service, if it exists.
     pub service: Option<Value>,
-    /// Its slices.
     pub slices: Vec<Value>,
 }
 
 /// A ready endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its address.
     pub address: SocketAddr,
     /// The name of the pod that it is said to be.
     pod: Option<String>,

@@ -48,7 +48,6 @@ pub struct Storage {
 /// The precondition of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precondition {
-    /// No object.
     Absent,
     /// The object as this revision wrote it.
     Revision(Revision),
@@ -56,7 +55,6 @@ pub enum Precondition {
 
 /// A ResourceQuota that is updated in the same transaction.
 pub struct QuotaUpdate {
-    /// The quota's key.
     pub key: Bytes,
     /// The quota as this revision wrote it.
     pub revision: Revision,
@@ -67,15 +65,12 @@ pub struct QuotaUpdate {
 /// A write of one object.
 #[derive(Clone)]
 pub struct Write<'a> {
-    /// The object's key.
     pub key: Bytes,
     /// The expected current object.
     pub precondition: Precondition,
     /// The encoded object; `None` deletes it.
     pub value: Option<Bytes>,
-    /// Reservations to take.
     pub reserve: &'a [Reservation],
-    /// Reservations to release.
     pub release: Vec<String>,
     /// Time to live; `None` is unlimited.
     pub time_to_live: Option<Duration>,
@@ -104,7 +99,6 @@ impl Storage {
         Storage { backend, keys: Keys::new(prefix), leases: SharedLeases::default() }
     }
 
-    /// The store itself.
     pub fn backend(&self) -> &Arc<dyn Backend> {
         &self.backend
     }
@@ -142,7 +136,6 @@ impl Storage {
         &self.keys
     }
 
-    /// Executes a write.
     pub async fn write(&self, write: Write<'_>) -> Result<WriteOutcome, BackendError> {
         let lease = match write.time_to_live {
             Some(ttl) => self.leases.get(&*self.backend, ttl).await?,

@@ -46,12 +46,10 @@ impl Drop for StreamPermit {
 }
 
 impl Streams {
-    /// No connections yet.
     pub fn new(tasks: &Tasks) -> Streams {
         Streams { tasks: tasks.child(), permits: Arc::new(Semaphore::new(STREAMS_MAX)) }
     }
 
-    /// Number of connections.
     pub fn count(&self) -> usize {
         STREAMS_MAX - self.permits.available_permits()
     }

@@ -33,9 +33,7 @@ pub struct Subresource {
     resource: &'static str,
     /// Name; empty if the row is for the resource itself.
     name: &'static str,
-    /// Verbs.
     verbs: &'static [&'static str],
-    /// Its handler.
     pub serve: for<'a> fn(&'a Arc<ServerState>, &'a mut RequestContext) -> ServeFuture<'a>,
 }
 

@@ -45,10 +45,7 @@ pub enum Location {
     /// On a node itself, such as its kubelet. Only its own agent connects to it.
     Node(String),
     /// In a pod.
-    Pod {
-        /// The pod's node.
-        node: String,
-    },
+    Pod { node: String },
 }
 
 impl Location {
@@ -82,7 +79,6 @@ struct Place {
 }
 
 impl Tunnels {
-    /// No tunnels yet.
     pub fn new(is_worker: bool, caches: Arc<Caches>, tasks: &Tasks) -> Tunnels {
         Tunnels {
             is_worker,

@@ -37,7 +37,6 @@ const USER_AGENT: &str = "kube-apiserver-admission";
 pub(crate) struct Network {
     /// Has the endpoints of Services.
     pub(crate) caches: Arc<Caches>,
-    /// Opens connections.
     pub(crate) dialer: Arc<Dialer>,
 }
 

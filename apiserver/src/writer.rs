@@ -14,7 +14,6 @@ use crate::{
 /// The identity and mode of a write.
 #[derive(Clone)]
 pub struct Writer {
-    /// The authenticated user.
     pub user: Arc<UserInfo>,
     /// Time of the request.
     pub now: Timestamp,

@@ -49,7 +49,6 @@ pub struct Manifest {
     pub member: MemberId,
     /// The members of the cluster.
     pub members: Vec<Member>,
-    /// The store's revision.
     pub revision: Revision,
     /// The oldest readable revision.
     pub compacted: Revision,
@@ -70,31 +69,24 @@ pub struct Manifest {
 /// A file that a caller adds to a backup. The store does not interpret it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
-    /// Its name.
     pub name: String,
-    /// Its contents.
     pub contents: Bytes,
 }
 
 /// A backup that was read completely and is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
-    /// Its metadata.
     pub manifest: Manifest,
-    /// Its attachments.
     pub attachments: Vec<Attachment>,
-    /// Its size.
     pub bytes: u64,
 }
 
 /// A restored or recovered store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The only member.
     pub member: MemberId,
     /// The id of the cluster, which does not change.
     pub cluster: u64,
-    /// Its new generation.
     pub generation: u64,
     /// The revision of the backup or survivor.
     pub before: Revision,
@@ -107,46 +99,22 @@ pub struct Restored {
 pub enum BackupError {
     /// The file is not a backup, or one of a newer release.
     #[error("{} is not a backup that this release can read: {reason}", path.display())]
-    Unknown {
-        /// The file.
-        path: PathBuf,
-        /// Why not.
-        reason: String,
-    },
+    Unknown { path: PathBuf, reason: String },
     /// The file is corrupt.
     #[error("the backup {} is corrupt: {reason}", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// The problem.
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// The folder has no store, or one that cannot be read.
     #[error("cannot use the store in {}: {reason}", path.display())]
-    Store {
-        /// The folder.
-        path: PathBuf,
-        /// Why not.
-        reason: String,
-    },
+    Store { path: PathBuf, reason: String },
     /// The folders belong to different clusters.
     #[error("{} belongs to another cluster than {}", one.display(), other.display())]
     OtherCluster {
         /// A folder.
         one: PathBuf,
-        /// Another.
         other: PathBuf,
     },
-    /// An I/O error.
     #[error("cannot {what} {}", path.display())]
-    Io {
-        /// The operation.
-        what: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// The error.
-        source: io::Error,
-    },
+    Io { what: &'static str, path: PathBuf, source: io::Error },
 }
 
 impl BackupError {

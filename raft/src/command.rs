@@ -33,14 +33,11 @@ pub(crate) struct Identity {
 /// A command of the state machine. New variants go to the end: the position is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
-    /// Executes a transaction.
     Txn(Txn),
-    /// Creates a lease.
     LeaseGrant(LeaseGrant),
     /// Ends a lease and deletes its keys. Depending on the grant, all keys have one revision, or
     /// each has its own and at most `keys_max` are deleted at once.
     LeaseEnd {
-        /// Which one.
         lease: LeaseId,
         /// The maximum number of keys to delete; the lease ends when none is left.
         keys_max: u32,
@@ -65,7 +62,6 @@ pub(crate) enum Command {
 pub(crate) struct Envelope {
     /// Ensures that it is applied once.
     pub(crate) identity: Identity,
-    /// The command.
     pub(crate) command: Command,
 }
 
@@ -74,7 +70,6 @@ pub(crate) struct Envelope {
 pub(crate) struct Proposal(pub(crate) Bytes);
 
 impl Proposal {
-    /// Encodes.
     pub(crate) fn new(envelope: &Envelope) -> Proposal {
         Proposal(codec::encode(envelope).into())
     }
@@ -103,9 +98,7 @@ impl fmt::Display for Proposal {
 pub(crate) enum Reply {
     /// For entries without a command.
     None,
-    /// For a transaction.
     Txn(TxnReply),
-    /// The new lease.
     Lease(Lease),
     /// For [`Command::LeaseEnd`]: whether the lease has ended, or has keys left.
     LeaseEnded {
@@ -114,7 +107,6 @@ pub(crate) enum Reply {
     },
     /// The new compact revision.
     Compacted(Revision),
-    /// The new cluster version.
     ClusterVersion(u32),
     /// The command was refused without effect.
     Refused(Refusal),

@@ -25,7 +25,6 @@ pub(crate) trait Environment: Send + Sync {
     /// The runtime of Raft; `None` shares the caller's.
     fn runtime(&self) -> io::Result<Option<Runtime>>;
 
-    /// Adapts openraft's configuration.
     fn adapt(&self, _config: &mut openraft::Config) {}
 
     /// Opens or creates the log of the member in `folder`.

@@ -41,10 +41,7 @@ pub enum Error {
     TooManyRequests,
     /// This member's state differs from the majority's: it does not serve.
     #[error("this member is corrupt: {reason}")]
-    CorruptMember {
-        /// What was found.
-        reason: String,
-    },
+    CorruptMember { reason: String },
     /// This member was removed from its cluster: it does not serve.
     #[error("member has been removed from the cluster: {reason}")]
     Removed {
@@ -56,29 +53,16 @@ pub enum Error {
     ShutDown,
     /// The leader refuses the request.
     #[error("the leader declined: {reason}")]
-    Declined {
-        /// Why.
-        reason: String,
-    },
+    Declined { reason: String },
     /// The member's folder cannot be used.
     #[error("cannot use the data folder {}: {reason}", path.display())]
-    DataFolder {
-        /// The folder.
-        path: PathBuf,
-        /// Why not.
-        reason: String,
-    },
+    DataFolder { path: PathBuf, reason: String },
     /// The disk failed, or its data is corrupt.
     #[error("storage failed")]
     Storage(#[source] io::Error),
     /// TLS or the listening socket.
     #[error("cannot serve peers on {address}: {reason}")]
-    Listen {
-        /// Where.
-        address: String,
-        /// Why not.
-        reason: String,
-    },
+    Listen { address: String, reason: String },
 }
 
 impl From<io::Error> for Error {
@@ -118,7 +102,6 @@ pub enum Refusal {
         member: MemberId,
         /// The number of that member's start.
         boot: u64,
-        /// Which one.
         sequence: u64,
     },
     /// Too few voters have free disk space for a put. The leader refuses this before it enters the
@@ -127,30 +110,20 @@ pub enum Refusal {
     NoSpace,
     /// The lease does not exist, or no longer.
     #[error("lease {lease:?} not found")]
-    LeaseNotFound {
-        /// Which one.
-        lease: LeaseId,
-    },
+    LeaseNotFound { lease: LeaseId },
     /// The lease's id is taken.
     #[error("lease {lease:?} exists already")]
-    LeaseExists {
-        /// Which one.
-        lease: LeaseId,
-    },
+    LeaseExists { lease: LeaseId },
     /// The requested time to live is too long.
     #[error("a lease cannot live {}s, {}s is the most", ttl.as_secs(), most.as_secs())]
     LeaseTtlTooLarge {
         /// What was asked for.
         ttl: std::time::Duration,
-        /// The bound.
         most: std::time::Duration,
     },
     /// A put is to keep the value or the lease of a key that does not exist.
     #[error("key {key} not found")]
-    KeyNotFound {
-        /// The key, readable.
-        key: String,
-    },
+    KeyNotFound { key: String },
     /// The revision of a range or compaction is compacted.
     #[error("revision {requested} is compacted, the oldest kept is {oldest}")]
     Compacted {
@@ -170,16 +143,10 @@ pub enum Refusal {
     /// A delete is too large for one transaction. A transaction that consists only of it, and
     /// returns no previous values, is split instead.
     #[error("more than {bytes_max} bytes cannot be deleted at once")]
-    TooLarge {
-        /// The bound.
-        bytes_max: u64,
-    },
+    TooLarge { bytes_max: u64 },
     /// A transaction writes a key twice.
     #[error("duplicate key given in the transaction: {key}")]
-    DuplicateKey {
-        /// The key, readable.
-        key: String,
-    },
+    DuplicateKey { key: String },
 }
 
 /// Invalid data that was stored or received.

@@ -49,7 +49,6 @@ pub const API_VERSION: &str = "3.6.0";
 /// The options of the API.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The server's certificate.
     pub identity: Credentials,
     /// The authorities for client certificates. A certificate is required, and gives full access.
     pub roots: Roots,

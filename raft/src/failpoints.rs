@@ -23,7 +23,6 @@ macro_rules! steps {
         pub enum Step { $($(#[$doc])* $step,)* }
 
         impl Step {
-            /// All steps.
             pub const ALL: &[Step] = &[$(Step::$step,)*];
 
             /// The name of the step in failpoints.
@@ -103,7 +102,6 @@ steps! {
     PeerServe = "peer.serve",
 }
 
-/// Passes a step.
 #[cfg(not(feature = "failpoints"))]
 #[expect(clippy::unnecessary_wraps, reason = "it can fail with the feature `failpoints`")]
 #[inline(always)]

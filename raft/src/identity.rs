@@ -43,7 +43,6 @@ pub(crate) struct ClusterIdentity {
     pub(crate) generation: u64,
 }
 
-/// The identity as it is stored.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct StoredIdentity {
     member: MemberId,

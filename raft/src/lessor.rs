@@ -76,17 +76,14 @@ pub(crate) enum LeaseTtl {
     NotCounting,
     /// The lease does not exist or is ending.
     NotFound,
-    /// The lease exists.
     Alive {
         /// The time to live after each renewal.
         granted: Duration,
-        /// The remaining time.
         remaining: Duration,
     },
 }
 
 impl Deadlines {
-    /// Stops measuring.
     pub(crate) fn stop(&mut self) {
         *self = Deadlines::default();
     }
@@ -190,7 +187,6 @@ impl Deadlines {
         }
     }
 
-    /// The first deadline.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.by_end.first().map(|(end, _)| *end)
     }

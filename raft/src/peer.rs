@@ -75,7 +75,6 @@ const READ_BYTES: usize = 64 << 10;
 pub(crate) enum MembershipRequest {
     /// Adds a learner, or updates the addresses of a member.
     Add(Member),
-    /// Removes a member.
     Remove(MemberId),
     /// Makes a learner a voter.
     Promote(MemberId),
@@ -99,11 +98,9 @@ pub(crate) enum MembershipRequest {
 /// A query to the leader about a lease.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum LeaseQuery {
-    /// Renews the lease.
     KeepAlive(LeaseId),
     /// Asks for the remaining time.
     TimeToLive {
-        /// The lease.
         lease: LeaseId,
         /// Whether to return its keys.
         keys: bool,

@@ -80,7 +80,6 @@ impl Sequencer {
         })
     }
 
-    /// Refuses further proposals.
     pub(crate) fn close(&self) {
         self.permits.close();
     }

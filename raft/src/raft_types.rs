@@ -13,7 +13,6 @@ use crate::{
 /// What the replicated membership has of a member besides its id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberNode {
-    /// The host's name.
     pub(crate) name: String,
     /// Where peers reach it.
     pub(crate) peer_address: String,
@@ -68,7 +67,6 @@ impl MemberNode {
     }
 }
 
-/// The members of a membership.
 pub(crate) fn members_of(membership: &Membership) -> Vec<Member> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let nodes = membership.nodes();

@@ -20,7 +20,6 @@ const RAFT_NICE: i32 = -10;
 pub(crate) const PREFETCH_THREADS: usize = 4;
 const PREFETCH_NICE: i32 = 0;
 
-/// Openraft's runtime.
 #[cfg(not(test))]
 pub(crate) type AsyncRuntime = openraft::impls::TokioRuntime;
 #[cfg(test)]

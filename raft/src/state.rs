@@ -66,7 +66,6 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) struct Applied {
     /// The index after the last applied entry.
     pub(crate) next_index: u64,
-    /// The store's revision.
     pub(crate) revision: Revision,
     /// The oldest readable revision.
     pub(crate) compact_revision: Revision,
@@ -91,7 +90,6 @@ pub(crate) struct AppliedState {
 }
 
 impl AppliedState {
-    /// The current database.
     pub(crate) fn db(&self) -> Arc<StateDb> {
         self.db.load_full()
     }
@@ -105,7 +103,6 @@ impl AppliedState {
         &self.lessor
     }
 
-    /// The current progress.
     pub(crate) fn applied(&self) -> Applied {
         *self.applied.borrow()
     }
@@ -120,7 +117,6 @@ impl AppliedState {
         self.removed.subscribe()
     }
 
-    /// Follows the progress.
     pub(crate) fn watch_applied(&self) -> watch::Receiver<Applied> {
         self.applied.subscribe()
     }

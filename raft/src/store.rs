@@ -106,7 +106,6 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// This member.
     pub fn id(&self) -> MemberId {
         self.0.identity.member
     }
@@ -153,7 +152,6 @@ impl Store {
         read.map_err(Error::from)
     }
 
-    /// Reads keys.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeReply, Error> {
         self.0.may_serve()?;
         // A single lookup is faster than a switch to another thread.
@@ -169,7 +167,6 @@ impl Store {
         blocking(read).await.map_err(|_| Error::ShutDown)?
     }
 
-    /// Subscribes to changes.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watch, Error> {
         self.0.may_serve()?;
         if let Some(from) = request.from {

@@ -54,7 +54,6 @@ pub struct LeaseId(pub i64);
 /// A key with its value and metadata, as of some revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyValue {
-    /// The key.
     pub key: Bytes,
     /// The value; empty when only keys were asked for.
     pub value: Bytes,
@@ -71,14 +70,12 @@ pub struct KeyValue {
 /// A half-open interval of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// First key.
     pub start: Bytes,
     /// First key after the range; `None` has no upper bound.
     pub end: Option<Bytes>,
 }
 
 impl KeyRange {
-    /// Exactly one key.
     pub fn key(key: impl Into<Bytes>) -> KeyRange {
         let start = key.into();
         let mut end = start.to_vec();
@@ -115,7 +112,6 @@ impl KeyRange {
 /// A subscription to changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchRequest {
-    /// Which keys.
     pub range: KeyRange,
     /// First revision to deliver; `None` starts with the next change. Past revisions are replayed;
     /// compacted ones are an error.
@@ -127,7 +123,6 @@ pub struct WatchRequest {
 /// The changes of one revision that a watch asked for, in the order of the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchBatch {
-    /// The revision.
     pub revision: Revision,
     /// At least one, unless the batch only reports progress.
     pub events: Vec<WatchEvent>,
@@ -136,7 +131,6 @@ pub struct WatchBatch {
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
-    /// Put or delete.
     pub kind: WatchEventKind,
     /// The key as the change left it. For a delete: key and mod revision of the delete.
     pub kv: KeyValue,
@@ -146,7 +140,6 @@ pub struct WatchEvent {
 
 /// Kinds of [`WatchEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum WatchEventKind {
     Put,
     Delete,
@@ -155,7 +148,6 @@ pub enum WatchEventKind {
 /// A member as it is in the replicated membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its identity.
     pub id: MemberId,
     /// The host's name, for people.
     pub name: String,
@@ -165,7 +157,6 @@ pub struct Member {
     pub api_address: String,
     /// `host:port` where it serves etcd's API; empty if it does not.
     pub client_address: String,
-    /// Whether it votes.
     pub voter: bool,
 }
 

@@ -53,7 +53,6 @@ struct Capacity {
     delivery_bytes: usize,
     /// Revisions that are kept for watches that are slightly behind.
     recent: usize,
-    /// Their bytes.
     recent_bytes: usize,
 }
 

@@ -29,7 +29,6 @@ use crate::request_info::RequestInfo;
 /// The configuration of the audit log.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The audit policy.
     pub policy: Policy,
     /// The file; `-` is standard output.
     pub path: PathBuf,
@@ -44,7 +43,6 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log.
     pub fn open(options: Options) -> std::io::Result<Log> {
         Ok(Log { policy: options.policy, file: file::File::open(options.path, options.rotation)? })
     }
@@ -60,7 +58,6 @@ impl Log {
 pub struct Request<'a> {
     /// Method, URI, headers, and the address of the peer among the extensions.
     pub parts: &'a Parts,
-    /// Its resource attributes.
     pub info: &'a RequestInfo,
     /// Its user, after any impersonation.
     pub user: &'a Arc<UserInfo>,
@@ -100,7 +97,6 @@ impl Record {
         Some(Record { log: log.clone(), config, id, user, request_object: None })
     }
 
-    /// The audit ID.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -134,7 +130,6 @@ impl Record {
 
 /// The response to a request.
 pub struct ResponseInfo {
-    /// HTTP status code.
     pub code: u16,
     /// The JSON body, unless it is streamed.
     pub body: Option<Bytes>,

@@ -17,18 +17,14 @@ use rbac::Policy;
 /// An authorization mode, with the names of kube-apiserver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Allows everything.
     AlwaysAllow,
-    /// Allows nothing.
     AlwaysDeny,
-    /// Roles and bindings.
     Rbac,
     /// Limits nodes to the objects that their pods refer to.
     Node,
 }
 
 impl Mode {
-    /// The default modes.
     pub const DEFAULT: [Mode; 2] = [Mode::Node, Mode::Rbac];
 }
 
@@ -54,7 +50,6 @@ impl FromStr for Mode {
 pub struct Authorizer {
     /// The modes; one that allows a request is enough.
     pub modes: Vec<Mode>,
-    /// Roles and bindings.
     pub rbac: Policy,
 }
 

@@ -76,7 +76,6 @@ pub struct FlowSchema {
     metrics: metrics::SchemaMetrics,
 }
 
-/// A priority level.
 struct PriorityLevel {
     name: String,
     origin: Instant,

@@ -16,7 +16,6 @@ use kontiki_base::query::Query;
 /// The resource attributes of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestInfo {
-    /// Whether it is a resource request.
     pub is_resource: bool,
     /// The path of the URL.
     pub path: String,
@@ -24,7 +23,6 @@ pub struct RequestInfo {
     pub verb: &'static str,
     /// API group; empty for core.
     pub group: String,
-    /// API version.
     pub version: String,
     /// Namespace; empty for cluster-scoped requests and across all namespaces.
     pub namespace: String,

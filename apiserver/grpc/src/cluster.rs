@@ -32,7 +32,6 @@ const BACKUP: TaskKind = TaskKind::logged("backup over gRPC");
 /// How long a client may read nothing of a backup, whose checkpoint keeps files on the store's disk.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-/// Serves one call.
 pub(crate) struct Cluster {
     pub(crate) api: HttpApi,
     pub(crate) tasks: Tasks,

@@ -46,7 +46,6 @@ async fn serving_status(api: &HttpApi) -> Result<ServingStatus, Status> {
     Ok(if ready { ServingStatus::Serving } else { ServingStatus::NotServing })
 }
 
-/// Serves one call.
 pub(crate) struct Health(pub(crate) HttpApi);
 
 impl Health {

@@ -25,7 +25,6 @@ const LARGE_BYTES_MAX: usize = 128 << 20;
 /// How long a client may take to send its message, as for a request over HTTP.
 const READ_MAX: Duration = Duration::from_secs(60);
 
-/// Reads messages.
 pub(crate) struct Messages {
     /// One permit for each byte.
     memory: Semaphore,

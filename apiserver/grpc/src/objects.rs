@@ -16,7 +16,6 @@ use crate::{
     watch,
 };
 
-/// Serves one call.
 pub(crate) struct Objects(pub(crate) HttpApi);
 
 #[tonic::async_trait]

@@ -40,7 +40,6 @@ struct Any {
     value: Vec<u8>,
 }
 
-/// A failed request.
 pub(crate) struct Failure {
     message: String,
     /// Without causes and warnings.

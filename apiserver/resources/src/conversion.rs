@@ -28,7 +28,6 @@ pub fn convert(from: &str, to: &str, object: &mut Value) -> bool {
     true
 }
 
-/// Renames a field.
 fn rename_field(object: &mut Value, from: &str, to: &str) {
     if let Value::Object(map) = object
         && let Some(value) = map.shift_remove(from)

@@ -29,7 +29,6 @@ const SUBRESOURCE_VERBS: [&str; 3] = ["get", "patch", "update"];
 
 /// A version: its row, and its schema and strategy.
 pub struct Version {
-    /// The row.
     pub row: Arc<ApiResource>,
     /// Whether clients may use it.
     pub is_served: bool,
@@ -39,7 +38,6 @@ pub struct Version {
 
 /// A definition where it is cached. Schemas are read from there when they are needed.
 pub trait CachedDefinition: Debug + Send + Sync {
-    /// Reads it.
     fn read(&self) -> Value;
 }
 

@@ -28,7 +28,6 @@ pub enum Wanted {
     Object,
     /// JSON patches.
     Patches,
-    /// Anything.
     Any,
 }
 

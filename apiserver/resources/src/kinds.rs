@@ -167,7 +167,6 @@ impl Strategy for DefaultStrategy {
     }
 }
 
-/// The strategy of a resource.
 pub fn strategy(group: &str, resource: &str) -> &'static dyn Strategy {
     find(group, resource).unwrap_or(&DefaultStrategy)
 }

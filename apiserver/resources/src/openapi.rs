@@ -44,12 +44,9 @@ enum Spec {
     V3,
 }
 
-/// A served document.
 #[derive(Clone, Debug)]
 pub struct Document {
-    /// Its media type.
     pub media_type: &'static str,
-    /// Its bytes.
     pub bytes: Bytes,
     /// The hash of its JSON for the `ETag`. The index and protobuf have none.
     pub hash: Option<String>,

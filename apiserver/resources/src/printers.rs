@@ -49,7 +49,6 @@ use kontiki_json::{Value, json};
 /// One column of a table.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
-    /// The heading.
     pub name: &'static str,
     /// `string`, `integer` or `boolean`.
     pub kind: &'static str,
@@ -59,7 +58,6 @@ pub struct Column {
 
 /// The columns and cells of one kind.
 pub struct Printer {
-    /// The columns.
     pub columns: &'static [Column],
     /// Returns a cell for each column.
     pub cells: fn(&Value, Timestamp) -> Vec<Value>,
@@ -175,14 +173,12 @@ pub fn find(group: &str, resource: &str) -> Option<&'static Printer> {
 /// The printer of the Scale subresource.
 pub static SCALE: Printer = scale::PRINTER;
 
-/// The printer of a resource.
 pub fn printer(group: &str, resource: &str) -> &'static Printer {
     find(group, resource).unwrap_or(&DEFAULT)
 }
 
 /// How much of each object a table row includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are Kubernetes'")]
 pub enum IncludeObject {
     None,
     Metadata,
@@ -191,7 +187,6 @@ pub enum IncludeObject {
 
 /// Converts objects to rows of tables.
 pub trait TableConvertor: Send + Sync {
-    /// The column definitions.
     fn definitions(&self) -> Value;
 
     /// A cell for each column.
@@ -216,7 +211,6 @@ pub trait TableConvertor: Send + Sync {
         })
     }
 
-    /// One row.
     fn row(&self, object: &Value, now: Timestamp, include: IncludeObject, meta: &str) -> Value {
         let mut row = json!({ "cells": self.cells(object, now) });
         match include {
@@ -283,7 +277,6 @@ fn text_or(value: &Value, absent: &str) -> String {
     }
 }
 
-/// The age of an object.
 fn age_of(object: &Value, now: Timestamp) -> Value {
     age(meta::text(object, "creationTimestamp"), now).into()
 }

@@ -22,7 +22,6 @@ use kontiki_json::{Map, Value};
 
 use self::table::{Field, MESSAGES, Shape, Type};
 
-/// The media type.
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 const MAGIC: &[u8] = b"k8s\0";
@@ -50,7 +49,6 @@ pub enum Error {
     },
 }
 
-/// Decodes an object.
 pub fn to_json(body: &[u8]) -> Result<Value, Error> {
     let body = body.strip_prefix(MAGIC).ok_or(Error::Prefix)?;
     let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), &[][..]);

@@ -1,15 +1,11 @@
 //! Kinds that are created to get an answer and are never stored: access and token reviews.
 
-/// A review kind.
 #[derive(Debug)]
 pub struct Review {
-    /// API group.
     pub group: &'static str,
-    /// API version.
     pub version: &'static str,
     /// Plural resource name.
     pub resource: &'static str,
-    /// Kind.
     pub kind: &'static str,
     /// Whether it is created in a namespace.
     pub namespaced: bool,

@@ -27,7 +27,6 @@ const SUMMARY_BYTES: usize = 30;
 pub enum FieldValidation {
     /// They are not reported.
     Ignore,
-    /// They are warnings.
     #[default]
     Warn,
     /// The request is rejected.
@@ -57,7 +56,6 @@ impl FieldValidation {
 /// A decoded object and its warnings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded {
-    /// The object.
     pub object: Value,
     /// Texts for `Warning` headers.
     pub warnings: Vec<String>,
@@ -66,11 +64,8 @@ pub struct Decoded {
 /// The kind that an endpoint accepts.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupVersionKind<'a> {
-    /// API group.
     pub group: &'a str,
-    /// API version.
     pub version: &'a str,
-    /// Kind.
     pub kind: &'a str,
 }
 
@@ -92,7 +87,6 @@ impl GroupVersionKind<'_> {
 /// An expected kind with its schema.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpectedKind<'a> {
-    /// The kind.
     pub name: GroupVersionKind<'a>,
     /// The schema of a custom resource; `None` for built-in kinds.
     pub schema: Option<&'a CustomSchema>,

@@ -23,7 +23,6 @@ use kontiki_json::Value;
 pub struct Context<'a> {
     /// When the request arrived.
     pub now: Timestamp,
-    /// Who sent it.
     pub user: &'a UserInfo,
 }
 
@@ -272,7 +271,6 @@ pub trait Allocator {
     fn all_service_cidrs(&self) -> Vec<IpNet> {
         self.default_service_cidrs().to_vec()
     }
-    /// The node port range.
     fn node_port_range(&self) -> RangeInclusive<u16>;
     /// Whether a key is reserved, as far as this server knows. The transaction checks it again.
     fn is_reserved(&self, key: &str) -> bool;

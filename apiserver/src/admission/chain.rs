@@ -92,7 +92,6 @@ pub enum PluginError {
     Unknown {
         /// Which flag says it.
         flag: &'static str,
-        /// The name.
         name: String,
     },
     /// One name is in both flags.
@@ -156,7 +155,6 @@ impl Chain {
         webhooks.iter().chain(&self.validating_webhooks).for_each(|all| all.refresh(network));
     }
 
-    /// Runs mutating admission.
     pub async fn mutate(
         &self,
         cluster: ClusterReader<'_>,
@@ -203,7 +201,6 @@ impl Chain {
         Ok(true)
     }
 
-    /// Runs validating admission.
     pub async fn validate(
         &self,
         cluster: ClusterReader<'_>,

@@ -38,7 +38,6 @@ pub(super) struct MatchResources {
 }
 
 impl MatchResources {
-    /// Reads the selectors.
     pub(super) fn new(resources: &api::MatchResources) -> Result<MatchResources, String> {
         let selector = |selector: &Option<_>, name: &str| match selector {
             None => Err(format!(

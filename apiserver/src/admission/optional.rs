@@ -102,7 +102,6 @@ fn tolerate_devices(pod: &mut Value) {
     }
 }
 
-/// Refuses all writes.
 pub(super) struct AlwaysDeny;
 
 impl Plugin for AlwaysDeny {

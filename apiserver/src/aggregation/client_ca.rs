@@ -12,9 +12,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::options::{FrontProxy, Options};
 
-/// Its namespace.
 pub(crate) const NAMESPACE: &str = "kube-system";
-/// Its name.
 pub(crate) const NAME: &str = "extension-apiserver-authentication";
 
 /// Lists in the ConfigMap, and what this server adds to each.

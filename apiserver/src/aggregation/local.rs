@@ -65,7 +65,6 @@ fn built_in(group: &str, version: &str) -> Option<(i64, i64)> {
 /// One change of the stored APIServices.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
-    /// Creates this one.
     Create(Value),
     /// Deletes the one with this name.
     Delete(String),

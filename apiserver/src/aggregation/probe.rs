@@ -27,7 +27,6 @@ const USER: &str = "system:kube-aggregator";
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Further attempts, at once: another endpoint of the Service may answer.
 const ATTEMPTS_MORE: usize = 4;
-/// Largest document.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 
 /// The messages are upstream's for the condition `Available`, and are complete without sources.

@@ -13,7 +13,6 @@ const SHARED_LINE_BYTES_MIN: usize = 16 << 10;
 
 /// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum EventType {
     Added,
     Modified,
@@ -82,7 +81,6 @@ impl Event {
         }
     }
 
-    /// A deleted object.
     pub fn delete(previous: Arc<Object>, revision: Revision) -> Event {
         Event {
             revision,

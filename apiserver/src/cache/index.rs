@@ -20,7 +20,6 @@ pub struct Index {
 }
 
 impl Index {
-    /// Number of objects.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -39,7 +38,6 @@ impl Index {
         bytes.checked_div(count).unwrap_or(0)
     }
 
-    /// The object of a key.
     pub fn get(&self, key: &str) -> Option<&Arc<Object>> {
         let chunk = self.chunks.get(self.chunk_of(key))?;
         let at = chunk.binary_search_by(|object| object.key.as_ref().cmp(key)).ok()?;
@@ -69,7 +67,6 @@ impl Index {
         }
     }
 
-    /// Removes a key's object.
     pub fn remove(&mut self, key: &str) -> Option<Arc<Object>> {
         let at = self.chunk_of(key);
         let place =

@@ -24,7 +24,6 @@ use super::{event::Event, object::Object};
 /// The events that wake a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Interest {
-    /// Every event.
     All,
     /// Events in a namespace.
     Namespace(String),
@@ -102,7 +101,6 @@ fn table<'a>(tables: &'a mut Vec<(catalogue::Name, ByText)>, field: &str) -> &'a
 }
 
 impl Interests {
-    /// Adds a watcher.
     pub fn insert(&mut self, interest: &Interest, signal: Arc<Signal>) {
         let (table, text) = match interest {
             Interest::All => return self.all.push(signal),
@@ -117,7 +115,6 @@ impl Interests {
         table.entry(text.as_str().into()).or_default().push(signal);
     }
 
-    /// Removes a watcher.
     pub fn remove(&mut self, interest: &Interest, signal: &Arc<Signal>) {
         let strike = |table: &mut ByText, text: &str| {
             if let Some(signals) = table.get_mut(text) {
@@ -203,7 +200,6 @@ impl Interests {
         all
     }
 
-    /// All watchers.
     pub fn everyone(&self) -> Signals {
         let tables = [&self.namespaces, &self.keys, &self.names].into_iter();
         let tables = tables.chain(self.fields.iter().map(|(_, table)| table));

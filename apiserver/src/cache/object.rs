@@ -23,11 +23,9 @@ pub struct Object {
     json: Json,
     /// The revision that wrote it: its resourceVersion.
     pub revision: Revision,
-    /// Labels.
     pub labels: Labels,
     /// Values of the selectable fields, in the order of the resource; without name and namespace.
     fields: PackedStrings,
-    /// Its resource.
     row: Arc<catalogue::ApiResource>,
 }
 
@@ -121,7 +119,6 @@ impl Object {
         matches!(self.json, Json::Compressed { .. })
     }
 
-    /// Parses the JSON.
     pub fn value(&self) -> Value {
         self.with_json(Value::parse).expect("cached bytes are JSON")
     }
@@ -131,7 +128,6 @@ impl Object {
         self.key.split_once('/').map_or("", |(namespace, _)| namespace)
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         self.key.split_once('/').map_or(&self.key, |(_, name)| name)
     }

@@ -46,7 +46,6 @@ pub struct CacheWatcher {
 
 /// A snapshot of a resource.
 pub struct Snapshot {
-    /// The objects.
     pub index: Index,
     /// The revision of the snapshot, or the caller's if that is later.
     pub revision: Revision,
@@ -101,7 +100,6 @@ impl WatchCache {
         self.notify(&woken);
     }
 
-    /// Applies a write.
     pub fn put(&self, object: Object) {
         let object = Arc::new(object);
         let mut state = self.state.write();
@@ -136,12 +134,10 @@ impl WatchCache {
         woken.iter().for_each(|signal| signal.wake());
     }
 
-    /// The object of a key.
     pub fn get(&self, key: &str) -> Option<Arc<Object>> {
         self.state.read().index.get(key).cloned()
     }
 
-    /// Number of objects.
     pub fn len(&self) -> usize {
         self.state.read().index.len()
     }

@@ -41,7 +41,6 @@ static BY_DEFINITION: LazyLock<HistogramVec> = LazyLock::new(|| {
     .expect("the name is free")
 });
 
-/// Observes a call.
 pub(super) fn observe(
     definition: &str,
     from: &str,

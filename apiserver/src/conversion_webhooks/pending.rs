@@ -17,7 +17,6 @@ const APPROXIMATE_AFTER: Duration = Duration::from_secs(5);
 /// What to do if the webhook does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fallback {
-    /// The request fails.
     Fail,
     /// Fields that have the same name in both versions are the same.
     Approximate,

@@ -80,7 +80,6 @@ fn impersonate(state: &ServerState, context: &mut RequestContext) -> Result<Flow
     Ok(Flow::Continue)
 }
 
-/// The user that the headers name.
 fn impersonated_user(headers: &HeaderMap, name: &str) -> UserInfo {
     let mut groups: Vec<String> =
         header_values(headers, GROUP).into_iter().map(str::to_owned).collect();

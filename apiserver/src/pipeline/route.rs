@@ -102,7 +102,6 @@ fn route(state: &ServerState, context: &mut RequestContext) -> Result<Flow, Stat
     Ok(Flow::Continue)
 }
 
-/// Calls the handler.
 pub(super) fn serve<'a>(
     state: &'a Arc<ServerState>,
     context: &'a mut RequestContext,

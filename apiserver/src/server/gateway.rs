@@ -29,7 +29,6 @@ pub trait Gateway: Send + Sync + 'static {
     /// Whether a request is a call of this protocol.
     fn serves(&self, request: &Request<RequestBody>) -> bool;
 
-    /// Handles one call.
     fn call(
         &self,
         caller: Caller,

@@ -1,3 +1,5 @@
+//! Tests of connections to the endpoints of Services.
+
 use std::sync::Arc;
 
 use bytes::Bytes;

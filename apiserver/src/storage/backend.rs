@@ -11,11 +11,8 @@ use kontiki_raft::types::{
 /// A multi-version store.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// Executes a transaction.
     async fn txn(&self, txn: Txn) -> Result<TxnReply, BackendError>;
-    /// Reads.
     async fn range(&self, request: RangeRequest) -> Result<RangeReply, BackendError>;
-    /// Subscribes to changes.
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn WatchStream>, BackendError>;
     /// A revision that covers everything acknowledged so far, applied here.
     async fn read_index(&self) -> Result<Revision, BackendError>;
@@ -37,14 +34,11 @@ pub trait Backend: Send + Sync + 'static {
     async fn wait_cluster_version(&self, _version: u32) {}
     /// Whether this member leads.
     fn is_leader(&self) -> bool;
-    /// A new lease.
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, BackendError>;
 }
 
-/// A running watch.
 #[async_trait]
 pub trait WatchStream: Send {
-    /// The next batch.
     async fn next(&mut self) -> Result<WatchBatch, BackendError>;
 }
 
@@ -56,10 +50,8 @@ pub enum BackendError {
     Compacted {
         /// What was asked for.
         requested: Revision,
-        /// The oldest revision.
         oldest: Revision,
     },
-    /// The revision is in the future.
     #[error("revision {requested} is in the future, the current is {current}")]
     FutureRevision {
         /// What was asked for.

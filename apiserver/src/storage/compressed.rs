@@ -18,7 +18,6 @@ const JSON_BYTES_MAX: usize = 64 << 20;
 pub struct Compressed(Bytes);
 
 impl Compressed {
-    /// Compresses JSON.
     pub fn new(json: &[u8]) -> Compressed {
         let length = u32::try_from(json.len()).expect("requests are shorter");
         let mut encoder = DeflateEncoder::new(length.to_be_bytes().to_vec(), Compression::fast());

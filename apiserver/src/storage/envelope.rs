@@ -46,7 +46,6 @@ pub enum Error {
     Damaged,
 }
 
-/// A decoded envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// Group and version of the JSON, `apps/v1`; or the fingerprint of a schema.

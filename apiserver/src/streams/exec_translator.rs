@@ -41,7 +41,6 @@ use crate::{
 
 /// The protocol of the client.
 pub const PROTOCOL: &str = "v5.channel.k8s.io";
-/// The protocol of the kubelet.
 const KUBELET_PROTOCOL: &str = "v4.channel.k8s.io";
 
 const STDIN: u8 = 0;

@@ -27,7 +27,6 @@ use crate::{
 
 /// The protocol of the client.
 pub const PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
-/// The protocol of the kubelet.
 const KUBELET_PROTOCOL: &str = "portforward.k8s.io";
 const NORMAL_CLOSURE: u16 = 1000;
 /// How long the client may take to close.

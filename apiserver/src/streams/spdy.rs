@@ -19,22 +19,15 @@ const VERSION: u16 = 0x8003;
 /// Flag of the last frame in a direction.
 const FIN: u8 = 1;
 const HEAD_BYTES: usize = 8;
-/// Longest control frame.
 const CONTROL_BYTES_MAX: usize = 64 << 10;
 
 /// A stream within a connection.
 pub type StreamId = u32;
 
-/// A received event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Data of a stream.
-    Data {
-        /// The stream.
-        stream: StreamId,
-        /// The bytes.
-        bytes: Bytes,
-    },
+    Data { stream: StreamId, bytes: Bytes },
     /// A stream says no more.
     Finished(StreamId),
     /// A stream was accepted.
@@ -47,7 +40,6 @@ pub enum Event {
     GoAway,
 }
 
-/// A protocol error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("spdy: {0}")]
 pub struct Error(&'static str);
@@ -143,7 +135,6 @@ impl Decoder {
     }
 }
 
-/// Encodes frames.
 #[derive(Debug, Default)]
 pub struct Encoder {
     /// Streams opened so far.
@@ -196,7 +187,6 @@ fn control(kind: u16, length: usize) -> BytesMut {
     frame
 }
 
-/// A data frame.
 pub fn data(stream: StreamId, bytes: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEAD_BYTES + bytes.len());
     frame.put_u32(stream);

@@ -27,19 +27,16 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Sends frames to a writer.
 pub(super) type FrameSender = mpsc::Sender<Bytes>;
 
-/// The reading half.
 pub(super) struct Reader {
     half: ReadHalf<TokioIo<Upgraded>>,
     buffer: BytesMut,
 }
 
-/// The writing half.
 pub(super) struct Writer {
     half: WriteHalf<TokioIo<Upgraded>>,
     frames: mpsc::Receiver<Bytes>,
 }
 
-/// Splits a connection.
 pub(super) fn split(connection: Upgraded) -> (Reader, Writer, FrameSender) {
     let (read, write) = tokio::io::split(TokioIo::new(connection));
     let (outbox, frames) = mpsc::channel(FRAMES_MAX);

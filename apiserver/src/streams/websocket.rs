@@ -68,30 +68,24 @@ fn signature(key: &str) -> String {
     STANDARD.encode(digest)
 }
 
-/// A received event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A part of a message.
     Data {
         /// Whether it is the start of the message.
         first: bool,
-        /// The bytes.
         bytes: Bytes,
     },
     /// A ping with its payload.
     Ping(Bytes),
-    /// A pong.
     Pong,
-    /// A close.
     Close,
 }
 
-/// A protocol error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("websocket: {0}")]
 pub struct Error(&'static str);
 
-/// Decodes frames.
 #[derive(Debug, Default)]
 pub struct Decoder {
     /// The data frame whose payload is arriving.
@@ -252,7 +246,6 @@ fn frame(opcode: u8, parts: &[&[u8]]) -> Bytes {
     out.freeze()
 }
 
-/// A message of bytes.
 pub fn message(parts: &[&[u8]]) -> Bytes {
     frame(BINARY, parts)
 }

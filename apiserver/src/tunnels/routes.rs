@@ -5,7 +5,6 @@
 pub(crate) enum Route<T> {
     /// From this machine.
     Direct,
-    /// Through an agent.
     Agent(T),
 }
 

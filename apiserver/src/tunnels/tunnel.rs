@@ -38,7 +38,6 @@ pub(crate) enum Failure {
     Lost,
 }
 
-/// An open tunnel.
 pub(crate) struct Tunnel {
     sender: SendRequest<Empty<Bytes>>,
     /// When the agent has left the latest request without an answer.

@@ -32,10 +32,8 @@ use crate::{
 /// Media types of apply. JSON is valid YAML, and is parsed faster.
 pub const ACCEPTED: [&str; 2] = ["application/apply-patch+yaml", "application/apply-patch+json"];
 
-/// An apply request.
 #[derive(Clone, Debug)]
 pub struct ApplyRequest {
-    /// The applied configuration.
     pub config: Value,
     /// Whether to take over fields that other managers own.
     pub force: bool,

@@ -92,7 +92,6 @@ fn too_large_resource_version(asked: Revision, current: Revision) -> Status {
     status
 }
 
-/// Parses a resourceVersion.
 pub(super) fn parse_revision(text: &str) -> Result<Revision, Status> {
     text.parse().map(Revision).map_err(|_| {
         Status::bad_request(format!(

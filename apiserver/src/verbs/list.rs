@@ -65,7 +65,6 @@ struct ListRequest {
     start: String,
 }
 
-/// One page.
 struct Page {
     revision: Revision,
     objects: Objects,

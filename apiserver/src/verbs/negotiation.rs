@@ -31,7 +31,6 @@ pub enum Form {
 
 /// The encoding of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Encoding {
     Json,
     Yaml,
@@ -41,9 +40,7 @@ pub enum Encoding {
 /// A negotiated response format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NegotiatedFormat {
-    /// The shape.
     pub form: Form,
-    /// The encoding.
     pub encoding: Encoding,
     /// API version of the shapes other than the object's own.
     pub meta: &'static str,
@@ -109,7 +106,6 @@ struct MediaRange {
     format: NegotiatedFormat,
     /// The quality `q` in thousandths.
     quality: u16,
-    /// Whether it is a wildcard.
     is_wildcard: bool,
 }
 

@@ -20,7 +20,6 @@ const SPEC: &[&str] = &["nodeName", "hostNetwork"];
 const CONTAINER: &[&str] = &["name", "ports", "restartPolicy"];
 const STATUS: &[&str] = &["phase", "podIP", "podIPs"];
 
-/// The view of one node.
 #[derive(Clone)]
 pub(super) struct NodeView {
     node: String,

@@ -5,7 +5,6 @@ use kontiki_json::{Map, Value};
 
 use crate::request_context::RequestContext;
 
-/// Whether the request is a dry run.
 pub fn dry_run(context: &RequestContext, kind: &str) -> Result<bool, Status> {
     let values: Vec<&str> = context.query.all("dryRun").filter(|v| !v.is_empty()).collect();
     parse_dry_run(&values, kind)
@@ -35,7 +34,6 @@ pub struct DeleteOptions {
     pub resource_version: Option<String>,
     /// `propagationPolicy`, or what `orphanDependents` says.
     pub propagation: Option<Propagation>,
-    /// Whether it is a dry run.
     pub dry_run: bool,
     /// Whether it is an eviction, for which admission policies have other rules.
     pub evicts: bool,
@@ -65,7 +63,6 @@ impl DeleteOptions {
 
 /// What happens to the dependents of a deleted object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are Kubernetes'")]
 pub enum Propagation {
     Orphan,
     Background,

@@ -22,7 +22,6 @@ use crate::{request_context::RequestContext, response::Body, server_state::Serve
 /// Fields of a JSON patch operation.
 const OPERATION_FIELDS: [&str; 4] = ["op", "from", "path", "value"];
 
-/// A patch request.
 pub(crate) struct PatchRequest {
     patch: Patch,
     /// The patch as errors show it.
@@ -52,18 +51,15 @@ impl PatchRequest {
     }
 }
 
-/// A decoded patch.
 enum Patch {
     /// RFC 6902.
     Json(JsonPatch),
     /// RFC 7396.
     Merge(Value),
-    /// Strategic merge patch.
     Strategic(Value),
 }
 
 impl Patch {
-    /// The patched object.
     fn apply_to(&self, old: &Value, expected: GroupVersionKind<'_>) -> Result<Value, Status> {
         let mut new = old.clone();
         match self {

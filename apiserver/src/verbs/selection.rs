@@ -17,9 +17,7 @@ pub struct Selection {
     pub prefix: String,
     /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// The label selector.
     pub labels: Selector,
-    /// The field selector.
     pub fields: FieldSelector,
 }
 

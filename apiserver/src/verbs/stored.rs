@@ -42,7 +42,6 @@ pub struct StoredObject {
 
 /// The result of changing an object.
 pub enum Change {
-    /// Write this object.
     Put(Value),
     /// Delete the object; this is its last state.
     Remove(Value),
@@ -63,7 +62,6 @@ pub struct Current {
 }
 
 impl Current {
-    /// Without an object.
     fn absent(fresh: bool) -> Current {
         Current { object: None, revision: Revision(0), fresh, outdated: None }
     }

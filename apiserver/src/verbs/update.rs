@@ -28,7 +28,6 @@ use crate::{
 pub enum Subresource {
     /// The object itself; its status is kept.
     Main,
-    /// The status.
     Status,
     /// The number of replicas, as a change of the object itself.
     Scale,
@@ -40,7 +39,6 @@ pub enum Subresource {
 pub(crate) const OBJECT_SUBRESOURCES: [&str; 3] = ["approval", "ephemeralcontainers", "resize"];
 
 impl Subresource {
-    /// The subresource of a name.
     pub fn of(name: &str) -> Subresource {
         match OBJECT_SUBRESOURCES.iter().find(|known| **known == name) {
             Some(known) => Subresource::Other(known),
@@ -72,7 +70,6 @@ pub(super) async fn serve(
     request.respond(stored, &context.query)
 }
 
-/// Replaces an object.
 pub async fn replace(
     state: &ServerState,
     writer: &Writer,

@@ -14,7 +14,6 @@ pub trait Stored {
     /// Changes whenever the object does.
     fn revision(&self) -> u64;
 
-    /// Decodes it.
     fn value(&self) -> Value;
 }
 

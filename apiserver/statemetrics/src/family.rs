@@ -14,7 +14,6 @@ pub(crate) type Labels = &'static [(&'static str, &'static str)];
 
 /// A kind of objects with its metrics.
 pub struct Kind {
-    /// Its API group.
     pub group: &'static str,
     /// Its resource, such as `pods`.
     pub resource: &'static str,

@@ -56,7 +56,6 @@ impl Samples {
         self.family += 1;
     }
 
-    /// Frees unused memory.
     pub(crate) fn shrink(&mut self) {
         self.text.shrink_to_fit();
         self.ends.shrink_to_fit();

@@ -11,22 +11,16 @@ pub(crate) use rules::{Bound, Range, Rules};
 /// The type of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Type {
-    /// Any type.
     #[default]
     Any,
-    /// A list.
     Array,
-    /// True or false.
     Boolean,
-    /// A whole number.
     Integer,
     /// A whole number or a string.
     IntOrString,
-    /// A number.
     Number,
     /// An object or a map.
     Object,
-    /// A string.
     String,
 }
 
@@ -54,7 +48,6 @@ pub enum ListType {
 /// The schema of an object or of a value in it.
 #[derive(Debug, Default)]
 pub struct Schema {
-    /// The type.
     pub value_type: Type,
     /// Whether null is a value.
     pub nullable: bool,

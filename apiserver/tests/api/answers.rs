@@ -50,7 +50,6 @@ const TABLES: &[(&str, &str)] = &[
     ("statefulsets", include_str!("answers/statefulsets.jsonl")),
 ];
 
-/// The response to a create.
 struct CreateResponse {
     code: u16,
     body: Value,

@@ -27,7 +27,6 @@ use tower::{Service, ServiceExt};
 /// How long a definition, policy, role or webhook may take to apply after it is written.
 pub(crate) const APPLY_MAX: Duration = Duration::from_secs(10);
 
-/// A running server.
 pub(crate) struct Cluster {
     pub(crate) server: ApiServer,
     pub(crate) store: Store,
@@ -82,7 +81,6 @@ impl Cluster {
         Cluster { server, store, authority, tasks, options, _folder: folder }
     }
 
-    /// The administrator.
     pub(crate) fn admin(&self) -> Caller {
         self.user("admin", &["system:masters"])
     }
@@ -211,7 +209,6 @@ impl Caller {
         self.call(Method::DELETE, uri, "application/json", "").await
     }
 
-    /// Opens a watch.
     pub(crate) async fn watch(&self, uri: &str) -> Lines {
         let request = Request::get(uri).body(Full::new(Bytes::new())).unwrap();
         self.watch_request(request).await

@@ -65,7 +65,6 @@ pub(crate) async fn start_at(
     address
 }
 
-/// Creates the Node of a kubelet.
 pub(crate) async fn create_node(admin: &Caller, name: &str, kubelet: SocketAddr) {
     admin.create("/api/v1/nodes", &json!({"metadata": {"name": name}})).await.ok();
     let status = json!({"status": {

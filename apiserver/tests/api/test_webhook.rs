@@ -30,7 +30,6 @@ const TASK: TaskKind = TaskKind::logged("test webhook");
 
 type Answer = dyn Fn(&str, &Value) -> BoxFuture<'static, Value> + Send + Sync;
 
-/// A running server.
 pub(crate) struct Webhook {
     port: u16,
     ca_bundle: String,

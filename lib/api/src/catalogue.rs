@@ -51,7 +51,6 @@ pub struct SelectableField {
 }
 
 impl SelectableField {
-    /// The field's value in an object.
     pub fn value(&self, object: &Value) -> String {
         for path in &self.paths {
             let found = path.iter().try_fold(object, |value, name| value.get(name.as_ref()));
@@ -71,7 +70,6 @@ impl SelectableField {
 pub struct ApiResource {
     /// API group; empty for core.
     pub group: Name,
-    /// API version.
     pub version: Name,
     /// Plural name, as in paths.
     pub resource: Name,
@@ -121,7 +119,6 @@ impl ApiResource {
         self.group_version().to_string()
     }
 
-    /// Group and version.
     pub fn group_version(&self) -> GroupVersion {
         GroupVersion { group: self.group.clone(), version: self.version.clone() }
     }
@@ -176,7 +173,6 @@ impl ApiResource {
         }
     }
 
-    /// Whether field selectors support a field.
     pub fn supports_field_selector(&self, label: &str) -> bool {
         matches!(label, "metadata.name" | "metadata.namespace")
             || self.selectable_fields.iter().any(|field| field.label == label)
@@ -205,7 +201,6 @@ pub struct Catalogue {
 }
 
 impl Catalogue {
-    /// The built-in resources.
     pub fn builtin() -> Catalogue {
         Catalogue::new(builtin::resources())
     }
@@ -229,7 +224,6 @@ impl Catalogue {
         catalogue
     }
 
-    /// All resources.
     pub fn resources(&self) -> &[Arc<ApiResource>] {
         &self.resources
     }
@@ -244,7 +238,6 @@ impl Catalogue {
         self.by_resource.get(&lookup_key(group, version, resource)).map(|at| &self.resources[*at])
     }
 
-    /// The resource of a kind.
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<&Arc<ApiResource>> {
         self.by_kind.get(&lookup_key(group, version, kind)).map(|at| &self.resources[*at])
     }

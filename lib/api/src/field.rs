@@ -88,9 +88,7 @@ impl ErrorType {
 /// An error in one field.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Error {
-    /// The type of the error.
     pub kind: ErrorType,
-    /// The path of the field.
     pub field: Path,
     /// The value of the field.
     pub value: Value,
@@ -212,12 +210,10 @@ pub struct Errors {
 }
 
 impl Errors {
-    /// An empty list.
     pub fn new() -> Errors {
         Errors::default()
     }
 
-    /// Adds an error.
     pub fn push(&mut self, error: Error) {
         self.found.push(error);
     }

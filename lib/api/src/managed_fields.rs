@@ -71,11 +71,9 @@ impl FieldFilter<'_> {
 pub struct RequestScope<'a> {
     /// The schema of all types.
     pub schema: &'a Schema,
-    /// The object's type.
     pub type_id: TypeId,
     /// `apiVersion` of the object.
     pub api_version: &'a str,
-    /// Kind.
     pub kind: &'a str,
     /// The subresource; empty for the object itself.
     pub subresource: &'a str,

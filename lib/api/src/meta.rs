@@ -41,12 +41,10 @@ pub fn labels(object: &Value) -> Option<&Map> {
     object["metadata"]["labels"].as_object()
 }
 
-/// One label.
 pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
     labels(object)?.get(key)?.as_str()
 }
 
-/// One annotation.
 pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
     object["metadata"]["annotations"].as_object()?.get(key)?.as_str()
 }

@@ -190,7 +190,6 @@ pub fn qualified_name(text: &str) -> Vec<String> {
     messages
 }
 
-/// Label values.
 pub fn label_value(text: &str) -> Vec<String> {
     let mut messages = Vec::new();
     if text.len() > 63 {
@@ -242,7 +241,6 @@ pub fn environment_name(text: &str) -> Vec<String> {
     ]
 }
 
-/// Port numbers.
 pub fn port_number(port: i64) -> Vec<String> {
     if (1..=65535).contains(&port) { Vec::new() } else { vec![out_of_range(1, 65535)] }
 }
@@ -270,7 +268,6 @@ pub fn port_name(text: &str) -> Vec<String> {
     messages
 }
 
-/// IP addresses.
 pub fn ip_address(text: &str) -> Vec<String> {
     // Leading zeros are rejected because some programs parse such numbers as octal.
     let padded = || {

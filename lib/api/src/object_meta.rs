@@ -11,7 +11,6 @@ use serde::{Deserialize, Deserializer};
 #[derive(Debug, thiserror::Error)]
 #[error("not a valid {kind}: {reason}")]
 pub struct DecodeError {
-    /// The expected kind.
     pub kind: &'static str,
     /// The message of the parser, with a position or path.
     pub reason: String,

@@ -16,15 +16,12 @@ use crate::Object;
 /// Names of the objects that a pod, or a part of it, refers to. Empty names are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodReferences {
-    /// ConfigMaps.
     pub config_maps: BTreeSet<String>,
     /// PersistentVolumeClaims, those that are made for ephemeral volumes included.
     pub persistent_volume_claims: BTreeSet<String>,
     /// ResourceClaims, as far as they exist.
     pub resource_claims: BTreeSet<String>,
-    /// Secrets.
     pub secrets: BTreeSet<String>,
-    /// The ServiceAccount.
     pub service_accounts: BTreeSet<String>,
 }
 

@@ -67,7 +67,6 @@ impl Quantity {
         Quantity { nanos: i128::from(bytes) * NANO, format: Format::BinarySi }
     }
 
-    /// Parses a quantity.
     pub fn parse(text: &str) -> Result<Quantity, Error> {
         let (negative, digits, suffix) = split(text)?;
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -119,12 +118,10 @@ impl Quantity {
         self.nanos % 1_000_000 == 0
     }
 
-    /// Whether it is zero.
     pub fn is_zero(&self) -> bool {
         self.nanos == 0
     }
 
-    /// Whether it is negative.
     pub fn is_negative(&self) -> bool {
         self.nanos < 0
     }

@@ -30,7 +30,6 @@ const LEGACY_COUNT_NAMES: [&str; 4] =
 /// Computes the usage of one resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Evaluator<'a> {
-    /// API group.
     pub group: &'a str,
     /// Plural resource name.
     pub resource: &'a str,
@@ -67,7 +66,6 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The usage of one object.
     pub fn usage(self, object: &Value, now: Timestamp) -> ResourceList {
         let mut usage = ResourceList::from([(self.count_name(), Quantity::from_units(1))]);
         match (self.group, self.resource) {
@@ -119,7 +117,6 @@ pub fn parse_list(list: &Value) -> ResourceList {
         .collect()
 }
 
-/// Encodes a resource list.
 pub fn encode_list(usage: &ResourceList) -> Value {
     let entries = usage.iter().map(|(name, amount)| (name.clone(), amount.to_string().into()));
     Value::Object(entries.collect::<Map>())

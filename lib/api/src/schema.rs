@@ -38,7 +38,6 @@ pub enum Shape {
     Struct(TypeId),
     /// An object with any keys.
     Map(Box<Shape>),
-    /// An array.
     List(Box<Shape>),
     /// A string.
     Text,
@@ -54,7 +53,6 @@ pub enum Shape {
     Int64,
     /// A number.
     Float,
-    /// A boolean.
     Bool,
     /// An integer of 32 bits or a string.
     IntOrString,
@@ -62,7 +60,6 @@ pub enum Shape {
     Quantity,
     /// An object with known fields, a list of them, or a boolean: a schema in another.
     StructOr(TypeId),
-    /// Any value.
     Any,
 }
 
@@ -154,7 +151,6 @@ impl Schema {
         })
     }
 
-    /// A type's definition.
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id.0]
     }
@@ -180,7 +176,6 @@ impl Schema {
         })
     }
 
-    /// All types.
     pub fn types(&self) -> &[Type] {
         &self.types
     }

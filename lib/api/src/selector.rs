@@ -49,9 +49,7 @@ impl Operator {
 /// One condition on one label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Requirement {
-    /// The label's key.
     pub key: String,
-    /// The operator.
     pub operator: Operator,
     /// The values it is compared with.
     pub values: BTreeSet<String>,
@@ -121,12 +119,10 @@ impl Labels for [(&str, &str)] {
 pub enum Selector {
     /// Selects what meets all requirements; everything if there are none.
     Requirements(Vec<Requirement>),
-    /// Selects nothing.
     Nothing,
 }
 
 impl Selector {
-    /// Selects everything.
     pub fn everything() -> Selector {
         Selector::Requirements(Vec::new())
     }
@@ -226,14 +222,12 @@ pub struct FieldRequirement {
     pub field: String,
     /// Whether the field must equal the value, or differ from it.
     pub equal: bool,
-    /// The value.
     pub value: String,
 }
 
 /// A conjunction of conditions on fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSelector {
-    /// The conditions.
     pub requirements: Vec<FieldRequirement>,
 }
 

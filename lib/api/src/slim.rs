@@ -28,16 +28,13 @@ use crate::{
     typed::Object,
 };
 
-/// A pod.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Pod {
     /// Metadata without managed fields.
     #[serde(default, deserialize_with = "object_meta::deserialize")]
     pub metadata: ObjectMeta,
-    /// Spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<PodSpec>,
-    /// Status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<PodStatus>,
 }
@@ -82,7 +79,6 @@ slim! {
         topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
         volumes: Option<Vec<Volume>>,
     }
-    /// A container.
     Container {
         image: Option<String>,
         name: String,
@@ -126,7 +122,6 @@ slim! {
     ContainerResults {
         status: ContainerResultsStatus,
     }
-    /// The results in a pod's status.
     ContainerResultsStatus {
         container_statuses: Vec<ContainerResult>,
         init_container_statuses: Vec<ContainerResult>,
@@ -137,7 +132,6 @@ slim! {
         restart_count: i32,
         state: ContainerResultState,
     }
-    /// The state of one container.
     ContainerResultState {
         terminated: Option<Terminated>,
     }

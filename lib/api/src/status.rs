@@ -21,7 +21,6 @@ use crate::{
 pub struct Cause {
     /// Machine-readable, e.g. `FieldValueRequired`.
     pub reason: String,
-    /// Human-readable.
     pub message: String,
     /// Path of the field; empty if the cause is not a field.
     pub field: String,
@@ -30,15 +29,11 @@ pub struct Cause {
 /// The object that a Status refers to, and the causes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// The object's name.
     pub name: String,
-    /// API group.
     pub group: String,
     /// Plural resource name, or kind for `Invalid`.
     pub kind: String,
-    /// The object's uid.
     pub uid: String,
-    /// All causes.
     pub causes: Vec<Cause>,
     /// When the client should retry; 0 if it should not.
     pub retry_after_seconds: u32,
@@ -47,11 +42,9 @@ pub struct Details {
 /// The result of a request that does not return an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// HTTP status code.
     pub code: u16,
     /// Machine-readable reason; empty for a success. Webhooks may give reasons of their own.
     pub reason: Cow<'static, str>,
-    /// Human-readable.
     pub message: String,
     /// The object that it refers to.
     pub details: Option<Box<Details>>,

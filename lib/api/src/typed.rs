@@ -30,9 +30,7 @@ pub use crate::object_meta::{DecodeError, decode_metadata, metadata, metadata_va
 pub trait Object: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// API group; empty for core.
     const GROUP: &'static str;
-    /// API version.
     const VERSION: &'static str;
-    /// Kind.
     const KIND: &'static str;
     /// Plural resource name.
     const RESOURCE: &'static str;
@@ -51,9 +49,7 @@ pub trait Object: Clone + std::fmt::Debug + Send + Sync + 'static {
     fn read(value: &kontiki_json::Value) -> Result<Self, DecodeError>;
     /// The object as a JSON value, with apiVersion and kind.
     fn to_value(&self) -> kontiki_json::Value;
-    /// Its metadata.
     fn metadata(&self) -> &ObjectMeta;
-    /// Its metadata, mutable.
     fn metadata_mut(&mut self) -> &mut ObjectMeta;
 
     /// Its name; empty if it has none.

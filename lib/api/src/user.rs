@@ -9,7 +9,6 @@ pub struct UserInfo {
     pub name: String,
     /// Unique id, where the authenticator knows one.
     pub uid: String,
-    /// Groups.
     pub groups: Vec<String>,
     /// Further attributes from the authenticator.
     pub extra: BTreeMap<String, Vec<String>>,

@@ -34,7 +34,6 @@ pub enum Error {
 pub struct Document {
     /// The value; null if the document is empty.
     pub value: Value,
-    /// Duplicate keys.
     pub duplicate_keys: DuplicateKeys,
 }
 

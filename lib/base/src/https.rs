@@ -44,7 +44,6 @@ pub struct Options {
     pub limits: Limits,
     /// How long requests under way may take at shutdown.
     pub drain_max: Duration,
-    /// HTTP/2 settings.
     pub http2: Http2,
 }
 
@@ -83,7 +82,6 @@ impl Options {
 /// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Its address.
     pub address: PeerAddress,
     /// Certificates that it presented.
     pub certificates: Option<PeerCertificates>,
@@ -116,7 +114,6 @@ impl Peer {
 pub trait Serve: Send + Sync + 'static {
     /// State of a connection, passed with each of its requests.
     type Connection: Clone + Send + Sync + 'static;
-    /// Bodies of responses.
     type Body: http_body::Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>
         + Send
         + 'static;
@@ -124,7 +121,6 @@ pub trait Serve: Send + Sync + 'static {
     /// Called for each new connection.
     fn connected(&self, peer: Peer) -> Self::Connection;
 
-    /// Handles one request.
     fn handle(
         self: Arc<Self>,
         connection: Self::Connection,
@@ -132,7 +128,6 @@ pub trait Serve: Send + Sync + 'static {
     ) -> impl Future<Output = Response<Self::Body>> + Send + 'static;
 }
 
-/// An HTTPS server.
 pub struct Service<S> {
     options: Options,
     serve: Arc<S>,

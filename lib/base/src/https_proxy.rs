@@ -14,7 +14,6 @@ use tower::ServiceExt;
 
 use crate::errors::error_chain;
 
-/// The proxy settings.
 pub struct Proxies(Matcher);
 
 impl Proxies {

@@ -27,9 +27,7 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action}: {reason}")]
 pub struct Error {
-    /// What was tried.
     pub action: &'static str,
-    /// The library's reason.
     pub reason: String,
 }
 
@@ -40,9 +38,7 @@ fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error
 /// What a certificate may be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
-    /// TLS client.
     Client,
-    /// TLS server.
     Server,
     /// Both, as members of the store are.
     Peer,
@@ -57,7 +53,6 @@ pub struct CertificateRequest {
     pub organization: Option<String>,
     /// DNS names it serves.
     pub dns_names: Vec<String>,
-    /// Addresses it serves.
     pub addresses: Vec<IpAddr>,
     /// What it may be used for.
     pub usage: Usage,
@@ -132,7 +127,6 @@ impl CertificateRequest {
 pub struct Authority {
     /// The authority's own certificate; after it, any that belong in the chains that it issues.
     pub certificate_pem: String,
-    /// Its private key.
     pub key_pem: String,
 }
 

@@ -53,7 +53,6 @@ pub type TaskError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Runs tasks in place of tokio, so that a simulation can delay and end them.
 pub trait Executor: Send + Sync {
-    /// Starts a task.
     fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
 }
 

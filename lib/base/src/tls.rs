@@ -34,19 +34,12 @@ pub enum Error {
     Read {
         /// What was expected in the file.
         what: &'static str,
-        /// The file.
         path: String,
-        /// The cause.
         source: std::io::Error,
     },
     /// A PEM text does not hold what it should.
     #[error("no valid {what} in PEM: {reason}")]
-    Pem {
-        /// What was expected.
-        what: &'static str,
-        /// The parser's reason.
-        reason: String,
-    },
+    Pem { what: &'static str, reason: String },
     /// The TLS library refused the configuration.
     #[error("TLS configuration refused: {0}")]
     Config(String),
@@ -98,7 +91,6 @@ impl Roots {
         Ok(Roots { pem: read("CA certificate", path)? })
     }
 
-    /// The parsed certificates.
     pub fn store(&self) -> Result<Arc<RootCertStore>, Error> {
         let mut store = RootCertStore::empty();
         for certificate in certificates(&self.pem)? {

@@ -11,9 +11,7 @@ pub(crate) mod calls;
 /// An inclusive range of costs or sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The smallest.
     pub min: u64,
-    /// The largest.
     pub max: u64,
 }
 
@@ -33,12 +31,10 @@ const PATTERN: f64 = 0.25;
 const CHECK: u64 = 350_000;
 
 impl Range {
-    /// Any size.
     pub const UNKNOWN: Range = Range { min: 0, max: u64::MAX };
     pub(crate) const ZERO: Range = Range::exactly(0);
     pub(crate) const ONE: Range = Range::exactly(1);
 
-    /// One number.
     pub const fn exactly(number: u64) -> Range {
         Range { min: number, max: number }
     }
@@ -73,11 +69,9 @@ pub(crate) enum Rule {
     One,
 
     // Rules of Kubernetes, which hold for every function of the name.
-    /// An access check.
     Check,
     /// Reads a part of a value: 1 even if several types have the function.
     Accessor,
-    /// Parses a selector.
     Selector,
     /// Looks at every item of a list or character of a string.
     Scan,

@@ -36,7 +36,6 @@ static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
     Environment::new().declare(DEVICE, &device).with_bindings()
 });
 
-/// A compiled selector.
 #[derive(Debug)]
 pub struct Selector {
     program: Program,
@@ -79,7 +78,6 @@ impl Selector {
 
 /// The value of an attribute.
 #[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Attribute<'a> {
     Bool(bool),
     Int(i64),

@@ -16,7 +16,6 @@ use crate::{
 
 /// The variables of an evaluation.
 pub trait Variables<'a> {
-    /// The value of a variable.
     fn get(&self, name: &str) -> Option<Value<'a>>;
 
     /// The field of a variable whose fields are computed when they are read; `None` for all other
@@ -27,7 +26,6 @@ pub trait Variables<'a> {
     }
 }
 
-/// Variables by name.
 impl<'a> Variables<'a> for Vec<(&str, Value<'a>)> {
     fn get(&self, name: &str) -> Option<Value<'a>> {
         self.iter().find(|(own, _)| *own == name).map(|(_, value)| value.clone())

@@ -71,7 +71,6 @@ impl Expression {
         estimate::estimate(&self.checked, sizes)
     }
 
-    /// Whether it uses a variable.
     pub fn uses(&self, variable: &str) -> bool {
         self.checked.uses(variable)
     }

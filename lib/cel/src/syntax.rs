@@ -93,7 +93,6 @@ pub(crate) struct Fold {
 /// The accumulator of macros. No identifier can have this name.
 pub(crate) const ACCUMULATOR: &str = "@result";
 
-/// A parsed expression.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     pub(crate) root: Expr,

@@ -1,3 +1,5 @@
+//! Tests of whole expressions: results, costs and limits.
+
 use kontiki_json::{Value as Json, json};
 use proptest::prelude::*;
 

@@ -15,21 +15,16 @@ pub enum Type {
     Error,
     /// `null`.
     Null,
-    /// A truth value.
     Bool,
     /// A signed integer of 64 bits.
     Int,
     /// An unsigned integer of 64 bits.
     Uint,
-    /// A floating-point number.
     Double,
-    /// Text.
     String,
-    /// Bytes.
     Bytes,
     /// A span of time.
     Duration,
-    /// A moment.
     Timestamp,
     /// A list of one type.
     List(Arc<Type>),
@@ -37,7 +32,6 @@ pub enum Type {
     Map(Arc<(Type, Type)>),
     /// A value that may be absent.
     Optional(Arc<Type>),
-    /// The type of a type.
     Type(Option<Arc<Type>>),
     /// An object with declared fields.
     Object(Arc<Object>),
@@ -47,7 +41,6 @@ pub enum Type {
     Variable(usize),
 }
 
-/// An object type.
 #[derive(Clone, Debug)]
 pub struct Object {
     /// Its name, unique within an environment.
@@ -65,7 +58,6 @@ impl Object {
 
 /// Types of Kubernetes' libraries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Native {
     Url,
     Quantity,

@@ -27,7 +27,6 @@ use crate::{
 
 /// A value, which may refer to data that lives for `'a`.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Value<'a> {
     Null,
     Bool(bool),
@@ -68,7 +67,6 @@ pub struct NamedFormat {
 pub struct Object<'a> {
     /// Its type, such as `Object.spec`.
     pub name: Arc<str>,
-    /// Its fields.
     pub fields: IndexMap<Arc<str>, Value<'a>>,
 }
 
@@ -77,7 +75,6 @@ pub type Outcome<'a> = Result<Value<'a>, Error>;
 
 /// Text that is part of an object or was made by the expression.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Text<'a> {
     Borrowed(&'a str),
     Shared(Arc<str>),

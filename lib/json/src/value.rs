@@ -9,7 +9,6 @@ use serde_json::Number;
 
 use self::map::Map;
 
-/// Any JSON value.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Value {
     /// `null`.
@@ -19,28 +18,22 @@ pub enum Value {
     Bool(bool),
     /// An integer or a float.
     Number(Number),
-    /// A string.
     String(CompactString),
-    /// An array.
     Array(Vec<Value>),
-    /// An object.
     Object(Map),
 }
 
 impl Value {
-    /// Whether it is null.
     #[inline]
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
     }
 
-    /// Whether it is a boolean.
     #[inline]
     pub fn is_boolean(&self) -> bool {
         matches!(self, Value::Bool(_))
     }
 
-    /// Whether it is a number.
     #[inline]
     pub fn is_number(&self) -> bool {
         matches!(self, Value::Number(_))
@@ -64,19 +57,16 @@ impl Value {
         self.as_number().is_some_and(Number::is_f64)
     }
 
-    /// Whether it is a string.
     #[inline]
     pub fn is_string(&self) -> bool {
         matches!(self, Value::String(_))
     }
 
-    /// Whether it is an array.
     #[inline]
     pub fn is_array(&self) -> bool {
         matches!(self, Value::Array(_))
     }
 
-    /// Whether it is an object.
     #[inline]
     pub fn is_object(&self) -> bool {
         matches!(self, Value::Object(_))

@@ -22,12 +22,10 @@ pub struct Histogram<T = ()> {
 }
 
 impl<T> Histogram<T> {
-    /// An empty histogram.
     pub fn new() -> Histogram<T> {
         Histogram { counts: Box::new([0; BUCKETS]), samples: 0, label: PhantomData }
     }
 
-    /// Counts a value.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
@@ -56,7 +54,6 @@ impl<T> Histogram<T> {
         0
     }
 
-    /// The usual percentiles.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.samples,
@@ -100,7 +97,6 @@ fn start(bucket: usize) -> u64 {
 
 /// Percentiles of a [`Histogram`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub struct PercentileStats {
     pub samples: u64,
     pub p0_1: u64,
@@ -128,19 +124,16 @@ impl fmt::Display for PercentileStats {
 pub struct AsciiChart(Vec<(String, PercentileStats)>);
 
 impl AsciiChart {
-    /// An empty chart.
     pub fn new() -> AsciiChart {
         AsciiChart::default()
     }
 
-    /// Adds a line.
     #[expect(clippy::needless_pass_by_value, reason = "the published crate's signature")]
     pub fn add(mut self, name: &str, histogram: Histogram) -> AsciiChart {
         self.0.push((name.to_owned(), histogram.percentile_stats()));
         self
     }
 
-    /// The lines.
     pub fn detailed(&self) -> impl fmt::Display {
         let lines = self.0.iter().map(|(name, stats)| format!("{name}: {stats}\n"));
         lines.collect::<String>()

@@ -40,7 +40,6 @@ const CONTENTS_BYTES_MAX: u32 = 64 << 20;
 pub(super) enum Kind {
     /// A file of the state's database.
     State,
-    /// An attachment.
     Attachment,
 }
 
@@ -72,7 +71,6 @@ enum Source {
 }
 
 impl Plan {
-    /// Plans an archive.
     pub(super) fn new(
         manifest: Manifest,
         state: Vec<PathBuf>,

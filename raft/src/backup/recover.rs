@@ -32,9 +32,7 @@ const BATCH_ENTRIES: u64 = 1_024;
 pub struct Survivor {
     /// The folder of its store.
     pub store: PathBuf,
-    /// The id of the member.
     pub member: MemberId,
-    /// Its cluster.
     pub cluster: u64,
     /// The generation of the cluster that it knows.
     pub generation: u64,

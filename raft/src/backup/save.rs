@@ -33,7 +33,6 @@ const PIECES_AHEAD: usize = 4;
 /// the last item is an error.
 #[derive(Debug)]
 pub struct Backup {
-    /// Its metadata.
     pub manifest: Manifest,
     /// The size of the archive.
     pub bytes: u64,

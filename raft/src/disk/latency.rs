@@ -45,12 +45,10 @@ pub(crate) struct Summary {
 }
 
 impl FsyncLatencies {
-    /// An fsync begins.
     pub(crate) fn begin(&self, now: Instant) {
         self.0.lock().under_way = Some(now);
     }
 
-    /// It has ended.
     pub(crate) fn end(&self, now: Instant) {
         let mut window = self.0.lock();
         if let Some(began) = window.under_way.take() {

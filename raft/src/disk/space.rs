@@ -43,7 +43,6 @@ pub(crate) enum SpaceLevel {
     Critical,
 }
 
-/// The space of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DiskSpace {
     pub(crate) available: u64,

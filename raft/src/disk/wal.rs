@@ -37,7 +37,6 @@ pub(crate) enum ScanDepth {
 /// The first damaged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
-    /// The log.
     pub(crate) file: PathBuf,
     /// The offset of the record.
     pub(crate) offset: u64,

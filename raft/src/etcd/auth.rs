@@ -9,7 +9,6 @@ use super::{
     proto::etcdserverpb::{auth_server::Auth, *},
 };
 
-/// The service.
 pub(super) struct AuthService(pub(super) Api);
 
 macro_rules! not_enabled {

@@ -16,7 +16,6 @@ use crate::{
     types::{Member, MemberId},
 };
 
-/// The service.
 pub(super) struct ClusterService(pub(super) Api);
 
 impl ClusterService {

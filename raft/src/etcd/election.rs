@@ -26,7 +26,6 @@ use crate::{
     watch::Watch,
 };
 
-/// The service.
 pub(super) struct ElectionService(pub(super) Queues);
 
 /// Parses the key that identifies a leader.

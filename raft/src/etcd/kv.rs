@@ -13,7 +13,6 @@ use super::{
 };
 use crate::types::{Op, OpResult, Revision, Txn, TxnReply};
 
-/// The service.
 pub(super) struct KvService(pub(super) Api);
 
 impl KvService {

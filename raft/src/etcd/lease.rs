@@ -26,7 +26,6 @@ const RENEWALS_MAX: usize = 64;
 /// The time to live of a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
 
-/// The service.
 pub(super) struct LeaseService(pub(super) Api);
 
 /// Whole seconds, rounded up.

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::types::{Delete, KeyRange, Op, Txn};
 
-/// The service.
 pub(super) struct LockService(pub(super) Queues);
 
 #[tonic::async_trait]

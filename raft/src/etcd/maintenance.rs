@@ -22,7 +22,6 @@ use crate::{
     types::{MemberId, Revision},
 };
 
-/// The service.
 pub(super) struct MaintenanceService(pub(super) Api);
 
 /// etcd's hashes have 32 bits, the store's have 64.

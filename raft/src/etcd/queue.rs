@@ -179,7 +179,6 @@ impl Queues {
         self.api.store.watch(request).await.map_err(status)
     }
 
-    /// The first entry.
     pub(super) async fn head(&self, name: &[u8]) -> Result<(Revision, Option<KeyValue>), Status> {
         let mut first = RangeRequest::new(entries(name));
         first.query.sort =

@@ -119,7 +119,6 @@ pub(super) fn delete(request: DeleteRangeRequest) -> Checked<Delete> {
     Ok(Delete { range: key_range(request.key, request.range_end), previous: request.prev_kv })
 }
 
-/// A transaction.
 pub(super) fn txn(request: TxnRequest) -> Checked<Txn> {
     bounded_txn(request, OPERATIONS_MAX)
 }

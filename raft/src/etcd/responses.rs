@@ -14,7 +14,6 @@ fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// One key.
 pub(super) fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
         key: kv.key,
@@ -36,7 +35,6 @@ pub(super) fn range(header: Option<ResponseHeader>, reply: RangeReply) -> RangeR
     }
 }
 
-/// The response to a put.
 pub(super) fn put(header: Option<ResponseHeader>, previous: Option<KeyValue>) -> PutResponse {
     PutResponse { header, prev_kv: previous.map(key_value) }
 }

@@ -28,7 +28,6 @@ use super::{
     proto::etcdserverpb::{WatchRequest, watch_server::Watch},
 };
 
-/// The service.
 pub(super) struct WatchService {
     api: Api,
     progress_every: Duration,

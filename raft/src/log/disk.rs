@@ -12,7 +12,6 @@ pub(crate) enum LogWrite {
     Meta(String, Vec<u8>),
     /// An entry under its index.
     Entry(u64, Vec<u8>),
-    /// Removes entries.
     Remove(Range<u64>),
 }
 
@@ -31,7 +30,6 @@ pub(crate) trait LogDisk: Send + Sync {
     /// Makes everything written so far durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// The last entry.
     fn last(&self) -> io::Result<Option<Vec<u8>>>;
 
     /// Walks entries in order, beginning with index `from`.

@@ -16,7 +16,6 @@ pub(super) struct LogSize(VecDeque<Run>);
 /// A run of entries.
 #[derive(Debug, PartialEq, Eq)]
 struct Run {
-    /// Its last entry.
     last: u64,
     bytes: u64,
 }

@@ -34,7 +34,6 @@ const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// The size of the write-ahead log at which RocksDB flushes memtables.
 const WAL_BYTES_MAX: u64 = 64 << 20;
 
-/// An open database.
 pub(super) struct RocksLog {
     db: DB,
     mark: SyncMark,

@@ -21,7 +21,6 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Appends entries.
     pub(super) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
             if let Some(last) = self.entries.back() {

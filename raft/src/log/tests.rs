@@ -1,3 +1,5 @@
+//! Tests of the Raft log.
+
 use std::ops::Range;
 
 use openraft::testing::log_id;

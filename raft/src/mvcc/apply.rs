@@ -23,7 +23,6 @@ use crate::{
 pub(crate) struct LogPosition {
     /// The leadership under which it was appended.
     pub(crate) fence: Fence,
-    /// Its index.
     pub(crate) index: u64,
 }
 

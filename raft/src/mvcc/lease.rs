@@ -42,12 +42,10 @@ pub(crate) fn find(view: &impl View, lease: LeaseId) -> io::Result<Option<LeaseR
     }
 }
 
-/// Whether the lease exists.
 pub(crate) fn exists(view: &impl View, lease: LeaseId) -> io::Result<bool> {
     Ok(view.get(Space::Meta, &keys::lease(lease))?.is_some())
 }
 
-/// Creates a lease.
 pub(super) fn grant<V: View>(
     overlay: &mut Overlay<'_, V>,
     header: &Header,

@@ -117,7 +117,6 @@ impl Sessions {
         Ok(())
     }
 
-    /// Checks whether a proposal is new.
     pub(crate) fn check(&self, identity: &Identity) -> io::Result<ProposalCheck> {
         #[cfg(test)]
         if crate::sim::is_mutated(crate::sim::Mutation::Forgetful) {

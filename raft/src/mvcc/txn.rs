@@ -169,7 +169,6 @@ impl<'o, 'v, V: View> Execution<'o, 'v, V> {
         if self.events.is_empty() { self.before.revision } else { self.own_revision() }
     }
 
-    /// Executes a transaction.
     pub(super) fn run(&mut self, txn: &Txn) -> Result<TxnReply, TxnError> {
         let chosen = choose_branch(self.overlay, txn)?;
         check(self.overlay, &self.before, &chosen)?;

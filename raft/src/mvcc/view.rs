@@ -88,17 +88,14 @@ pub(crate) struct Overlay<'v, V: View> {
 }
 
 impl<'v, V: View> Overlay<'v, V> {
-    /// Nothing staged yet.
     pub(crate) fn new(below: &'v V) -> Overlay<'v, V> {
         Overlay { base: below, writes: Writes::default() }
     }
 
-    /// Stages a value.
     pub(crate) fn put(&mut self, space: Space, key: Vec<u8>, value: impl Into<Bytes>) {
         self.writes.0[space as usize].insert(key, Some(value.into()));
     }
 
-    /// Stages a removal.
     pub(crate) fn remove(&mut self, space: Space, key: Vec<u8>) {
         self.writes.0[space as usize].insert(key, None);
     }
@@ -108,7 +105,6 @@ impl<'v, V: View> Overlay<'v, V> {
         matches!(self.writes.0[space as usize].get(key), Some(Some(_)))
     }
 
-    /// What was staged.
     pub(crate) fn into_writes(self) -> Writes {
         self.writes
     }

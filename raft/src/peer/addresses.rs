@@ -52,7 +52,6 @@ impl AddressBook {
             .filter(|address| !address.is_empty())
     }
 
-    /// All known addresses.
     pub(super) fn all(&self) -> Vec<String> {
         let addresses = self.0.lock();
         let addresses = addresses

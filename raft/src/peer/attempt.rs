@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The outcome of one attempt to have the leader do something.
 #[derive(Debug)]
 pub(crate) enum Attempt<T> {
-    /// It was answered.
     Done(T),
     /// It was not done, or may not have been: try again, perhaps with another leader.
     Retry(String),

@@ -154,7 +154,6 @@ impl Connection {
         answer.map_err(|status| rpc_error(&status))
     }
 
-    /// Sends one heartbeat.
     async fn send_heartbeat(
         &self,
         request: &AppendEntriesRequest<C>,

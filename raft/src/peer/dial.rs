@@ -103,7 +103,6 @@ impl Peers {
         self.0.routes.set_members(others.to_vec());
     }
 
-    /// Sets the address that a member announced.
     pub(crate) fn set_announced_address(&self, member: MemberId, address: &str) {
         if self.0.addresses.set_announced(member, address) {
             tracing::info!(%member, address, "the member has a new address");

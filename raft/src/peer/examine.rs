@@ -42,7 +42,6 @@ pub(crate) struct LeaderStatus {
     pub(crate) timeout_factor: u32,
 }
 
-/// The health of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberHealth {
     /// The 99th percentile of the log's fsyncs over the last seconds.

@@ -56,7 +56,6 @@ pub(super) trait ForwardRequest: Serialize + DeserializeOwned + Send + 'static {
     /// Its approximate size in a frame.
     fn bytes(&self) -> usize;
 
-    /// The method of its stream.
     const METHOD: StreamMethod;
 }
 

@@ -15,7 +15,6 @@ pub(crate) struct HelloRequest {
     pub(crate) node: MemberNode,
 }
 
-/// The response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HelloResponse {
     /// The member that responds.
@@ -24,18 +23,14 @@ pub(crate) struct HelloResponse {
     pub(crate) cluster: Option<ClusterIdentity>,
     /// Its name and current addresses.
     pub(crate) node: MemberNode,
-    /// Its progress.
     pub(crate) progress: MemberProgress,
     /// Addresses of other members that it knows; they may be outdated.
     pub(crate) addresses: Vec<String>,
 }
 
-/// The progress of a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct MemberProgress {
-    /// Its release.
     pub(crate) release: String,
-    /// Its term.
     pub(crate) term: u64,
     /// The index of its last entry.
     pub(crate) last_index: u64,

@@ -19,7 +19,6 @@ const REJECTION: &str = "kontiki-refusal";
 /// Stands for whichever member is at the address.
 pub(crate) const ANY_MEMBER: MemberId = MemberId(0);
 
-/// The header of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallHeader {
     pub(crate) protocol: u32,
@@ -56,7 +55,6 @@ pub(super) struct LocalMember {
 /// What to do with an admitted call.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Serve it.
     Serve,
     /// Serve it after joining the caller's cluster.
     Join,

@@ -53,7 +53,6 @@ impl Relay {
         responses.take_until(shutdown.cancelled_owned()).boxed()
     }
 
-    /// Relays an upload.
     pub(super) async fn upload(self, method: UploadMethod, parts: Frames) -> Result<Frame, Status> {
         let call = self.peers.relay_call(self.header, ConnectionClass::Snapshot)?;
         self.peers.transport().upload(call, method, onward(parts)).await

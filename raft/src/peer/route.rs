@@ -120,7 +120,6 @@ impl Route {
 #[derive(Default)]
 pub(super) struct Routes {
     routes: Mutex<HashMap<MemberId, Route>>,
-    /// The other members.
     members: Mutex<Vec<MemberId>>,
 }
 

@@ -76,7 +76,6 @@ pub(crate) struct ServiceParts {
     pub(crate) stall_detector: Arc<StallDetector>,
 }
 
-/// Serves peers.
 pub(crate) struct Service {
     handler: Arc<dyn PeerHandler>,
     member: ServiceParts,

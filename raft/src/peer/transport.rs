@@ -16,9 +16,7 @@ use super::{handshake::CallHeader, proto::Frame};
 pub(crate) enum ConnectionClass {
     /// Log entries and votes.
     Append,
-    /// Heartbeats.
     Heartbeat,
-    /// Snapshots.
     Snapshot,
     /// Requests that are forwarded to the leader.
     Forward,

@@ -16,34 +16,54 @@ use crate::{
 /// An action of a client. Every write has a unique value, by which it is recognized later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Writes a key.
-    Put { key: Bytes, value: Bytes, lease: LeaseId },
+    Put {
+        key: Bytes,
+        value: Bytes,
+        lease: LeaseId,
+    },
     /// Writes a key if it is unchanged, and reads it otherwise.
-    Swap { key: Bytes, expected: Revision, value: Bytes },
+    Swap {
+        key: Bytes,
+        expected: Revision,
+        value: Bytes,
+    },
     /// Deletes a key and writes another one.
-    Delete { key: Bytes, mark: Bytes, value: Bytes },
+    Delete {
+        key: Bytes,
+        mark: Bytes,
+        value: Bytes,
+    },
     /// Reads two keys and writes both.
-    Pair { keys: [Bytes; 2], value: Bytes },
+    Pair {
+        keys: [Bytes; 2],
+        value: Bytes,
+    },
     /// Reads, possibly at a past revision.
-    Read { range: KeyRange, consistency: Consistency, at: Option<Revision> },
-    /// Creates a lease.
-    Grant { ttl: Duration, together: bool },
-    /// Renews a lease.
-    KeepAlive { lease: LeaseId },
-    /// Ends a lease.
-    Revoke { lease: LeaseId },
-    /// Compacts the history.
-    Compact { revision: Revision },
+    Read {
+        range: KeyRange,
+        consistency: Consistency,
+        at: Option<Revision>,
+    },
+    Grant {
+        ttl: Duration,
+        together: bool,
+    },
+    KeepAlive {
+        lease: LeaseId,
+    },
+    Revoke {
+        lease: LeaseId,
+    },
+    Compact {
+        revision: Revision,
+    },
 }
 
 /// The outcome, as the client learned it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// A transaction's reply.
     Txn(TxnReply),
-    /// A read's.
     Read(RangeReply),
-    /// A new lease.
     Granted(Lease),
     /// It succeeded without a result.
     Done,
@@ -98,7 +118,6 @@ impl Action {
         }
     }
 
-    /// Executes the action.
     pub(super) async fn execute(&self, store: &Store) -> Outcome {
         if let Some(txn) = self.txn() {
             return store.txn(txn).await.map_or_else(unclear, Outcome::Txn);

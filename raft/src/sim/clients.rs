@@ -31,7 +31,6 @@ const HOST_MAX: Duration = Duration::from_millis(500);
 /// How long a watch is idle before it requests progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-/// The range of all keys.
 pub(super) fn all_keys() -> KeyRange {
     KeyRange { start: Bytes::new(), end: None }
 }
@@ -200,7 +199,6 @@ pub(super) struct Watcher {
     number: usize,
     dice: Dice,
     range: KeyRange,
-    /// The next revision.
     next: Arc<watch::Sender<Revision>>,
 }
 

@@ -14,7 +14,6 @@ impl Dice {
         dice
     }
 
-    /// The next number.
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,7 +21,6 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A new generator.
     pub(super) fn fork(&mut self) -> Dice {
         Dice::new(self.next())
     }

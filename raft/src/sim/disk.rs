@@ -77,7 +77,6 @@ impl LogImage {
 pub(super) struct SharedDisk(Arc<Mutex<Disk>>);
 
 impl SharedDisk {
-    /// An empty disk.
     pub(super) fn new(dice: Dice) -> SharedDisk {
         SharedDisk(Arc::new(Mutex::new(Disk {
             dice,

@@ -67,7 +67,6 @@ fn provoking(mutation: Mutation) -> Vec<Fault> {
     }
 }
 
-/// Injects faults.
 pub(super) struct FaultInjector {
     world: Arc<World>,
     dice: Dice,

@@ -56,7 +56,6 @@ impl Default for DiskTimes {
 }
 
 impl Gate {
-    /// A new process.
     pub(super) fn new(disk: DiskTimes, dice: Dice) -> Gate {
         Gate(Arc::new(Mutex::new(State {
             paused: false,
@@ -100,7 +99,6 @@ impl Gate {
         self.0.lock().paused = true;
     }
 
-    /// Resumes it.
     pub(super) fn resume(&self) {
         let held = {
             let mut state = self.0.lock();
@@ -121,7 +119,6 @@ impl Gate {
         drop(held);
     }
 
-    /// Whether it has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.0.lock().ended
     }

@@ -35,7 +35,6 @@ pub(super) struct Watched {
     pub(super) batches: Vec<(Moment, WatchBatch)>,
 }
 
-/// The whole history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorded {
     pub(super) records: Vec<Record>,
@@ -89,7 +88,6 @@ impl History {
         recorded.watches[watch].batches.push((moment, batch));
     }
 
-    /// Records a violation.
     pub(super) fn violation(&self, what: String) {
         self.trace.line(format_args!("VIOLATION {what}"));
         self.recorded.lock().violations.push(what);

@@ -34,7 +34,6 @@ const GIVEN_UP_AFTER: Duration = Duration::from_secs(3);
 /// Frames in flight in one stream.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// The conditions of the network.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NetworkConditions {
     pub(super) least: Duration,
@@ -111,7 +110,6 @@ impl Network {
         self.state.lock().blocked.insert((from, to));
     }
 
-    /// Ends all partitions.
     pub(super) fn heal(&self) {
         self.state.lock().blocked.clear();
         self.changed.notify_waiters();
@@ -176,7 +174,6 @@ impl Network {
         }
     }
 
-    /// Carries one message.
     async fn pass(&self, from: usize, to: usize) -> Result<(), Status> {
         match self.fate() {
             Fate::Arrives(due) => {

@@ -29,19 +29,16 @@ impl Trace {
         self.0.lock().start.elapsed()
     }
 
-    /// Logs an event.
     pub(super) fn line(&self, event: Arguments<'_>) {
         let mut log = self.0.lock();
         let micros = log.start.elapsed().as_micros();
         writeln!(log.text, "{micros} {event}").expect("writing to memory succeeds");
     }
 
-    /// The whole log.
     pub(super) fn text(&self) -> String {
         self.0.lock().text.clone()
     }
 
-    /// Its hash.
     pub(super) fn fingerprint(&self) -> String {
         let digest = sha256(self.0.lock().text.as_bytes());
         hex::encode(&digest[..8])

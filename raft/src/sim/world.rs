@@ -46,7 +46,6 @@ pub(super) struct World {
     disk_times: DiskTimes,
 }
 
-/// A machine.
 pub(super) struct Host {
     pub(super) number: usize,
     disk: SharedDisk,

@@ -33,7 +33,6 @@ use crate::{
     mvcc::{Space, View, view::Visit},
 };
 
-/// A state's database.
 pub(super) struct RocksState {
     // Closed before the folder is removed.
     db: Option<DB>,

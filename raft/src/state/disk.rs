@@ -16,7 +16,6 @@ pub(crate) type Write = ((Space, Vec<u8>), Option<Bytes>);
 /// Storage for one state. Writes are visible at once. A crash reverts to the last flush, which
 /// always holds a prefix of the writes.
 pub(crate) trait StateDisk: Send + Sync {
-    /// A snapshot.
     fn read(&self) -> Box<dyn View + '_>;
 
     /// A snapshot for a full scan, which does not fill the block cache.
@@ -86,7 +85,6 @@ impl StateDb {
         Ok(StateDb(Box::new(RocksState::open_current(root)?)))
     }
 
-    /// A state on a disk.
     #[cfg(test)]
     pub(crate) fn on(disk: Box<dyn StateDisk>) -> StateDb {
         StateDb(disk)
@@ -97,7 +95,6 @@ impl StateDb {
         Ok(StateDb(Box::new(RocksState::open_read_only(path)?)))
     }
 
-    /// A snapshot.
     pub(crate) fn read(&self) -> Box<dyn View + '_> {
         self.0.read()
     }

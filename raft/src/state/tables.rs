@@ -60,7 +60,6 @@ pub(super) fn database() -> Options {
     options
 }
 
-/// The options of one space.
 pub(super) fn column(space: Space, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);

@@ -204,7 +204,6 @@ impl Store {
         self.0.query_lease(LeaseQuery::TimeToLive { lease, keys }).await
     }
 
-    /// All leases.
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
         self.read_index().await?;
         let leases = self.0.stored_leases().await?;

@@ -18,7 +18,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// What has to be done.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
-    /// Flush the state.
     flush: bool,
     /// Purge the log up to this entry.
     purge: Option<u64>,

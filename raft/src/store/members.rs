@@ -14,7 +14,6 @@ use crate::{
 /// A member and its own report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// The member.
     pub member: Member,
     /// Whether the queried member considers it the leader.
     pub leads: bool,
@@ -25,11 +24,9 @@ pub struct MemberStatus {
 /// What a member reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberReport {
-    /// Its release.
     pub release: String,
     /// The newest cluster version that it supports.
     pub version: u32,
-    /// Its term.
     pub term: u64,
     /// The index of its last entry.
     pub last_index: u64,

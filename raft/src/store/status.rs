@@ -16,11 +16,9 @@ pub struct Status {
     pub raft_index: u64,
     /// The index of the last entry that it has applied.
     pub raft_applied: u64,
-    /// Its term.
     pub raft_term: u64,
     /// The leader, if it is known.
     pub leader: Option<MemberId>,
-    /// Whether it is a learner.
     pub learner: bool,
     /// The revision that it has applied.
     pub revision: Revision,

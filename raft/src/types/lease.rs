@@ -24,7 +24,6 @@ pub struct LeaseGrant {
 /// A lease that was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Its id.
     pub id: LeaseId,
     /// The time to live without renewal.
     pub ttl: Duration,
@@ -35,7 +34,6 @@ pub struct Lease {
 pub struct LeaseStatus {
     /// The time to live after each renewal.
     pub granted: Duration,
-    /// The remaining time.
     pub remaining: Duration,
     /// The attached keys, if they were requested.
     pub keys: Vec<Bytes>,

@@ -7,7 +7,6 @@ use super::{KeyRange, KeyValue, Revision};
 /// A query: as a [`RangeRequest`], or as an operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
-    /// Which keys.
     pub range: KeyRange,
     /// At which revision; `None` is the latest. A compacted one is an error.
     pub revision: Option<Revision>,
@@ -15,7 +14,6 @@ pub struct Range {
     pub limit: u64,
     /// The order, which also decides which keys a limit leaves out; `None` is by key, ascending.
     pub sort: Option<Sort>,
-    /// Leave values out.
     pub keys_only: bool,
     /// Return only the count.
     pub count_only: bool,
@@ -46,13 +44,11 @@ impl Range {
 pub struct Sort {
     /// The field to sort by; equal keys stay in order.
     pub target: SortTarget,
-    /// The direction.
     pub order: SortOrder,
 }
 
 /// The field of a [`Sort`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum SortTarget {
     Key,
     Version,
@@ -63,7 +59,6 @@ pub enum SortTarget {
 
 /// The direction of a [`Sort`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum SortOrder {
     Ascending,
     Descending,
@@ -88,9 +83,7 @@ impl RevisionBounds {
 /// A read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeRequest {
-    /// What.
     pub query: Range,
-    /// The required consistency.
     pub consistency: Consistency,
     /// Whether [`RangeReply::count`] must be exact when a limit leaves keys out: counting costs as
     /// much as reading the keys.

@@ -40,7 +40,6 @@ impl Compare {
 
 /// Relations of a [`Compare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Relation {
     Equal,
     NotEqual,
@@ -50,7 +49,6 @@ pub enum Relation {
 
 /// The field of a key that a [`Compare`] tests, with the value to compare it with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Target {
     ModRevision(Revision),
     CreateRevision(Revision),
@@ -62,7 +60,6 @@ pub enum Target {
 /// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// Writes a key.
     Put(Put),
     /// Deletes all keys of a range.
     Delete(Delete),
@@ -72,10 +69,8 @@ pub enum Op {
     Txn(Box<Txn>),
 }
 
-/// Writes one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
-    /// The key.
     pub key: Bytes,
     /// The new value; `None` keeps the current one, and is refused if the key does not exist.
     pub value: Option<Bytes>,
@@ -97,14 +92,12 @@ impl Put {
 /// Deletes all keys of a range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {
-    /// Which.
     pub range: KeyRange,
     /// Whether the result includes the previous versions of the keys.
     pub previous: bool,
 }
 
 impl Delete {
-    /// Deletes a range.
     pub fn new(range: KeyRange) -> Delete {
         Delete { range, previous: false }
     }
@@ -194,19 +187,16 @@ pub struct TxnReply {
 /// The result of one [`Op`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpResult {
-    /// Of a put.
     Put {
         /// The key before, if that was asked for and there was one.
         previous: Option<KeyValue>,
     },
-    /// Of a delete.
     Delete {
         /// How many keys.
         deleted: u64,
         /// As they were, if that was asked for.
         previous: Vec<KeyValue>,
     },
-    /// What was read.
     Range(RangeReply),
     /// Of a nested transaction.
     Txn(TxnReply),

@@ -68,7 +68,6 @@ impl Selection {
         if positions.len() == of { Selection::All } else { Selection::Some(positions.into()) }
     }
 
-    /// The selected events.
     pub(crate) fn events<'a>(
         &'a self,
         batch: &'a PublishedBatch,

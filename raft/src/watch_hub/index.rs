@@ -88,7 +88,6 @@ impl<T> Index<T> {
         stab(&self.ranges, key, visit);
     }
 
-    /// Removes all values.
     pub(crate) fn drain(&mut self) -> Vec<T> {
         let mut all: Vec<T> = self.exact.drain().flat_map(|(_, list)| values(list)).collect();
         let mut rest: Vec<Box<Node<T>>> = self.ranges.take().into_iter().collect();

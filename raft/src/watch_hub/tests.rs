@@ -1,3 +1,5 @@
+//! Tests of the delivery of changes to watches.
+
 use std::{
     collections::{BTreeMap, VecDeque},
     pin::pin,

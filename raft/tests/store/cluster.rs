@@ -9,7 +9,6 @@ use kontiki_raft::{
 
 use crate::lab::{Folder, Lab, all, dump, eventually, free_address, put, revision};
 
-/// A started member.
 pub(crate) struct Node {
     pub(crate) store: Store,
     pub(crate) options: Options,

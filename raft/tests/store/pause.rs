@@ -14,7 +14,6 @@ use crate::{
 /// The outcome of concurrent increments of one counter.
 #[derive(Default)]
 pub(crate) struct Raised {
-    /// The acknowledged numbers.
     pub(crate) acknowledged: Vec<u64>,
     /// The number of attempts with an unknown outcome.
     pub(crate) unknown: u64,

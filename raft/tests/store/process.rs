@@ -394,17 +394,14 @@ impl Process {
         self.must(order).await.parse().unwrap()
     }
 
-    /// Its log output.
     pub(crate) fn said(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("stderr")).unwrap_or_default()
     }
 
-    /// Its process id.
     pub(crate) fn pid(&self) -> i32 {
         self.pid.as_raw_pid()
     }
 
-    /// Sends a signal.
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(self.pid, signal).unwrap();
     }

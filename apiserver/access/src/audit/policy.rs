@@ -10,7 +10,6 @@ use crate::request_info::RequestInfo;
 
 /// How much of a request is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[expect(missing_docs, reason = "the names are those of audit.k8s.io")]
 pub enum Level {
     None,
     Metadata,
@@ -31,7 +30,6 @@ impl Level {
 
 /// The stages of a request that are logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[expect(missing_docs, reason = "the names are those of audit.k8s.io")]
 pub enum Stage {
     RequestReceived,
     ResponseStarted,
@@ -50,7 +48,6 @@ impl Stage {
     }
 }
 
-/// An audit policy.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Policy {
@@ -113,7 +110,6 @@ pub enum PolicyError {
     Rule {
         /// Index of the rule.
         at: usize,
-        /// The field.
         field: &'static str,
         /// Why it is invalid.
         why: String,

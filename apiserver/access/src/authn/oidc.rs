@@ -36,7 +36,6 @@ pub struct Settings {
     pub groups_claim: Option<String>,
     /// The prefix of group names.
     pub groups_prefix: String,
-    /// Accepted signature algorithms.
     pub algorithms: Vec<Algorithm>,
     /// Claims that a token must have, with their values.
     pub required_claims: Vec<(String, String)>,
@@ -46,7 +45,6 @@ pub struct Settings {
 
 /// The flags before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "as in `Settings`, before they are checked")]
 pub struct Flags {
     pub issuer_url: Option<String>,
     pub client_id: Option<String>,
@@ -180,10 +178,8 @@ struct UnverifiedHeader {
     key_id: Option<String>,
 }
 
-/// The authenticator.
 pub struct Oidc {
     settings: Settings,
-    /// The issuer's keys.
     pub keys: Arc<Keys>,
     verified: TokenCache<Claims>,
 }

@@ -50,13 +50,10 @@ pub struct Bound {
     /// The node of the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Reference>,
-    /// The pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<Reference>,
-    /// The secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Reference>,
-    /// The service account.
     pub serviceaccount: Reference,
     /// The time after which use of the token is reported as stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,9 +63,7 @@ pub struct Bound {
 /// A reference to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
-    /// Name.
     pub name: String,
-    /// Uid.
     pub uid: String,
 }
 
@@ -143,7 +138,6 @@ impl TokenKeys {
         self.keys.load().public.iter().map(|(key, _)| key.clone()).collect()
     }
 
-    /// Signs a token.
     pub fn sign(&self, claims: &Claims) -> Result<String, KeyError> {
         let keys = self.keys.load();
         let kid = Some(keys.public[0].0.id.clone());
@@ -249,7 +243,6 @@ pub fn user_of(claims: &Claims, now: Timestamp, objects: &dyn ObjectReader) -> O
     })
 }
 
-/// The user of a service account.
 pub(super) fn service_account_user(namespace: &str, name: &str, uid: &str) -> UserInfo {
     UserInfo {
         name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),

@@ -53,7 +53,6 @@ impl StaticTokens {
         Ok(StaticTokens { users })
     }
 
-    /// The user of a token.
     pub fn user_of(&self, token: &str) -> Option<UserInfo> {
         if self.users.is_empty() { None } else { self.users.get(&digest(token)).cloned() }
     }

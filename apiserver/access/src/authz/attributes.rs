@@ -7,15 +7,12 @@ use crate::request_info::RequestInfo;
 /// The attributes of one request.
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
-    /// The user.
     pub user: &'a UserInfo,
-    /// Verb.
     pub verb: &'a str,
     /// Whether it is a resource request.
     pub is_resource: bool,
     /// Namespace; empty for cluster scope and across all.
     pub namespace: &'a str,
-    /// API group.
     pub group: &'a str,
     /// Plural resource name.
     pub resource: &'a str,

@@ -35,7 +35,6 @@ struct ScopeIndex {
     groups: HashMap<String, Vec<SubjectBinding>>,
 }
 
-/// One subject of one binding.
 struct SubjectBinding {
     role: BoundRole,
     /// Name of the binding.

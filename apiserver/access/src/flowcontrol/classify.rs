@@ -19,9 +19,7 @@ pub enum Distinguisher {
 /// The rules of one FlowSchema.
 #[derive(Debug)]
 pub struct Matcher {
-    /// Its name.
     pub name: String,
-    /// Its uid.
     pub uid: String,
     /// `matchingPrecedence`: the lowest value is tried first.
     pub precedence: i64,

@@ -15,18 +15,14 @@ pub const EXEMPT: &str = "exempt";
 /// The mandatory FlowSchema and priority level of requests that match no other FlowSchema.
 pub const CATCH_ALL: &str = "catch-all";
 
-/// A priority level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LevelConfig {
-    /// Its name.
     pub name: String,
-    /// Its uid.
     pub uid: String,
     /// Whether its requests are never queued or rejected.
     pub exempt: bool,
     /// How it queues; `None` rejects requests above its limit.
     pub queuing: Option<QueuingConfig>,
-    /// Its concurrency limits.
     pub limits: Limits,
 }
 
@@ -46,7 +42,6 @@ pub struct DanglingCondition {
 pub struct Config {
     /// FlowSchemas whose level exists, by precedence.
     pub schemas: Vec<Matcher>,
-    /// The priority levels.
     pub levels: Vec<LevelConfig>,
     /// One condition per stored FlowSchema.
     pub conditions: Vec<DanglingCondition>,

@@ -22,7 +22,6 @@ const ESTIMATED_DURATION: Duration = Duration::from_millis(3);
 /// The queuing configuration of a priority level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueuingConfig {
-    /// Number of queues.
     pub queues: u32,
     /// How many queues a flow may use.
     pub hand_size: u32,
@@ -82,9 +81,7 @@ pub struct Ticket {
 pub struct QueueSummary {
     /// Index of the queue.
     pub number: u32,
-    /// Queued requests.
     pub waiting: usize,
-    /// Executing requests.
     pub executing: usize,
     /// Seats of the executing requests.
     pub seats: u32,
@@ -95,11 +92,9 @@ pub struct QueueSummary {
 /// What happens to a new request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It is executed.
     Execute(Execution),
     /// It is queued; with the length of its queue, itself included.
     Queue(Ticket, usize),
-    /// It is rejected.
     Reject(RejectReason),
 }
 

@@ -1,3 +1,5 @@
+//! Tests of custom resources and their definitions.
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;

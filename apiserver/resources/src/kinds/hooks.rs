@@ -21,7 +21,6 @@ pub(super) struct StrategyHooks {
     pub(super) validate_name: Format,
     /// The form of `generateName`, if it differs.
     pub(super) validate_name_prefix: Option<Format>,
-    /// Sets defaults.
     pub(super) set_defaults: fn(&mut Value),
     /// Prepares a new object, whose status is already cleared.
     pub(super) prepare_for_create: fn(&mut Value, &Context<'_>),
@@ -31,7 +30,6 @@ pub(super) struct StrategyHooks {
     pub(super) set_default_times: fn(&mut Value, Timestamp),
     /// Resets parts of the status that an update of `/status` must not keep.
     pub(super) prepare_for_status_update: fn(&mut Value, &Value),
-    /// Validates an object.
     pub(super) validate: fn(&mut Errors, &Field<'_>),
     /// Validates an updated object, if that differs from `validate`.
     pub(super) validate_existing: Option<fn(&mut Errors, &Field<'_>)>,

@@ -61,7 +61,6 @@ fn validate(errors: &mut Errors, class: &Field<'_>) {
     }
 }
 
-/// A path prefixed with a domain.
 pub(super) fn validate_domain_prefixed_path(errors: &mut Errors, field: &Field<'_>) {
     let text = field.text();
     if text.is_empty() {

@@ -29,7 +29,6 @@ pub(super) fn set_rule_defaults(parent: &mut Value, rules: &str) {
     }
 }
 
-/// Validates MatchResources.
 pub(super) fn validate(errors: &mut Errors, resources: &Field<'_>) {
     errors.validate_required_enum(&resources.child("matchPolicy"), &["Equivalent", "Exact"]);
     for selector in ["namespaceSelector", "objectSelector"] {

@@ -3,5 +3,4 @@
 
 use super::hooks::{DEFAULT_HOOKS, StrategyHooks};
 
-/// Their strategy.
 pub(super) static STRATEGY: StrategyHooks = DEFAULT_HOOKS;

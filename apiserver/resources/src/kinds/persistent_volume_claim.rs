@@ -161,7 +161,6 @@ fn validate_data_source(errors: &mut Errors, source: &Field<'_>) {
     }
 }
 
-/// Validates access modes.
 pub(super) fn validate_access_modes(errors: &mut Errors, modes: &Field<'_>) {
     let (mut alone, mut others) = (false, false);
     for mode in modes.items() {

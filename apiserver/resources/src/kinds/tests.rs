@@ -1,3 +1,5 @@
+//! Tests of defaults and validation of the built-in kinds.
+
 use kontiki_api::{Catalogue, schema::Schema};
 use kontiki_json::{Value, json};
 

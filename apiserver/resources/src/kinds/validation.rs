@@ -231,7 +231,6 @@ pub(super) trait Validate {
         }
     }
 
-    /// Labels.
     fn validate_labels(&mut self, labels: &Field<'_>) {
         for (key, value) in labels.entries() {
             validate_label(self.list(), &labels.path, key, value.text());
@@ -260,7 +259,6 @@ pub(super) trait Validate {
         }
     }
 
-    /// A label selector.
     fn validate_label_selector(&mut self, selector: &Field<'_>) {
         match typed::label_selector(selector.value) {
             Ok(typed) => validate_typed_selector(self.list(), &selector.path, &typed),

@@ -52,14 +52,12 @@ pub(super) fn is_unset(value: &Value, key: &str) -> bool {
     }
 }
 
-/// Sets a field.
 pub(super) fn set(value: &mut Value, key: &str, to: impl Into<Value>) {
     if let Value::Object(map) = value {
         map.insert(key, to.into());
     }
 }
 
-/// Removes a field.
 pub(super) fn remove(value: &mut Value, key: &str) {
     if let Value::Object(map) = value {
         map.shift_remove(key);

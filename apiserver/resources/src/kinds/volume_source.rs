@@ -26,7 +26,6 @@ const ISCSI_PORTAL_BYTES_MAX: usize = 64;
 const ISCSI_PORTAL: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 \
                             characters if iscsi.initiatorName is specified.";
 
-/// Validates one source.
 pub(super) type SourceValidator = fn(&mut Errors, &Field<'_>);
 
 /// Default strings by source and field.

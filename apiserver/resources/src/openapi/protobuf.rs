@@ -8,7 +8,6 @@ use kontiki_json::Value;
 
 use crate::protobuf::message::Message;
 
-/// Encodes a document.
 pub(super) fn encode(document: &Value) -> Vec<u8> {
     let mut out = Message::default();
     out.text(1, &document["swagger"]);

@@ -1,3 +1,5 @@
+//! Tests of the OpenAPI documents.
+
 use kontiki_json::json;
 
 use super::*;

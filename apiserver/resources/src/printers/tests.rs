@@ -1,3 +1,5 @@
+//! Tests of the columns that kubectl shows.
+
 use kontiki_json::json;
 
 use super::*;

@@ -5,7 +5,6 @@
 pub struct Message(pub Vec<u8>);
 
 impl Message {
-    /// Appends a varint.
     pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value.to_le_bytes()[0] | 0x80);

@@ -1,3 +1,5 @@
+//! Tests of Kubernetes' protobuf encoding.
+
 use super::*;
 use kontiki_json::json;
 

@@ -1,3 +1,5 @@
+//! Tests of decoding request bodies by their schema.
+
 use super::*;
 
 const POD: GroupVersionKind<'static> = GroupVersionKind { group: "", version: "v1", kind: "Pod" };

@@ -1,3 +1,5 @@
+//! Tests of the defaults and limits of LimitRanges.
+
 #![expect(
     clippy::needless_pass_by_value,
     reason = "tables of literals read better without borrows"

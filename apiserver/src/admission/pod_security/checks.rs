@@ -45,7 +45,6 @@ impl<'a> Pod<'a> {
 /// A violation of a check.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Violation {
-    /// Short text.
     pub(super) reason: String,
     /// Text with containers and fields.
     pub(super) detail: String,
@@ -59,7 +58,6 @@ impl Violation {
 
 type CheckPod = fn(Pod<'_>) -> Option<Violation>;
 
-/// A check.
 struct Check {
     level: Level,
     /// First minor version with this check.
@@ -114,7 +112,6 @@ static CHECKS: &[Check] = &[
     restricted(25, NEVER, restricted::seccomp_profile_but_windows),
 ];
 
-/// The violations of a pod.
 pub(super) fn evaluate(policy: LevelVersion, pod: Pod<'_>) -> Vec<Violation> {
     let version = policy.version;
     let holds = |check: &&Check| {

@@ -64,7 +64,6 @@ impl Version {
     }
 }
 
-/// A level with its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LevelVersion {
     pub(super) level: Level,

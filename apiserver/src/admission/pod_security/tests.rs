@@ -1,3 +1,5 @@
+//! Tests of the Pod Security Standards.
+
 #![expect(
     clippy::needless_pass_by_value,
     reason = "tables of literals read better without borrows"

@@ -35,7 +35,6 @@ pub(super) struct Definition {
     pub(super) expressions: Expressions,
 }
 
-/// A binding.
 pub(super) struct Binding {
     pub(super) name: String,
     policy: String,

@@ -8,12 +8,10 @@ use kontiki_json::Value;
 use super::{evaluation, expressions::Expressions};
 use crate::admission::review::Review;
 
-/// Compiled match conditions.
 #[derive(Debug)]
 pub(in crate::admission) struct Conditions(Expressions);
 
 impl Conditions {
-    /// Compiles conditions.
     pub(in crate::admission) fn new(conditions: Option<Vec<MatchCondition>>) -> Conditions {
         let spec = ValidatingAdmissionPolicySpec {
             match_conditions: conditions,

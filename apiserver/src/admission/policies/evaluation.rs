@@ -99,7 +99,6 @@ pub(super) fn conditions_hold(policy: &Expressions, inputs: &Inputs<'_>) -> Resu
     }
 }
 
-/// Evaluates one expression.
 pub(super) fn evaluate_one<'a>(
     expression: &'a Expression,
     variables: &'a [(String, Expression)],

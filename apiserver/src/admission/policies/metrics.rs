@@ -53,7 +53,6 @@ pub(super) static MUTATING: LazyLock<Metrics> = LazyLock::new(|| {
 });
 
 impl Metrics {
-    /// Counts an evaluation.
     pub(super) fn observe(&self, labels: &[&str], elapsed: Duration) {
         self.checks.with_label_values(labels).inc();
         self.durations.with_label_values(labels).observe(elapsed.as_secs_f64());

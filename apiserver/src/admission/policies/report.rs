@@ -20,7 +20,6 @@ const ANNOTATION_LEN_MAX: usize = 10 * 1024;
 /// What policies have said so far.
 pub(super) struct Report<'a> {
     attributes: &'a Attributes<'a>,
-    /// The first refusal.
     refusal: Option<Status>,
     /// Whether a failure is in the audit event, which has one.
     audited: bool,

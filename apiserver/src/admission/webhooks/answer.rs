@@ -63,7 +63,6 @@ struct OutcomeCause {
     field: Option<String>,
 }
 
-/// A valid answer.
 #[derive(Debug)]
 pub(super) struct Answer {
     /// The refusal, if it is one.

@@ -15,7 +15,6 @@ use crate::admission::Attributes;
 pub(super) enum Failure {
     /// It could not be asked, or its answer is invalid: `failurePolicy` decides.
     Call {
-        /// What went wrong.
         reason: String,
         /// The HTTP status that stands for it in metrics.
         code: u16,

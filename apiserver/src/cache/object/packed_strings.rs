@@ -23,7 +23,6 @@ impl PackedStrings {
         PackedStrings(packed.as_str().into())
     }
 
-    /// All strings.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.split_terminator(SEPARATOR)
     }
@@ -34,7 +33,6 @@ impl PackedStrings {
     }
 }
 
-/// Packed labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Labels(PackedStrings);
 

@@ -1,3 +1,5 @@
+//! Tests of encryption at rest.
+
 use kontiki_json::json;
 use kontiki_raft::types::{Put, WatchEvent, WatchEventKind};
 use parking_lot::Mutex;

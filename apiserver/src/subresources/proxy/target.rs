@@ -39,7 +39,6 @@ impl<'a> ProxyName<'a> {
     }
 }
 
-/// The backend's address.
 pub(super) async fn of(state: &ServerState, info: &RequestInfo) -> Result<DialTarget, Status> {
     let kind = info.resource.trim_end_matches('s');
     let asked = ProxyName::parse(&info.name)

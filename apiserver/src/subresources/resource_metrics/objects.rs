@@ -11,7 +11,6 @@ use crate::{
 
 const API_VERSION: &str = "metrics.k8s.io/v1beta1";
 
-/// The usage of a node.
 pub(super) fn node_metrics(node: &Object, usage: &Usage, now: Timestamp) -> Value {
     json!({
         "kind": "NodeMetrics",

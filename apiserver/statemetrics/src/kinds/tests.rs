@@ -1,3 +1,5 @@
+//! Tests of the metrics of each kind.
+
 use std::collections::BTreeSet;
 
 use kontiki_api::catalogue::Catalogue;

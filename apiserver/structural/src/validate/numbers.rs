@@ -2,7 +2,6 @@
 
 use std::cmp::Ordering;
 
-/// A number.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
     /// One that fits in 64 bits and is written without a fraction or exponent.

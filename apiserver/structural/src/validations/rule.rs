@@ -30,7 +30,6 @@ pub(crate) struct Purpose {
     no_program: &'static str,
 }
 
-/// A rule.
 pub(crate) const RULE: Purpose = Purpose {
     output: Type::Bool,
     not_compiled: "compilation failed",

@@ -47,7 +47,6 @@ const LEAVES: &[&str] = &[
 /// Between two expressions.
 const OPERATORS: &[&str] =
     &["+", "-", "*", "/", "%", "==", "<", ">=", "&&", "||", "in", "? 1 :", "."];
-/// Functions and macros.
 const CALLS: &[&str] = &[
     "all",
     "exists",

@@ -3,7 +3,6 @@
 use kontiki_api::schema::{Schema, Shape, TypeId};
 use kontiki_json::{Map, Value, json};
 
-/// Deterministic generator.
 pub(crate) struct Generator(u64);
 
 /// Words with a meaning in some field.
@@ -171,7 +170,6 @@ impl Generator {
         }
     }
 
-    /// Any JSON.
     pub(crate) fn json(&mut self, depth: usize) -> Value {
         match self.below(if depth == 0 { 5 } else { 8 }) {
             0 => Value::Null,

@@ -10,7 +10,6 @@ use dsl::{ALL_BUT_COLLECTION, CONNECT, EDIT, GroupVersionName, PROXY, resource};
 const CORE: GroupVersionName = ("", "v1");
 const API_EXTENSIONS: GroupVersionName = ("apiextensions.k8s.io", "v1");
 
-/// All built-in resources.
 pub(super) fn resources() -> Vec<ApiResource> {
     let mut resources = core();
     resources.push(

@@ -7,9 +7,7 @@ use super::Name;
 /// A group and a version. The core group is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupVersion {
-    /// API group.
     pub group: Name,
-    /// API version.
     pub version: Name,
 }
 
@@ -34,7 +32,6 @@ impl fmt::Display for GroupVersion {
 /// A group and a resource, displayed as `pods` or `deployments.apps`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GroupResource<'a> {
-    /// API group.
     pub group: &'a str,
     /// Plural resource name.
     pub resource: &'a str,
@@ -49,9 +46,7 @@ impl fmt::Display for GroupResource<'_> {
 /// A group and a kind, displayed as `Pod` or `Deployment.apps`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GroupKind<'a> {
-    /// API group.
     pub group: &'a str,
-    /// Kind.
     pub kind: &'a str,
 }
 

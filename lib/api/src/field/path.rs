@@ -19,7 +19,6 @@ enum Text {
 }
 
 impl Path {
-    /// A path of one name.
     #[inline]
     pub fn new(name: &str) -> Path {
         Path::root().followed_by(["", name, ""])

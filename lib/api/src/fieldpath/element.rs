@@ -4,7 +4,6 @@ use std::{cmp::Ordering, fmt};
 
 use kontiki_json::{CompactString, Map, Value};
 
-/// One element of a path.
 #[derive(Clone, Debug)]
 pub enum PathElement {
     /// A field of a struct or an entry of a map.

@@ -50,7 +50,6 @@ fn key(element: &PathElement) -> CompactString {
     }
 }
 
-/// Decodes FieldsV1.
 pub fn decode(fields: &Value) -> Result<Set, String> {
     let Value::Object(map) = fields else {
         return Err(format!("expected an object, got {fields}"));

@@ -24,7 +24,6 @@ pub(super) struct Node {
 static EMPTY: Set = Set { nodes: Vec::new() };
 
 impl Set {
-    /// A set of paths.
     pub fn from_paths(paths: impl IntoIterator<Item = Path>) -> Set {
         let mut set = Set::default();
         for path in paths {
@@ -38,7 +37,6 @@ impl Set {
         Set::from_paths(paths.iter().map(|names| Path::from_field_names(names)))
     }
 
-    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }

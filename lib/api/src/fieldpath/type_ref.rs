@@ -25,7 +25,6 @@ pub(super) enum Target<'a> {
 /// The structure of a value for merging.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Atom<'a> {
-    /// A single field.
     Scalar,
     /// A map whose entries are separate fields.
     Map(Entries<'a>),
@@ -136,7 +135,6 @@ impl<'a> Entries<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// The type of an item.
     pub(super) fn type_ref(self) -> TypeRef<'a> {
         self.type_ref
     }

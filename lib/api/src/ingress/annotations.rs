@@ -59,7 +59,6 @@ impl Default for Settings {
 /// How pods are spoken to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// HTTP/1.1.
     Http1,
     /// HTTP/2 without TLS, as gRPC needs it.
     H2c,

@@ -1,3 +1,5 @@
+//! Tests of parsing and evaluating JSONPath.
+
 use kontiki_json::{Value, json};
 
 use super::JsonPath;

@@ -49,9 +49,7 @@ impl ApplyError {
 /// A configuration to apply, with its options.
 #[derive(Clone, Copy, Debug)]
 pub struct ApplyConfiguration<'a> {
-    /// The applied fields.
     pub config: &'a Value,
-    /// The field manager.
     pub manager: &'a str,
     /// Whether to take ownership of fields with conflicts.
     pub force: bool,

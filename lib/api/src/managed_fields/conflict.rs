@@ -11,7 +11,6 @@ use crate::{
 pub struct Conflict {
     /// The manager that owns it.
     pub manager: ManagerId,
-    /// The field.
     pub path: Path,
 }
 

@@ -9,7 +9,6 @@ const FIELDS_TYPE: &str = "FieldsV1";
 /// The operation by which a manager owns its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// Server-side apply.
     Apply,
     /// Any other write.
     Update,
@@ -28,9 +27,7 @@ impl Operation {
 /// Identifies the entry of a manager. An applier has the same entry in all versions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ManagerId {
-    /// Its name.
     pub manager: String,
-    /// Its operation.
     pub operation: Operation,
     /// The API version of its updates; empty for an applier.
     pub api_version: String,
@@ -62,7 +59,6 @@ impl ManagerId {
 pub enum OwnedFields {
     /// FieldsV1.
     Encoded(Value),
-    /// Decoded.
     Decoded(Set),
 }
 
@@ -109,7 +105,6 @@ impl OwnedFields {
 /// The entry of one manager.
 #[derive(Clone, Debug)]
 pub struct ManagedFieldsEntry {
-    /// The manager.
     pub id: ManagerId,
     /// The API version of its field names.
     pub api_version: String,
@@ -142,12 +137,10 @@ impl ManagedFields {
         ManagedFields::decode(&object["metadata"]["managedFields"]).unwrap_or_default()
     }
 
-    /// The entry of a manager.
     pub fn get(&self, id: &ManagerId) -> Option<&ManagedFieldsEntry> {
         self.entries.iter().find(|entry| entry.id == *id)
     }
 
-    /// The entry of a manager.
     pub fn get_mut(&mut self, id: &ManagerId) -> Option<&mut ManagedFieldsEntry> {
         self.entries.iter_mut().find(|entry| entry.id == *id)
     }
@@ -160,7 +153,6 @@ impl ManagedFields {
         }
     }
 
-    /// Removes an entry.
     pub fn remove(&mut self, id: &ManagerId) -> Option<ManagedFieldsEntry> {
         let at = self.entries.iter().position(|entry| entry.id == *id)?;
         Some(self.entries.remove(at))

@@ -16,7 +16,6 @@ pub const SCALE_VERSION: &str = "autoscaling/v1";
 pub struct ScaleHandler {
     /// API version of the object.
     pub api_version: String,
-    /// The path of the replicas.
     pub replicas: Path,
     /// The same in the other versions in which managers may own fields; `None` where the object has no
     /// Scale.

@@ -151,7 +151,6 @@ pub(super) fn record_changes(
 pub(super) struct Change {
     /// Added and modified fields.
     pub(super) set: Set,
-    /// Removed fields.
     removed: Set,
 }
 

@@ -25,7 +25,6 @@ const DEPTH_MAX: usize = 128;
 pub struct JsonPatch(json_patch::Patch);
 
 impl JsonPatch {
-    /// Parses a patch.
     pub fn parse(text: &[u8]) -> Result<JsonPatch, Error> {
         let operations = serde_json::from_slice(text).map_err(malformed)?;
         JsonPatch::read(operations)
@@ -156,7 +155,6 @@ fn malformed(error: serde_json::Error) -> Error {
     Error::Malformed(format!("error decoding patch: {error}"))
 }
 
-/// The length of a value as JSON.
 fn encoded_length(value: &serde_json::Value) -> usize {
     struct Counter(usize);
     impl std::io::Write for Counter {

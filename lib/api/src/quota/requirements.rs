@@ -7,9 +7,7 @@ use super::{ResourceList, parse_list};
 /// Requests and limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ComputeResources {
-    /// Resource requests.
     pub requests: ResourceList,
-    /// Resource limits.
     pub limits: ResourceList,
 }
 

@@ -1,3 +1,5 @@
+//! Tests of usage and charges of quotas.
+
 use kontiki_json::json;
 
 use super::*;

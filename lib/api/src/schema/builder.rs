@@ -56,7 +56,6 @@ impl Builder {
         self.by_kind.push((group.to_owned(), version.to_owned(), kind.to_owned(), id));
     }
 
-    /// The graph.
     pub fn build(mut self) -> Schema {
         self.by_kind.sort_unstable_by(|a, b| (&a.0, &a.1, &a.2).cmp(&(&b.0, &b.1, &b.2)));
         Schema { types: self.types, by_name: self.by_name, by_kind: self.by_kind }

@@ -37,7 +37,6 @@ pub struct Semantics {
 }
 
 impl Semantics {
-    /// The default of a key.
     pub fn key_default(&self, key: &str) -> Option<&Value> {
         self.key_defaults.iter().find(|(name, _)| name == key).map(|(_, value)| value)
     }

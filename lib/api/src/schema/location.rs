@@ -5,7 +5,6 @@ use super::TypeId;
 /// The last step to a value, and the location that it starts from.
 pub(super) enum Location<'a> {
     Root,
-    /// A field of a type.
     Field(&'a Location<'a>, TypeId, &'a str),
     /// An entry of a map.
     Key(&'a Location<'a>, &'a str),

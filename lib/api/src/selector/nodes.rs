@@ -30,7 +30,6 @@ impl NodeTerm {
         NodeTerm(conditions.filter(|c| !c.labels.is_empty() || !c.name.is_empty()))
     }
 
-    /// Whether a node matches.
     pub fn matches(&self, name: &str, labels: &impl Labels) -> bool {
         self.0.as_ref().is_some_and(|conditions| {
             conditions.labels.iter().all(|r| r.matches(labels.label(&r.key)))

@@ -20,7 +20,6 @@ pub enum Error {
     /// A part of a field selector has no operator.
     #[error("invalid selector: '{selector}'; can't understand '{part}'")]
     Field {
-        /// The whole selector.
         selector: String,
         /// The part without an operator.
         part: String,

@@ -1,3 +1,5 @@
+//! Tests of reading YAML as Kubernetes does.
+
 use kontiki_json::json;
 
 use super::*;

@@ -24,7 +24,6 @@ const DRAIN_BYTES_MAX: usize = 256 << 10;
 /// How long reading the remainder may take.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// The body of a request.
 #[derive(Debug)]
 pub struct RequestBody {
     /// `None` once it has been read.

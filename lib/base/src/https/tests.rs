@@ -1,3 +1,5 @@
+//! Tests of the HTTPS server over real sockets.
+
 use std::{io::ErrorKind, time::Duration};
 
 use http::{Method, StatusCode, Version, header};

@@ -28,13 +28,9 @@ pub struct Requested {
     pub common_name: String,
     /// Organizations of the subject: the groups.
     pub organizations: Vec<String>,
-    /// DNS names.
     pub dns_names: Vec<String>,
-    /// Addresses.
     pub addresses: Vec<IpAddr>,
-    /// Mail addresses.
     pub emails: Vec<String>,
-    /// URIs.
     pub uris: Vec<String>,
 }
 
@@ -128,7 +124,6 @@ fn extensions<'a>(
 /// When a certificate is valid, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// From when.
     pub not_before: i64,
     /// Until when; at most as long as the authority.
     pub not_after: i64,

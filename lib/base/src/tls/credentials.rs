@@ -26,7 +26,6 @@ pub struct Credentials {
 
 struct Current {
     identity: Identity,
-    /// The parsed identity.
     key: OnceLock<Arc<CertifiedKey>>,
 }
 
@@ -38,7 +37,6 @@ impl Credentials {
         Ok(())
     }
 
-    /// The current identity.
     pub fn identity(&self) -> Identity {
         self.current.load().identity.clone()
     }

@@ -39,7 +39,6 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// The current roots.
     pub fn store(&self) -> Arc<RootCertStore> {
         self.replacement().unwrap_or_else(|| self.initial.clone())
     }

@@ -7,7 +7,6 @@ use ipnet::IpNet;
 /// The addresses that an agent connects to for API servers: pods, and the node's own.
 #[derive(Clone, Debug)]
 pub struct Destinations {
-    /// The node's addresses.
     pub node: Vec<IpAddr>,
     /// The networks of the cluster's pods.
     pub pods: Vec<IpNet>,

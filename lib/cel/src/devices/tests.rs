@@ -1,3 +1,5 @@
+//! Tests of device selectors.
+
 use super::*;
 
 const DRIVER: &str = "dra.example.com";

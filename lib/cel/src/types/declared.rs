@@ -11,7 +11,6 @@ use super::{Object, Type};
 /// The declared type of a value and its limits.
 #[derive(Clone, Debug)]
 pub struct Declared {
-    /// The type.
     pub shape: Shape,
     /// Most items, entries, characters or bytes; 0 for what has no length.
     pub max_elements: u64,

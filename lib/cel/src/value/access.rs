@@ -18,7 +18,6 @@ pub struct Question {
     pub service_account: Option<(String, String)>,
     /// The verb, such as `get`.
     pub verb: String,
-    /// What it concerns.
     pub target: Target,
 }
 
@@ -27,13 +26,11 @@ pub struct Question {
 pub enum Target {
     /// A path that is no resource.
     Path(String),
-    /// A resource.
     Resource(Resource),
 }
 
 /// A resource in a question; empty fields mean all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub struct Resource {
     pub group: String,
     pub resource: String,
@@ -44,12 +41,9 @@ pub struct Resource {
     pub label_selector: String,
 }
 
-/// The authorizer's answer.
 #[derive(Clone, Debug, Default)]
 pub struct Decision {
-    /// Whether it is allowed.
     pub allowed: bool,
-    /// Why.
     pub reason: String,
     /// Why there is no answer.
     pub error: Option<String>,
@@ -57,7 +51,6 @@ pub struct Decision {
 
 /// A value on the way to a decision.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Access<'a> {
     Authorizer(Asker<'a>),
     Group(Asker<'a>, Arc<str>),

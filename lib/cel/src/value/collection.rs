@@ -12,9 +12,7 @@ use crate::types::declared::{Declared, escape};
 
 type Json = kontiki_json::Value;
 
-/// A list.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum List<'a> {
     Json { items: &'a [Json], declared: Option<&'a Declared> },
     Owned(Arc<Vec<Value<'a>>>),
@@ -22,7 +20,6 @@ pub enum List<'a> {
 
 /// A map or an object.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Map<'a> {
     Json {
         fields: &'a kontiki_json::Map,
@@ -35,7 +32,6 @@ pub enum Map<'a> {
 
 /// The key of a map. Numbers of different types are the same key if they are equal.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Key<'a> {
     Bool(bool),
     Int(i64),
@@ -81,7 +77,6 @@ impl<'a> List<'a> {
         }
     }
 
-    /// All items.
     pub fn iter(&self) -> impl Iterator<Item = Value<'a>> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
@@ -110,7 +105,6 @@ impl<'a> Map<'a> {
         self.len() == 0
     }
 
-    /// The value of a key.
     pub fn get(&self, key: &Value<'_>) -> Option<Value<'a>> {
         match (self, key) {
             (Map::Json { .. }, Value::String(name)) => self.field(name),

@@ -146,7 +146,6 @@ impl Map {
         }
     }
 
-    /// Removes all members.
     pub fn clear(&mut self) {
         *self = Map::new();
     }

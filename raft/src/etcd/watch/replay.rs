@@ -30,7 +30,6 @@ pub(super) struct ReplayStep {
 /// The watches of a step by their keys, with the next revision of each.
 pub(super) type Watchers = Index<(WatchFilter, Revision)>;
 
-/// Reads one step.
 pub(super) fn replay_step(
     state: &AppliedState,
     watchers: &Watchers,

@@ -40,7 +40,6 @@ const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The size at which etcd cuts a response for clients that accept fragments.
 const FRAGMENT_BYTES_MAX: usize = 2 << 20;
 
-/// A watch of the stream.
 struct StreamWatch {
     id: i64,
     filter: WatchFilter,

@@ -117,7 +117,6 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// The model.
 #[derive(Clone)]
 struct Model {
     /// The keys by revision; revision 1 is empty.

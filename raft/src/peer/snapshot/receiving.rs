@@ -26,7 +26,6 @@ use crate::{
     types::MemberId,
 };
 
-/// Receives snapshots.
 pub(in crate::peer) struct Receiver {
     folder: PathBuf,
     /// The files of the last transfer if it was interrupted.

@@ -37,7 +37,6 @@ impl Truth {
         truth
     }
 
-    /// The events of a revision.
     pub(super) fn events(&self, revision: Revision) -> Option<&[WatchEvent]> {
         self.0.get(&revision).map(|(_, events)| events.as_slice())
     }

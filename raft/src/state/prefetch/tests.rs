@@ -1,3 +1,5 @@
+//! Tests of reading keys before their entries are applied.
+
 use openraft::testing::log_id;
 
 use super::*;

@@ -13,7 +13,6 @@ const SELECTORS_MAX: usize = 32;
 const EXPRESSION_BYTES_MAX: usize = 10 << 10;
 const PARAMETERS_BYTES_MAX: usize = 10 << 10;
 
-/// Validates selectors.
 pub(super) fn validate_selectors(errors: &mut Errors, selectors: &Field<'_>) {
     validate_list(errors, selectors, SELECTORS_MAX, |errors, selector| {
         let cel = selector.child("cel");

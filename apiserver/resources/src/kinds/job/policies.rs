@@ -48,7 +48,6 @@ pub(super) fn allowed_replacement_policies(spec: &Field<'_>) -> &'static [&'stat
     }
 }
 
-/// Validates both policies.
 pub(super) fn validate(errors: &mut Errors, spec: &Field<'_>) {
     let policy = spec.child("podFailurePolicy");
     let rules = policy.child("rules");

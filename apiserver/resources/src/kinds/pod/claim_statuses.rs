@@ -11,7 +11,6 @@ use kontiki_api::{
 
 use crate::kinds::validation::Validate;
 
-/// Validates them.
 pub(super) fn validate(errors: &mut Errors, status: &PodStatus, pod: &Pod) {
     validate_claims(errors, status, pod);
     validate_extended(errors, status, pod);

@@ -12,7 +12,6 @@ use crate::kinds::value;
 const RULES: [&str; 2] = ["affinity", "topologySpreadConstraints"];
 const AFFINITIES: [&str; 2] = ["podAffinity", "podAntiAffinity"];
 
-/// Prepares a new pod.
 pub(super) fn prepare(pod: &mut Value, now: Timestamp) {
     set_gated_condition(pod, now);
     let has_rules = |spec: &Value| RULES.iter().any(|rules| spec.get(rules).is_some());

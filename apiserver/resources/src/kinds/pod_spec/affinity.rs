@@ -86,7 +86,6 @@ fn validate_match_label_keys(errors: &mut Errors, term: &Field<'_>) {
     }
 }
 
-/// Validates topology spread constraints.
 pub(super) fn validate_topology_spread_constraints(errors: &mut Errors, constraints: &Field<'_>) {
     let kind = |constraint: &Field<'_>| {
         let text = |field: &str| constraint.child(field).text().to_owned();

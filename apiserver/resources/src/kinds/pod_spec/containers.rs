@@ -244,7 +244,6 @@ fn validate_init_container(
     }
 }
 
-/// Validates ephemeral containers.
 fn validate_ephemeral_containers<'a>(
     errors: &mut Errors,
     context: &PodSpecContext<'a>,

@@ -64,7 +64,6 @@ const SECURITY_CONTEXT: &[GoField] = &[
     ("AppArmorProfile", "appArmorProfile", GoType::Struct(PROFILE)),
 ];
 
-/// Validates the security context of a pod.
 pub(super) fn validate_pod_security_context(errors: &mut Errors, spec: &Field<'_>) {
     let context = spec.child("securityContext");
     if !context.is_set() {

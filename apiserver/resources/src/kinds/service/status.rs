@@ -6,7 +6,6 @@ use kontiki_api::{field::Errors, names};
 
 use crate::kinds::{field::Field, validation::Validate};
 
-/// Validates the status.
 pub(super) fn validate(errors: &mut Errors, service: &Field<'_>) {
     let ingress = service.child("status").child("loadBalancer").child("ingress");
     if ingress.is_empty() {

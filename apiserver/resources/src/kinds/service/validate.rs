@@ -21,7 +21,6 @@ use crate::kinds::{
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 const TYPES: &[&str] = &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 
-/// Validates a Service.
 pub(super) fn validate_service(service: &Service, errors: &mut Errors) {
     let at = Path::new("spec");
     let spec = validation::or_default(service.spec.as_ref());

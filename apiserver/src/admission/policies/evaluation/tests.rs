@@ -1,3 +1,5 @@
+//! Tests of the evaluation of admission policies.
+
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec,
 };

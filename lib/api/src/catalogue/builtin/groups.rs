@@ -26,7 +26,6 @@ const RESOURCE: GroupVersionName = ("resource.k8s.io", "v1");
 const SCHEDULING: GroupVersionName = ("scheduling.k8s.io", "v1");
 const STORAGE: GroupVersionName = ("storage.k8s.io", "v1");
 
-/// The resources.
 pub(super) fn resources() -> Vec<ApiResource> {
     let mut resources = workloads();
     resources.extend(cluster());

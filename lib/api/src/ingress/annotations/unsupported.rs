@@ -10,7 +10,6 @@ use super::{PREFIXES, SUPPORTED, boolean};
 /// An annotation without effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsupported<'a> {
-    /// Its key.
     pub key: &'a str,
     /// Whether it may restrict access, so that its Ingress is closed.
     pub closes: bool,

@@ -1,3 +1,5 @@
+//! Tests of strategic merge patches.
+
 use kontiki_json::Value;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of the verification of client certificates.
+
 use super::*;
 use crate::{
     pki::{Authority, CertificateRequest, Usage},

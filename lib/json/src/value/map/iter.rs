@@ -32,31 +32,26 @@ pub type IterMut<'a> =
     iter::Map<slice::IterMut<'a, Pair>, fn(&mut Pair) -> (&CompactString, &mut Value)>;
 
 impl Map {
-    /// The members.
     #[inline]
     pub fn iter(&self) -> Iter<'_> {
         Iter(self.pairs().iter())
     }
 
-    /// The members.
     pub fn iter_mut(&mut self) -> IterMut<'_> {
         let pairs = if self.is_empty() { &mut [] } else { self.entries_mut().pairs_mut() };
         pairs.iter_mut().map(|(key, value)| (key, value))
     }
 
-    /// The names.
     #[inline]
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &CompactString> + Clone {
         self.iter().map(|(key, _)| key)
     }
 
-    /// The values.
     #[inline]
     pub fn values(&self) -> impl ExactSizeIterator<Item = &Value> + Clone {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The values.
     pub fn values_mut(&mut self) -> impl ExactSizeIterator<Item = &mut Value> {
         self.iter_mut().map(|(_, value)| value)
     }
