@@ -25,6 +25,7 @@ mod python;
 mod server;
 mod setup;
 mod skip;
+mod tables;
 mod testing;
 mod tidy;
 mod upstream;
@@ -73,6 +74,11 @@ const VERBS: &[Verb] = &[
         run: package::run,
     },
     Verb { name: "setup", help: "install and build what the other verbs need", run: setup::run },
+    Verb {
+        name: "tables",
+        help: "generate the tables of API types from a Kubernetes source tree; --check: only compare",
+        run: tables::run,
+    },
     Verb {
         name: "test",
         help: "run all tests, or those of -p CRATE; other arguments filter",
