@@ -221,7 +221,7 @@ impl Caches {
     }
 
     /// The resource of a kind, built in or of a definition.
-    pub fn of_kind(&self, api_version: &str, kind: &str) -> Option<Arc<Resource>> {
+    pub fn for_kind(&self, api_version: &str, kind: &str) -> Option<Arc<Resource>> {
         let catalogue = self.catalogue();
         let row = catalogue.for_type_meta(api_version, kind)?;
         self.find(&row.group, &row.version, &row.resource)

@@ -7,10 +7,10 @@
 //! Objects are cached as they are stored ([`ConvertedVersions`]) and converted when a request needs
 //! them in another version. So a webhook that does not answer fails these requests and nothing else.
 
-mod answer;
 mod memo;
 mod metrics;
 mod pending;
+mod response;
 
 use std::{
     collections::HashMap,
@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::timeout};
 
 pub(crate) use self::pending::Fallback;
-use self::{answer::Failure, memo::Memo};
+use self::{memo::Memo, response::Failure};
 use crate::{
     cache::{ConvertedVersions, Resource, object::Object},
     shared_seat::SharedSeat,
@@ -39,7 +39,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Most calls of one webhook at a time; others wait for them within [`TIMEOUT`].
 const CALLS_MAX: usize = 64;
-/// Objects and bytes of JSON in one question. A larger object has one for itself.
+/// Objects and bytes of JSON in one request. A larger object has one for itself.
 const OBJECTS_MAX: usize = 500;
 const BYTES_MAX: usize = 2 << 20;
 /// The versions of `ConversionReview`.
@@ -127,7 +127,7 @@ impl Converters {
             let converted = self.values(versions, values, &resource.row).await?;
             for (at, value) in next.iter().zip(converted) {
                 let old = &objects[*at];
-                let object = Object::of_value(&old.key, &value, old.revision, &resource.row);
+                let object = Object::from_value(&old.key, &value, old.revision, &resource.row);
                 objects[*at] = Arc::new(object.map_err(|error| unreadable(&error))?);
                 converter.memo.add(&objects[*at]);
             }
@@ -218,14 +218,14 @@ impl Converter {
         let failed = |reason: String| Failure::call(&reason);
         let webhook = self.webhook.as_ref().map_err(|error| failed(error_chain(error)))?;
         let uid = uuid::Uuid::new_v4().to_string();
-        let question = json!({
+        let review = json!({
             "kind": "ConversionReview",
             "apiVersion": format!("apiextensions.k8s.io/{}", webhook.review_version),
             "request": {"uid": uid, "desiredAPIVersion": version, "objects": objects},
         });
         let call = async {
             let _slot = self.slots.acquire().await;
-            webhook.client.post(&webhook.url, question.to_vec()).await
+            webhook.client.post(&webhook.url, review.to_vec()).await
         };
         let body = match timeout(TIMEOUT, call).await {
             Ok(answer) => answer.map_err(|error| failed(error.reason))?,
@@ -237,7 +237,7 @@ impl Converter {
                 )));
             }
         };
-        answer::read(&body, webhook.review_version, &uid, objects, version)
+        response::read(&body, webhook.review_version, &uid, objects, version)
     }
 }
 
@@ -258,7 +258,7 @@ fn connect(config: &Value, network: &Network) -> Result<Webhook, ConfigError> {
     })
 }
 
-/// The number of objects in the next question.
+/// The number of objects in the next request.
 fn batch(sizes: impl Iterator<Item = usize>) -> usize {
     let mut bytes = 0;
     let fits = sizes.take(OBJECTS_MAX).take_while(|size| {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 type Convert = dyn Fn(&Value, &str, &str) -> Option<Value> + Send + Sync;
 
 /// Objects to convert by the wanted `apiVersion`, with their places in [`Conversions`].
-pub(crate) type Wanted = BTreeMap<String, Vec<(usize, Value)>>;
+pub(crate) type PendingByVersion = BTreeMap<String, Vec<(usize, Value)>>;
 
 /// The conversions of one request.
 pub(crate) struct Conversions {
@@ -27,8 +27,8 @@ struct Conversion {
 
 /// What has become of a conversion.
 pub(crate) enum Outcome {
-    /// Not asked yet.
-    Wanted,
+    /// The webhook has not been called yet.
+    Pending,
     /// The version is not served.
     Impossible,
     /// The object in the wanted version.
@@ -49,7 +49,7 @@ impl Default for Conversions {
                     known.push(Conversion {
                         object: object.clone(),
                         api_version: to.to_owned(),
-                        outcome: Outcome::Wanted,
+                        outcome: Outcome::Pending,
                     });
                     None
                 }
@@ -66,11 +66,11 @@ impl Conversions {
     }
 
     /// What was lacking since the last call, and the number of all conversions.
-    pub(crate) fn wanted(&self) -> (Wanted, usize) {
+    pub(crate) fn wanted(&self) -> (PendingByVersion, usize) {
         let all = self.all.lock();
-        let mut wanted = Wanted::new();
+        let mut wanted = PendingByVersion::new();
         let lacking = all.iter().enumerate();
-        for (at, one) in lacking.filter(|(_, one)| matches!(one.outcome, Outcome::Wanted)) {
+        for (at, one) in lacking.filter(|(_, one)| matches!(one.outcome, Outcome::Pending)) {
             wanted.entry(one.api_version.clone()).or_default().push((at, one.object.clone()));
         }
         (wanted, all.len())

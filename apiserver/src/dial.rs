@@ -220,7 +220,7 @@ async fn open_by(address: SocketAddr, route: Route<Arc<Tunnel>>) -> Result<Strea
         Route::Agent(agent) => {
             let opened = agent.connect(address).await;
             let boxed = opened.map(|stream| Box::new(stream) as Stream);
-            ("agent", boxed.map_err(|failure| Failure::of_agent(&failure)))
+            ("agent", boxed.map_err(|failure| Failure::from_agent(&failure)))
         }
     };
     let result = if opened.is_ok() { "connected" } else { "failed" };
@@ -231,9 +231,9 @@ async fn open_by(address: SocketAddr, route: Route<Arc<Tunnel>>) -> Result<Strea
 async fn open_directly(address: SocketAddr) -> Result<Stream, Failure> {
     let connected = timeout(CONNECT_MAX, TcpStream::connect(address)).await;
     let timed_out = |_| Failure { reason: "i/o timeout".to_owned(), is_final: false };
-    let stream = connected.map_err(timed_out)?.map_err(|error| Failure::of_io(&error))?;
+    let stream = connected.map_err(timed_out)?.map_err(|error| Failure::from_io(&error))?;
     let set_up = stream.set_nodelay(true).and_then(|()| splice::keep_alive(&stream));
-    set_up.map_err(|error| Failure::of_io(&error))?;
+    set_up.map_err(|error| Failure::from_io(&error))?;
     Ok(Box::new(stream))
 }
 

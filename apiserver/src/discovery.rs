@@ -20,9 +20,7 @@ use kontiki_resources::reviews;
 use crate::{
     aggregation::{local, servers::Registered},
     request_context::RequestContext,
-    response::{
-        Body, {self},
-    },
+    response::{self, Body},
     server_state::ServerState,
 };
 

@@ -23,15 +23,15 @@ pub(crate) struct NodeUsages {
 }
 
 /// The last answer of a kubelet. Locked while it is asked.
-type Entry = tokio::sync::Mutex<Option<Answer>>;
+type Entry = tokio::sync::Mutex<Option<CachedUsage>>;
 
-struct Answer {
+struct CachedUsage {
     at: Instant,
     /// `None` if there was none in time; the kubelet is not asked again at once.
     usage: Option<Arc<NodeUsage>>,
 }
 
-impl Answer {
+impl CachedUsage {
     fn is_fresh(&self) -> bool {
         self.at.elapsed() < FRESH_FOR
     }
@@ -57,7 +57,7 @@ impl NodeUsages {
         }
         let _permit = self.requests.acquire().await.ok()?;
         let usage = tokio::time::timeout(ANSWER_TIMEOUT, ask).await.ok().flatten().map(Arc::new);
-        *last = Some(Answer { at: Instant::now(), usage: usage.clone() });
+        *last = Some(CachedUsage { at: Instant::now(), usage: usage.clone() });
         usage
     }
 
@@ -65,7 +65,7 @@ impl NodeUsages {
     pub(crate) fn forget_old(&self) {
         self.nodes.lock().retain(|_, entry| {
             // One that is locked is in use.
-            entry.try_lock().map_or(true, |last| last.as_ref().is_some_and(Answer::is_fresh))
+            entry.try_lock().map_or(true, |last| last.as_ref().is_some_and(CachedUsage::is_fresh))
         });
     }
 }

@@ -8,9 +8,7 @@ use http::request::Parts;
 use http_body_util::{BodyExt, Empty, combinators::UnsyncBoxBody};
 use jiff::Timestamp;
 use kontiki_access::{
-    audit::{
-        Record, {self},
-    },
+    audit::{self, Record},
     flowcontrol,
     request_info::RequestInfo,
 };

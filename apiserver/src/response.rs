@@ -40,7 +40,7 @@ enum Kind {
 }
 
 impl Body {
-    fn of(kind: Kind) -> Body {
+    fn new(kind: Kind) -> Body {
         Body { kind, held: None }
     }
 
@@ -57,11 +57,11 @@ impl Body {
     }
 
     pub fn empty() -> Body {
-        Body::of(Kind::Full(None))
+        Body::new(Kind::Full(None))
     }
 
     pub fn full(bytes: impl Into<Bytes>) -> Body {
-        Body::of(Kind::Full(Some(bytes.into()).filter(|bytes| !bytes.is_empty())))
+        Body::new(Kind::Full(Some(bytes.into()).filter(|bytes| !bytes.is_empty())))
     }
 
     /// A stream of bytes.
@@ -69,7 +69,7 @@ impl Body {
     where
         S: Stream<Item = Result<Bytes, BodyError>> + Send + 'static,
     {
-        Body::of(Kind::Stream(Box::pin(stream)))
+        Body::new(Kind::Stream(Box::pin(stream)))
     }
 
     /// The bytes, unless the body is a stream.

@@ -62,7 +62,7 @@ pub async fn resolve(
     security: Security,
 ) -> Result<DialTarget, Error> {
     let ServiceRef { namespace, name, port } = wanted;
-    let backends = Backends::of(caches, namespace, name);
+    let backends = Backends::for_service(caches, namespace, name);
     let service = backends.service.as_ref().ok_or_else(|| Error::NotFound(name.clone()))?;
     if service["spec"]["type"] == "ExternalName" {
         let host = service["spec"]["externalName"].as_str().unwrap_or_default();
@@ -91,7 +91,7 @@ pub fn pods(
     port_name: &str,
     security: Security,
 ) -> Result<DialTarget, Error> {
-    let endpoints = Backends::of(caches, namespace, name).ready(port_name).into_iter();
+    let endpoints = Backends::for_service(caches, namespace, name).ready(port_name).into_iter();
     let pods =
         endpoints.filter_map(|endpoint| Some((endpoint.address, endpoint.pod(caches, namespace)?)));
     DialTarget::any_of(choose(dialer, pods), security)
@@ -144,7 +144,7 @@ pub struct Endpoint {
 
 impl Backends {
     /// Reads them from the caches.
-    pub fn of(caches: &Caches, namespace: &str, name: &str) -> Backends {
+    pub fn for_service(caches: &Caches, namespace: &str, name: &str) -> Backends {
         let service = caches.get("", "services", namespace, name).map(|found| found.value());
         let slices = caches.in_namespace("discovery.k8s.io", "endpointslices", namespace);
         let own = slices.iter().filter(|slice| slice.labels.label(SERVICE_NAME) == Some(name));
@@ -194,7 +194,7 @@ impl Endpoint {
         let mut ips = pod["status"]["podIPs"].as_array().into_iter().flatten();
         let address = self.address.ip().to_string();
         let is_its = pod["status"]["podIP"] == address || ips.any(|own| own["ip"] == address);
-        is_its.then(|| Location::of_pod(&pod))
+        is_its.then(|| Location::for_pod(&pod))
     }
 }
 

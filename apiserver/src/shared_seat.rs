@@ -11,10 +11,10 @@ use tokio::sync::OwnedSemaphorePermit;
 /// The seats or the permit of a request, if it holds any; shared with its
 /// [`Writer`](crate::writer::Writer).
 #[derive(Clone, Default)]
-pub struct SharedSeat(Arc<Mutex<Held>>);
+pub struct SharedSeat(Arc<Mutex<Permits>>);
 
 #[derive(Default)]
-struct Held {
+struct Permits {
     seat: Option<Seat>,
     permit: Option<OwnedSemaphorePermit>,
 }

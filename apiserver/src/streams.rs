@@ -75,10 +75,10 @@ impl Streams {
     }
 
     /// Serves an upgraded connection.
-    pub fn run(&self, place: StreamPermit, stream: impl Future<Output = ()> + Send + 'static) {
+    pub fn run(&self, permit: StreamPermit, stream: impl Future<Output = ()> + Send + 'static) {
         let stop = self.tasks.shutdown();
         self.tasks.spawn_infallible(STREAM, async move {
-            let _place = place;
+            let _permit = permit;
             tokio::select! { biased;
                 () = stop.cancelled() => {}
                 () = stream => {}

@@ -50,7 +50,7 @@ pub enum Location {
 
 impl Location {
     /// Where a pod is.
-    pub(crate) fn of_pod(pod: &Value) -> Location {
+    pub(crate) fn for_pod(pod: &Value) -> Location {
         Location::Pod { node: pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned() }
     }
 }
@@ -71,8 +71,8 @@ struct Entry {
     tunnel: Option<Arc<Tunnel>>,
 }
 
-/// A place in the list. It is free again when this is dropped.
-struct Place {
+/// A slot in the list. It is free again when this is dropped.
+struct Reservation {
     tunnels: Arc<Tunnels>,
     node: String,
     id: u64,
@@ -96,7 +96,7 @@ impl Tunnels {
 
     /// Whether a connection to a node's pods is likely to succeed now, for a choice between pods.
     pub fn reaches(&self, node: &str) -> bool {
-        let answers = || self.of_node(node).is_some_and(|tunnel| tunnel.answers());
+        let answers = || self.for_node(node).is_some_and(|tunnel| tunnel.answers());
         self.is_worker || *self.count.borrow() == 0 || answers()
     }
 
@@ -104,9 +104,9 @@ impl Tunnels {
     pub(crate) fn routes(&self, location: &Location) -> Vec<Route<Arc<Tunnel>>> {
         let agents = match location {
             Location::External => Vec::new(),
-            Location::Node(node) => self.of_node(node).into_iter().collect(),
+            Location::Node(node) => self.for_node(node).into_iter().collect(),
             Location::Pod { node } => {
-                let (own, others) = (self.of_node(node), self.next_after(node));
+                let (own, others) = (self.for_node(node), self.next_after(node));
                 if own.as_ref().is_some_and(|own| own.answers()) {
                     own.into_iter().chain(others).collect()
                 } else {
@@ -118,7 +118,7 @@ impl Tunnels {
     }
 
     /// The latest tunnel of a node, preferably one that answers.
-    fn of_node(&self, node: &str) -> Option<Arc<Tunnel>> {
+    fn for_node(&self, node: &str) -> Option<Arc<Tunnel>> {
         let by_node = self.by_node.read();
         let latest_first = by_node.get(node)?.iter().rev();
         let open: Vec<&Arc<Tunnel>> =
@@ -141,8 +141,8 @@ impl Tunnels {
         others.take(OTHERS_MAX).collect()
     }
 
-    /// A place for one more tunnel of a node; `None` if it has too many.
-    fn reserve(self: &Arc<Self>, node: &str) -> Option<Place> {
+    /// A slot for one more tunnel of a node; `None` if it has too many.
+    fn reserve(self: &Arc<Self>, node: &str) -> Option<Reservation> {
         let mut by_node = self.by_node.write();
         let entries = by_node.entry(node.to_owned()).or_default();
         if entries.len() >= PER_NODE_MAX {
@@ -150,7 +150,7 @@ impl Tunnels {
         }
         let id = entries.last().map_or(0, |last| last.id + 1);
         entries.push(Entry { id, tunnel: None });
-        Some(Place { tunnels: self.clone(), node: node.to_owned(), id })
+        Some(Reservation { tunnels: self.clone(), node: node.to_owned(), id })
     }
 
     fn publish_count(&self, by_node: &BTreeMap<String, Vec<Entry>>) {
@@ -160,7 +160,7 @@ impl Tunnels {
     }
 }
 
-impl Place {
+impl Reservation {
     fn fill(&self, tunnel: Tunnel) {
         let mut by_node = self.tunnels.by_node.write();
         let mut entries = by_node.get_mut(&self.node).into_iter().flatten();
@@ -171,7 +171,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Reservation {
     fn drop(&mut self) {
         let mut by_node = self.tunnels.by_node.write();
         if let Some(entries) = by_node.get_mut(&self.node) {

@@ -52,7 +52,7 @@ pub async fn serve(
         let rest = rest.map_err(|error| Status::bad_request(error.to_string()))?;
         context.parts.headers.insert(http::header::ACCEPT, rest);
     }
-    let subresource = update::Subresource::of(&context.info.subresource);
+    let subresource = update::Subresource::from_name(&context.info.subresource);
     // Boxed, so that a request allocates and moves only the state of its own verb.
     match context.info.verb {
         "get" => Box::pin(get::serve(state, context)).await,

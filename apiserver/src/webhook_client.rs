@@ -25,7 +25,7 @@ const PORT_DEFAULT: u16 = 443;
 const IDLE_MAX: usize = 25;
 const IDLE_TIME: Duration = Duration::from_secs(90);
 /// Largest answer: a patch may hold a whole object of 3 MiB, in base64.
-const ANSWER_MAX: usize = 8 << 20;
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Most of a server's error text that is shown, in bytes.
 const ERROR_MAX: usize = 2048;
 /// Most redirects of one call, as Go.
@@ -74,7 +74,7 @@ pub(crate) enum ConfigError {
 
 /// Why a call has no usable response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unanswered {
+pub(crate) struct CallError {
     pub(crate) reason: String,
     /// The HTTP status that stands for it in metrics.
     pub(crate) code: u16,
@@ -146,7 +146,7 @@ impl Client {
     }
 
     /// Sends a body and returns that of the response. The caller limits the time.
-    pub(crate) async fn post(&self, url: &str, body: Vec<u8>) -> Result<Bytes, Unanswered> {
+    pub(crate) async fn post(&self, url: &str, body: Vec<u8>) -> Result<Bytes, CallError> {
         let body = Bytes::from(body);
         let mut url = url.to_owned();
         for _ in 0..REDIRECTS_MAX {
@@ -157,12 +157,12 @@ impl Client {
             }
         }
         let reason = format!("Post {url:?}: stopped after {REDIRECTS_MAX} redirects");
-        Err(Unanswered { reason, code: 503 })
+        Err(CallError { reason, code: 503 })
     }
 
-    async fn send(&self, url: &str, body: Bytes) -> Result<(Parts, Incoming), Unanswered> {
+    async fn send(&self, url: &str, body: Bytes) -> Result<(Parts, Incoming), CallError> {
         let failed =
-            |reason: String| Unanswered { reason: format!("Post {url:?}: {reason}"), code: 503 };
+            |reason: String| CallError { reason: format!("Post {url:?}: {reason}"), code: 503 };
         let request = Request::post(url)
             .header(header::ACCEPT, "application/json, */*")
             .header(header::CONTENT_TYPE, "application/json")
@@ -184,9 +184,9 @@ struct Failure {
 }
 
 /// The body of a successful response.
-async fn read(parts: &Parts, body: Incoming) -> Result<Bytes, Unanswered> {
-    let failed = |reason: String| Unanswered { reason, code: 503 };
-    let collected = Limited::new(body, ANSWER_MAX).collect().await.map_err(|error| {
+async fn read(parts: &Parts, body: Incoming) -> Result<Bytes, CallError> {
+    let failed = |reason: String| CallError { reason, code: 503 };
+    let collected = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
         failed(format!(
             "unexpected error when reading response body. Please retry. Original error: {error}"
         ))
@@ -216,11 +216,11 @@ fn cause(error: &legacy::Error) -> String {
 }
 
 /// An HTTP error as client-go words it. A Status in the body speaks for itself.
-fn refusal(status: StatusCode, media_type: &str, body: &[u8]) -> Unanswered {
+fn refusal(status: StatusCode, media_type: &str, body: &[u8]) -> CallError {
     if let Ok(Failure { status, message, code }) = serde_json::from_slice(body)
         && status == "Failure"
     {
-        return Unanswered { reason: message, code };
+        return CallError { reason: message, code };
     }
     let shown = String::from_utf8_lossy(&body[..body.len().min(ERROR_MAX)]);
     let is_text = media_type.is_empty() || media_type.starts_with("text/");
@@ -247,17 +247,17 @@ fn refusal(status: StatusCode, media_type: &str, body: &[u8]) -> Unanswered {
             let reason = format!(
                 "an error on the server ({text:?}) has prevented the request from succeeding"
             );
-            return Unanswered { reason, code };
+            return CallError { reason, code };
         }
         code => {
             let reason = format!(
                 "the server responded with the status code {code} but did not return more \
                  information"
             );
-            return Unanswered { reason, code };
+            return CallError { reason, code };
         }
     };
-    Unanswered { reason: reason.to_owned(), code: status.as_u16() }
+    CallError { reason: reason.to_owned(), code: status.as_u16() }
 }
 
 #[cfg(test)]

@@ -108,11 +108,7 @@ pub enum BackupError {
     Store { path: PathBuf, reason: String },
     /// The folders belong to different clusters.
     #[error("{} belongs to another cluster than {}", one.display(), other.display())]
-    OtherCluster {
-        /// A folder.
-        one: PathBuf,
-        other: PathBuf,
-    },
+    OtherCluster { one: PathBuf, other: PathBuf },
     #[error("cannot {what} {}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     codec,
-    error::{Corrupt, Refusal},
+    error::{CommandError, Corrupt},
     types::{Lease, LeaseGrant, LeaseId, MemberId, Revision, Txn, TxnReply},
 };
 
@@ -109,5 +109,5 @@ pub(crate) enum Reply {
     Compacted(Revision),
     ClusterVersion(u32),
     /// The command was refused without effect.
-    Refused(Refusal),
+    Refused(CommandError),
 }

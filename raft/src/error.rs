@@ -12,22 +12,16 @@ pub enum Error {
     /// The revision is compacted.
     #[error("revision {requested} is compacted, the oldest kept is {oldest}")]
     Compacted {
-        /// What was asked for.
         requested: Revision,
         /// The oldest readable one.
         oldest: Revision,
     },
     /// The revision does not exist yet.
     #[error("revision {requested} is in the future, the current is {current}")]
-    FutureRevision {
-        /// What was asked for.
-        requested: Revision,
-        /// The store's.
-        current: Revision,
-    },
+    FutureRevision { requested: Revision, current: Revision },
     /// The command was refused when it was applied, or by the leader.
     #[error(transparent)]
-    Refused(Refusal),
+    Refused(CommandError),
     /// No leader replied in time; a write may or may not have happened.
     #[error("no reply from a leader within {waited:?}: {last}")]
     Timeout {
@@ -71,12 +65,12 @@ impl From<io::Error> for Error {
     }
 }
 
-impl From<Refusal> for Error {
+impl From<CommandError> for Error {
     /// Reads and commands report these with the same variant.
-    fn from(refusal: Refusal) -> Error {
+    fn from(refusal: CommandError) -> Error {
         match refusal {
-            Refusal::Compacted { requested, oldest } => Error::Compacted { requested, oldest },
-            Refusal::FutureRevision { requested, current } => {
+            CommandError::Compacted { requested, oldest } => Error::Compacted { requested, oldest },
+            CommandError::FutureRevision { requested, current } => {
                 Error::FutureRevision { requested, current }
             }
             other => Error::Refused(other),
@@ -86,11 +80,11 @@ impl From<Refusal> for Error {
 
 /// Why a command was refused when it was applied: the same on every member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum CommandError {
     /// The caller acted under an earlier leadership.
     #[error("the leadership of the caller is over: it acted under {expected}, now leads {actual}")]
     Fenced {
-        /// The caller's.
+        /// The fence that the caller wrote under.
         expected: kontiki_base::Fence,
         /// Of the log entry.
         actual: kontiki_base::Fence,
@@ -116,30 +110,20 @@ pub enum Refusal {
     LeaseExists { lease: LeaseId },
     /// The requested time to live is too long.
     #[error("a lease cannot live {}s, {}s is the most", ttl.as_secs(), most.as_secs())]
-    LeaseTtlTooLarge {
-        /// What was asked for.
-        ttl: std::time::Duration,
-        most: std::time::Duration,
-    },
+    LeaseTtlTooLarge { ttl: std::time::Duration, most: std::time::Duration },
     /// A put is to keep the value or the lease of a key that does not exist.
     #[error("key {key} not found")]
     KeyNotFound { key: String },
     /// The revision of a range or compaction is compacted.
     #[error("revision {requested} is compacted, the oldest kept is {oldest}")]
     Compacted {
-        /// What was asked for.
         requested: Revision,
         /// The oldest readable one.
         oldest: Revision,
     },
     /// The revision of a range or compaction does not exist yet.
     #[error("revision {requested} is in the future, the current is {current}")]
-    FutureRevision {
-        /// What was asked for.
-        requested: Revision,
-        /// The store's.
-        current: Revision,
-    },
+    FutureRevision { requested: Revision, current: Revision },
     /// A delete is too large for one transaction. A transaction that consists only of it, and
     /// returns no previous values, is split instead.
     #[error("more than {bytes_max} bytes cannot be deleted at once")]

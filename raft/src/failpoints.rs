@@ -36,7 +36,7 @@ macro_rules! steps {
 steps! {
     /// Before metadata is written: identity, boot counter.
     OwnWrite = "own.write",
-    /// After it, durable.
+    /// After metadata is durable.
     OwnWritten = "own.written",
     /// Before entries are written to the log.
     LogAppend = "log.append",
@@ -48,13 +48,13 @@ steps! {
     LogFlushed = "log.flushed",
     /// Before a vote is written.
     VoteWrite = "vote.write",
-    /// After it, durable.
+    /// After a vote is durable.
     VoteWritten = "vote.written",
     /// After the committed index was saved for the next write.
     CommittedWritten = "committed.written",
     /// Before conflicting entries are removed.
     LogTruncate = "log.truncate",
-    /// Behind it.
+    /// After conflicting entries are removed.
     LogTruncated = "log.truncated",
     /// Before entries are purged.
     LogPurge = "log.purge",
@@ -68,7 +68,7 @@ steps! {
     StatePublished = "state.published",
     /// Before the state is flushed.
     StateFlush = "state.flush",
-    /// Behind it.
+    /// After the state is flushed.
     StateFlushed = "state.flushed",
     /// Before a step of compaction is written.
     Compaction = "state.compaction",
@@ -92,7 +92,7 @@ steps! {
     CurrentSwapped = "current.swapped",
     /// Before the membership is changed.
     MembershipChange = "membership.change",
-    /// Behind it.
+    /// After the membership is changed.
     MembershipChanged = "membership.changed",
     /// Before a cluster is joined.
     ClusterAdopt = "cluster.adopt",

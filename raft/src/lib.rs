@@ -49,7 +49,7 @@ mod store;
 mod watch;
 mod watch_hub;
 
-pub use error::{Error, Refusal};
+pub use error::{CommandError, Error};
 pub use identity::{DATA_LEVEL, PROTOCOL_VERSION};
 pub use kontiki_base::Fence;
 pub use options::{Options, PeerTls, Retention, Start, Timing, Tuning};

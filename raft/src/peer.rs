@@ -52,7 +52,7 @@ pub(crate) use self::{
     greeting::{HelloResponse, MemberProgress},
     grpc::grpc,
     server::listen,
-    service::{PeerHandler, Service, ServiceParts},
+    service::{PeerHandler, Service, ServiceContext},
     transport::Transport,
 };
 #[cfg(test)]

@@ -151,14 +151,14 @@ mod tests {
             assert!(futures::poll!(&mut next).is_pending(), "it is queued");
             queued.push(next);
         }
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         assert!(matches!(sequencer.begin(1).await, Err(Error::TooManyRequests)));
-        assert_eq!(begun.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
         // The first in the queue follows the first reply; the last one waits for too long.
         drop(pending.pop());
         let first = queued.remove(0).await.unwrap();
         assert!(matches!(queued.pop().unwrap().await, Err(Error::TooManyRequests)));
-        assert_eq!(begun.elapsed(), QUEUED_MAX);
+        assert_eq!(started.elapsed(), QUEUED_MAX);
         drop((first, pending, queued));
         assert_eq!(sequencer.pending.lock().proposals, 0);
     }

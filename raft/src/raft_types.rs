@@ -44,7 +44,7 @@ pub(crate) fn fence_of(log_id: &LogId) -> kontiki_base::Fence {
 
 impl MemberNode {
     /// The replicated part of a member besides its id.
-    pub(crate) fn of(member: &Member, version: u32) -> MemberNode {
+    pub(crate) fn from_member(member: &Member, version: u32) -> MemberNode {
         MemberNode {
             version,
             name: member.name.clone(),

@@ -36,7 +36,7 @@ use tokio::{runtime::Runtime, sync::watch, time::timeout};
 use crate::{
     backup::{self, Attachment, Backup},
     command::{Command, Reply},
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     identity::MemberIdentity,
     log::LogStore,
     mvcc,
@@ -127,7 +127,7 @@ impl Store {
     pub async fn txn(&self, txn: Txn) -> Result<TxnReply, Error> {
         if let Some(key) = mvcc::duplicates::find(&txn) {
             let key = String::from_utf8_lossy(&key).into_owned();
-            return Err(Error::Refused(Refusal::DuplicateKey { key }));
+            return Err(Error::Refused(CommandError::DuplicateKey { key }));
         }
         if txn.fence.is_none() && txn.is_read_only() {
             return self.read_txn(txn).await;
@@ -137,7 +137,7 @@ impl Store {
         match (self.0.propose(Command::Txn(txn)).await, large) {
             (Ok(Reply::Txn(reply)), _) => Ok(reply),
             (Ok(other), _) => Err(unexpected(&other)),
-            (Err(Error::Refused(Refusal::TooLarge { .. })), Some((fence, range))) => {
+            (Err(Error::Refused(CommandError::TooLarge { .. })), Some((fence, range))) => {
                 self.delete_in_steps(fence, range).await
             }
             (Err(error), _) => Err(error),

@@ -111,7 +111,6 @@ pub struct Seat {
 
 /// Whether a request is served now.
 pub enum StartedRequest {
-    /// It is served.
     Executing(Seat),
     /// It waits in a queue.
     Queued(QueuedRequest),

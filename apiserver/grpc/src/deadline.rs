@@ -41,13 +41,13 @@ pub(crate) fn exceeded() -> Status {
 }
 
 /// The body of a response, which ends early at the deadline or at shutdown.
-pub(crate) struct Ending {
+pub(crate) struct DeadlineBody {
     /// Its frames are whole messages. Empty after the trailers.
     body: Body,
     end: BoxFuture<'static, Status>,
 }
 
-impl Ending {
+impl DeadlineBody {
     /// Wraps a body, if something can end it.
     pub(crate) fn wrap(
         body: Body,
@@ -67,11 +67,11 @@ impl Ending {
                 Some(()) = passed => exceeded(),
             }
         };
-        Body::new(Ending { body, end: end.boxed() })
+        Body::new(DeadlineBody { body, end: end.boxed() })
     }
 }
 
-impl http_body::Body for Ending {
+impl http_body::Body for DeadlineBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -126,7 +126,7 @@ mod tests {
             (None, Some(stopped), "14"),
         ] {
             let silent = futures::stream::pending::<Result<Frame<Bytes>, Status>>();
-            let body = Ending::wrap(Body::new(StreamBody::new(silent)), deadline, shutdown);
+            let body = DeadlineBody::wrap(Body::new(StreamBody::new(silent)), deadline, shutdown);
             let whole = body.collect().await.unwrap();
             assert_eq!(whole.trailers().unwrap()["grpc-status"], code);
         }

@@ -32,7 +32,7 @@ use tower::ServiceExt;
 pub use crate::cluster::{BACKUPS_PATH, PASSPHRASE_HEADER};
 use crate::{
     cluster::Cluster,
-    deadline::Ending,
+    deadline::DeadlineBody,
     health::Health,
     http_api::HttpApi,
     message::Messages,
@@ -89,7 +89,7 @@ impl Service {
             None => Ok(routed.await),
         };
         match response {
-            Ok(Ok(response)) => response.map(|body| Ending::wrap(body, deadline, shutdown)),
+            Ok(Ok(response)) => response.map(|body| DeadlineBody::wrap(body, deadline, shutdown)),
             Ok(Err(status)) => status.into_http(),
             Err(_) => deadline::exceeded().into_http(),
         }

@@ -52,7 +52,7 @@ impl Failure {
     /// Reads the body of a response: a Kubernetes `Status`, or text.
     pub(crate) fn new(code: u16, body: &[u8]) -> Failure {
         let status = Value::parse(body).unwrap_or_default();
-        let mut failure = Failure::of_status(&status);
+        let mut failure = Failure::from_status(&status);
         failure.details.code = code.into();
         if status["kind"] != "Status" {
             failure.message = String::from_utf8_lossy(body).trim().to_owned();
@@ -64,7 +64,7 @@ impl Failure {
     }
 
     /// Reads a Kubernetes `Status`.
-    pub(crate) fn of_status(status: &Value) -> Failure {
+    pub(crate) fn from_status(status: &Value) -> Failure {
         let text = |value: &Value, most| shortened(value.as_str().unwrap_or_default(), most).into();
         let number = |value: &Value| value.as_u64().and_then(|n| n.try_into().ok()).unwrap_or(0);
         let details = &status["details"];

@@ -58,7 +58,7 @@ fn event(line: &Bytes) -> Result<WatchEvent, Status> {
         split(line).or_else(|| parse(line)).ok_or_else(|| malformed("an event"))?;
     if name == "ERROR" {
         let status = serde_json::from_slice(object).unwrap_or_default();
-        return Err(Failure::of_status(&status).into_status(MetadataMap::new()));
+        return Err(Failure::from_status(&status).into_status(MetadataMap::new()));
     }
     let kind = Type::from_str_name(name).ok_or_else(|| malformed("an event"))?;
     Ok(WatchEvent { r#type: kind.into(), object: line.slice_ref(object), warnings: Vec::new() })

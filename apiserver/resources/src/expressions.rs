@@ -17,7 +17,7 @@ const PATCHES: &str = "list(JSONPatch)";
 
 /// What an expression must give.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ResultType {
     /// A decision.
     Bool,
     /// A message.
@@ -31,28 +31,28 @@ pub enum Wanted {
     Any,
 }
 
-impl Wanted {
+impl ResultType {
     fn accepts(self, of: &Type) -> bool {
         match self {
-            Wanted::Bool => matches!(of, Type::Bool),
-            Wanted::Text => matches!(of, Type::String),
-            Wanted::TextOrNull => matches!(of, Type::String | Type::Null),
-            Wanted::Object => matches!(of, Type::Object(object) if object.name == "Object"),
-            Wanted::Patches => of.to_string() == PATCHES,
-            Wanted::Any => true,
+            ResultType::Bool => matches!(of, Type::Bool),
+            ResultType::Text => matches!(of, Type::String),
+            ResultType::TextOrNull => matches!(of, Type::String | Type::Null),
+            ResultType::Object => matches!(of, Type::Object(object) if object.name == "Object"),
+            ResultType::Patches => of.to_string() == PATCHES,
+            ResultType::Any => true,
         }
     }
 }
 
-impl fmt::Display for Wanted {
+impl fmt::Display for ResultType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Wanted::Bool => "bool",
-            Wanted::Text => "string",
-            Wanted::TextOrNull => "one of [string null_type]",
-            Wanted::Object => "Object",
-            Wanted::Patches => PATCHES,
-            Wanted::Any => "any",
+            ResultType::Bool => "bool",
+            ResultType::Text => "string",
+            ResultType::TextOrNull => "one of [string null_type]",
+            ResultType::Object => "Object",
+            ResultType::Patches => PATCHES,
+            ResultType::Any => "any",
         })
     }
 }
@@ -117,7 +117,7 @@ impl Scope {
 
     /// Adds a variable of the policy's own. If its expression is wrong, its type is unknown.
     pub fn add_variable(&mut self, name: &str, of: Option<&Type>) {
-        let declared = Declared::of_type(of.unwrap_or(&Type::Dyn));
+        let declared = Declared::from_type(of.unwrap_or(&Type::Dyn));
         self.environment.add_field(VARIABLES, name, declared);
     }
 
@@ -128,7 +128,7 @@ impl Scope {
     }
 
     /// Checks an expression. The error is upstream's.
-    pub fn check(&self, source: &str, wanted: Wanted) -> Result<Expression, String> {
+    pub fn check(&self, source: &str, wanted: ResultType) -> Result<Expression, String> {
         let expression = Expression::new(&self.environment, source)
             .map_err(|issues| format!("compilation failed: {issues}"))?;
         if !wanted.accepts(expression.output()) {
@@ -138,7 +138,7 @@ impl Scope {
     }
 
     /// Compiles an expression; returns its type too.
-    pub fn compile(&self, source: &str, wanted: Wanted) -> Result<(Program, Type), String> {
+    pub fn compile(&self, source: &str, wanted: ResultType) -> Result<(Program, Type), String> {
         let expression = self.check(source, wanted)?;
         let program = expression
             .program()
@@ -236,7 +236,7 @@ fn namespace() -> Declared {
 mod tests {
     use super::*;
 
-    fn error(scope: &Scope, source: &str, wanted: Wanted) -> String {
+    fn error(scope: &Scope, source: &str, wanted: ResultType) -> String {
         let error = scope.compile(source, wanted).unwrap_err();
         error.lines().next().unwrap_or_default().to_owned()
     }
@@ -247,33 +247,33 @@ mod tests {
         for (source, wanted, expected) in [
             (
                 "object.x > ",
-                Wanted::Bool,
+                ResultType::Bool,
                 "compilation failed: ERROR: <input>:1:12: Syntax error: mismatched input '<EOF>' \
                  expecting {'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, \
                  NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}",
             ),
             (
                 "params == null",
-                Wanted::Bool,
+                ResultType::Bool,
                 "compilation failed: ERROR: <input>:1:1: undeclared reference to 'params' (in \
                  container '')",
             ),
             (
                 "request.x == ''",
-                Wanted::Bool,
+                ResultType::Bool,
                 "compilation failed: ERROR: <input>:1:8: undefined field 'x'",
             ),
-            ("object.x", Wanted::Bool, "must evaluate to bool but got dyn"),
-            ("1", Wanted::Text, "must evaluate to string but got int"),
-            ("1", Wanted::TextOrNull, "must evaluate to one of [string null_type] but got int"),
+            ("object.x", ResultType::Bool, "must evaluate to bool but got dyn"),
+            ("1", ResultType::Text, "must evaluate to string but got int"),
+            ("1", ResultType::TextOrNull, "must evaluate to one of [string null_type] but got int"),
             (
                 "'a'.matches('(')",
-                Wanted::Bool,
+                ResultType::Bool,
                 "compilation failed: ERROR: <input>:1:13: invalid matches argument",
             ),
             (
                 "'a'.find('(')",
-                Wanted::Text,
+                ResultType::Text,
                 "program instantiation failed: error parsing regexp: missing closing ): `(`",
             ),
         ] {
@@ -284,7 +284,7 @@ mod tests {
             "authorizer.requestResource.check('get').allowed()",
             "namespaceObject.metadata.labels['a'] == 'b' || object.metadata.namespace == 'a'",
         ] {
-            assert_eq!(scope.compile(source, Wanted::Bool).map(|_| ()), Ok(()), "{source}");
+            assert_eq!(scope.compile(source, ResultType::Bool).map(|_| ()), Ok(()), "{source}");
         }
     }
 
@@ -293,20 +293,22 @@ mod tests {
         let mut scope = Scope::new(false).with_variables();
         scope.add_variable("names", Some(&Type::list(Type::String)));
         scope.add_variable("other", None);
-        assert!(scope.compile("variables.names.exists(n, n == 'a')", Wanted::Bool).is_ok());
-        assert!(scope.compile("variables.other.a == 1", Wanted::Bool).is_ok());
+        assert!(scope.compile("variables.names.exists(n, n == 'a')", ResultType::Bool).is_ok());
+        assert!(scope.compile("variables.other.a == 1", ResultType::Bool).is_ok());
         let expected = "compilation failed: ERROR: <input>:1:10: undefined field 'x'";
-        assert_eq!(error(&scope, "variables.x == 1", Wanted::Bool), expected);
+        assert_eq!(error(&scope, "variables.x == 1", ResultType::Bool), expected);
     }
 
     #[test]
     fn built_in_kinds_have_declared_types() {
         let pod = declared_kind("", "v1", "Pod").unwrap();
         let scope = Scope::new(false).typed(&pod, None);
-        assert!(scope.check("object.spec.containers.all(c, c.image != '')", Wanted::Bool).is_ok());
-        assert!(scope.check("object.metadata.labels['a'] == 'b'", Wanted::Bool).is_ok());
+        assert!(
+            scope.check("object.spec.containers.all(c, c.image != '')", ResultType::Bool).is_ok()
+        );
+        assert!(scope.check("object.metadata.labels['a'] == 'b'", ResultType::Bool).is_ok());
         let expected = "compilation failed: ERROR: <input>:1:12: undefined field 'replicas'";
-        assert_eq!(error(&scope, "object.spec.replicas > 1", Wanted::Bool), expected);
+        assert_eq!(error(&scope, "object.spec.replicas > 1", ResultType::Bool), expected);
         assert!(declared_kind("", "v1", "Nothing").is_none());
     }
 }

@@ -91,7 +91,7 @@ fn set_defaults(pod: &mut Value, range: &Value) {
     if requests.is_empty() && wanted.is_empty() {
         return;
     }
-    let mut told = Vec::new();
+    let mut defaulted = Vec::new();
     for (field, word) in [("initContainers", "init container"), ("containers", "container")] {
         let containers = pod["spec"].get_mut(field).and_then(Value::as_array_mut);
         for container in containers.into_iter().flatten() {
@@ -101,13 +101,13 @@ fn set_defaults(pod: &mut Value, range: &Value) {
             {
                 let set = set_missing(container, list, defaults);
                 if !set.is_empty() {
-                    told.push(format!("{} {what} for {word} {name}", set.join(", ")));
+                    defaulted.push(format!("{} {what} for {word} {name}", set.join(", ")));
                 }
             }
         }
     }
-    if !told.is_empty() {
-        let text = format!("LimitRanger plugin set: {}", told.join("; "));
+    if !defaulted.is_empty() {
+        let text = format!("LimitRanger plugin set: {}", defaulted.join("; "));
         meta::set_annotation(pod, ANNOTATION, &text);
     }
 }

@@ -54,7 +54,7 @@ impl MatchResources {
         })
     }
 
-    /// The place of the resource that matches in [`Request::resources`]: the object is to be
+    /// The index of the resource that matches in [`Request::resources`]: the object is to be
     /// converted to its version.
     pub(super) fn matches(&self, request: &Request<'_>) -> Option<usize> {
         if let Some(labels) = request.namespace_labels
@@ -78,9 +78,9 @@ impl MatchResources {
         let count = if self.equivalent { request.resources.len() } else { 1 };
         let find = |rules: &[NamedRuleWithOperations]| {
             // The resource of the request counts first, then earlier rules, as upstream.
-            let among = |places: Range<usize>| {
+            let among = |indexes: Range<usize>| {
                 rules.iter().find_map(|rule| {
-                    places.clone().find(|place| matches(rule, request, &request.resources[*place]))
+                    indexes.clone().find(|index| matches(rule, request, &request.resources[*index]))
                 })
             };
             among(0..1).or_else(|| among(1..count))

@@ -95,7 +95,7 @@ async fn check_pod(
     if !found.labels.iter().any(|(key, _)| key.starts_with(policy::LABELS)) {
         return Ok(());
     }
-    let (policy, errors) = Policy::of(&found.value());
+    let (policy, errors) = Policy::from_namespace(&found.value());
     if !errors.is_empty() {
         let why = format!("Failed to parse policy: {}", errors.aggregate());
         attributes.writer.annotations.annotate("pod-security.kubernetes.io/error", why);
@@ -178,8 +178,8 @@ fn is_relevant_update(pod: &Value, old: &Value) -> bool {
 
 /// Validates the labels of a namespace, and warns of existing pods that violate a stricter level.
 fn check_namespace(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Result<(), Status> {
-    let (policy, errors) = Policy::of(attributes.object);
-    let before = attributes.old.map(Policy::of);
+    let (policy, errors) = Policy::from_namespace(attributes.object);
+    let before = attributes.old.map(Policy::from_namespace);
     let known = before.as_ref().is_some_and(|(_, old)| old.aggregate() == errors.aggregate());
     if !errors.is_empty() && !known {
         return Err(Status::invalid("", "Namespace", attributes.name, &errors));

@@ -125,6 +125,8 @@ async fn review<'a>(
     if all.is_empty() {
         return Ok(None);
     }
-    Review::of(cluster, attributes, |request| all.iter().any(|policy| policy.may_match(request)))
-        .await
+    Review::for_request(cluster, attributes, |request| {
+        all.iter().any(|policy| policy.may_match(request))
+    })
+    .await
 }

@@ -88,7 +88,7 @@ fn may_read(
     (namespace, name): (&str, &str),
 ) -> bool {
     let text = |field: &str| kind[field].as_str().unwrap_or_default();
-    let known = cluster.caches.of_kind(text("apiVersion"), text("kind"));
+    let known = cluster.caches.for_kind(text("apiVersion"), text("kind"));
     let (group, resource) =
         known.as_ref().map_or(("*", "*"), |known| (&*known.row.group, &*known.row.resource));
     cluster.allows(&authz::Attributes {

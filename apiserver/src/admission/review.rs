@@ -38,7 +38,7 @@ impl<'a> Review<'a> {
     /// Prepares the review of a request, if `may_match` says of its resource and operation that it
     /// is needed. Policies and configurations of webhooks themselves are exempt, or a wrong one
     /// could not be removed.
-    pub(super) async fn of(
+    pub(super) async fn for_request(
         cluster: ClusterReader<'a>,
         attributes: &'a Attributes<'a>,
         may_match: impl Fn(&Request<'_>) -> bool,
@@ -115,15 +115,15 @@ impl<'a> Review<'a> {
     }
 
     /// The object in the version of a resource. Who writes `/scale` writes a Scale.
-    pub(super) fn converted<'o>(&self, object: &'o Value, place: usize) -> Cow<'o, Value> {
+    pub(super) fn converted<'o>(&self, object: &'o Value, version_index: usize) -> Cow<'o, Value> {
         let scale = self.resources[0].scale.as_ref();
         if let Some(paths) = scale.filter(|_| self.attributes.subresource == "scale") {
             return Cow::Owned(without_zero_replicas(scale_of(object, paths)));
         }
-        if place == 0 || object.is_null() {
+        if version_index == 0 || object.is_null() {
             return Cow::Borrowed(object);
         }
-        Cow::Owned(self.convert(&self.resources[0], &self.resources[place], object))
+        Cow::Owned(self.convert(&self.resources[0], &self.resources[version_index], object))
     }
 
     /// The object that admission has made of one in the version of a resource: in the version of
@@ -131,9 +131,9 @@ impl<'a> Review<'a> {
     pub(super) fn completed(
         &self,
         object: Value,
-        place: usize,
+        version_index: usize,
     ) -> Result<(Value, Vec<String>), String> {
-        let (row, subresource) = (&*self.resources[place], self.attributes.subresource);
+        let (row, subresource) = (&*self.resources[version_index], self.attributes.subresource);
         if self.attributes.operation == Operation::Connect {
             // Options of connections have no schema.
             return Ok((object, Vec::new()));
@@ -158,7 +158,7 @@ impl<'a> Review<'a> {
         if *written != *row.kind {
             return Ok((object, unknown));
         }
-        if place > 0 {
+        if version_index > 0 {
             object = self.convert(row, &self.resources[0], &object);
         }
         self.attributes.resource.strategy.set_defaults(&mut object);
@@ -190,14 +190,14 @@ impl<'a> Review<'a> {
         complete.map_err(|status| Status::internal_error(&status.message))
     }
 
-    /// Prepares the object of the request, and the one before it, for the version at `place`.
-    pub(super) async fn prepare(&self, object: &Value, place: usize) -> Result<(), Status> {
+    /// Prepares the object of the request, and the one before it, for the version at `version_index`.
+    pub(super) async fn prepare(&self, object: &Value, version_index: usize) -> Result<(), Status> {
         if self.attributes.resource.converted.is_none() {
             return Ok(());
         }
         loop {
-            self.converted(object, place);
-            self.attributes.old.map(|old| self.converted(old, place));
+            self.converted(object, version_index);
+            self.attributes.old.map(|old| self.converted(old, version_index));
             if !self.complete().await? {
                 return Ok(());
             }
@@ -205,9 +205,9 @@ impl<'a> Review<'a> {
     }
 
     /// The request without its objects: the variable `request` of expressions.
-    pub(super) fn admission_request(&self, place: usize) -> Value {
+    pub(super) fn admission_request(&self, version_index: usize) -> Value {
         let Attributes { operation, subresource, name, writer, .. } = self.attributes;
-        let (own, matched) = (&*self.resources[0], &*self.resources[place]);
+        let (own, matched) = (&*self.resources[0], &*self.resources[version_index]);
         let mut request = json!({
             "kind": kind(matched, subresource),
             "resource": resource(matched),

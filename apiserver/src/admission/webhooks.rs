@@ -5,16 +5,16 @@
 //! a request that rules match -> matching
 //!   mutating webhooks        -> mutating: one after the other, each with the object so far
 //!   validating webhooks      -> validating: all at the same time
-//! each call                  -> call: question -> webhook_client -> answer; outcome: failurePolicy, metrics
+//! each call                  -> call: request -> webhook_client -> response; outcome: failurePolicy, metrics
 //! ```
 
-mod answer;
 mod call;
 mod compiled;
 mod matching;
 mod metrics;
 mod mutating;
 mod outcome;
+mod response;
 mod validating;
 
 use std::sync::Arc;
@@ -94,6 +94,8 @@ async fn review<'a>(
     if all.is_empty() {
         return Ok(None);
     }
-    Review::of(cluster, attributes, |request| all.iter().any(|webhook| may_match(webhook, request)))
-        .await
+    Review::for_request(cluster, attributes, |request| {
+        all.iter().any(|webhook| may_match(webhook, request))
+    })
+    .await
 }

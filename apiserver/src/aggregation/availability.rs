@@ -21,7 +21,7 @@ impl Availability {
     }
 
     /// By the answer to a discovery request.
-    pub(crate) fn of_answer<T>(answer: &Result<T, ProbeError>) -> Availability {
+    pub(crate) fn from_probe<T>(answer: &Result<T, ProbeError>) -> Availability {
         match answer {
             Ok(_) => Availability {
                 is_available: true,
@@ -33,7 +33,7 @@ impl Availability {
     }
 
     /// What the cluster's objects say against the availability of a Service; `None` is nothing.
-    pub(crate) fn of_objects(service: &ServiceRef, backends: &Backends) -> Option<Availability> {
+    pub(crate) fn from_backends(service: &ServiceRef, backends: &Backends) -> Option<Availability> {
         let ServiceRef { namespace, name, port } = service;
         let which = format!("service/{name} in {namespace:?}");
         let Some(found) = &backends.service else {
@@ -89,7 +89,7 @@ mod tests {
 
     fn check(service: Option<Value>, slices: Vec<Value>, expected: &str) {
         let reference = ServiceRef { namespace: "n".to_owned(), name: "s".to_owned(), port: 443 };
-        let seen = Availability::of_objects(&reference, &Backends { service, slices });
+        let seen = Availability::from_backends(&reference, &Backends { service, slices });
         let seen = seen.map_or_else(String::new, |no| format!("{}: {}", no.reason, no.message));
         assert_eq!(seen, expected);
     }
@@ -129,8 +129,8 @@ mod tests {
         let at = |seconds| Timestamp::from_second(seconds).unwrap();
         let no = Availability::no("MissingEndpoints", "none".to_owned());
         let still =
-            Availability::of_answer::<()>(&Err(ProbeError::TimedOut { url: "/apis".to_owned() }));
-        let yes = Availability::of_answer(&Ok(()));
+            Availability::from_probe::<()>(&Err(ProbeError::TimedOut { url: "/apis".to_owned() }));
+        let yes = Availability::from_probe(&Ok(()));
         let time = |object: &Value| {
             object["status"]["conditions"][0]["lastTransitionTime"].as_str().unwrap().to_owned()
         };

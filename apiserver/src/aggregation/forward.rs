@@ -13,13 +13,9 @@ use kontiki_base::{errors::error_chain, tls::peer::PeerAddress};
 
 use super::{Aggregated, endpoint, identity, probe::Network, servers::Registered};
 use crate::{
-    dial::{
-        DialTarget, remove_hop_by_hop, {self},
-    },
+    dial::{self, DialTarget, remove_hop_by_hop},
     request_context::{RequestBody, RequestContext},
-    response::{
-        Body, {self},
-    },
+    response::{self, Body},
     streams::{Streams, upgrade},
 };
 
@@ -126,7 +122,7 @@ async fn upgraded(
     target: &DialTarget,
 ) -> Result<Forwarded, Status> {
     let client = upgrade::client_connection(context)?;
-    let place = streams.acquire(context)?;
+    let permit = streams.acquire(context)?;
     let wanted = context.parts.headers.get(header::UPGRADE).cloned();
     let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
     let mut request = match request(context, target.address, body) {
@@ -140,7 +136,7 @@ async fn upgraded(
     }
     let answer = network.dialer.send(target, request).await;
     Ok(answer
-        .map(|response| upgrade::join(streams, place, client, response))
+        .map(|response| upgrade::join(streams, permit, client, response))
         .map_err(ForwardError::Send))
 }
 

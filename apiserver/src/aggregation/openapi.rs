@@ -15,14 +15,12 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     Aggregated,
-    probe::{
-        Network, {self},
-    },
+    probe::{self, Network},
     servers::Registered,
 };
 
 /// How long the merged document is served without asking the servers again.
-const KEPT_MAX: Duration = Duration::from_secs(60);
+const CACHE_AGE_MAX: Duration = Duration::from_secs(60);
 /// Concurrent requests for documents to merge.
 const PARALLEL_MAX: usize = 8;
 
@@ -55,16 +53,16 @@ pub(crate) async fn document(
 
 /// The latest merged document of version 2.
 #[derive(Default)]
-pub(crate) struct Latest(Mutex<Option<Kept>>);
+pub(crate) struct Latest(Mutex<Option<CachedDocument>>);
 
-struct Kept {
+struct CachedDocument {
     made: Instant,
-    parts: Parts,
+    sources: Sources,
     merged: Arc<Merged>,
 }
 
 /// What a merged document consists of: the hash of this server's, and the versions of others.
-type Parts = (Option<String>, Vec<GroupVersion>);
+type Sources = (Option<String>, Vec<GroupVersion>);
 
 impl Latest {
     /// The document of this server and of all that are available. One that does not answer in time
@@ -77,20 +75,20 @@ impl Latest {
     ) -> Arc<Merged> {
         let available: Vec<&Registered> = others.iter().filter(|one| one.available).collect();
         let versions = available.iter().map(|one| one.server.group_version.clone());
-        let parts: Parts = (own.hash.clone(), versions.collect());
+        let sources: Sources = (own.hash.clone(), versions.collect());
         // Held meanwhile, so that a document is made once for all who wait.
         let mut latest = self.0.lock().await;
-        if let Some(kept) = &*latest
-            && kept.parts == parts
-            && kept.made.elapsed() < KEPT_MAX
+        if let Some(cached) = &*latest
+            && cached.sources == sources
+            && cached.made.elapsed() < CACHE_AGE_MAX
         {
-            return kept.merged.clone();
+            return cached.merged.clone();
         }
         let documents: Vec<BoxFuture<'_, Option<(GroupVersion, Value)>>> =
             available.into_iter().map(|one| version_2(network, &one.server).boxed()).collect();
         let found: Vec<_> = stream::iter(documents).buffered(PARALLEL_MAX).collect().await;
         let merged = Arc::new(Merged::new(own, found.into_iter().flatten().collect()));
-        *latest = Some(Kept { made: Instant::now(), parts, merged: merged.clone() });
+        *latest = Some(CachedDocument { made: Instant::now(), sources, merged: merged.clone() });
         merged
     }
 }

@@ -14,9 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::{GROUP, Network, RESOURCE, discovered::Discovered, openapi};
 use crate::{
-    dial::{
-        NamedTls, TlsConfigError, Trust, {self},
-    },
+    dial::{self, NamedTls, TlsConfigError, Trust},
     options::Options,
     services::ServiceRef,
 };

@@ -50,7 +50,7 @@ impl Object {
     }
 
     /// Makes an object of a custom resource that fits its schema.
-    pub fn of_value(
+    pub fn from_value(
         key: &str,
         value: &Value,
         revision: Revision,
@@ -176,8 +176,8 @@ impl Object {
             key: key.into(),
             json: Json::Plain { json: json.into(), slot: 13 },
             revision: Revision(revision),
-            labels: Labels::of(label.into_iter()),
-            fields: PackedStrings::of(fields),
+            labels: Labels::pack(label.into_iter()),
+            fields: PackedStrings::pack(fields),
             row: POD.clone(),
         }
     }

@@ -1,4 +1,4 @@
-//! The objects that were converted last, so that watches of one version share the answers.
+//! The objects that were converted last, so that watches of one version share the responses.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,25 +11,25 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// Converted objects, by version and key.
 #[derive(Default)]
-pub(super) struct Memo(Mutex<Kept>);
+pub(super) struct Memo(Mutex<Generations>);
 
 type Objects = HashMap<(String, Box<str>), Arc<Object>>;
 
 #[derive(Default)]
-struct Kept {
+struct Generations {
     latest: Objects,
     before: Objects,
-    /// Of the latest.
+    /// The size of `latest`.
     bytes: usize,
 }
 
 impl Memo {
     /// Replaces objects that are known in the version of a resource.
     pub(super) fn fill(&self, resource: &Resource, objects: &mut [Arc<Object>]) {
-        let kept = self.0.lock();
+        let generations = self.0.lock();
         for object in objects.iter_mut().filter(|object| resource.needs_conversion(object)) {
             let key = (resource.row.version.to_string(), object.key.clone());
-            let found = kept.latest.get(&key).or_else(|| kept.before.get(&key));
+            let found = generations.latest.get(&key).or_else(|| generations.before.get(&key));
             if let Some(found) = found.filter(|found| found.revision == object.revision) {
                 *object = found.clone();
             }
@@ -37,14 +37,16 @@ impl Memo {
     }
 
     pub(super) fn add(&self, object: &Arc<Object>) {
-        let mut kept = self.0.lock();
-        if kept.bytes + object.json_len() > BYTES_MAX / 2 {
-            kept.before = std::mem::take(&mut kept.latest);
-            kept.bytes = 0;
+        let mut generations = self.0.lock();
+        if generations.bytes + object.json_len() > BYTES_MAX / 2 {
+            generations.before = std::mem::take(&mut generations.latest);
+            generations.bytes = 0;
         }
         if object.json_len() <= BYTES_MAX / 2 {
-            kept.bytes += object.json_len();
-            kept.latest.insert((object.version().to_owned(), object.key.clone()), object.clone());
+            generations.bytes += object.json_len();
+            generations
+                .latest
+                .insert((object.version().to_owned(), object.key.clone()), object.clone());
         }
     }
 }

@@ -8,7 +8,7 @@ use prometheus::{
     register_int_counter_vec,
 };
 
-use super::answer::Failure;
+use super::response::Failure;
 
 const OUTCOME: [&str; 2] = ["result", "failure_type"];
 

@@ -53,7 +53,7 @@ impl Converters {
         fallback: Fallback,
     ) -> Result<Vec<Outcome>, Status> {
         let kind = objects.first().and_then(|object| object["kind"].as_str()).unwrap_or_default();
-        let to = self.network.caches.of_kind(api_version, kind);
+        let to = self.network.caches.for_kind(api_version, kind);
         let Some((to, versions)) = to.as_ref().and_then(|to| Some((to, to.converted.as_ref()?)))
         else {
             return Ok(objects.iter().map(|_| Outcome::Impossible).collect());

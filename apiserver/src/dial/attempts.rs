@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, io, net::SocketAddr, time::Duration};
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
-use kontiki_base::tunnel::Refusal;
+use kontiki_base::tunnel::ConnectError;
 use tokio::time::timeout;
 
 use super::Error;
@@ -26,7 +26,7 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn of_io(error: &io::Error) -> Failure {
+    pub(super) fn from_io(error: &io::Error) -> Failure {
         use io::ErrorKind;
         let (reason, is_final) = match error.kind() {
             ErrorKind::ConnectionRefused => ("connection refused".to_owned(), true),
@@ -39,10 +39,10 @@ impl Failure {
     }
 
     /// An agent that has tried to connect is as near to the destination as there is.
-    pub(super) fn of_agent(failure: &tunnels::Failure) -> Failure {
+    pub(super) fn from_agent(failure: &tunnels::Failure) -> Failure {
         let is_final = matches!(
             failure,
-            tunnels::Failure::Refused(refusal) if *refusal != Refusal::NotAllowed
+            tunnels::Failure::Refused(refusal) if *refusal != ConnectError::NotAllowed
         );
         Failure { reason: failure.to_string(), is_final }
     }

@@ -5,11 +5,7 @@ mod authority;
 
 use std::{fmt, io, net::IpAddr, sync::Arc};
 
-use kontiki_base::tls::{
-    CertificateVerifier, Credentials,
-    peer::Validity,
-    {self},
-};
+use kontiki_base::tls::{self, CertificateVerifier, Credentials, peer::Validity};
 use rustls::{
     CertificateError, ClientConfig, Error, RootCertStore,
     client::{

@@ -27,18 +27,18 @@ pub(crate) static WATCH_LIST: LazyLock<HistogramVec> = LazyLock::new(|| {
 });
 
 /// Observes its bytes when the stream ends or its client leaves.
-struct Sent {
+struct SentBytes {
     sizes: Histogram,
     bytes: usize,
 }
 
-impl Sent {
+impl SentBytes {
     fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
     }
 }
 
-impl Drop for Sent {
+impl Drop for SentBytes {
     fn drop(&mut self) {
         self.sizes.observe(self.bytes as f64);
     }
@@ -46,7 +46,7 @@ impl Drop for Sent {
 
 /// The same body, whose size is observed.
 pub(crate) fn measure(body: Body, labels: &[&str; 7]) -> Body {
-    let mut sent = Sent { sizes: SIZES.with_label_values(labels), bytes: 0 };
+    let mut sent = SentBytes { sizes: SIZES.with_label_values(labels), bytes: 0 };
     if body.is_whole() {
         sent.add(body.as_full().map_or(0, bytes::Bytes::len));
         return body;

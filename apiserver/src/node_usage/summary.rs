@@ -10,7 +10,7 @@ use serde::Deserialize;
 pub(crate) struct Usage {
     /// The end of that time.
     pub(crate) at: Timestamp,
-    /// Its length.
+    /// How long the usage was measured.
     pub(crate) window: Duration,
     /// CPU in billionths of a core.
     pub(crate) nanocores: u64,
@@ -36,7 +36,7 @@ pub(crate) struct NodeUsage {
 /// The summary of a node.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Summary {
-    node: Figures,
+    node: Stats,
     pods: Vec<Pod>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Summary {
 struct Pod {
     pod_ref: PodReference,
     #[serde(default)]
-    containers: Vec<Figures>,
+    containers: Vec<Stats>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,10 +55,10 @@ struct PodReference {
     uid: String,
 }
 
-/// Figures of a node or container.
+/// Statistics of a node or container.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Figures {
+struct Stats {
     #[serde(default)]
     name: String,
     start_time: Option<Timestamp>,
@@ -124,7 +124,7 @@ impl Cpu {
     }
 }
 
-impl Figures {
+impl Stats {
     fn usage(&self, window: Duration) -> Option<Usage> {
         let at = self.cpu.time?;
         // Usage of a container that started meanwhile is measured since its start.
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn usage_of_nodes_and_running_containers_is_read() {
-        let figures = |rate: Option<u64>, started: &str| {
+        let stats = |rate: Option<u64>, started: &str| {
             let cpu = json!({
                 "time": "2026-01-01T00:01:00Z", "usageNanoCores": rate, "usageCoreNanoSeconds": 5,
             });
@@ -182,8 +182,8 @@ mod tests {
         let (old, fresh) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:56Z");
         let ended = json!({"name": "init", "startTime": old, "cpu": {}, "memory": {}});
         let containers =
-            json!([figures(Some(1), old), figures(Some(2), fresh), figures(None, fresh), ended]);
-        let read = NodeUsage::new(&summary(&figures(Some(9), old), &containers), WINDOW);
+            json!([stats(Some(1), old), stats(Some(2), fresh), stats(None, fresh), ended]);
+        let read = NodeUsage::new(&summary(&stats(Some(9), old), &containers), WINDOW);
         let at = "2026-01-01T00:01:00Z".parse().unwrap();
         assert_eq!(read.node, Some(Usage { at, window: WINDOW, nanocores: 9, bytes: 7 }));
         let found = &read.pods["shop/web"];

@@ -104,7 +104,7 @@ fn width_of(state: &ServerState, context: &RequestContext, most: u32) -> u32 {
             || query.non_empty("fieldSelector").is_some(),
         cached: info.verb == "watch" || (!exact && query.non_empty("continue").is_none()),
     };
-    width::of_list(list, most)
+    width::for_list(list, most)
 }
 
 /// Names FlowSchema and priority level in headers, and keeps the seats until a streamed response is

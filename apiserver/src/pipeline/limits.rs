@@ -12,9 +12,7 @@ use super::{Flow, StageFuture};
 use crate::{
     metrics,
     request_context::{BODY_BYTES_MAX, RequestContext, Source},
-    response::{
-        Body, {self},
-    },
+    response::{self, Body},
     server_state::ServerState,
 };
 

@@ -12,9 +12,7 @@ use super::{Flow, StageFuture};
 use crate::{
     discovery, health, metrics, openapi,
     request_context::RequestContext,
-    response::{
-        Body, {self},
-    },
+    response::{self, Body},
     reviews,
     server_state::ServerState,
     subresources, tunnels, verbs,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kontiki_raft::{
-    Error, Refusal, Store, WatchError,
+    CommandError, Error, Store, WatchError,
     types::{
         Consistency, LeaseGrant, LeaseId, RangeReply, RangeRequest, Revision, Txn, TxnReply,
         WatchBatch, WatchRequest,
@@ -19,8 +19,8 @@ fn backend_error(error: Error) -> BackendError {
         Error::FutureRevision { requested, current } => {
             BackendError::FutureRevision { requested, current }
         }
-        Error::Refused(Refusal::Fenced { .. }) => BackendError::Fenced(error.to_string()),
-        Error::Refused(Refusal::LeaseNotFound { .. }) => BackendError::LeaseNotFound,
+        Error::Refused(CommandError::Fenced { .. }) => BackendError::Fenced(error.to_string()),
+        Error::Refused(CommandError::LeaseNotFound { .. }) => BackendError::LeaseNotFound,
         Error::Timeout { .. } => BackendError::Timeout(error.to_string()),
         Error::Refused(_) => BackendError::Refused(error.to_string()),
         other => BackendError::Unavailable(other.to_string()),

@@ -24,12 +24,8 @@ use tokio::time::timeout;
 
 use super::{
     Streams,
-    spdy::{
-        StreamId, {self},
-    },
-    upgraded::{
-        FrameSender, Reader, {self},
-    },
+    spdy::{self, StreamId},
+    upgraded::{self, FrameSender, Reader},
     websocket,
 };
 use crate::{
@@ -74,7 +70,7 @@ pub struct ExecStreams {
 
 impl ExecStreams {
     /// Reads the query of a request. A terminal has one output.
-    pub fn of(query: &Query) -> ExecStreams {
+    pub fn from_query(query: &Query) -> ExecStreams {
         let tty = query.flag("tty");
         ExecStreams {
             stdin: query.flag("stdin"),
@@ -114,12 +110,12 @@ pub fn serve(
     target: DialTarget,
     path: String,
 ) -> Result<Response<Body>, Status> {
-    let wanted = ExecStreams::of(&context.query);
+    let wanted = ExecStreams::from_query(&context.query);
     let response = websocket::accept(&context.parts.headers, PROTOCOL)?;
     let client = upgrade::client_connection(context)?;
-    let place = streams.acquire(context)?;
+    let permit = streams.acquire(context)?;
     let dialer = dialer.clone();
-    streams.run(place, async move { translate(&dialer, client, &target, &path, wanted).await });
+    streams.run(permit, async move { translate(&dialer, client, &target, &path, wanted).await });
     Ok(response)
 }
 
@@ -348,7 +344,7 @@ mod tests {
     #[test]
     fn exec_streams_are_opened_in_order() {
         let check = |query: &str, expected: &str| {
-            let wanted = ExecStreams::of(&Query::parse(query));
+            let wanted = ExecStreams::from_query(&Query::parse(query));
             let names: Vec<&str> = wanted.streams().map(|(_, name)| name).collect();
             assert_eq!(
                 format!("{} greeted on {}", names.join(" "), wanted.first_channel()),

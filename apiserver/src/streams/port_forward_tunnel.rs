@@ -48,7 +48,7 @@ pub async fn serve(
 ) -> Result<Response<Body>, Status> {
     let accepted = websocket::accept(&context.parts.headers, PROTOCOL)?;
     let client = upgrade::client_connection(context)?;
-    let place = streams.acquire(context)?;
+    let permit = streams.acquire(context)?;
     let mut answer = upgrade::request_upgrade(
         dialer,
         target,
@@ -61,7 +61,7 @@ pub async fn serve(
         return Ok(upgrade::forward_response(answer));
     }
     let kubelet = hyper::upgrade::on(&mut answer);
-    streams.run(place, forward(client, kubelet));
+    streams.run(permit, forward(client, kubelet));
     Ok(accepted)
 }
 

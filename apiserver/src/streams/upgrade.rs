@@ -13,9 +13,7 @@ use kontiki_base::splice;
 
 use super::{IDLE_MAX, StreamPermit, Streams};
 use crate::{
-    dial::{
-        DialTarget, Dialer, {self},
-    },
+    dial::{self, DialTarget, Dialer},
     request_context::RequestContext,
     response::Body,
 };
@@ -63,20 +61,20 @@ pub async fn proxy(
     path: &str,
 ) -> Result<Response<Body>, Status> {
     let client = client_connection(context)?;
-    let place = streams.acquire(context)?;
+    let permit = streams.acquire(context)?;
     let mut headers = dial::without_credentials(&context.parts.headers);
     // The request has no body.
     headers.remove(header::CONTENT_LENGTH);
     let response =
         request_upgrade(dialer, target, context.parts.method.clone(), path, headers).await?;
-    Ok(join(streams, place, client, response))
+    Ok(join(streams, permit, client, response))
 }
 
 /// Joins the client's connection with that of a backend that has switched protocols. Another
 /// response is returned to the client.
 pub fn join(
     streams: &Streams,
-    place: StreamPermit,
+    permit: StreamPermit,
     client: OnUpgrade,
     mut response: Response<Body>,
 ) -> Response<Body> {
@@ -84,7 +82,7 @@ pub fn join(
         return forward_response(response);
     }
     let backend = hyper::upgrade::on(&mut response);
-    streams.run(place, async move {
+    streams.run(permit, async move {
         match tokio::try_join!(client, backend) {
             Ok((client, backend)) => {
                 splice::splice(TokioIo::new(client), TokioIo::new(backend), IDLE_MAX).await;

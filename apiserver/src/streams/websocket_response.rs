@@ -85,8 +85,8 @@ fn send(
 ) -> Result<Response<Body>, Status> {
     let accepted = websocket::accept(&context.parts.headers, protocol)?;
     let client = upgrade::client_connection(context)?;
-    let place = streams.acquire(context)?;
-    streams.run(place, async move {
+    let permit = streams.acquire(context)?;
+    streams.run(permit, async move {
         let Ok(client) = client.await else { return };
         let (reader, writer, outbox) = upgraded::split(client);
         // A weak sender, so that the reader does not keep the writer open at the end.

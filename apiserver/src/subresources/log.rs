@@ -11,9 +11,7 @@ use super::{ServeFuture, container::container_of};
 use crate::{
     kubelets,
     request_context::RequestContext,
-    response::{
-        Body, {self},
-    },
+    response::{self, Body},
     server_state::ServerState,
     streams::websocket_response,
 };

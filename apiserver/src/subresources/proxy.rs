@@ -20,9 +20,7 @@ use kontiki_api::Status;
 use self::{html::Rewriter, links::Links};
 use super::{ServeFuture, policies};
 use crate::{
-    dial::{
-        remove_hop_by_hop, {self},
-    },
+    dial::{self, remove_hop_by_hop},
     request_context::RequestContext,
     response::Body,
     server_state::ServerState,
@@ -51,7 +49,7 @@ async fn run(
     let uri = context.parts.uri.clone();
     let (before, rest) = split(uri.path());
     let rest = &*policies::check_proxied(state, context, rest).await?;
-    let target = target::of(state, &context.info).await?;
+    let target = target::resolve(state, &context.info).await?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     if kontiki_access::upgrade::is_requested(&context.parts.headers) {
         let path = if rest.is_empty() { "/" } else { rest };
@@ -67,7 +65,7 @@ async fn run(
     if rest.is_empty() && matches!(context.parts.method, Method::GET | Method::HEAD) {
         return redirect(&format!("{}/{query}", uri.path()));
     }
-    let place = state.streams.acquire(context)?;
+    let permit = state.streams.acquire(context)?;
     let path = if rest.is_empty() { "/" } else { rest };
     let host = host_of(context, &uri);
     let failed = |error: &dyn std::fmt::Display| {
@@ -81,7 +79,7 @@ async fn run(
     let response = state.dialer.send(&target, request).await.map_err(|error| failed(&error))?;
     let links =
         Links { backend: target.address.to_string(), asked: host, before: before.to_owned() };
-    Ok(client_response(response, links, place))
+    Ok(client_response(response, links, permit))
 }
 
 /// Splits a path behind its `proxy` segment: `/api/v1/[namespaces/NS/]RESOURCE/NAME/proxy`.
@@ -122,7 +120,7 @@ fn headers_for(headers: &HeaderMap, host: &str, path: &str) -> HeaderMap {
     passed
 }
 
-fn client_response(response: Response<Body>, links: Links, place: StreamPermit) -> Response<Body> {
+fn client_response(response: Response<Body>, links: Links, permit: StreamPermit) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     for name in CORS {
@@ -137,11 +135,11 @@ fn client_response(response: Response<Body>, links: Links, place: StreamPermit) 
     let data = body.into_data_stream();
     // The permit is held until the body is read.
     let data = data.inspect(move |_| {
-        let _ = &place;
+        let _ = &permit;
     });
     if !location.is_empty() {
-        if let Ok(bent) = HeaderValue::from_str(&links.rewrite(&location)) {
-            parts.headers.insert(header::LOCATION, bent);
+        if let Ok(rewritten) = HeaderValue::from_str(&links.rewrite(&location)) {
+            parts.headers.insert(header::LOCATION, rewritten);
         }
         return Response::from_parts(parts, Body::stream(data));
     }
@@ -152,12 +150,12 @@ fn client_response(response: Response<Body>, links: Links, place: StreamPermit) 
     };
     parts.headers.remove(header::CONTENT_LENGTH);
     let ends = futures::stream::iter([None]);
-    let bent = data.map(Some).chain(ends).map(move |piece| match piece {
+    let rewritten = data.map(Some).chain(ends).map(move |piece| match piece {
         Some(Ok(bytes)) => rewriter.feed(&bytes).map_err(Into::into),
         Some(Err(error)) => Err(error),
         None => rewriter.finish().map_err(Into::into),
     });
-    Response::from_parts(parts, Body::stream(bent))
+    Response::from_parts(parts, Body::stream(rewritten))
 }
 
 #[cfg(test)]

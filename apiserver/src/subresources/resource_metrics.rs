@@ -89,7 +89,7 @@ fn selected(
         let found = state.caches.get("", resource, &info.namespace, &info.name);
         return Ok(vec![found.ok_or_else(|| Status::not_found("", missing, &info.name))?]);
     }
-    let selection = Selection::of(context, &context.resource()?.row)?;
+    let selection = Selection::from_request(context, &context.resource()?.row)?;
     let snapshot = state.caches.builtin("", resource).cache.snapshot(state.caches.revision());
     let all = snapshot.index.walk(&selection.narrowest_prefix(), "");
     let mut found: Vec<Arc<Object>> = all.filter(|object| selection.selects(object)).collect();

@@ -32,7 +32,7 @@ const GATHER: Duration = Duration::from_millis(100);
 const PROBES_MAX: usize = 32;
 
 /// The probes of one aggregated server.
-struct Watched {
+struct ProbeState {
     server: Arc<Aggregated>,
     /// What its Service and endpoints said against it.
     objects: Option<Availability>,
@@ -49,7 +49,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
     let mut registrations = subscribe(GROUP, RESOURCE);
     let (mut services, mut slices) =
         (subscribe("", "services"), subscribe("discovery.k8s.io", "endpointslices"));
-    let mut watched: BTreeMap<String, Watched> = BTreeMap::new();
+    let mut watched: BTreeMap<String, ProbeState> = BTreeMap::new();
     let mut probes = Probes::new();
     let mut compare_at = None;
     loop {
@@ -82,7 +82,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
 }
 
 /// Adds new servers and drops former ones.
-fn follow(state: &ServerState, watched: &mut BTreeMap<String, Watched>) {
+fn follow(state: &ServerState, watched: &mut BTreeMap<String, ProbeState>) {
     let all = state.aggregated.all(state.aggregation_network());
     watched.retain(|name, one| {
         let is_known = all.iter().any(|known| Arc::ptr_eq(&known.server, &one.server));
@@ -92,7 +92,7 @@ fn follow(state: &ServerState, watched: &mut BTreeMap<String, Watched>) {
         is_known
     });
     for known in all {
-        watched.entry(known.server.name.clone()).or_insert_with(|| Watched {
+        watched.entry(known.server.name.clone()).or_insert_with(|| ProbeState {
             server: known.server,
             objects: None,
             next: Instant::now(),
@@ -103,7 +103,7 @@ fn follow(state: &ServerState, watched: &mut BTreeMap<String, Watched>) {
 }
 
 /// Probes a server at once if something else speaks against it than before.
-fn compare(state: &ServerState, watched: &mut BTreeMap<String, Watched>) {
+fn compare(state: &ServerState, watched: &mut BTreeMap<String, ProbeState>) {
     for one in watched.values_mut() {
         let objects = objections(state, &one.server);
         if objects != one.objects {
@@ -116,13 +116,13 @@ fn compare(state: &ServerState, watched: &mut BTreeMap<String, Watched>) {
 /// What the Service of a server and its endpoints say against it.
 fn objections(state: &ServerState, server: &Aggregated) -> Option<Availability> {
     let ServiceRef { namespace, name, .. } = &server.service;
-    let backends = Backends::of(&state.caches, namespace, name);
-    Availability::of_objects(&server.service, &backends)
+    let backends = Backends::for_service(&state.caches, namespace, name);
+    Availability::from_backends(&server.service, &backends)
 }
 
 fn start_due(
     state: &Arc<ServerState>,
-    watched: &mut BTreeMap<String, Watched>,
+    watched: &mut BTreeMap<String, ProbeState>,
     probes: &mut Probes,
 ) {
     let now = Instant::now();
@@ -145,7 +145,7 @@ fn start_due(
     }
 }
 
-fn finish(watched: &mut BTreeMap<String, Watched>, server: &Arc<Aggregated>, passed: bool) {
+fn finish(watched: &mut BTreeMap<String, ProbeState>, server: &Arc<Aggregated>, passed: bool) {
     let Some(one) = watched.get_mut(&server.name) else { return };
     if !Arc::ptr_eq(&one.server, server) {
         return;
@@ -165,7 +165,7 @@ async fn check(state: &ServerState, server: &Arc<Aggregated>) -> bool {
         Some(no) => (no, None),
         None => {
             let answer = probe::run(state.aggregation_network(), server).await;
-            (Availability::of_answer(&answer), answer.ok())
+            (Availability::from_probe(&answer), answer.ok())
         }
     };
     let before = server.discovered.load_full().unwrap_or_default();

@@ -70,7 +70,7 @@ impl Definition {
         for field in ["annotations", "managedFields"] {
             meta::set(&mut value, field, None);
         }
-        let names = AcceptedNames::of(&value);
+        let names = AcceptedNames::from_definition(&value);
         Definition { revision: object.revision, value, names, is_settled: false }
     }
 }
@@ -105,7 +105,7 @@ async fn sync_all(state: &ServerState, known: &mut Definitions) -> bool {
                 written.map(|()| {
                     // The next definitions must not get the same names.
                     value["status"] = status;
-                    *names = AcceptedNames::of(value);
+                    *names = AcceptedNames::from_definition(value);
                     true
                 })
             }

@@ -14,7 +14,7 @@ use kontiki_base::{
 use rustls::pki_types::UnixTime;
 use tokio::time::timeout;
 
-use super::{Place, Tunnels, tunnel::Tunnel};
+use super::{Reservation, Tunnels, tunnel::Tunnel};
 use crate::{
     request_context::{RequestContext, Source},
     response::Body,
@@ -35,12 +35,12 @@ pub(crate) fn accept(
     let agent = agent.ok_or_else(|| Status::bad_request("this connection cannot be upgraded"))?;
     let certificates = context.parts.extensions.get::<PeerCertificates>();
     let expires = time_left(certificates, UnixTime::now());
-    let place = tunnels.reserve(&node).ok_or_else(|| {
+    let reservation = tunnels.reserve(&node).ok_or_else(|| {
         Status::too_many_requests(format!("node {node} has too many tunnels to this server"), 10)
     })?;
     let shutdown = tunnels.tasks.shutdown();
     tunnels.tasks.spawn_infallible(TUNNEL, async move {
-        shutdown.run_until_cancelled(keep(place, agent, expires)).await;
+        shutdown.run_until_cancelled(keep(reservation, agent, expires)).await;
     });
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -71,20 +71,20 @@ fn time_left(certificates: Option<&PeerCertificates>, now: UnixTime) -> Duration
 
 /// Holds the tunnel until it is lost or its certificate expires. Connections through it go on after
 /// that.
-async fn keep(place: Place, agent: OnUpgrade, expires: Duration) {
+async fn keep(reservation: Reservation, agent: OnUpgrade, expires: Duration) {
     let started = async { Tunnel::start(agent.await?).await };
     let driver = match started.await {
         Ok((tunnel, driver)) => {
-            place.fill(tunnel);
+            reservation.fill(tunnel);
             driver
         }
         Err(error) => {
-            tracing::debug!(node = place.node, "no tunnel: {}", error_chain(&error));
+            tracing::debug!(node = reservation.node, "no tunnel: {}", error_chain(&error));
             return;
         }
     };
     if let Ok(Err(error)) = timeout(expires, driver).await {
-        tracing::debug!(node = place.node, "tunnel lost: {}", error_chain(&error));
+        tracing::debug!(node = reservation.node, "tunnel lost: {}", error_chain(&error));
     }
 }
 

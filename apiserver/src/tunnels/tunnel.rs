@@ -10,7 +10,7 @@ use hyper::{
     upgrade::Upgraded,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use kontiki_base::tunnel::{Refusal, STREAM_WINDOW_BYTES, TUNNEL_WINDOW_BYTES};
+use kontiki_base::tunnel::{ConnectError, STREAM_WINDOW_BYTES, TUNNEL_WINDOW_BYTES};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -29,7 +29,7 @@ const SILENT_MAX: Duration = PING_INTERVAL.saturating_add(PING_MAX);
 pub(crate) enum Failure {
     /// The agent did not connect.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] ConnectError),
     /// The agent did not answer.
     #[error("i/o timeout")]
     Silent,
@@ -82,7 +82,7 @@ impl Tunnel {
         let response =
             self.sender.clone().send_request(request).await.map_err(|_| Failure::Lost)?;
         if response.status() != StatusCode::OK {
-            return Err(Refusal::of_status(response.status()).into());
+            return Err(ConnectError::from_status(response.status()).into());
         }
         let upgraded = hyper::upgrade::on(response).await.map_err(|_| Failure::Lost)?;
         Ok(TokioIo::new(upgraded))

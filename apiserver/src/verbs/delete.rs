@@ -17,22 +17,16 @@ use kontiki_resources::strategy::{Context, Dependents, GracefulDeletion};
 
 use super::{
     negotiation,
-    options::{
-        DeleteOptions, Propagation, {self},
-    },
+    options::{self, DeleteOptions, Propagation},
     response_body,
-    stored::{
-        Change, StoredObject, {self},
-    },
+    stored::{self, Change, StoredObject},
 };
 use crate::{
     admission::{Attributes, Operation},
     cache::ObjectRef,
     pod_conditions,
     request_context::RequestContext,
-    response::{
-        Body, {self},
-    },
+    response::{self, Body},
     server_state::ServerState,
     writer::Writer,
 };

@@ -22,7 +22,7 @@ pub(super) async fn serve(
     let format = negotiation::negotiate(context.header(http::header::ACCEPT))?;
     let options = options::delete_options(context).await?;
     let resource = context.resource()?.clone();
-    let selection = Selection::of(context, &resource.row)?;
+    let selection = Selection::from_request(context, &resource.row)?;
     let writer = context.writer(options.dry_run);
     state.catch_up().await?;
     let resource = get::renewed(state, &resource)?;

@@ -36,7 +36,7 @@ pub(super) async fn serve(
     } else {
         state.converters.object(&resource, object, &context.seat).await?
     };
-    let object = match NodeView::of(context, &resource, None) {
+    let object = match NodeView::for_request(context, &resource, None) {
         Some(view) => view.show(object),
         None => object,
     };

@@ -105,7 +105,7 @@ pub(super) async fn serve(
         }
         None => from_cache(state, &resource, &request),
     };
-    if let Some(view) = NodeView::of(context, &resource, Some(&request.selection)) {
+    if let Some(view) = NodeView::for_request(context, &resource, Some(&request.selection)) {
         page.objects = Box::new(page.objects.map(move |pod| view.show(pod)));
     }
     respond(context, &resource, page, format)
@@ -117,7 +117,7 @@ async fn read_request(
     resource: &Resource,
 ) -> Result<ListRequest, Status> {
     let query = &context.query;
-    let selection = Selection::of(context, &resource.row)?;
+    let selection = Selection::from_request(context, &resource.row)?;
     let limit = query.non_empty("limit").map_or(Ok(0), |text| {
         text.parse::<usize>()
             .map_err(|_| Status::bad_request(format!("invalid value for limit: {text:?}")))

@@ -27,7 +27,7 @@ pub(super) struct NodeView {
 
 impl NodeView {
     /// `None` unless a node asks for pods that may be those of others.
-    pub(super) fn of(
+    pub(super) fn for_request(
         context: &RequestContext,
         resource: &Resource,
         selection: Option<&Selection>,

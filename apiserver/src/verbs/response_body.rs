@@ -7,18 +7,14 @@ use kontiki_api::Status;
 use kontiki_base::query::Query;
 use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
-use kontiki_resources::printers::{
-    TableConvertor, {self},
-};
+use kontiki_resources::printers::{self, TableConvertor};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::negotiation::{Encoding, Form, NegotiatedFormat};
 use crate::{
     cache::Resource,
-    response::{
-        Body, REVISION_HEADER, {self},
-    },
+    response::{self, Body, REVISION_HEADER},
 };
 
 /// Responds with one object of a resource.
@@ -141,11 +137,12 @@ pub fn scale(
 /// `PartialObjectMetadata` of an object, as bytes.
 pub fn partial_json(object: &[u8], meta: &str) -> Bytes {
     #[derive(Deserialize)]
-    struct Parts<'a> {
+    struct MetadataOnly<'a> {
         #[serde(borrow)]
         metadata: &'a RawValue,
     }
-    let metadata = serde_json::from_slice::<Parts<'_>>(object).map(|parts| parts.metadata.get());
+    let metadata =
+        serde_json::from_slice::<MetadataOnly<'_>>(object).map(|parts| parts.metadata.get());
     let kind = format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"{meta}""#);
     format!(r#"{kind},"metadata":{}}}"#, metadata.unwrap_or("{}")).into()
 }

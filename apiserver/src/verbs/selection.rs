@@ -23,7 +23,10 @@ pub struct Selection {
 
 impl Selection {
     /// Reads namespace and selectors of a request.
-    pub fn of(context: &RequestContext, row: &catalogue::ApiResource) -> Result<Selection, Status> {
+    pub fn from_request(
+        context: &RequestContext,
+        row: &catalogue::ApiResource,
+    ) -> Result<Selection, Status> {
         let text = |name: &str| context.query.get(name).unwrap_or_default();
         let labels = Selector::parse(text("labelSelector"))
             .map_err(|error| Status::bad_request(error.to_string()))?;

@@ -39,7 +39,7 @@ pub enum Subresource {
 pub(crate) const OBJECT_SUBRESOURCES: [&str; 3] = ["approval", "ephemeralcontainers", "resize"];
 
 impl Subresource {
-    pub fn of(name: &str) -> Subresource {
+    pub fn from_name(name: &str) -> Subresource {
         match OBJECT_SUBRESOURCES.iter().find(|known| **known == name) {
             Some(known) => Subresource::Other(known),
             None if name == "status" => Subresource::Status,

@@ -98,7 +98,7 @@ pub(super) async fn serve(
             resource: resource.clone(),
             query: context.query.clone(),
             format,
-            view: NodeView::of(context, &resource, Some(&selection)),
+            view: NodeView::for_request(context, &resource, Some(&selection)),
             repeats_columns: context.expects_repetition(),
             has_sent_columns: false.into(),
         },
@@ -142,7 +142,7 @@ fn end_of_changes(
 }
 
 fn selection(context: &RequestContext, resource: &Resource) -> Result<Selection, Status> {
-    let mut selection = Selection::of(context, &resource.row)?;
+    let mut selection = Selection::from_request(context, &resource.row)?;
     // `/watch/.../NAME`, and `?watch` on one object.
     let name = &context.info.name;
     if !name.is_empty() && selection.fields.requires_exact_match("metadata.name").is_none() {
@@ -251,12 +251,12 @@ impl Watcher {
     /// Waits for events or the next bookmark; false at the end of the watch.
     async fn wait(&mut self) -> bool {
         let bookmark = self.bookmarks.as_ref().map(|bookmarks| bookmarks.next);
-        let told_with = self.bookmarks.as_ref().and_then(Bookmarks::prompt_at);
+        let bookmark_at = self.bookmarks.as_ref().and_then(Bookmarks::prompt_at);
         let bookmark = bookmark.unwrap_or(self.deadline).min(self.deadline);
-        let told = self.sent_revision;
+        let sent = self.sent_revision;
         let moved = async {
-            if let Some(at) = told_with {
-                let _ = self.cache_revision.wait_for(|revision| *revision > told).await;
+            if let Some(at) = bookmark_at {
+                let _ = self.cache_revision.wait_for(|revision| *revision > sent).await;
                 // Revisions that follow within the delay share this bookmark.
                 tokio::time::sleep_until(at.max(Instant::now() + PROMPT_BOOKMARK_DELAY)).await;
             } else {

@@ -9,9 +9,7 @@ use kontiki_base::query::Query;
 
 use super::{
     field_manager,
-    negotiation::{
-        NegotiatedFormat, {self},
-    },
+    negotiation::{self, NegotiatedFormat},
     options, response_body,
     stored::StoredObject,
 };

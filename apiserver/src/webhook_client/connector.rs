@@ -21,12 +21,8 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{ConfigError, Endpoint, Network};
 use crate::{
-    dial::{
-        DialTarget, Dialer, Location, Security, Stream, Trust, {self},
-    },
-    services::{
-        ServiceRef, {self},
-    },
+    dial::{self, DialTarget, Dialer, Location, Security, Stream, Trust},
+    services::{self, ServiceRef},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -55,7 +51,7 @@ impl Connector {
     pub(super) fn new(endpoint: &Endpoint, network: &Network) -> Result<Connector, ConfigError> {
         let name = ServerName::try_from(endpoint.host.clone())
             .map_err(|source| ConfigError::ServerName { host: endpoint.host.clone(), source })?;
-        // HTTP/2 would send all questions to one pod of a Service, and those to a webhook that hangs
+        // HTTP/2 would send all requests to one pod of a Service, and those to a webhook that hangs
         // could take the streams of others.
         let config = dial::client_config(Trust::Authorities(&endpoint.ca_bundle), None)?;
         Ok(Connector {
@@ -67,10 +63,10 @@ impl Connector {
         })
     }
 
-    async fn connect(self, uri: Uri) -> Result<TokioIo<Secured>, BoxError> {
+    async fn connect(self, uri: Uri) -> Result<TokioIo<TlsConnection>, BoxError> {
         let stream = self.open(&uri).await?;
         let secured = self.tls.connect(self.name, stream).await;
-        Ok(TokioIo::new(Secured(secured.map_err(|error| dial::go_error(&error))?)))
+        Ok(TokioIo::new(TlsConnection(secured.map_err(|error| dial::go_error(&error))?)))
     }
 
     async fn open(&self, uri: &Uri) -> Result<Stream, BoxError> {
@@ -96,9 +92,9 @@ impl Connector {
 }
 
 impl tower::Service<Uri> for Connector {
-    type Response = TokioIo<Secured>;
+    type Response = TokioIo<TlsConnection>;
     type Error = BoxError;
-    type Future = BoxFuture<'static, Result<TokioIo<Secured>, BoxError>>;
+    type Future = BoxFuture<'static, Result<TokioIo<TlsConnection>, BoxError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
@@ -110,15 +106,15 @@ impl tower::Service<Uri> for Connector {
 }
 
 /// A connection with TLS.
-pub(super) struct Secured(TlsStream<Stream>);
+pub(super) struct TlsConnection(TlsStream<Stream>);
 
-impl Connection for Secured {
+impl Connection for TlsConnection {
     fn connected(&self) -> Connected {
         Connected::new()
     }
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for TlsConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -128,7 +124,7 @@ impl AsyncRead for Secured {
     }
 }
 
-impl AsyncWrite for Secured {
+impl AsyncWrite for TlsConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

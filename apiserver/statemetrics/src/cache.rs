@@ -18,11 +18,11 @@ pub trait Stored {
 }
 
 /// Samples by the key of their object, with its revision.
-type OfKind = HashMap<Box<str>, (u64, Arc<Samples>)>;
+type SamplesByKey = HashMap<Box<str>, (u64, Arc<Samples>)>;
 
 /// The samples of the last scrape. A new one has no memory allocated.
 #[derive(Default)]
-pub struct Cache(Vec<OfKind>);
+pub struct Cache(Vec<SamplesByKey>);
 
 impl Cache {
     /// The metrics of the objects that `list` returns. Only new and changed ones are decoded.
@@ -30,7 +30,7 @@ impl Cache {
     where
         I: IntoIterator<Item: Stored>,
     {
-        self.0.resize_with(KINDS.len(), OfKind::new);
+        self.0.resize_with(KINDS.len(), SamplesByKey::new);
         let kinds = KINDS.iter().zip(&mut self.0);
         Exposition::new(kinds.map(|(kind, known)| (*kind, update(kind, known, list(kind)))))
     }
@@ -38,10 +38,10 @@ impl Cache {
 
 fn update(
     kind: &Kind,
-    known: &mut OfKind,
+    known: &mut SamplesByKey,
     objects: impl IntoIterator<Item: Stored>,
 ) -> Vec<Arc<Samples>> {
-    let mut former = std::mem::replace(known, OfKind::with_capacity(known.len()));
+    let mut former = std::mem::replace(known, SamplesByKey::with_capacity(known.len()));
     let samples_of = |object: &dyn Stored| Arc::new(kind.samples(&object.value()));
     let mut all = Vec::with_capacity(former.len());
     for object in objects {

@@ -110,7 +110,7 @@ impl Kind {
         let mut identity = vec![("namespace", meta::namespace(object))];
         identity.extend(self.identity.is_empty().then(|| (self.name, meta::name(object))));
         identity.extend(self.identity.iter().map(|(label, path)| (*label, text(object, path))));
-        let mut samples = Samples::of(&identity);
+        let mut samples = Samples::new(&identity);
         for family in self.families {
             family.add(object, &mut samples);
             samples.next_family();

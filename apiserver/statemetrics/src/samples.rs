@@ -16,7 +16,7 @@ pub(crate) struct Samples {
 
 impl Samples {
     /// No samples yet of an object with these labels.
-    pub(crate) fn of(identity: &[(&str, &str)]) -> Samples {
+    pub(crate) fn new(identity: &[(&str, &str)]) -> Samples {
         let mut text = String::new();
         write_labels(&mut text, identity);
         Samples { identity_end: text.len(), text, ..Samples::default() }

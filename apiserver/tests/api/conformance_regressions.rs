@@ -91,13 +91,13 @@ fn named(name: &str) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn review_as_table_is_not_acceptable() {
     let cluster = Cluster::start().await;
-    let question = json!({"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}});
+    let review = json!({"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}});
     let request = Request::builder()
         .method(Method::POST)
         .uri("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews")
         .header("content-type", "application/json")
         .header("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
-        .body(Full::new(question.to_string().into()))
+        .body(Full::new(review.to_string().into()))
         .unwrap();
     assert_eq!(cluster.admin().send(request).await.status(), 406);
     cluster.stop().await;

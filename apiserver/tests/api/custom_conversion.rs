@@ -83,7 +83,7 @@ async fn requests_in_another_version_see_and_write_converted_objects() {
     let webhook = Webhook::start(&cluster, |_, request| at_once(convert(request))).await;
     establish_definition(&admin, &definition(&webhook)).await;
     let old = admin.create(V1, &hat("a", &json!({"size": 7}))).await.ok();
-    assert_eq!(webhook.questions().len(), 0, "the stored version needs no webhook");
+    assert_eq!(webhook.reviews().len(), 0, "the stored version needs no webhook");
     let new = admin.create(V2, &hat("b", &json!({"diameter": 8, "size": 1}))).await.ok();
     assert_eq!(new["apiVersion"], "example.com/v2");
     assert_eq!(new["spec"], json!({"color": "v2", "diameter": 8}), "defaults are those of v2");
@@ -188,9 +188,9 @@ async fn admission_webhooks_see_the_version_of_their_rules() {
     loop {
         let new = hat("a", &json!({"diameter": 7}));
         let made = admin.create(&format!("{V2}?dryRun=All"), &new).await.ok();
-        let questions = webhook.questions();
-        if let Some(question) = questions.iter().find(|question| !question["object"].is_null()) {
-            assert_eq!(question["object"]["spec"]["size"], 7, "{question}");
+        let reviews = webhook.reviews();
+        if let Some(review) = reviews.iter().find(|review| !review["object"].is_null()) {
+            assert_eq!(review["object"]["spec"]["size"], 7, "{review}");
             assert_eq!(made["spec"]["diameter"], 40);
             return cluster.stop().await;
         }
@@ -212,7 +212,7 @@ async fn watches_of_one_version_share_a_conversion() {
     for watch in &mut watches {
         assert_eq!(watch.event().await, format!("ADDED a @{}", made.revision));
     }
-    assert_eq!(webhook.questions().len(), 1);
+    assert_eq!(webhook.reviews().len(), 1);
     cluster.stop().await;
 }
 
@@ -282,9 +282,9 @@ async fn update_without_changes_moves_an_object_to_the_storage_version() {
     assert_ne!(version(&moved), version(&made));
     let same = admin.update(&one, &moved).await.ok();
     assert_eq!(version(&same), version(&moved));
-    assert!(!webhook.questions().is_empty());
+    assert!(!webhook.reviews().is_empty());
     assert_eq!(admin.get(&format!("{V2}/a")).await.ok()["spec"]["diameter"], 7);
-    assert_eq!(webhook.questions().len(), 0, "it is stored in v2");
+    assert_eq!(webhook.reviews().len(), 0, "it is stored in v2");
 
     // Now v1 can go.
     let status = format!("{DEFINITIONS}/hats.example.com/status");

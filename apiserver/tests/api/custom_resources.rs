@@ -46,7 +46,7 @@ pub(crate) async fn until(
     }
 }
 
-/// Defines shirts.
+/// Creates the CustomResourceDefinition of shirts.
 pub(crate) async fn establish(client: &Caller) {
     establish_definition(client, &definition()).await;
 }

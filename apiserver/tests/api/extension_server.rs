@@ -14,9 +14,7 @@ use hyper_util::rt::TokioIo;
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::TaskKind,
-    tls::{
-        ClientCertificates, {self},
-    },
+    tls::{self, ClientCertificates},
 };
 use kontiki_json::{Value, json};
 use kontiki_testkit::eventually;
@@ -33,7 +31,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 pub(crate) const REGISTRATIONS: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
-type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// The server, and the cluster that knows it as the Service `default/extension`.
 pub(crate) struct Extension {
@@ -172,7 +170,7 @@ fn body(bytes: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {
     Full::new(bytes.into()).boxed_unsync()
 }
 
-async fn answer((group, version): (&str, &str), mut request: Request<Incoming>) -> Answer {
+async fn answer((group, version): (&str, &str), mut request: Request<Incoming>) -> HttpResponse {
     let path = request.uri().path().to_owned();
     if request.headers().contains_key(header::UPGRADE) {
         return echo_upgraded(&mut request);
@@ -225,7 +223,7 @@ async fn answer((group, version): (&str, &str), mut request: Request<Incoming>) 
 }
 
 /// Switches protocols and returns what it gets.
-fn echo_upgraded(request: &mut Request<Incoming>) -> Answer {
+fn echo_upgraded(request: &mut Request<Incoming>) -> HttpResponse {
     let upgrade = hyper::upgrade::on(request);
     kontiki_base::tasks::Tasks::new().spawn_infallible(SERVING, async move {
         let Ok(upgraded) = upgrade.await else { return };

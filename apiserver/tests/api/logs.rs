@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     support::{Caller, Cluster},
-    test_kubelet::{self, Answer},
+    test_kubelet::{self, HttpResponse},
 };
 
 type Lines = mpsc::Receiver<&'static str>;
@@ -24,7 +24,7 @@ async fn kubelet(cluster: &Cluster, lines: Lines) -> SocketAddr {
     test_kubelet::start(cluster, move |request| answer(request, lines.lock().take())).await
 }
 
-fn answer(request: &Request<Incoming>, lines: Option<Lines>) -> Answer {
+fn answer(request: &Request<Incoming>, lines: Option<Lines>) -> HttpResponse {
     let Some(lines) = lines else {
         let mut response = Response::new(Full::from("no such container").boxed_unsync());
         *response.status_mut() = http::StatusCode::NOT_FOUND;

@@ -3,13 +3,13 @@
 use http::Method;
 use kontiki_json::{Value, json};
 
-use crate::support::{Answer, CONFIG_MAPS, Caller, Cluster};
+use crate::support::{ApiResponse, CONFIG_MAPS, Caller, Cluster};
 
 const APPLY: &str = "application/apply-patch+yaml";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
 impl Caller {
-    async fn apply(&self, uri: &str, config: &str) -> Answer {
+    async fn apply(&self, uri: &str, config: &str) -> ApiResponse {
         self.call(Method::PATCH, uri, APPLY, config.to_owned()).await
     }
 }

@@ -17,10 +17,10 @@ use crate::{sockets::ask, support::Cluster};
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 
 /// A store without a leader.
-struct Silent;
+struct LeaderlessStore;
 
 #[async_trait]
-impl Backend for Silent {
+impl Backend for LeaderlessStore {
     async fn txn(&self, _: Txn) -> Result<TxnReply, BackendError> {
         pending().await
     }
@@ -57,7 +57,7 @@ async fn starting_server_answers_503_with_retry_after() {
     // The account may not be there yet; any token of the cluster's form is as unknown.
     let token = made.value["status"]["token"].as_str().unwrap_or("eyJ.eyJ.x").to_owned();
     let options = Options { name: "starting".to_owned(), ..cluster.options.clone() };
-    let server = ApiServer::on_backend(options, Arc::new(Silent), &cluster.tasks).unwrap();
+    let server = ApiServer::on_backend(options, Arc::new(LeaderlessStore), &cluster.tasks).unwrap();
     let cluster = cluster.served_by(server);
     let address = cluster.listen().await;
     for token in [Some(token.as_str()), Some("abcdef.0123456789abcdef"), None] {

@@ -5,9 +5,7 @@ use std::{sync::Arc, time::Duration};
 use kontiki_base::{
     pki::{CertificateRequest, Usage},
     tasks::TaskKind,
-    tls::{
-        ClientCertificates, Roots, {self},
-    },
+    tls::{self, ClientCertificates, Roots},
 };
 use kontiki_json::json;
 use kontiki_testkit::eventually;

@@ -16,9 +16,7 @@ use kontiki_apiserver::{
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::Tasks,
-    tls::{
-        ClientCertificates, Roots, {self},
-    },
+    tls::{self, ClientCertificates, Roots},
 };
 use kontiki_json::{Value, json};
 use kontiki_raft::{PeerTls, Start, Store, Timing};
@@ -40,7 +38,7 @@ pub(crate) struct Cluster {
 #[derive(Clone)]
 pub(crate) struct Caller(pub(crate) InProcess);
 
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub(crate) code: StatusCode,
     pub(crate) value: Value,
     pub(crate) revision: u64,
@@ -169,7 +167,7 @@ impl Caller {
         uri: &str,
         media_type: &str,
         body: impl Into<Bytes>,
-    ) -> Answer {
+    ) -> ApiResponse {
         let request = Request::builder()
             .method(method)
             .uri(uri)
@@ -185,27 +183,27 @@ impl Caller {
         let bytes = response.into_body().collect().await.unwrap().to_bytes();
         let value = serde_json::from_slice(&bytes)
             .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
-        Answer { code, value, revision }
+        ApiResponse { code, value, revision }
     }
 
-    pub(crate) async fn get(&self, uri: &str) -> Answer {
+    pub(crate) async fn get(&self, uri: &str) -> ApiResponse {
         self.call(Method::GET, uri, "application/json", "").await
     }
 
-    pub(crate) async fn create(&self, uri: &str, object: &Value) -> Answer {
+    pub(crate) async fn create(&self, uri: &str, object: &Value) -> ApiResponse {
         self.call(Method::POST, uri, "application/json", object.to_string()).await
     }
 
-    pub(crate) async fn update(&self, uri: &str, object: &Value) -> Answer {
+    pub(crate) async fn update(&self, uri: &str, object: &Value) -> ApiResponse {
         self.call(Method::PUT, uri, "application/json", object.to_string()).await
     }
 
-    pub(crate) async fn merge(&self, uri: &str, patch: &Value) -> Answer {
+    pub(crate) async fn merge(&self, uri: &str, patch: &Value) -> ApiResponse {
         let media_type = "application/merge-patch+json";
         self.call(Method::PATCH, uri, media_type, patch.to_string()).await
     }
 
-    pub(crate) async fn delete(&self, uri: &str) -> Answer {
+    pub(crate) async fn delete(&self, uri: &str) -> ApiResponse {
         self.call(Method::DELETE, uri, "application/json", "").await
     }
 
@@ -221,7 +219,7 @@ impl Caller {
     }
 }
 
-impl Answer {
+impl ApiResponse {
     #[track_caller]
     pub(crate) fn ok(self) -> Value {
         assert!(self.code.is_success(), "{}: {}", self.code, self.value);

@@ -19,12 +19,12 @@ use kontiki_json::json;
 
 use crate::support::{Caller, Cluster};
 
-pub(crate) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(crate) type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// Starts the kubelet. It answers one request after the other.
 pub(crate) async fn start(
     cluster: &Cluster,
-    answer: impl Fn(&Request<Incoming>) -> Answer + Send + Sync + 'static,
+    answer: impl Fn(&Request<Incoming>) -> HttpResponse + Send + Sync + 'static,
 ) -> SocketAddr {
     start_at(cluster, "127.0.0.1".parse().unwrap(), answer).await
 }
@@ -33,7 +33,7 @@ pub(crate) async fn start(
 pub(crate) async fn start_at(
     cluster: &Cluster,
     local: IpAddr,
-    answer: impl Fn(&Request<Incoming>) -> Answer + Send + Sync + 'static,
+    answer: impl Fn(&Request<Incoming>) -> HttpResponse + Send + Sync + 'static,
 ) -> SocketAddr {
     let request = CertificateRequest::serving("n1", Vec::new(), vec![local], Usage::Server);
     let identity = cluster.authority.issue(&request).unwrap();

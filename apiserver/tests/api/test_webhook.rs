@@ -28,7 +28,7 @@ use crate::support::Cluster;
 
 const TASK: TaskKind = TaskKind::logged("test webhook");
 
-type Answer = dyn Fn(&str, &Value) -> BoxFuture<'static, Value> + Send + Sync;
+type Handler = dyn Fn(&str, &Value) -> BoxFuture<'static, Value> + Send + Sync;
 
 pub(crate) struct Webhook {
     port: u16,
@@ -37,8 +37,8 @@ pub(crate) struct Webhook {
 }
 
 struct State {
-    answer: Box<Answer>,
-    questions: Mutex<Vec<Value>>,
+    answer: Box<Handler>,
+    reviews: Mutex<Vec<Value>>,
     connections: AtomicUsize,
 }
 
@@ -61,7 +61,7 @@ impl Webhook {
         let port = listener.local_addr().unwrap().port();
         let state = Arc::new(State {
             answer: Box::new(answer),
-            questions: Mutex::default(),
+            reviews: Mutex::default(),
             connections: AtomicUsize::new(0),
         });
         let (shutdown, tasks, shared) =
@@ -103,8 +103,8 @@ impl Webhook {
     }
 
     /// The requests that it was asked about since the last call.
-    pub(crate) fn questions(&self) -> Vec<Value> {
-        std::mem::take(&mut self.state.questions.lock())
+    pub(crate) fn reviews(&self) -> Vec<Value> {
+        std::mem::take(&mut self.state.reviews.lock())
     }
 
     /// The number of connections so far.
@@ -120,10 +120,10 @@ async fn respond(
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.unwrap().to_bytes();
     let mut review: Value = serde_json::from_slice(&body).unwrap();
-    let question = review["request"].take();
-    let answering = (state.answer)(&path, &question);
-    let uid = question["uid"].clone();
-    state.questions.lock().push(question);
+    let request = review["request"].take();
+    let answering = (state.answer)(&path, &request);
+    let uid = request["uid"].clone();
+    state.reviews.lock().push(request);
     let mut response = answering.await;
     response["uid"] = uid;
     let answer = json!({

@@ -103,12 +103,12 @@ async fn access_review_is_validated_and_has_reason() {
     let mut policy = cluster.server.policy_compiled();
     policy.mark_unchanged();
     admin.create(bindings, &binding).await.ok();
-    let question = json!({"spec": {"user": "u", "resourceAttributes": pods}});
-    while admin.create(&reviews, &question).await.ok()["status"]["allowed"] == false {
+    let review = json!({"spec": {"user": "u", "resourceAttributes": pods}});
+    while admin.create(&reviews, &review).await.ok()["status"]["allowed"] == false {
         policy.changed().await.unwrap();
     }
     assert_eq!(
-        admin.create(&reviews, &question).await.ok()["status"],
+        admin.create(&reviews, &review).await.ok()["status"],
         json!({
             "allowed": true,
             "reason": "RBAC: allowed by RoleBinding \"readers/other\" of ClusterRole \"cluster-admin\" to \

@@ -147,8 +147,8 @@ async fn watch_sends_bookmark_before_its_end() {
     let mut watch = admin.watch(uri).await;
     let written = admin.create(CONFIG_MAPS, &config_map("a")).await.revision;
     let event = watch.event().await;
-    let told: u64 = event.strip_prefix("BOOKMARK - @").expect("a bookmark").parse().unwrap();
-    assert!(told >= written, "{event} after {written}");
+    let bookmarked: u64 = event.strip_prefix("BOOKMARK - @").expect("a bookmark").parse().unwrap();
+    assert!(bookmarked >= written, "{event} after {written}");
     assert_eq!(watch.event().await, "end");
     cluster.stop().await;
 }

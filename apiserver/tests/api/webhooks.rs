@@ -47,7 +47,7 @@ async fn until_asked(admin: &Caller, server: &Webhook) {
     let wait = Wait::new("the webhook applies", APPLY_MAX);
     loop {
         admin.create(&format!("{MAPS}?dryRun=All"), &map("probe", &json!({}))).await;
-        if !server.questions().is_empty() {
+        if !server.reviews().is_empty() {
             return;
         }
         wait.again("not yet").await.unwrap();
@@ -87,7 +87,7 @@ async fn webhooks_change_and_refuse_objects() {
     };
     let denied = "admission webhook \"size.example.com\" denied the request: too big";
     assert_eq!(refusal, format!("403 Forbidden: {denied}"));
-    server.questions();
+    server.reviews();
     let request = Request::builder()
         .method(Method::POST)
         .uri(format!("{MAPS}?fieldManager=test"))
@@ -99,8 +99,8 @@ async fn webhooks_change_and_refuse_objects() {
     let body = response.into_body().collect().await.unwrap().to_bytes();
     let made: Value = serde_json::from_slice(&body).unwrap();
     assert_eq!(made["metadata"]["labels"], json!({"by": "webhook"}));
-    let questions = server.questions();
-    let [first, second] = &questions[..] else { panic!("{questions:?}") };
+    let reviews = server.reviews();
+    let [first, second] = &reviews[..] else { panic!("{reviews:?}") };
     assert_eq!(first["object"]["metadata"]["labels"], Value::Null);
     assert_eq!(second["object"]["metadata"]["labels"], json!({"by": "webhook"}));
     assert_eq!(first["oldObject"], Value::Null);
@@ -110,8 +110,8 @@ async fn webhooks_change_and_refuse_objects() {
     // One for each kind of configuration.
     assert_eq!(server.connections(), 2, "connections are not reused");
     admin.delete(&format!("{MAPS}/small")).await.ok();
-    let deletions = server.questions();
-    assert!(deletions.iter().all(|question| question["operation"] == "DELETE"));
+    let deletions = server.reviews();
+    assert!(deletions.iter().all(|review| review["operation"] == "DELETE"));
     assert_eq!(deletions[1]["oldObject"]["data"]["size"], "5");
     cluster.stop().await;
 }
@@ -143,7 +143,7 @@ async fn a_webhook_that_hangs_delays_only_its_own_requests() {
         "resources": ["serviceaccounts"],
     }]});
     let hangs = webhook("patient.example.com", &server.client("/hang"), &patient);
-    server.questions();
+    server.reviews();
     configure(&admin, "validating", "patient", &[hangs]).await;
     let stuck = async {
         let account = json!({"metadata": {"name": "stuck"}});
@@ -153,7 +153,7 @@ async fn a_webhook_that_hangs_delays_only_its_own_requests() {
         eventually("the webhook applies", APPLY_MAX, is_refused).await.unwrap();
     };
     let free = async {
-        let is_called = async || !server.questions().is_empty();
+        let is_called = async || !server.reviews().is_empty();
         eventually("the webhook is called", APPLY_MAX, is_called).await.unwrap();
         admin.create(secrets, &json!({"metadata": {"name": "free"}})).await.ok();
     };
@@ -192,7 +192,7 @@ async fn many_requests_that_wait_for_a_webhook_take_no_place_from_others() {
         let mut asked = 0;
         while asked < WAITING {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            asked += server.questions().len();
+            asked += server.reviews().len();
         }
         for number in 0..50 {
             let secret = json!({"metadata": {"name": format!("free{number}")}});
@@ -265,7 +265,7 @@ async fn webhooks_are_asked_again_after_later_changes() {
     until_asked(&admin, &server).await;
     let made = admin.create(MAPS, &map("a", &json!({"b": "c"}))).await.ok();
     assert_eq!(made["data"], json!({"b": "c", "late": "x", "again": "x"}));
-    assert_eq!(server.questions().len(), 3);
+    assert_eq!(server.reviews().len(), 3);
     cluster.stop().await;
 }
 
@@ -286,8 +286,8 @@ async fn webhooks_see_custom_resources_in_the_version_of_their_rules() {
     loop {
         let uri = format!("{SHIRTS}?dryRun=All");
         let made = admin.create(&uri, &shirt(&json!({"size": "M"}))).await.ok();
-        if let [question] = &server.questions()[..] {
-            assert_eq!(question["object"]["apiVersion"], "example.com/v1beta1");
+        if let [review] = &server.reviews()[..] {
+            assert_eq!(review["object"]["apiVersion"], "example.com/v1beta1");
             assert_eq!(made["apiVersion"], "example.com/v1");
             assert_eq!(made["spec"], json!({"replicas": 1, "size": "L"}));
             return cluster.stop().await;

@@ -20,8 +20,8 @@ async fn opened(fixture: &ExecFixture, path: &str, protocol: &str) -> Connection
 async fn accepted(client: &mut Connection, protocol: &str) {
     let head = read_head(client).await.to_ascii_lowercase();
     assert!(head.starts_with("http/1.1 101 "), "{head}");
-    let told = head.lines().find_map(|line| line.strip_prefix("sec-websocket-protocol: "));
-    assert_eq!(told.unwrap_or_default().trim(), protocol);
+    let negotiated = head.lines().find_map(|line| line.strip_prefix("sec-websocket-protocol: "));
+    assert_eq!(negotiated.unwrap_or_default().trim(), protocol);
 }
 
 /// A log under a protocol: the opcode of its messages, and all they say.

@@ -88,7 +88,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    fn of(stream: &Stream, address: SocketAddr) -> Peer {
+    fn from_stream(stream: &Stream, address: SocketAddr) -> Peer {
         let chain = stream.tls().peer_certificates().map(Arc::from);
         Peer { address: PeerAddress(address), certificates: chain.map(PeerCertificates) }
     }

@@ -128,7 +128,8 @@ pub fn server_config(
 ) -> Result<ServerConfig, Error> {
     install_provider();
     let credentials: Credentials = identity.into();
-    let verifier = Arc::new(trust::OfClients::new(credentials.trust(client_roots)?, clients)?);
+    let verifier =
+        Arc::new(trust::RotatingClientVerifier::new(credentials.trust(client_roots)?, clients)?);
     credentials.key()?;
     let mut config = ServerConfig::builder()
         .with_client_cert_verifier(verifier)
@@ -178,7 +179,7 @@ pub fn renewable_client_config(
 ) -> Result<ClientConfig, Error> {
     install_provider();
     credentials.key()?;
-    let verifier = verifier(trust::OfServers::new(credentials.trust(roots)?)?);
+    let verifier = verifier(trust::RotatingServerVerifier::new(credentials.trust(roots)?)?);
     let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_client_cert_resolver(Arc::new(credentials.clone()));
     config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();

@@ -33,7 +33,7 @@ pub const TUNNEL_WINDOW_BYTES: u32 = STREAMS_MAX * STREAM_WINDOW_BYTES;
 
 /// Why an agent did not connect. Sent as the status of the `CONNECT` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ConnectError {
     /// The address is neither a pod's nor the node's own.
     #[error("the agent connects to pods and its own node only")]
     NotAllowed,
@@ -48,31 +48,35 @@ pub enum Refusal {
     Unreachable,
 }
 
-impl Refusal {
-    const ALL: [Refusal; 4] =
-        [Refusal::NotAllowed, Refusal::Refused, Refusal::TimedOut, Refusal::Unreachable];
+impl ConnectError {
+    const ALL: [ConnectError; 4] = [
+        ConnectError::NotAllowed,
+        ConnectError::Refused,
+        ConnectError::TimedOut,
+        ConnectError::Unreachable,
+    ];
 
     /// The status that stands for it.
     pub fn status(self) -> StatusCode {
         match self {
-            Refusal::NotAllowed => StatusCode::FORBIDDEN,
-            Refusal::Refused => StatusCode::BAD_GATEWAY,
-            Refusal::TimedOut => StatusCode::GATEWAY_TIMEOUT,
-            Refusal::Unreachable => StatusCode::SERVICE_UNAVAILABLE,
+            ConnectError::NotAllowed => StatusCode::FORBIDDEN,
+            ConnectError::Refused => StatusCode::BAD_GATEWAY,
+            ConnectError::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+            ConnectError::Unreachable => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 
-    /// What a status stands for. Those of later releases are [`Refusal::Unreachable`].
-    pub fn of_status(status: StatusCode) -> Refusal {
-        let known = Refusal::ALL.into_iter().find(|refusal| refusal.status() == status);
-        known.unwrap_or(Refusal::Unreachable)
+    /// What a status stands for. Those of later releases are [`ConnectError::Unreachable`].
+    pub fn from_status(status: StatusCode) -> ConnectError {
+        let known = ConnectError::ALL.into_iter().find(|refusal| refusal.status() == status);
+        known.unwrap_or(ConnectError::Unreachable)
     }
 
-    fn of_error(error: &io::Error) -> Refusal {
+    fn from_io(error: &io::Error) -> ConnectError {
         match error.kind() {
-            io::ErrorKind::ConnectionRefused => Refusal::Refused,
-            io::ErrorKind::TimedOut => Refusal::TimedOut,
-            _ => Refusal::Unreachable,
+            io::ErrorKind::ConnectionRefused => ConnectError::Refused,
+            io::ErrorKind::TimedOut => ConnectError::TimedOut,
+            _ => ConnectError::Unreachable,
         }
     }
 }
@@ -83,9 +87,9 @@ mod tests {
 
     #[test]
     fn refusals_survive_the_way_to_the_server() {
-        for refusal in Refusal::ALL {
-            assert_eq!(Refusal::of_status(refusal.status()), refusal);
+        for refusal in ConnectError::ALL {
+            assert_eq!(ConnectError::from_status(refusal.status()), refusal);
         }
-        assert_eq!(Refusal::of_status(StatusCode::IM_A_TEAPOT), Refusal::Unreachable);
+        assert_eq!(ConnectError::from_status(StatusCode::IM_A_TEAPOT), ConnectError::Unreachable);
     }
 }

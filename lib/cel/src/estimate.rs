@@ -50,7 +50,7 @@ type Path = Vec<Name>;
 
 /// The sizes of the keys and values of a list or map.
 #[derive(Clone, Copy)]
-struct Parts {
+struct EntrySizes {
     is_list: bool,
     key: Range,
     value: Range,
@@ -60,7 +60,7 @@ struct Parts {
 struct Local {
     path: Path,
     size: Option<Range>,
-    parts: Option<Parts>,
+    parts: Option<EntrySizes>,
 }
 
 struct Estimator<'a> {
@@ -68,13 +68,13 @@ struct Estimator<'a> {
     sizes: &'a dyn Sizes,
     paths: HashMap<usize, Path>,
     known: HashMap<usize, Range>,
-    parts: HashMap<usize, Parts>,
+    parts: HashMap<usize, EntrySizes>,
     locals: HashMap<Name, Vec<Local>>,
 }
 
-impl Parts {
-    fn union(self, other: Parts) -> Parts {
-        Parts {
+impl EntrySizes {
+    fn union(self, other: EntrySizes) -> EntrySizes {
+        EntrySizes {
             is_list: self.is_list,
             key: self.key.union(other.key),
             value: self.value.union(other.value),
@@ -100,14 +100,14 @@ impl<'a> Estimator<'a> {
             Kind::List(elements) => {
                 let values = elements.iter().map(|element| &element.value);
                 let (cost, value) = self.items(values);
-                let parts = Parts { is_list: true, key: Range::ONE, value };
+                let parts = EntrySizes { is_list: true, key: Range::ONE, value };
                 self.parts.insert(expr.id, parts);
                 cost.plus(Range::exactly(LIST))
             }
             Kind::Map(entries) => {
                 let (keys, key) = self.items(entries.iter().map(|entry| &entry.key));
                 let (values, value) = self.items(entries.iter().map(|entry| &entry.value));
-                self.parts.insert(expr.id, Parts { is_list: false, key, value });
+                self.parts.insert(expr.id, EntrySizes { is_list: false, key, value });
                 keys.plus(values).plus(Range::exactly(MAP))
             }
             Kind::Object { fields, .. } => {
@@ -330,7 +330,7 @@ impl<'a> Estimator<'a> {
         }
     }
 
-    fn parts_of(&self, expr: &Expr) -> Option<Parts> {
+    fn parts_of(&self, expr: &Expr) -> Option<EntrySizes> {
         if let Some(parts) = self.parts.get(&expr.id) {
             return Some(*parts);
         }

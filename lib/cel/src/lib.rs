@@ -35,7 +35,7 @@ pub use library::patterns::{compile as compile_pattern, refused_by_go};
 pub use meter::Error;
 pub use program::{Evaluation, Program};
 pub use types::{Declared, Native, Type, declared};
-pub use value::access::{Access, Authorizer, Decision, Question, Resource, Target};
+pub use value::access::{Access, AccessRequest, Authorizer, Decision, Resource, Target};
 pub use value::{Key, List, Map, Object, Outcome, Text, Value};
 
 /// Whether a text is an absolute URL or path.

@@ -23,7 +23,7 @@ fn range(text: &str) -> Range {
 struct AllowAll;
 
 impl Authorizer for AllowAll {
-    fn check(&self, _: &Question) -> Decision {
+    fn check(&self, _: &AccessRequest) -> Decision {
         Decision { allowed: true, ..Decision::default() }
     }
 }

@@ -127,7 +127,7 @@ impl Parser<'_> {
             parser.pairs.push((key, value));
             Some(())
         })?;
-        Map::of_distinct(self.pairs.split_off(first)).ok()
+        Map::from_distinct(self.pairs.split_off(first)).ok()
     }
 
     fn array(&mut self, depth: usize) -> Option<Vec<Value>> {

@@ -109,7 +109,7 @@ fn only_the_wanted_paths_are_parsed() {
 }
 
 #[test]
-fn of_collected_members_with_one_name_the_last_counts() {
+fn the_last_collected_member_of_a_name_counts() {
     let collected = Value::from_iter([("a", 1), ("b", 2), ("a", 3)]);
     assert_eq!(collected.to_string(), r#"{"a":3,"b":2}"#);
 }

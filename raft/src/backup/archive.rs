@@ -13,9 +13,7 @@
 
 use std::{
     fs::File,
-    io::{
-        BufReader, Read, Write, {self},
-    },
+    io::{self, BufReader, Read, Write},
     path::{Path, PathBuf},
 };
 

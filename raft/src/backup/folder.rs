@@ -1,9 +1,7 @@
 //! Copies and replaces the folders of stores that are not open.
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs::{self, File},
     io,
     path::{Path, PathBuf},
 };
@@ -13,9 +11,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::{
     disk::folder::create,
-    state::current::{
-        FIRST, {self},
-    },
+    state::current::{self, FIRST},
 };
 
 /// Whether a folder exists and is not empty.

@@ -51,7 +51,7 @@ pub(crate) struct DiskSpace {
 
 impl DiskSpace {
     /// Of the disk that holds `path`.
-    pub(crate) fn of(path: &Path) -> io::Result<DiskSpace> {
+    pub(crate) fn measure(path: &Path) -> io::Result<DiskSpace> {
         let disk = rustix::fs::statvfs(path)?;
         Ok(DiskSpace {
             available: disk.f_bavail.saturating_mul(disk.f_frsize),
@@ -86,7 +86,7 @@ impl SpareFile {
     ) -> io::Result<DiskSpace> {
         let device = folder.metadata()?.dev();
         let file = self.path.metadata().ok().filter(|file| file.dev() == device);
-        let space = DiskSpace::of(folder)?;
+        let space = DiskSpace::measure(folder)?;
         let Some(file) = file.filter(|_| space.available < space.reserve(reserve)) else {
             self.short_checks.store(0, Relaxed);
             return Ok(space);
@@ -123,7 +123,7 @@ pub(crate) fn level(before: SpaceLevel, available: u64, reserve: u64) -> SpaceLe
 /// restarted again and again.
 pub(crate) fn wait_to_start(folder: &Path) {
     let mut looks = 0u32;
-    while let Ok(space) = DiskSpace::of(folder)
+    while let Ok(space) = DiskSpace::measure(folder)
         && space.available < START_BYTES_MIN
     {
         if looks.is_multiple_of(START_CHECKS_PER_LOG) {
@@ -180,6 +180,6 @@ mod tests {
         assert_eq!(disk(1 << 40).reserve(None), 1 << 30);
         assert_eq!(disk(100 << 20).reserve(None), 5 << 20);
         assert_eq!(disk(100 << 20).reserve(Some(7)), 7);
-        assert!(DiskSpace::of(Path::new("/")).unwrap().capacity > 0);
+        assert!(DiskSpace::measure(Path::new("/")).unwrap().capacity > 0);
     }
 }

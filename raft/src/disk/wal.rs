@@ -8,9 +8,7 @@
 
 use std::{
     fs::File,
-    io::{
-        Read, {self},
-    },
+    io::{self, Read},
     path::{Path, PathBuf},
 };
 
@@ -105,7 +103,7 @@ fn read(log: &mut impl Read, look: ScanDepth) -> io::Result<WalExtent> {
     let mut extent = WalExtent::default();
     let mut block = Vec::with_capacity(BLOCK);
     // The offset of the block, and of the record that is being assembled.
-    let (mut base, mut begun) = (0, None);
+    let (mut base, mut batch_start) = (0, None);
     let mut batch = Vec::with_capacity(BATCH_HEADER);
     loop {
         block.clear();
@@ -114,13 +112,13 @@ fn read(log: &mut impl Read, look: ScanDepth) -> io::Result<WalExtent> {
         let mut at = 0;
         // The rest of a full block after its last record is padding.
         while at + HEADER <= block.len() || (is_last && at < block.len()) {
-            let start = begun.unwrap_or(base + at as u64);
+            let start = batch_start.unwrap_or(base + at as u64);
             let (kind, payload, bytes) = match fragment(&block[at..], look) {
                 Fragment::Whole { kind, payload, bytes } => (kind, payload, bytes),
                 Fragment::Zeros => {
                     let is_followed = is_used(&block[at..], log)?;
                     extent.damage = Some((start, is_followed));
-                    extent.ends_in_zeros = !is_followed && begun.is_none();
+                    extent.ends_in_zeros = !is_followed && batch_start.is_none();
                     return Ok(extent);
                 }
                 Fragment::Broken => {
@@ -137,14 +135,14 @@ fn read(log: &mut impl Read, look: ScanDepth) -> io::Result<WalExtent> {
                 let missing = BATCH_HEADER - batch.len();
                 batch.extend_from_slice(&payload[..payload.len().min(missing)]);
                 let is_whole = matches!(kind, 1 | 4 | 5 | 8);
-                begun = (!is_whole).then_some(start);
+                batch_start = (!is_whole).then_some(start);
                 if is_whole {
                     extent.note(&batch);
                 }
             }
         }
         if is_last {
-            extent.damage = begun.map(|start| (start, false));
+            extent.damage = batch_start.map(|start| (start, false));
             return Ok(extent);
         }
         base += BLOCK as u64;

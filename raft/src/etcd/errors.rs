@@ -2,7 +2,7 @@
 
 use tonic::{Code, Status};
 
-use crate::error::{Error, Refusal};
+use crate::error::{CommandError, Error};
 
 /// An error with its code and message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,21 +85,21 @@ impl From<Error> for EtcdError {
     }
 }
 
-impl From<Refusal> for EtcdError {
-    fn from(refusal: Refusal) -> EtcdError {
+impl From<CommandError> for EtcdError {
+    fn from(refusal: CommandError) -> EtcdError {
         match refusal {
-            Refusal::Compacted { .. } => COMPACTED,
-            Refusal::FutureRevision { .. } => FUTURE_REVISION,
-            Refusal::DuplicateKey { .. } => DUPLICATE_KEY,
-            Refusal::KeyNotFound { .. } => KEY_NOT_FOUND,
-            Refusal::NoSpace => NO_SPACE,
-            Refusal::LeaseExists { .. } => LEASE_EXISTS,
-            Refusal::LeaseNotFound { .. } => LEASE_NOT_FOUND,
-            Refusal::LeaseTtlTooLarge { .. } => LEASE_TOO_LONG,
-            Refusal::TooLarge { .. } => REQUEST_TOO_LARGE,
+            CommandError::Compacted { .. } => COMPACTED,
+            CommandError::FutureRevision { .. } => FUTURE_REVISION,
+            CommandError::DuplicateKey { .. } => DUPLICATE_KEY,
+            CommandError::KeyNotFound { .. } => KEY_NOT_FOUND,
+            CommandError::NoSpace => NO_SPACE,
+            CommandError::LeaseExists { .. } => LEASE_EXISTS,
+            CommandError::LeaseNotFound { .. } => LEASE_NOT_FOUND,
+            CommandError::LeaseTtlTooLarge { .. } => LEASE_TOO_LONG,
+            CommandError::TooLarge { .. } => REQUEST_TOO_LARGE,
             // The caller has given up this proposal.
-            Refusal::Outdated { .. } => TIMED_OUT,
-            Refusal::Fenced { .. } => LEADER_CHANGED,
+            CommandError::Outdated { .. } => TIMED_OUT,
+            CommandError::Fenced { .. } => LEADER_CHANGED,
         }
     }
 }

@@ -70,7 +70,7 @@ where
     B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: std::fmt::Display,
 {
-    let Some(call) = Call::of(request.uri().path()) else {
+    let Some(call) = Call::from_path(request.uri().path()) else {
         return plain(StatusCode::NOT_FOUND);
     };
     if request.method() != Method::POST {

@@ -15,7 +15,7 @@ use super::{
     },
 };
 use crate::{
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     types::{LeaseGrant, LeaseId},
 };
 
@@ -34,7 +34,7 @@ fn seconds(span: Duration) -> i64 {
 }
 
 fn is_missing(error: &Error) -> bool {
-    matches!(error, Error::Refused(Refusal::LeaseNotFound { .. }))
+    matches!(error, Error::Refused(CommandError::LeaseNotFound { .. }))
 }
 
 async fn renew(

@@ -170,11 +170,11 @@ mod tests {
 
     #[test]
     fn failed_transfer_has_etcds_error() {
-        let told = not_moved(Error::Declined { reason: "b does not answer".to_owned() });
-        assert_eq!(told.code(), tonic::Code::Unavailable);
+        let declined = not_moved(Error::Declined { reason: "b does not answer".to_owned() });
+        assert_eq!(declined.code(), tonic::Code::Unavailable);
         let text =
             "etcdserver: request timed out, leader transfer took too long: b does not answer";
-        assert_eq!(told.message(), text);
+        assert_eq!(declined.message(), text);
     }
 
     #[test]

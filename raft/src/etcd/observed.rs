@@ -169,9 +169,12 @@ impl Call {
     }
 
     /// The response, with a body that ends the call.
-    pub(super) fn answer(mut self, response: Response<tonic::body::Body>) -> Response<Answer> {
+    pub(super) fn answer(
+        mut self,
+        response: Response<tonic::body::Body>,
+    ) -> Response<ObservedBody> {
         self.read_status(response.headers());
-        response.map(|body| Answer { body, call: self })
+        response.map(|body| ObservedBody { body, call: self })
     }
 
     fn read_status(&mut self, headers: &HeaderMap) {
@@ -194,12 +197,12 @@ impl Drop for Call {
 }
 
 /// The body of a call's response.
-pub(super) struct Answer {
+pub(super) struct ObservedBody {
     body: tonic::body::Body,
     call: Call,
 }
 
-impl Body for Answer {
+impl Body for ObservedBody {
     type Data = Bytes;
     type Error = tonic::Status;
 

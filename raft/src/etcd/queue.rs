@@ -13,7 +13,7 @@ use super::{
     errors::{self, status},
 };
 use crate::{
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     mutations::Mutation,
     types::{
         Compare, Delete, KeyRange, KeyValue, LeaseGrant, LeaseId, Op, OpResult, Put, Range,
@@ -124,7 +124,7 @@ impl Queues {
     async fn execute(&self, txn: Txn) -> Result<TxnReply, Status> {
         self.api.check_writable(&txn)?;
         self.api.store.txn(txn).await.map_err(|error| match error {
-            Error::Refused(Refusal::LeaseNotFound { .. }) => errors::NO_SUCH_LEASE.into(),
+            Error::Refused(CommandError::LeaseNotFound { .. }) => errors::NO_SUCH_LEASE.into(),
             error => status(error),
         })
     }

@@ -75,7 +75,7 @@ impl LogSize {
 mod tests {
     use super::*;
 
-    fn of(marks: &[(u64, u64)]) -> LogSize {
+    fn with_marks(marks: &[(u64, u64)]) -> LogSize {
         let mut size = LogSize::default();
         for (last, mib) in marks {
             size.append(*last, mib << 20);
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn size_after_an_entry_and_the_purge_point_are_computed() {
-        let size = of(&[(10, 4), (20, 4), (30, 4)]);
+        let size = with_marks(&[(10, 4), (20, 4), (30, 4)]);
         assert_eq!(size.bytes_after(0), 12 << 20);
         assert_eq!(size.bytes_after(20), 4 << 20);
         assert_eq!(size.bytes_after(30), 0);
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn purged_and_truncated_entries_are_not_counted() {
-        let mut size = of(&[(10, 4), (20, 4), (30, 4)]);
+        let mut size = with_marks(&[(10, 4), (20, 4), (30, 4)]);
         size.purge(11);
         assert_eq!(size.bytes_after(0), 8 << 20);
         size.truncate(21);

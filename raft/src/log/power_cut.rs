@@ -10,9 +10,7 @@
 //! before anything is changed.
 
 use std::{
-    fs::{
-        OpenOptions, {self},
-    },
+    fs::{self, OpenOptions},
     io,
     path::{Path, PathBuf},
 };
@@ -23,9 +21,7 @@ use rocksdb::{DB, DBRecoveryMode};
 use super::rocks::{columns, options};
 use crate::disk::{
     damage,
-    wal::{
-        Damage, ScanDepth, {self},
-    },
+    wal::{self, Damage, ScanDepth},
 };
 
 /// The folder of the copy, in the log's folder.

@@ -7,9 +7,7 @@
 
 use std::{
     fs::{File, OpenOptions},
-    io::{
-        Read, {self},
-    },
+    io::{self, Read},
     os::unix::fs::FileExt,
     path::Path,
 };

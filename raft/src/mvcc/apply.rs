@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     command::{Command, Envelope, Reply},
-    error::Refusal,
+    error::CommandError,
     mutations::Mutation,
     types::{Delete, KeyRange, Lease, LeaseId, Op, Revision, Txn, WatchBatch},
 };
@@ -123,7 +123,7 @@ impl Applier {
     ) -> Result<ApplyResult, TxnError> {
         check_fence(txn.fence, position)?;
         if let Some(key) = duplicates::find(txn) {
-            return Err(Refusal::DuplicateKey { key: txn::readable(&key) }.into());
+            return Err(CommandError::DuplicateKey { key: txn::readable(&key) }.into());
         }
         let (reply, change) = if txn.cannot_fail_midway() {
             let mut execution = Execution::new(overlay, self.header);
@@ -149,7 +149,7 @@ impl Applier {
         keys_max: u32,
     ) -> Result<ApplyResult, TxnError> {
         let Some(record) = lease::find(overlay, lease)? else {
-            return Err(Refusal::LeaseNotFound { lease }.into());
+            return Err(CommandError::LeaseNotFound { lease }.into());
         };
         let keys_max = match usize::try_from(keys_max) {
             Ok(keys_max) if !record.single_revision => keys_max,
@@ -178,20 +178,20 @@ impl Applier {
     fn compact(&mut self, requested: Revision) -> Result<ApplyResult, TxnError> {
         let Header { revision: current, compact_revision: oldest, .. } = self.header;
         if requested > current {
-            return Err(Refusal::FutureRevision { requested, current }.into());
+            return Err(CommandError::FutureRevision { requested, current }.into());
         }
         if requested <= oldest {
-            return Err(Refusal::Compacted { requested, oldest }.into());
+            return Err(CommandError::Compacted { requested, oldest }.into());
         }
         self.header.compact_revision = requested;
         Ok(ApplyResult::unchanged(Reply::Compacted(requested)))
     }
 }
 
-fn check_fence(expected: Option<Fence>, position: LogPosition) -> Result<(), Refusal> {
+fn check_fence(expected: Option<Fence>, position: LogPosition) -> Result<(), CommandError> {
     match expected {
         Some(expected) if expected != position.fence && !Mutation::SkipFence.is_on() => {
-            Err(Refusal::Fenced { expected, actual: position.fence })
+            Err(CommandError::Fenced { expected, actual: position.fence })
         }
         _ => Ok(()),
     }

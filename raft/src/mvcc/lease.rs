@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     codec,
-    error::{Corrupt, Refusal},
+    error::{CommandError, Corrupt},
     mvcc::txn::TxnError,
     types::{Lease, LeaseGrant, LeaseId},
 };
@@ -54,11 +54,11 @@ pub(super) fn grant<V: View>(
 ) -> Result<Lease, TxnError> {
     let LeaseGrant { id, ttl, single_revision: together } = *grant;
     if ttl > TTL_MAX {
-        return Err(Refusal::LeaseTtlTooLarge { ttl, most: TTL_MAX }.into());
+        return Err(CommandError::LeaseTtlTooLarge { ttl, most: TTL_MAX }.into());
     }
     let id = match id.filter(|id| id.0 != 0) {
         Some(lease) if exists(overlay, lease)? => {
-            return Err(Refusal::LeaseExists { lease }.into());
+            return Err(CommandError::LeaseExists { lease }.into());
         }
         Some(id) => id,
         None => choose_id(overlay, header, position)?,

@@ -56,8 +56,8 @@ pub(crate) fn replay(
     let mut batches: Vec<WatchBatch> = Vec::new();
     let mut bytes = 0;
     for Change { revision, kind, key } in changes {
-        let begun = batches.last().is_some_and(|batch| batch.revision == revision);
-        if !begun {
+        let has_batch = batches.last().is_some_and(|batch| batch.revision == revision);
+        if !has_batch {
             if bytes >= limits.bytes {
                 next = revision;
                 break;

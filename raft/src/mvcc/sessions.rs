@@ -23,7 +23,7 @@ use super::{
 use crate::{
     codec,
     command::{Identity, Reply},
-    error::{Corrupt, Refusal},
+    error::{CommandError, Corrupt},
     types::MemberId,
 };
 
@@ -49,7 +49,7 @@ struct Session {
 struct RememberedReply {
     /// The record that it is stored in.
     record: u64,
-    /// Encoded.
+    /// The reply as it is stored.
     reply: Box<[u8]>,
 }
 
@@ -126,7 +126,7 @@ impl Sessions {
         if identity.boot > session.boot {
             return Ok(ProposalCheck::New);
         }
-        let outdated = Refusal::Outdated {
+        let outdated = CommandError::Outdated {
             member: identity.member,
             boot: identity.boot,
             sequence: identity.sequence,

@@ -11,13 +11,11 @@ use bytes::Bytes;
 
 use super::{
     keys, lease, range,
-    record::{
-        Header, StoredVersion, Version, {self},
-    },
+    record::{self, Header, StoredVersion, Version},
     view::{Overlay, Space, View},
 };
 use crate::{
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     mutations::Mutation,
     types::{
         Compare, Delete, KeyRange, KeyValue, LeaseId, Op, OpResult, Put, Range, RangeReply,
@@ -34,7 +32,7 @@ pub(crate) const DELETED_BYTES_MAX: usize =
 /// Why a transaction has no effect.
 #[derive(Debug)]
 pub(crate) enum TxnError {
-    Refused(Refusal),
+    Refused(CommandError),
     Failed(io::Error),
 }
 
@@ -44,8 +42,8 @@ impl From<io::Error> for TxnError {
     }
 }
 
-impl From<Refusal> for TxnError {
-    fn from(refusal: Refusal) -> TxnError {
+impl From<CommandError> for TxnError {
+    fn from(refusal: CommandError) -> TxnError {
         TxnError::Refused(refusal)
     }
 }
@@ -55,10 +53,10 @@ impl From<Error> for TxnError {
         match error {
             Error::Refused(refusal) => TxnError::Refused(refusal),
             Error::Compacted { requested, oldest } => {
-                TxnError::Refused(Refusal::Compacted { requested, oldest })
+                TxnError::Refused(CommandError::Compacted { requested, oldest })
             }
             Error::FutureRevision { requested, current } => {
-                TxnError::Refused(Refusal::FutureRevision { requested, current })
+                TxnError::Refused(CommandError::FutureRevision { requested, current })
             }
             Error::Storage(error) => TxnError::Failed(error),
             other => TxnError::Failed(io::Error::other(other)),
@@ -76,19 +74,19 @@ impl From<TxnError> for Error {
 }
 
 /// The branch of a transaction that its compares chose, with those of nested ones.
-struct ChosenBranch<'t> {
+struct ResolvedBranch<'t> {
     succeeded: bool,
-    operations: Vec<ChosenOp<'t>>,
+    operations: Vec<ResolvedOp<'t>>,
 }
 
-enum ChosenOp<'t> {
+enum ResolvedOp<'t> {
     Put(&'t Put),
     Delete(&'t Delete),
     Range(&'t Range),
-    Txn(ChosenBranch<'t>),
+    Txn(ResolvedBranch<'t>),
 }
 
-fn choose_branch<'t>(view: &impl View, txn: &'t Txn) -> io::Result<ChosenBranch<'t>> {
+fn choose_branch<'t>(view: &impl View, txn: &'t Txn) -> io::Result<ResolvedBranch<'t>> {
     let mut succeeded = true;
     for compare in &txn.compares {
         succeeded = succeeded && compare_holds(view, compare)?;
@@ -96,26 +94,26 @@ fn choose_branch<'t>(view: &impl View, txn: &'t Txn) -> io::Result<ChosenBranch<
     let operations = if succeeded { &txn.success } else { &txn.failure };
     let steps = operations.iter().map(|operation| {
         Ok(match operation {
-            Op::Put(put) => ChosenOp::Put(put),
-            Op::Delete(delete) => ChosenOp::Delete(delete),
-            Op::Range(query) => ChosenOp::Range(query),
-            Op::Txn(inner) => ChosenOp::Txn(choose_branch(view, inner)?),
+            Op::Put(put) => ResolvedOp::Put(put),
+            Op::Delete(delete) => ResolvedOp::Delete(delete),
+            Op::Range(query) => ResolvedOp::Range(query),
+            Op::Txn(inner) => ResolvedOp::Txn(choose_branch(view, inner)?),
         })
     });
     let operations = steps.collect::<io::Result<_>>()?;
-    Ok(ChosenBranch { succeeded, operations })
+    Ok(ResolvedBranch { succeeded, operations })
 }
 
 /// Checks all operations before any is executed.
-fn check(view: &impl View, header: &Header, chosen: &ChosenBranch<'_>) -> Result<(), TxnError> {
+fn check(view: &impl View, header: &Header, chosen: &ResolvedBranch<'_>) -> Result<(), TxnError> {
     for step in &chosen.operations {
         match step {
-            ChosenOp::Put(put) => check_put(view, put)?,
-            ChosenOp::Delete(_) => {}
-            ChosenOp::Range(query) => {
+            ResolvedOp::Put(put) => check_put(view, put)?,
+            ResolvedOp::Delete(_) => {}
+            ResolvedOp::Range(query) => {
                 range::resolve_revision(header, query.revision)?;
             }
-            ChosenOp::Txn(inner) => check(view, header, inner)?,
+            ResolvedOp::Txn(inner) => check(view, header, inner)?,
         }
     }
     Ok(())
@@ -124,11 +122,11 @@ fn check(view: &impl View, header: &Header, chosen: &ChosenBranch<'_>) -> Result
 fn check_put(view: &impl View, put: &Put) -> Result<(), TxnError> {
     let keeps = put.value.is_none() || put.lease.is_none();
     if keeps && view.get(Space::Current, &put.key)?.is_none() {
-        return Err(Refusal::KeyNotFound { key: readable(&put.key) }.into());
+        return Err(CommandError::KeyNotFound { key: readable(&put.key) }.into());
     }
     match put.lease {
         Some(lease) if lease.0 != 0 && !lease::exists(view, lease)? => {
-            Err(Refusal::LeaseNotFound { lease }.into())
+            Err(CommandError::LeaseNotFound { lease }.into())
         }
         _ => Ok(()),
     }
@@ -175,14 +173,14 @@ impl<'o, 'v, V: View> Execution<'o, 'v, V> {
         self.execute(chosen)
     }
 
-    fn execute(&mut self, chosen: ChosenBranch<'_>) -> Result<TxnReply, TxnError> {
+    fn execute(&mut self, chosen: ResolvedBranch<'_>) -> Result<TxnReply, TxnError> {
         let mut results = Vec::with_capacity(chosen.operations.len());
         for step in chosen.operations {
             results.push(match step {
-                ChosenOp::Put(put) => OpResult::Put { previous: self.put(put)? },
-                ChosenOp::Delete(delete) => self.delete(delete)?,
-                ChosenOp::Range(query) => OpResult::Range(self.range(query)?),
-                ChosenOp::Txn(inner) => OpResult::Txn(self.execute(inner)?),
+                ResolvedOp::Put(put) => OpResult::Put { previous: self.put(put)? },
+                ResolvedOp::Delete(delete) => self.delete(delete)?,
+                ResolvedOp::Range(query) => OpResult::Range(self.range(query)?),
+                ResolvedOp::Txn(inner) => OpResult::Txn(self.execute(inner)?),
             });
         }
         Ok(TxnReply { revision: self.revision(), succeeded: chosen.succeeded, results })
@@ -194,7 +192,7 @@ impl<'o, 'v, V: View> Execution<'o, 'v, V> {
         let stored = record::stored(self.overlay, key)?;
         let before = stored.as_ref().map(|stored| &stored.version);
         self.check_written_once(key, before)?;
-        let missing = || Refusal::KeyNotFound { key: readable(key) };
+        let missing = || CommandError::KeyNotFound { key: readable(key) };
         let value = match (&put.value, &before) {
             (Some(value), _) => value.clone(),
             (None, before) => before.ok_or_else(missing)?.value.clone(),
@@ -279,7 +277,7 @@ impl<'o, 'v, V: View> Execution<'o, 'v, V> {
             }
         })?;
         if bytes > DELETED_BYTES_MAX {
-            return Err(Refusal::TooLarge { bytes_max: DELETED_BYTES_MAX as u64 }.into());
+            return Err(CommandError::TooLarge { bytes_max: DELETED_BYTES_MAX as u64 }.into());
         }
         problem.map_or(Ok(found), |error| Err(io::Error::from(error).into()))
     }
@@ -300,7 +298,11 @@ impl<'o, 'v, V: View> Execution<'o, 'v, V> {
     }
 
     /// Refuses a second write of a key at the same revision.
-    fn check_written_once(&self, key: &Bytes, before: Option<&Version>) -> Result<(), Refusal> {
+    fn check_written_once(
+        &self,
+        key: &Bytes,
+        before: Option<&Version>,
+    ) -> Result<(), CommandError> {
         let own = self.own_revision();
         let written = match before {
             Some(before) => before.modified == own,
@@ -309,7 +311,7 @@ impl<'o, 'v, V: View> Execution<'o, 'v, V> {
                     && self.overlay.is_staged(Space::History, &keys::history(key, own))
             }
         };
-        if written { Err(Refusal::DuplicateKey { key: readable(key) }) } else { Ok(()) }
+        if written { Err(CommandError::DuplicateKey { key: readable(key) }) } else { Ok(()) }
     }
 
     fn record_change(&mut self, kind: WatchEventKind, kv: KeyValue, previous: Option<KeyValue>) {

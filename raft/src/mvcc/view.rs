@@ -68,7 +68,7 @@ pub(crate) struct Writes([BTreeMap<Vec<u8>, Option<Bytes>>; Space::ALL.len()]);
 
 impl Writes {
     /// Those of one space, in order.
-    pub(crate) fn of(&self, space: Space) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> {
+    pub(crate) fn in_space(&self, space: Space) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> {
         self.0[space as usize].iter().map(|(key, value)| (key.as_slice(), value.as_ref()))
     }
 

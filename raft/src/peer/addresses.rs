@@ -42,7 +42,7 @@ impl AddressBook {
     }
 
     /// The address at which a member is called.
-    pub(super) fn of(&self, member: MemberId) -> Option<String> {
+    pub(super) fn get(&self, member: MemberId) -> Option<String> {
         let addresses = self.0.lock();
         let known = addresses.get(&member)?;
         known
@@ -68,16 +68,16 @@ mod tests {
     #[test]
     fn announced_address_is_used_until_the_membership_changes() {
         let (addresses, member) = (AddressBook::default(), MemberId(1));
-        assert_eq!(addresses.of(member), None);
+        assert_eq!(addresses.get(member), None);
         addresses.set_configured(member, "a:1");
         assert!(addresses.set_announced(member, "b:1"));
         assert!(!addresses.set_announced(member, "b:1"));
         // The membership is repeated with every heartbeat.
         addresses.set_configured(member, "a:1");
-        assert_eq!(addresses.of(member).as_deref(), Some("b:1"));
+        assert_eq!(addresses.get(member).as_deref(), Some("b:1"));
         assert_eq!(addresses.all(), ["b:1", "a:1"]);
         addresses.set_configured(member, "c:1");
-        assert_eq!(addresses.of(member).as_deref(), Some("c:1"));
+        assert_eq!(addresses.get(member).as_deref(), Some("c:1"));
         addresses.set_announced(member, "b:1");
         addresses.set_announced(member, "c:1");
         assert_eq!(addresses.all(), ["c:1"]);

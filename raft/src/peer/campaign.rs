@@ -9,7 +9,7 @@ use std::time::Duration;
 use kontiki_base::CancellationToken;
 use tokio::{sync::mpsc, time::timeout};
 
-use super::ServiceParts;
+use super::ServiceContext;
 use crate::types::MemberId;
 
 /// Reports of broken connections that may wait.
@@ -39,7 +39,7 @@ pub(super) fn channel() -> (LostConnections, mpsc::Receiver<MemberId>) {
 
 /// Starts elections when the leader's connections break, until there is another leader.
 pub(super) async fn run(
-    member: ServiceParts,
+    member: ServiceContext,
     mut reports: mpsc::Receiver<MemberId>,
     shutdown: CancellationToken,
 ) {

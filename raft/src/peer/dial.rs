@@ -204,7 +204,7 @@ impl Peers {
     fn address_call(&self, call: Call) -> Result<Call, Status> {
         let to = call.header.next_hop();
         pass_between(Step::PeerCall, to).map_err(|error| Status::unavailable(error.to_string()))?;
-        let address = self.0.addresses.of(to);
+        let address = self.0.addresses.get(to);
         let address = address
             .ok_or_else(|| Status::unavailable(format!("the address of {to} is not known")))?;
         if let Some((until, reason)) = self.0.newer_generations.lock().get(&to)
@@ -234,7 +234,7 @@ impl Peers {
 
     /// Handles a rejection that concerns more than its call.
     pub(super) fn handle_rejection(&self, by: MemberId, status: Status) -> Status {
-        match Rejection::of(&status) {
+        match Rejection::from_status(&status) {
             Some(Rejection::Removed) => {
                 self.0
                     .identified

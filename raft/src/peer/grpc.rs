@@ -160,7 +160,7 @@ impl Transport for Grpc {
             let responses = responses.into_inner().inspect(move |_| {
                 let _ = &open;
             });
-            Ok(traffic.of_stream(responses, Traffic::count_received))
+            Ok(traffic.count_stream(responses, Traffic::count_received))
         })
     }
 

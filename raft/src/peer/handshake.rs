@@ -104,7 +104,7 @@ impl HandshakeError {
 
 impl Rejection {
     /// Finds a rejection in a gRPC status.
-    pub(super) fn of(status: &Status) -> Option<Rejection> {
+    pub(super) fn from_status(status: &Status) -> Option<Rejection> {
         match status.metadata().get(REJECTION)?.to_str().ok()? {
             "removed" => Some(Rejection::Removed),
             "outlived" => Some(Rejection::StaleGeneration),
@@ -305,9 +305,9 @@ mod tests {
     #[test]
     fn rejections_are_recognized_in_the_status() {
         let generation = |theirs, ours| HandshakeError::OtherGeneration { theirs, ours }.status();
-        assert_eq!(Rejection::of(&generation(1, 2)), Some(Rejection::StaleGeneration));
-        assert_eq!(Rejection::of(&generation(2, 1)), None);
+        assert_eq!(Rejection::from_status(&generation(1, 2)), Some(Rejection::StaleGeneration));
+        assert_eq!(Rejection::from_status(&generation(2, 1)), None);
         let removed = HandshakeError::Removed { member: MemberId(1) }.status();
-        assert_eq!(Rejection::of(&removed), Some(Rejection::Removed));
+        assert_eq!(Rejection::from_status(&removed), Some(Rejection::Removed));
     }
 }

@@ -215,9 +215,9 @@ impl Service {
     ) -> Result<Response<Frames>, Status> {
         let (caller, frames) = parts(request)?;
         let traffic = Traffic::with(caller.header.last_hop());
-        let frames = traffic.of_stream(frames, Traffic::count_received);
+        let frames = traffic.count_stream(frames, Traffic::count_received);
         let answers = self.bidirectional(what, &caller, frames)?;
-        Ok(Response::new(traffic.of_stream(answers, Traffic::count_sent)))
+        Ok(Response::new(traffic.count_stream(answers, Traffic::count_sent)))
     }
 }
 
@@ -261,7 +261,7 @@ impl Peer for Service {
     async fn install_snapshot(&self, request: Request<Streaming<Frame>>) -> UnaryResponse {
         let (caller, parts) = parts(request)?;
         let parts =
-            Traffic::with(caller.header.last_hop()).of_stream(parts, Traffic::count_received);
+            Traffic::with(caller.header.last_hop()).count_stream(parts, Traffic::count_received);
         self.install(&caller, parts).await.map(Response::new)
     }
 

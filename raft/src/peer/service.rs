@@ -67,7 +67,7 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
 
 /// The parts of this member that peers' requests reach without the store.
 #[derive(Clone)]
-pub(crate) struct ServiceParts {
+pub(crate) struct ServiceContext {
     pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) raft: Raft,
     pub(crate) state: Arc<AppliedState>,
@@ -78,7 +78,7 @@ pub(crate) struct ServiceParts {
 
 pub(crate) struct Service {
     handler: Arc<dyn PeerHandler>,
-    member: ServiceParts,
+    member: ServiceContext,
     tasks: Tasks,
     shutdown: CancellationToken,
     lost: campaign::LostConnections,
@@ -132,7 +132,7 @@ impl Service {
     /// Creates the service, and starts the task for early elections.
     pub(crate) fn new(
         handler: Arc<dyn PeerHandler>,
-        member: ServiceParts,
+        member: ServiceContext,
         tasks: &Tasks,
     ) -> Service {
         let (lost, campaigns) = campaign::channel();

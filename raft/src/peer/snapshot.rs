@@ -9,9 +9,7 @@ mod receiving;
 
 use std::{
     collections::BTreeMap,
-    io::{
-        Read, {self},
-    },
+    io::{self, Read},
     path::Path,
 };
 

@@ -33,7 +33,7 @@ impl Traffic {
     }
 
     /// Counts the frames of a stream with `count`.
-    pub(super) fn of_stream(
+    pub(super) fn count_stream(
         &self,
         frames: impl Stream<Item = Result<Frame, Status>> + Send + 'static,
         count: fn(&Traffic, &Frame),

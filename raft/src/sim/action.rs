@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     Store,
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     types::{
         Compare, Consistency, Delete, KeyRange, Lease, LeaseGrant, LeaseId, Op, Put, Range,
         RangeReply, RangeRequest, Revision, Txn, TxnReply,
@@ -149,7 +149,7 @@ impl Action {
 
 fn unclear(error: Error) -> Outcome {
     match error {
-        Error::Refused(refusal) if !matches!(refusal, Refusal::Outdated { .. }) => {
+        Error::Refused(refusal) if !matches!(refusal, CommandError::Outdated { .. }) => {
             Outcome::Refused(refusal.to_string())
         }
         other => Outcome::Unknown(kontiki_base::errors::error_chain(&other)),

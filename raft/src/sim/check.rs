@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
-use self::truth::Truth;
+use self::truth::CommittedEvents;
 use super::{
     action::{Action, Outcome},
     history::{Moment, Record, Recorded},
@@ -24,7 +24,7 @@ use crate::types::{LeaseId, OpResult, Revision, TxnReply, WatchEvent, WatchEvent
 /// The violations in a history that ended with revision `last`.
 pub(super) fn check_history(recorded: &Recorded, last: Revision) -> Vec<String> {
     let mut violations = recorded.violations.clone();
-    let truth = Truth::gather(recorded, &mut violations);
+    let truth = CommittedEvents::gather(recorded, &mut violations);
     let mut replay = Replay::new(recorded, &truth);
     replay.run(last);
     violations.append(&mut replay.violations);
@@ -35,7 +35,7 @@ pub(super) fn check_history(recorded: &Recorded, last: Revision) -> Vec<String> 
 /// Replays the history in the order of revisions.
 struct Replay<'a> {
     recorded: &'a Recorded,
-    truth: &'a Truth,
+    truth: &'a CommittedEvents,
     model: Model,
     /// The revision at which a write took effect.
     took_effect: BTreeMap<usize, Revision>,
@@ -47,7 +47,7 @@ struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    fn new(recorded: &'a Recorded, truth: &'a Truth) -> Replay<'a> {
+    fn new(recorded: &'a Recorded, truth: &'a CommittedEvents) -> Replay<'a> {
         let mut replay = Replay {
             recorded,
             truth,

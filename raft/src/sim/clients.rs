@@ -213,7 +213,7 @@ impl Watcher {
         Watcher { world, number, dice, range, next: Arc::new(watch::Sender::new(Revision(2))) }
     }
 
-    /// Its progress.
+    /// Follows the next revision that the watcher expects.
     pub(super) fn next(&self) -> watch::Receiver<Revision> {
         self.next.subscribe()
     }

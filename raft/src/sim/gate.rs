@@ -80,7 +80,7 @@ impl Gate {
         F::Output: Send + 'static,
     {
         let task =
-            Handle::current().spawn(Passing { gate: self.clone(), future: Box::pin(future) });
+            Handle::current().spawn(GatedTask { gate: self.clone(), future: Box::pin(future) });
         let mut state = self.0.lock();
         if state.ended {
             task.abort();
@@ -138,12 +138,12 @@ impl Executor for Gate {
 }
 
 /// A task of a process.
-struct Passing<F> {
+struct GatedTask<F> {
     gate: Gate,
     future: Pin<Box<F>>,
 }
 
-impl<F: Future> Future for Passing<F> {
+impl<F: Future> Future for GatedTask<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {

@@ -28,7 +28,7 @@ pub(super) struct Record {
 
 /// A watch from its start to its end.
 #[derive(Clone, Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchRecord {
     pub(super) watcher: usize,
     pub(super) range: KeyRange,
     pub(super) from: Revision,
@@ -38,7 +38,7 @@ pub(super) struct Watched {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorded {
     pub(super) records: Vec<Record>,
-    pub(super) watches: Vec<Watched>,
+    pub(super) watches: Vec<WatchRecord>,
     pub(super) violations: Vec<String>,
     sequence: u64,
 }
@@ -75,7 +75,7 @@ impl History {
     /// Records the start of a watch.
     pub(super) fn watch(&self, watcher: usize, range: KeyRange, from: Revision) -> usize {
         let mut recorded = self.recorded.lock();
-        recorded.watches.push(Watched { watcher, range, from, batches: Vec::new() });
+        recorded.watches.push(WatchRecord { watcher, range, from, batches: Vec::new() });
         recorded.watches.len() - 1
     }
 

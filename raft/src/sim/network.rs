@@ -80,7 +80,7 @@ struct Endpoint {
 }
 
 /// The path of one message.
-enum Fate {
+enum Transit {
     Arrives(Instant),
     Breaks(Instant),
 }
@@ -148,7 +148,7 @@ impl Network {
         }
     }
 
-    fn fate(&self) -> Fate {
+    fn fate(&self) -> Transit {
         let mut state = self.state.lock();
         let NetworkConditions { least, most, breaks, stragglers } = state.weather;
         let mut delay = state.dice.time(least, most);
@@ -156,7 +156,7 @@ impl Network {
             delay *= 100;
         }
         let due = Instant::now() + delay;
-        if state.dice.chance(breaks) { Fate::Breaks(due) } else { Fate::Arrives(due) }
+        if state.dice.chance(breaks) { Transit::Breaks(due) } else { Transit::Arrives(due) }
     }
 
     /// Waits while the direction is blocked.
@@ -176,11 +176,11 @@ impl Network {
 
     async fn pass(&self, from: usize, to: usize) -> Result<(), Status> {
         match self.fate() {
-            Fate::Arrives(due) => {
+            Transit::Arrives(due) => {
                 sleep_until(due).await;
                 self.open(from, to).await
             }
-            Fate::Breaks(due) => {
+            Transit::Breaks(due) => {
                 sleep_until(due).await;
                 self.report_lost(from, to);
                 Err(broken("connection reset"))
@@ -219,11 +219,11 @@ impl Network {
                 };
                 let ends = !matches!(frame, Some(Ok(_)));
                 let fate = network.fate();
-                let (Fate::Arrives(due) | Fate::Breaks(due)) = fate;
+                let (Transit::Arrives(due) | Transit::Breaks(due)) = fate;
                 last = last.max(due);
                 let frame = match fate {
-                    Fate::Arrives(_) => frame,
-                    Fate::Breaks(_) => {
+                    Transit::Arrives(_) => frame,
+                    Transit::Breaks(_) => {
                         network.report_lost(from, to);
                         Some(Err(broken("connection reset")))
                     }

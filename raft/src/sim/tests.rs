@@ -29,13 +29,13 @@ const LOG: &str = "KONTIKI_SIM_LOG";
 
 /// The result line of a child process.
 #[derive(Debug)]
-struct Said {
+struct ChildOutput {
     good: bool,
     fingerprint: String,
     text: String,
 }
 
-fn in_a_process(seed: u64, mutation: Option<Mutation>) -> Said {
+fn in_a_process(seed: u64, mutation: Option<Mutation>) -> ChildOutput {
     let plan = mutation.map_or(seed.to_string(), |mutation| format!("{seed} {mutation:?}"));
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["sim::tests::child", "--exact", "--nocapture", "--test-threads=1"])
@@ -46,7 +46,7 @@ fn in_a_process(seed: u64, mutation: Option<Mutation>) -> Said {
     let text = String::from_utf8_lossy(&child.stdout).into_owned();
     let errors = String::from_utf8_lossy(&child.stderr);
     let fingerprint = text.lines().find_map(|line| line.strip_prefix("fingerprint "));
-    Said {
+    ChildOutput {
         good: child.status.success() && fingerprint.is_some() && !errors.contains("panicked"),
         fingerprint: fingerprint.unwrap_or_default().to_owned(),
         text: format!("{text}{errors}"),

@@ -50,12 +50,12 @@ pub(super) struct Host {
     pub(super) number: usize,
     disk: SharedDisk,
     start: Start,
-    life: watch::Sender<Option<Life>>,
+    life: watch::Sender<Option<Process>>,
 }
 
 /// A process of a machine.
 #[derive(Clone)]
-pub(super) struct Life {
+pub(super) struct Process {
     pub(super) gate: Gate,
     pub(super) store: Option<Store>,
     tasks: Tasks,
@@ -93,7 +93,7 @@ impl World {
     pub(super) fn start(self: &Arc<World>, host: &Arc<Host>) -> JoinHandle<()> {
         let gate = Gate::new(self.disk_times, self.dice.lock().fork());
         let tasks = Tasks::on(Arc::new(gate.clone()));
-        let life = Life { gate: gate.clone(), store: None, tasks: tasks.clone() };
+        let life = Process { gate: gate.clone(), store: None, tasks: tasks.clone() };
         self.trace.line(format_args!("host {} starts", host.number));
         host.life.send_replace(Some(life.clone()));
         let environment = SimEnvironment { world: self.clone(), host: host.clone(), gate };
@@ -102,7 +102,7 @@ impl World {
         life.gate.clone().start(async move {
             match Store::open_on(Arc::new(environment), options, &tasks).await {
                 Ok(store) => {
-                    let life = Life { store: Some(store), ..life };
+                    let life = Process { store: Some(store), ..life };
                     host.life.send_replace(Some(life));
                 }
                 Err(error) => {
@@ -134,7 +134,7 @@ impl World {
         }
     }
 
-    fn end(&self, host: &Host, life: &Life, how: &str) {
+    fn end(&self, host: &Host, life: &Process, how: &str) {
         life.gate.end();
         if let Some(failure) = life.tasks.failure() {
             self.stopped(host, failure);
@@ -168,7 +168,7 @@ impl World {
 
 impl Host {
     /// The present process.
-    pub(super) fn life(&self) -> Option<Life> {
+    pub(super) fn life(&self) -> Option<Process> {
         self.life.borrow().clone()
     }
 
@@ -181,7 +181,8 @@ impl Host {
     /// Waits until its store has opened.
     pub(super) async fn opened(&self) -> (Gate, Store) {
         let mut life = self.life.subscribe();
-        let is_open = |life: &Option<Life>| life.as_ref().is_some_and(|life| life.store.is_some());
+        let is_open =
+            |life: &Option<Process>| life.as_ref().is_some_and(|life| life.store.is_some());
         let _ = life.wait_for(is_open).await;
         self.store().expect("nothing has happened since")
     }

@@ -74,7 +74,7 @@ impl RocksState {
             .map(|space| ColumnFamilyDescriptor::new(space.name(), tables::column(space, &cache)));
         let db = DB::open_cf_descriptors(&tables::database(), path, columns)
             .map_err(|error| damage::explain(path, error))?;
-        Ok(RocksState::of(db, path, alarm))
+        Ok(RocksState::new(db, path, alarm))
     }
 
     /// Opens a checkpoint to read from it.
@@ -82,10 +82,10 @@ impl RocksState {
         let names = Space::ALL.map(Space::name);
         let db = DB::open_cf_for_read_only(&Options::default(), path, names, false);
         let db = db.map_err(|error| damage::explain(path, error))?;
-        Ok(RocksState::of(db, path, CorruptionSignal::default()))
+        Ok(RocksState::new(db, path, CorruptionSignal::default()))
     }
 
-    fn of(db: DB, path: &Path, alarm: CorruptionSignal) -> RocksState {
+    fn new(db: DB, path: &Path, alarm: CorruptionSignal) -> RocksState {
         let obsolete = AtomicBool::new(false);
         RocksState { db: Some(db), path: path.to_owned(), obsolete, alarm }
     }

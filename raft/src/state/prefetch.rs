@@ -155,7 +155,7 @@ impl Prefetches {
     pub(super) fn record(&mut self, indexes: Range<u64>, writes: &Writes) {
         self.reset(indexes.end);
         if self.prefetcher.times.are_slow() {
-            self.written.extend(writes.of(Space::Current).map(|(key, _)| key.into()));
+            self.written.extend(writes.in_space(Space::Current).map(|(key, _)| key.into()));
             self.written_since = indexes.start;
         }
     }

@@ -64,7 +64,7 @@ impl RecentKeys {
 
     /// Updates the cache with writes.
     pub(super) fn record(&mut self, writes: &Writes) {
-        for (key, record) in writes.of(Space::Current) {
+        for (key, record) in writes.in_space(Space::Current) {
             let record = record.filter(|record| record.len() <= RECORD_BYTES_MAX);
             self.set(key, record.map(AsRef::as_ref));
         }

@@ -13,7 +13,7 @@ use kontiki_base::Fence;
 use super::{Store, unexpected};
 use crate::{
     command::{Command, Reply},
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     mvcc::{Space, View, txn::DELETED_BYTES_MAX},
     runtime::blocking,
     types::{Delete, KeyRange, Op, OpResult, Txn, TxnReply},
@@ -68,7 +68,7 @@ impl Store {
                 Ok(Reply::Txn(reply)) => reply,
                 Ok(other) => return Err(unexpected(&other)),
                 // Others have written to the range meanwhile: measure again.
-                Err(Error::Refused(Refusal::TooLarge { .. })) if refusals < REFUSALS_MAX => {
+                Err(Error::Refused(CommandError::TooLarge { .. })) if refusals < REFUSALS_MAX => {
                     refusals += 1;
                     continue;
                 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{Inner, Store, unexpected};
 use crate::{
     command::{Command, Reply},
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     lessor::LeaseTtl,
     mvcc::lease,
     peer::{Attempt, LeaseQuery},
@@ -107,14 +107,16 @@ impl Inner {
 
     /// Ends a lease in steps.
     async fn end_lease(&self, lease: LeaseId, fence: Option<Fence>) -> Result<(), Error> {
-        let mut begun = fence.is_some();
+        let mut in_progress = fence.is_some();
         loop {
             let command = Command::LeaseEnd { lease, keys_max: KEYS_PER_COMMAND_MAX, fence };
             match self.propose(command).await {
                 Ok(Reply::LeaseEnded { complete: true }) => return Ok(()),
-                Ok(Reply::LeaseEnded { complete: false }) => begun = true,
+                Ok(Reply::LeaseEnded { complete: false }) => in_progress = true,
                 // Another request finished it.
-                Err(Error::Refused(Refusal::LeaseNotFound { .. })) if begun => return Ok(()),
+                Err(Error::Refused(CommandError::LeaseNotFound { .. })) if in_progress => {
+                    return Ok(());
+                }
                 Ok(other) => return Err(unexpected(&other)),
                 Err(error) => return Err(error),
             }
@@ -131,7 +133,7 @@ impl Inner {
             }
         });
         let (LeaseQuery::KeepAlive(lease) | LeaseQuery::TimeToLive { lease, .. }) = query;
-        asked.await?.ok_or(Error::Refused(Refusal::LeaseNotFound { lease }))
+        asked.await?.ok_or(Error::Refused(CommandError::LeaseNotFound { lease }))
     }
 
     /// Answers a query on this member, which should be the leader; `None` if there is no such
@@ -148,11 +150,11 @@ impl Inner {
         if let Err(error) = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await {
             return Attempt::Retry(error.to_string());
         }
-        let told = self.state.lessor().with(|deadlines| match query {
+        let outcome = self.state.lessor().with(|deadlines| match query {
             LeaseQuery::KeepAlive(lease) => deadlines.renew(fence, lease, now),
             LeaseQuery::TimeToLive { lease, .. } => deadlines.time_to_live(fence, lease, now),
         });
-        match told {
+        match outcome {
             LeaseTtl::NotCounting => {
                 Attempt::Retry("the new leader has not loaded the leases yet".to_owned())
             }

@@ -18,19 +18,15 @@ use crate::{
     disk::{CorruptionSignal, damage, space},
     environment::{Environment, Host},
     error::Error,
-    identity::{
-        MemberIdentity, Versions, {self},
-    },
+    identity::{self, MemberIdentity, Versions},
     log::LogStore,
     options::{Options, Start},
-    peer::{Peers, Service, ServiceParts},
+    peer::{Peers, Service, ServiceContext},
     proposals::Sequencer,
     raft_types::MemberNode,
     runtime::{CallerRuntime, blocking},
     stall_detector::StallDetector,
-    state::{
-        AppliedEntry, Raft, StateMachine, {self},
-    },
+    state::{self, AppliedEntry, Raft, StateMachine},
     types::MemberId,
 };
 
@@ -246,8 +242,8 @@ async fn start(
 }
 
 impl Inner {
-    fn service_parts(&self) -> ServiceParts {
-        ServiceParts {
+    fn service_parts(&self) -> ServiceContext {
+        ServiceContext {
             identity: self.identity.clone(),
             raft: self.raft.clone(),
             state: self.state.clone(),

@@ -15,7 +15,7 @@ use super::{Inner, batching::PendingProposal};
 use crate::{
     codec,
     command::{Command, Envelope, Proposal, Reply},
-    error::{Error, Refusal},
+    error::{CommandError, Error},
     metrics,
     peer::Attempt,
     raft_types::TypeConfig,
@@ -47,8 +47,8 @@ impl Inner {
         });
         match pending.await {
             // An earlier attempt may have been applied, so the result is unknown.
-            Ok(Reply::Refused(Refusal::NoSpace)) if attempts.load(Ordering::Relaxed) > 1 => {
-                let last = Refusal::NoSpace.to_string();
+            Ok(Reply::Refused(CommandError::NoSpace)) if attempts.load(Ordering::Relaxed) > 1 => {
+                let last = CommandError::NoSpace.to_string();
                 Err(Error::Timeout { waited: start.elapsed(), last })
             }
             Ok(Reply::Refused(refusal)) => Err(refusal.into()),
@@ -158,7 +158,7 @@ impl Inner {
 }
 
 fn no_space() -> Attempt<Reply> {
-    Attempt::Done(Reply::Refused(Refusal::NoSpace))
+    Attempt::Done(Reply::Refused(CommandError::NoSpace))
 }
 
 pub(super) fn not_written(error: &ClientWriteError<TypeConfig>) -> Attempt<Reply> {

@@ -20,7 +20,7 @@ pub(crate) enum Delivery {
     Changes {
         /// Which of the reader's watches.
         tag: u64,
-        /// The revision.
+        /// All events of one revision.
         batch: Arc<PublishedBatch>,
         /// The events of it that the watch asked for.
         selection: Selection,

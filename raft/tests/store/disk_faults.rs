@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Waits until all members hold the same state, and returns the revision.
-async fn level(members: &[Process]) -> u64 {
+async fn converge(members: &[Process]) -> u64 {
     let revision = members[0].number("index").await;
     for member in members {
         eventually("the same revision", async || member.number("revision").await >= revision).await;
@@ -112,7 +112,7 @@ async fn leader_with_a_hanging_disk_is_replaced() {
     let mut members = three(&lab).await;
     leader_first(&mut members).await;
     members[0].must("put a x").await;
-    let revision = level(&members).await;
+    let revision = converge(&members).await;
     let hung = members.remove(0);
     hung.must("trap log.flush=sleep:3600000").await;
     // Requests to the hanging member have an unknown outcome; the others continue.
@@ -132,8 +132,8 @@ async fn leader_with_a_hanging_disk_is_replaced() {
     let back = Process::open(hung.kill().await, "").await.unwrap();
     back.must("ready").await;
     members.push(back);
-    assert!(level(&members).await > revision);
-    let revision = level(&members).await;
+    assert!(converge(&members).await > revision);
+    let revision = converge(&members).await;
     let order = format!("hash {revision}");
     assert_eq!(members[2].must(&order).await, members[0].must(&order).await);
 }
@@ -243,7 +243,7 @@ async fn member_with_a_full_disk_does_not_lead_or_block_the_others() {
     }
     assert!(full.number("revision").await < before + 20, "it took what it has no room for");
     fs::remove_file(filler(full)).unwrap();
-    level(&members[1..]).await;
+    converge(&members[1..]).await;
     ails(full, "").await;
     let revision = members[1].number("index").await;
     eventually("it catches up", async || full.number("revision").await >= revision).await;
@@ -264,7 +264,7 @@ async fn member_that_cannot_append_stops_without_affecting_the_others() {
     members[0].must("put b x").await;
     members.push(Process::open(folder, "").await.unwrap());
     members[2].must("ready").await;
-    let revision = level(&members).await;
+    let revision = converge(&members).await;
     let order = format!("hash {revision}");
     assert_eq!(members[2].must(&order).await, members[0].must(&order).await);
 }
@@ -277,7 +277,7 @@ async fn corrupt_member_stops_serving() {
     for number in 0..20 {
         members[0].must(&format!("put k{number} x")).await;
     }
-    level(&members).await;
+    converge(&members).await;
     assert_eq!(members[0].must("compare").await, "");
     members[1].must("corrupt k7").await;
     assert_eq!(members[0].must("compare").await, members[1].id.to_string());
@@ -305,7 +305,7 @@ async fn corrupt_leader_loses_leadership() {
     let mut members = three(&lab).await;
     leader_first(&mut members).await;
     members[0].must("put k x").await;
-    level(&members).await;
+    converge(&members).await;
     let own = members[0].id.to_string();
     members[0].must("corrupt k").await;
     assert_eq!(members[0].must("compare").await, own);

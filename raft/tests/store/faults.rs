@@ -9,7 +9,7 @@ use tokio::sync::RwLock;
 
 use crate::{
     lab::{Lab, eventually},
-    pause::{Raised, check_counter},
+    pause::{Increments, check_counter},
     process::{Process, leader_first, three},
 };
 
@@ -257,7 +257,7 @@ async fn members_killed_in_turn_under_load_lose_and_repeat_no_write() {
     let raising = (0..6).map(|n| {
         let (members, done) = (members.clone(), done.clone());
         async move {
-            let mut raised = Raised::default();
+            let mut raised = Increments::default();
             while !done.is_cancelled() {
                 let member = members.read().await[n % 3].clone();
                 match member.tell("increment counter").await {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use kontiki_base::tasks::Tasks;
 use kontiki_raft::{
-    Error, KeyRange, LeaseGrant, LeaseId, Refusal, Retention, Revision, Start, Store, WatchRequest,
+    CommandError, Error, KeyRange, LeaseGrant, LeaseId, Retention, Revision, Start, Store,
+    WatchRequest,
 };
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ fn chosen(id: i64, millis: u64) -> LeaseGrant {
 }
 
 fn not_found<T>(result: &Result<T, Error>) -> bool {
-    matches!(result, Err(Error::Refused(Refusal::LeaseNotFound { .. })))
+    matches!(result, Err(Error::Refused(CommandError::LeaseNotFound { .. })))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,7 +30,7 @@ async fn lease_is_served_by_every_member() {
     let granted = a.lease_grant(chosen(7, 60_000)).await.unwrap();
     assert_eq!((granted.id, granted.ttl), (LeaseId(7), Duration::from_secs(60)));
     let again = b.lease_grant(chosen(7, 60_000)).await;
-    assert!(matches!(again, Err(Error::Refused(Refusal::LeaseExists { .. }))), "{again:?}");
+    assert!(matches!(again, Err(Error::Refused(CommandError::LeaseExists { .. }))), "{again:?}");
     let other = b.lease_grant(LeaseGrant { id: None, ..chosen(0, 10) }).await.unwrap();
     assert_eq!(other.ttl, Duration::from_secs(1));
     for key in ["a1", "a2"] {

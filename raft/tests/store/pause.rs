@@ -13,15 +13,15 @@ use crate::{
 
 /// The outcome of concurrent increments of one counter.
 #[derive(Default)]
-pub(crate) struct Raised {
+pub(crate) struct Increments {
     pub(crate) acknowledged: Vec<u64>,
     /// The number of attempts with an unknown outcome.
     pub(crate) unknown: u64,
 }
 
 /// Increments a counter through one member until told to stop.
-pub(crate) async fn raise(member: &Process, key: &str, done: &CancellationToken) -> Raised {
-    let mut raised = Raised::default();
+pub(crate) async fn raise(member: &Process, key: &str, done: &CancellationToken) -> Increments {
+    let mut raised = Increments::default();
     while !done.is_cancelled() {
         match member.tell(&format!("increment {key}")).await {
             Ok(answer) => {
@@ -37,7 +37,7 @@ pub(crate) async fn raise(member: &Process, key: &str, done: &CancellationToken)
 
 /// Every acknowledged number was returned once, and the counter is the number of acknowledged
 /// increments plus some of the unknown ones.
-pub(crate) async fn check_counter(member: &Process, key: &str, raised: &[Raised]) {
+pub(crate) async fn check_counter(member: &Process, key: &str, raised: &[Increments]) {
     let all: Vec<u64> = raised.iter().flat_map(|raised| raised.acknowledged.clone()).collect();
     let once: BTreeSet<u64> = all.iter().copied().collect();
     assert_eq!(once.len(), all.len(), "a number was acknowledged twice");
@@ -113,7 +113,7 @@ async fn paused_leaders_lose_and_repeat_no_write() {
     let (even, odd): (Vec<_>, Vec<_>) =
         raised.into_iter().enumerate().partition(|(n, _)| n % 2 == 0);
     for (key, raised) in [("c0", even), ("c1", odd)] {
-        let raised: Vec<Raised> = raised.into_iter().map(|(_, raised)| raised).collect();
+        let raised: Vec<Increments> = raised.into_iter().map(|(_, raised)| raised).collect();
         check_counter(&members[0], key, &raised).await;
     }
 }

@@ -18,8 +18,8 @@ use kontiki_base::{
     tls::{Identity, Roots},
 };
 use kontiki_raft::{
-    Consistency, Error, KeyRange, LeaseGrant, LeaseId, Member, MemberId, Options, PeerTls,
-    RangeRequest, Refusal, Revision, Start, Store, Timing, Tuning, WatchRequest, failpoints,
+    CommandError, Consistency, Error, KeyRange, LeaseGrant, LeaseId, Member, MemberId, Options,
+    PeerTls, RangeRequest, Revision, Start, Store, Timing, Tuning, WatchRequest, failpoints,
 };
 use kontiki_testkit::Wait;
 use parking_lot::Mutex;
@@ -202,7 +202,7 @@ async fn increment(store: &Store, key: &str) -> Result<String, Error> {
     let next = (number + 1).to_string();
     match store.txn(put_if(key, &next, at)).await {
         Ok(reply) if reply.succeeded => Ok(format!("raised {next}")),
-        Ok(_) | Err(Error::TooManyRequests | Error::Refused(Refusal::Fenced { .. })) => {
+        Ok(_) | Err(Error::TooManyRequests | Error::Refused(CommandError::Fenced { .. })) => {
             Ok("lost".to_owned())
         }
         Err(error) => Err(error),
@@ -327,7 +327,7 @@ impl Process {
         let mut child = command.spawn().unwrap();
         let input = tokio::sync::Mutex::new(child.stdin.take().unwrap());
         let output = child.stdout.take().unwrap();
-        let (started, begun) = oneshot::channel();
+        let (started, startup) = oneshot::channel();
         let waiting = Waiting::new(Mutex::new(Some(HashMap::from([(0, started)]))));
         let listening = waiting.clone();
         let listen = async move {
@@ -348,8 +348,8 @@ impl Process {
         Tasks::new().spawn_infallible(kontiki_base::tasks::TaskKind::logged("listener"), listen);
         let pid = child.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).unwrap())).unwrap();
         let gone = || Err("the process ended before it had started".to_owned());
-        let begun = tokio::time::timeout(ANSWER_MAX, begun).await.expect("it starts or ends");
-        let id = begun.unwrap_or_else(|_| gone())?.parse().unwrap();
+        let startup = tokio::time::timeout(ANSWER_MAX, startup).await.expect("it starts or ends");
+        let id = startup.unwrap_or_else(|_| gone())?.parse().unwrap();
         Ok(Process {
             id,
             name: options.name,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kontiki_base::tasks::Tasks;
 use kontiki_raft::{
-    Compare, Delete, Error, Fence, KeyRange, LeaseGrant, LeaseId, Op, OpResult, Refusal, Revision,
-    Start, Store, Txn, WatchBatch, WatchError, WatchEventKind, WatchRequest,
+    CommandError, Compare, Delete, Error, Fence, KeyRange, LeaseGrant, LeaseId, Op, OpResult,
+    Revision, Start, Store, Txn, WatchBatch, WatchError, WatchEventKind, WatchRequest,
 };
 
 use crate::lab::{Folder, Lab, all, all_at, delete, dump, put, put_if, put_with, revision};
@@ -152,9 +152,9 @@ async fn expired_lease_deletes_its_keys() {
     assert_eq!(seen, "-a1@5");
     assert_eq!(dump(&store, all()).await, "a2=detached@4");
     let gone = store.txn(put_with("a3", "x", lease)).await;
-    assert!(matches!(gone, Err(Error::Refused(Refusal::LeaseNotFound { .. }))));
+    assert!(matches!(gone, Err(Error::Refused(CommandError::LeaseNotFound { .. }))));
     let never = store.txn(put_with("a3", "x", LeaseId(999))).await;
-    assert!(matches!(never, Err(Error::Refused(Refusal::LeaseNotFound { .. }))));
+    assert!(matches!(never, Err(Error::Refused(CommandError::LeaseNotFound { .. }))));
     store.shutdown().await.unwrap();
 }
 
@@ -168,7 +168,7 @@ async fn write_with_an_outdated_fence_is_refused() {
     store.txn(fenced(own)).await.unwrap();
     let before = Fence { term: own.term - 1, ..own };
     let refused = store.txn(fenced(before)).await;
-    assert!(matches!(refused, Err(Error::Refused(Refusal::Fenced { .. }))), "{refused:?}");
+    assert!(matches!(refused, Err(Error::Refused(CommandError::Fenced { .. }))), "{refused:?}");
     store.shutdown().await.unwrap();
 }
 
@@ -196,7 +196,10 @@ async fn delete_too_large_for_one_transaction_is_split() {
         Txn::of([Op::Put(other), Op::Delete(whole.clone())]),
     ] {
         let refused = store.txn(txn).await;
-        assert!(matches!(refused, Err(Error::Refused(Refusal::TooLarge { .. }))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(Error::Refused(CommandError::TooLarge { .. }))),
+            "{refused:?}"
+        );
     }
     assert_eq!(store.revision(), Revision(before));
 

@@ -235,7 +235,7 @@ impl Oidc {
         // Expiry is checked for every request.
         validation.validate_exp = false;
         validation.validate_nbf = false;
-        let keys = self.keys.of(header.key_id.as_deref());
+        let keys = self.keys.candidates(header.key_id.as_deref());
         let verify = |key| jsonwebtoken::decode::<Claims>(token, key, &validation).ok();
         keys.iter().find_map(verify).map(|data| data.claims)
     }

@@ -29,7 +29,7 @@ pub struct PublicKey {
 
 impl PublicKey {
     /// The public key of a P-256 key pair.
-    pub fn of(pair: &rcgen::KeyPair) -> Result<PublicKey, KeyError> {
+    pub fn from_key_pair(pair: &rcgen::KeyPair) -> Result<PublicKey, KeyError> {
         use rcgen::PublicKeyData as _;
 
         let point = pair.der_bytes();

@@ -90,7 +90,7 @@ impl KeySet {
         for pem in [signing_pem].iter().chain(other_pems) {
             let pair = rcgen::KeyPair::from_pem(pem).map_err(|e| failed(&e))?;
             let verifying = DecodingKey::from_ec_pem(pair.public_key_pem().as_bytes());
-            public.push((PublicKey::of(&pair)?, verifying.map_err(|e| failed(&e))?));
+            public.push((PublicKey::from_key_pair(&pair)?, verifying.map_err(|e| failed(&e))?));
         }
         Ok(KeySet {
             signing: EncodingKey::from_ec_pem(signing_pem.as_bytes()).map_err(|e| failed(&e))?,

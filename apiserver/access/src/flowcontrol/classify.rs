@@ -77,7 +77,7 @@ fn items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
 }
 
 impl Names {
-    fn of(rule: &Value, field: &str) -> Names {
+    fn from_rule(rule: &Value, field: &str) -> Names {
         let names: Vec<String> = items(rule, field).map(text).collect();
         Names { all: names.iter().any(|name| name == "*"), names }
     }
@@ -172,11 +172,11 @@ impl Subject {
 impl ResourceRule {
     fn read(rule: &Value) -> ResourceRule {
         ResourceRule {
-            verbs: Names::of(rule, "verbs"),
-            groups: Names::of(rule, "apiGroups"),
-            resources: Names::of(rule, "resources"),
+            verbs: Names::from_rule(rule, "verbs"),
+            groups: Names::from_rule(rule, "apiGroups"),
+            resources: Names::from_rule(rule, "resources"),
             cluster_scope: rule["clusterScope"].as_bool().unwrap_or_default(),
-            namespaces: Names::of(rule, "namespaces"),
+            namespaces: Names::from_rule(rule, "namespaces"),
         }
     }
 
@@ -198,7 +198,7 @@ impl ResourceRule {
 impl NonResourceRule {
     fn read(rule: &Value) -> NonResourceRule {
         let urls = items(rule, "nonResourceURLs").map(text).collect();
-        NonResourceRule { verbs: Names::of(rule, "verbs"), urls }
+        NonResourceRule { verbs: Names::from_rule(rule, "verbs"), urls }
     }
 
     fn matches(&self, info: &RequestInfo) -> bool {

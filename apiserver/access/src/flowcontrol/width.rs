@@ -27,7 +27,7 @@ pub struct ListRequest {
 }
 
 /// The seats of a list request in a level where one request may take `max`.
-pub fn of_list(list: ListRequest, max: u32) -> u32 {
+pub fn for_list(list: ListRequest, max: u32) -> u32 {
     let limited = if list.limit > 0 { list.limit.min(list.objects) } else { list.objects };
     let objects = match list {
         ListRequest { single: true, .. } => 1,
@@ -63,16 +63,16 @@ mod tests {
             selects: false,
             cached: true,
         };
-        assert_eq!(of_list(all, 100), 10);
-        assert_eq!(of_list(ListRequest { cached: false, ..all }, 300), 100);
-        assert_eq!(of_list(ListRequest { cached: false, limit: 500, ..all }, 100), 10);
+        assert_eq!(for_list(all, 100), 10);
+        assert_eq!(for_list(ListRequest { cached: false, ..all }, 300), 100);
+        assert_eq!(for_list(ListRequest { cached: false, limit: 500, ..all }, 100), 10);
         assert_eq!(
-            of_list(ListRequest { cached: false, limit: 500, selects: true, ..all }, 100),
+            for_list(ListRequest { cached: false, limit: 500, selects: true, ..all }, 100),
             100
         );
-        assert_eq!(of_list(ListRequest { single: true, ..all }, 100), 1);
-        assert_eq!(of_list(ListRequest { objects: 0, ..all }, 100), 1);
-        assert_eq!(of_list(all, 3), 3);
+        assert_eq!(for_list(ListRequest { single: true, ..all }, 100), 1);
+        assert_eq!(for_list(ListRequest { objects: 0, ..all }, 100), 1);
+        assert_eq!(for_list(all, 3), 3);
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub struct CustomKind {
     group: String,
     version: String,
     kind: String,
-    /// With its fingerprint.
+    /// The schema and its fingerprint.
     schema: OnceLock<(Schema, String)>,
     /// Compiled when an object is first written.
     validations: OnceLock<Option<Validations>>,

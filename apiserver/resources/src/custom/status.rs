@@ -26,7 +26,7 @@ pub struct AcceptedNames {
 
 impl AcceptedNames {
     /// Those in the status of a definition.
-    pub fn of(definition: &Value) -> AcceptedNames {
+    pub fn from_definition(definition: &Value) -> AcceptedNames {
         let names = &definition["status"]["acceptedNames"];
         let short = names["shortNames"].as_array().into_iter().flatten();
         let resources = [&names["plural"], &names["singular"]].into_iter().chain(short);

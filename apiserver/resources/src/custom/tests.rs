@@ -33,7 +33,7 @@ fn definition(plural: &str, kind: &str, short: &[&str]) -> Value {
 }
 
 fn settled(mut definition: Value, others: &[Value]) -> Value {
-    let others: Vec<AcceptedNames> = others.iter().map(AcceptedNames::of).collect();
+    let others: Vec<AcceptedNames> = others.iter().map(AcceptedNames::from_definition).collect();
     if let Some(next) = status::next(&definition, others.iter(), Timestamp::UNIX_EPOCH) {
         definition["status"] = next;
     }

@@ -77,7 +77,7 @@ pub(super) fn build(catalogue: &Catalogue, only: Option<&GroupVersion>, spec: Sp
 
 fn insert_paths(row: &ApiResource, spec: Spec, paths: &mut Map) {
     let base = format!("/{}", base_path(&row.group_version()));
-    let own = Endpoint::of_row(row, spec);
+    let own = Endpoint::for_resource(row, spec);
     let all = format!("{base}/{}", row.resource);
     let scoped = if row.namespaced() {
         paths.insert(all, own.path_item(&[], &[("get", "list")]));
@@ -94,7 +94,7 @@ fn insert_paths(row: &ApiResource, spec: Spec, paths: &mut Map) {
     for subresource in &row.subresources {
         let path = format!("{scoped}/{{name}}/{}", subresource.name);
         let methods = [("get", "get"), ("post", "create"), ("put", "update"), ("patch", "patch")];
-        let endpoint = Endpoint::of_subresource(row, subresource, spec);
+        let endpoint = Endpoint::for_subresource(row, subresource, spec);
         paths.insert(path, endpoint.path_item(&named, &methods));
     }
 }
@@ -109,12 +109,12 @@ struct Endpoint<'a> {
 }
 
 impl<'a> Endpoint<'a> {
-    fn of_row(row: &'a ApiResource, spec: Spec) -> Endpoint<'a> {
+    fn for_resource(row: &'a ApiResource, spec: Spec) -> Endpoint<'a> {
         let group_version = row.group_version();
         Endpoint { row, subresource: None, group_version, kind: &row.kind, spec }
     }
 
-    fn of_subresource(
+    fn for_subresource(
         row: &'a ApiResource,
         subresource: &'a Subresource,
         spec: Spec,

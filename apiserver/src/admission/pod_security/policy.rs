@@ -93,7 +93,7 @@ pub(super) const LABELS: &str = "pod-security.kubernetes.io/";
 impl Policy {
     /// Parses the labels of a namespace. An invalid label enforces the strictest level and disables
     /// audit and warn, as upstream. `warn` defaults to `enforce`.
-    pub(super) fn of(namespace: &Value) -> (Policy, Errors) {
+    pub(super) fn from_namespace(namespace: &Value) -> (Policy, Errors) {
         let mut errors = Errors::new();
         let mut read = |mode: &str, strict: bool| {
             let label = |name: String| {

@@ -2,19 +2,19 @@
 
 use kontiki_access::authz::Attributes;
 use kontiki_api::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
-use kontiki_cel::{Authorizer, Decision, Question, Target};
+use kontiki_cel::{AccessRequest, Authorizer, Decision, Target};
 
 use crate::cluster_reader::ClusterReader;
 
-/// Answers questions about the user of a request.
+/// Authorizes for the user of a request.
 pub(super) struct Access<'a> {
     pub(super) cluster: ClusterReader<'a>,
     pub(super) user: &'a UserInfo,
 }
 
 impl Authorizer for Access<'_> {
-    fn check(&self, question: &Question) -> Decision {
-        let account = question.service_account.as_ref().map(|(namespace, name)| UserInfo {
+    fn check(&self, request: &AccessRequest) -> Decision {
+        let account = request.service_account.as_ref().map(|(namespace, name)| UserInfo {
             name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
             groups: vec![
                 "system:serviceaccounts".to_owned(),
@@ -24,7 +24,7 @@ impl Authorizer for Access<'_> {
         });
         let mut attributes = Attributes {
             user: account.as_ref().unwrap_or(self.user),
-            verb: &question.verb,
+            verb: &request.verb,
             is_resource: false,
             namespace: "",
             group: "",
@@ -35,7 +35,7 @@ impl Authorizer for Access<'_> {
             field_selector: "",
             path: "",
         };
-        match &question.target {
+        match &request.target {
             Target::Path(path) => attributes.path = path,
             Target::Resource(resource) => {
                 attributes.is_resource = true;

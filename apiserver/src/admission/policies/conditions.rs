@@ -26,14 +26,14 @@ impl Conditions {
     }
 
     /// Whether all are true for a request and its current object, in the version of the resource at
-    /// `place`.
+    /// `version_index`.
     pub(in crate::admission) fn hold(
         &self,
         review: &Review<'_>,
-        place: usize,
+        version_index: usize,
         object: &Value,
     ) -> Result<bool, String> {
-        review.with_context(place, (&Value::Null, &|| Value::Null), object, |inputs| {
+        review.with_context(version_index, (&Value::Null, &|| Value::Null), object, |inputs| {
             evaluation::conditions_hold(&self.0, inputs)
         })
     }

@@ -120,14 +120,14 @@ fn validate(policy: &Expressions, inputs: &Inputs<'_>) -> Result<Vec<Decision>, 
     });
     let bindings = Bindings::new(inputs, &policy.variables);
     let messages = run(wanted, &bindings, left).map(|(messages, _)| messages);
-    let decide = |(place, result): (usize, Evaluated<'_>)| {
+    let decide = |(index, result): (usize, Evaluated<'_>)| {
         let outcome = match (result.result, &messages) {
             (Err(error), _) => Outcome::Failed(error),
             (Ok(Value::Bool(true)), _) => Outcome::Admitted,
             (Ok(_), Err(error)) => Outcome::Failed(format!("failed messageExpression: {error}")),
             (Ok(_), Ok(messages)) => {
-                let validation = &policy.validations[place];
-                let computed = messages[place].result.as_ref().ok().and_then(Value::as_str);
+                let validation = &policy.validations[index];
+                let computed = messages[index].result.as_ref().ok().and_then(Value::as_str);
                 Outcome::Refused(message(validation, computed), validation.reason.clone())
             }
         };

@@ -4,7 +4,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     self as api, MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec,
 };
 use kontiki_cel::Program;
-use kontiki_resources::expressions::{Scope, Wanted};
+use kontiki_resources::expressions::{ResultType, Scope};
 
 /// An expression and its program, or why it has none.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl Expressions {
         let mut scope = messages.clone().with_authorizer();
         let mut variables = Vec::new();
         for variable in spec.variables.iter().flatten() {
-            let compiled = scope.compile(&variable.expression, Wanted::Any);
+            let compiled = scope.compile(&variable.expression, ResultType::Any);
             let of = compiled.as_ref().ok().map(|(_, of)| of);
             messages.add_variable(&variable.name, of);
             scope.add_variable(&variable.name, of);
@@ -67,14 +67,14 @@ impl Expressions {
         let validations = spec.validations.iter().flatten().map(|validation| {
             let message = validation.message_expression.as_deref().filter(|text| !text.is_empty());
             Validation {
-                expression: compile(&scope, &validation.expression, Wanted::Bool),
+                expression: compile(&scope, &validation.expression, ResultType::Bool),
                 message: validation.message.clone(),
-                message_expression: message.map(|text| compile(&messages, text, Wanted::Text)),
+                message_expression: message.map(|text| compile(&messages, text, ResultType::Text)),
                 reason: validation.reason.clone(),
             }
         });
         let annotations = spec.audit_annotations.iter().flatten().map(|annotation| {
-            let value = compile(&scope, &annotation.value_expression, Wanted::TextOrNull);
+            let value = compile(&scope, &annotation.value_expression, ResultType::TextOrNull);
             (annotation.key.clone(), value)
         });
         let with_patches = scope.clone().with_patches();
@@ -82,7 +82,7 @@ impl Expressions {
         Expressions {
             mutations: mutations.filter_map(|one| mutation(&with_patches, one)).collect(),
             conditions: conditions
-                .map(|condition| compile(&scope, &condition.expression, Wanted::Bool))
+                .map(|condition| compile(&scope, &condition.expression, ResultType::Bool))
                 .collect(),
             validations: validations.collect(),
             annotations: annotations.collect(),
@@ -91,7 +91,7 @@ impl Expressions {
     }
 }
 
-fn compile(scope: &Scope, source: &str, wanted: Wanted) -> Expression {
+fn compile(scope: &Scope, source: &str, wanted: ResultType) -> Expression {
     let program = scope.compile(source, wanted).map(|(program, _)| program);
     Expression { source: source.to_owned(), program }
 }
@@ -99,8 +99,8 @@ fn compile(scope: &Scope, source: &str, wanted: Wanted) -> Expression {
 fn mutation(scope: &Scope, mutation: &api::Mutation) -> Option<Mutation> {
     if let Some(apply) = &mutation.apply_configuration {
         let source = apply.expression.as_deref()?;
-        return Some(Mutation::Apply(compile(scope, source, Wanted::Object)));
+        return Some(Mutation::Apply(compile(scope, source, ResultType::Object)));
     }
     let source = mutation.json_patch.as_ref()?.expression.as_deref()?;
-    Some(Mutation::Patch(compile(scope, source, Wanted::Patches)))
+    Some(Mutation::Patch(compile(scope, source, ResultType::Patches)))
 }

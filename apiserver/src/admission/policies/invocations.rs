@@ -19,8 +19,8 @@ use crate::{
 /// One evaluation of a policy: for a binding and one set of its parameters.
 pub(super) struct Invocation<'p> {
     pub(super) binding: &'p Binding,
-    /// The place of the resource that matches, among those that serve the same objects.
-    pub(super) place: usize,
+    /// The index of the resource that matches, among those that serve the same objects.
+    pub(super) version_index: usize,
     param: Value,
 }
 
@@ -39,8 +39,8 @@ impl Review<'_> {
     ) -> Vec<Result<Invocation<'p>, Misconfigured<'p>>> {
         let request = self.request();
         let found = policy.definition.resources.as_ref().map(|found| found.matches(&request));
-        let place = match found {
-            Ok(Some(place)) => place,
+        let version_index = match found {
+            Ok(Some(version_index)) => version_index,
             Ok(None) => return Vec::new(),
             Err(error) => return vec![Err(Misconfigured { binding: None, error: error.clone() })],
         };
@@ -53,7 +53,11 @@ impl Review<'_> {
         for binding in &policy.bindings {
             match self.params(binding, &request, kind.as_deref()) {
                 Ok(params) => {
-                    let all = params.into_iter().map(|param| Invocation { binding, place, param });
+                    let all = params.into_iter().map(|param| Invocation {
+                        binding,
+                        version_index,
+                        param,
+                    });
                     invocations.extend(all.map(Ok));
                 }
                 Err(error) => {
@@ -73,8 +77,8 @@ impl Review<'_> {
         loop {
             for policy in policies {
                 for invocation in self.invocations(policy).into_iter().flatten() {
-                    self.converted(self.attributes.object, invocation.place);
-                    self.attributes.old.map(|old| self.converted(old, invocation.place));
+                    self.converted(self.attributes.object, invocation.version_index);
+                    self.attributes.old.map(|old| self.converted(old, invocation.version_index));
                 }
             }
             if !self.complete().await? {
@@ -107,19 +111,24 @@ impl Review<'_> {
         evaluate: impl FnOnce(&Inputs<'_>) -> T,
     ) -> T {
         let namespace = || self.namespace_object();
-        self.with_context(invocation.place, (&invocation.param, &namespace), object, evaluate)
+        self.with_context(
+            invocation.version_index,
+            (&invocation.param, &namespace),
+            object,
+            evaluate,
+        )
     }
 
     /// The same with any parameters and namespace.
     pub(super) fn with_context<T>(
         &self,
-        place: usize,
+        version_index: usize,
         (params, namespace): (&Value, &dyn Fn() -> Value),
         object: &Value,
         evaluate: impl FnOnce(&Inputs<'_>) -> T,
     ) -> T {
         let attributes = self.attributes;
-        let old = attributes.old.map(|old| self.converted(old, place));
+        let old = attributes.old.map(|old| self.converted(old, version_index));
         let old = old.unwrap_or(Cow::Owned(Value::Null));
         let row = &attributes.resource.row;
         let resource = || kontiki_cel::Resource {
@@ -131,11 +140,11 @@ impl Review<'_> {
             ..kontiki_cel::Resource::default()
         };
         evaluate(&Inputs {
-            object: &self.converted(object, place),
+            object: &self.converted(object, version_index),
             old: &old,
             params,
             namespace: Lazy::new(namespace),
-            request: Lazy::new(&|| self.admission_request(place)),
+            request: Lazy::new(&|| self.admission_request(version_index)),
             authorizer: &Access { cluster: self.cluster, user: &attributes.writer.user },
             resource: Lazy::new(&resource),
         })

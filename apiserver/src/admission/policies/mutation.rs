@@ -79,7 +79,8 @@ impl<'a> Mutator<'a> {
                 let made = evaluation::evaluate_one(expression, &expressions.variables, inputs)?;
                 if apply { applied(&made, inputs) } else { patched(&made, inputs) }
             });
-            let changed = changed.and_then(|object| completed(review, object, invocation.place));
+            let changed =
+                changed.and_then(|object| completed(review, object, invocation.version_index));
             let error = changed.as_ref().err().map(String::as_str);
             let labels = [&*policy.name, &*invocation.binding.name, metrics::error_type(error)];
             metrics::MUTATING.observe(&labels, began.elapsed());
@@ -119,8 +120,8 @@ impl<'a> Mutator<'a> {
 }
 
 /// The changed object in the version of the request. Unknown fields are errors.
-fn completed(review: &Review<'_>, object: Value, place: usize) -> Result<Value, String> {
-    let (object, unknown) = review.completed(object, place)?;
+fn completed(review: &Review<'_>, object: Value, version_index: usize) -> Result<Value, String> {
+    let (object, unknown) = review.completed(object, version_index)?;
     if unknown.is_empty() {
         Ok(object)
     } else {

@@ -12,7 +12,7 @@ use crate::cache::{Caches, Resource, object::Object};
 pub(super) fn resource(caches: &Caches, kind: &ParamKind) -> Result<Arc<Resource>, String> {
     let version = kind.api_version.as_deref().unwrap_or_default();
     let name = kind.kind.as_deref().unwrap_or_default();
-    caches.of_kind(version, name).ok_or_else(|| {
+    caches.for_kind(version, name).ok_or_else(|| {
         let (group, version) = version.split_once('/').unwrap_or(("", version));
         format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={name}'")
     })

@@ -65,8 +65,8 @@ impl<'a> Report<'a> {
 
     /// Adds what a policy says for one binding and one set of parameters.
     fn add(&mut self, policy: &Policy, binding: &Binding, verdict: Verdict) {
-        for (place, decision) in verdict.decisions.iter().enumerate() {
-            self.add_decision(policy, binding, place, decision);
+        for (index, decision) in verdict.decisions.iter().enumerate() {
+            self.add_decision(policy, binding, index, decision);
         }
         for (key, value) in verdict.annotations {
             match value {
@@ -90,7 +90,7 @@ impl<'a> Report<'a> {
         &mut self,
         policy: &Policy,
         binding: &Binding,
-        place: usize,
+        index: usize,
         decision: &Decision,
     ) {
         let (message, reason, error) = match &decision.outcome {
@@ -108,7 +108,7 @@ impl<'a> Report<'a> {
                     "deny"
                 }
                 "Audit" => {
-                    self.audit(policy, binding, place, message);
+                    self.audit(policy, binding, index, message);
                     "audit"
                 }
                 "Warn" => {
@@ -154,13 +154,13 @@ impl<'a> Report<'a> {
         self.refusal = Some(status);
     }
 
-    fn audit(&mut self, policy: &Policy, binding: &Binding, place: usize, message: &str) {
+    fn audit(&mut self, policy: &Policy, binding: &Binding, index: usize, message: &str) {
         if !std::mem::replace(&mut self.audited, true) {
             let failure = json!([{
                 "message": message,
                 "policy": policy.name,
                 "binding": binding.name,
-                "expressionIndex": place,
+                "expressionIndex": index,
                 "validationActions": binding.actions,
             }]);
             self.attributes.writer.annotations.annotate(FAILURE, failure.to_string());

@@ -8,12 +8,10 @@ use kontiki_json::Value;
 use serde::Serialize;
 
 use super::{
-    answer::{
-        Answer, {self},
-    },
     compiled::{CALLS_MAX, Webhook},
     metrics::Phase,
     outcome::Failure,
+    response::{self, AdmissionResponse},
 };
 use crate::{
     admission::review::Review, request_annotations::RequestAnnotations, shared_seat::SharedSeat,
@@ -34,12 +32,12 @@ const SLOT_WAIT_MAX: Duration = Duration::from_millis(100);
 struct AdmissionReview<'a> {
     kind: &'static str,
     api_version: String,
-    request: Question<'a>,
+    request: AdmissionRequest<'a>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Question<'a> {
+struct AdmissionRequest<'a> {
     uid: &'a str,
     #[serde(flatten)]
     request: &'a Value,
@@ -48,14 +46,14 @@ struct Question<'a> {
 }
 
 /// Asks a webhook about a request and its object, which is in the version of the resource at
-/// `place`.
+/// `version_index`.
 pub(super) async fn ask(
     webhook: &Webhook,
     phase: Phase,
     review: &Review<'_>,
-    place: usize,
+    version_index: usize,
     object: &Value,
-) -> Result<Answer, Failure> {
+) -> Result<AdmissionResponse, Failure> {
     let writer = review.attributes.writer;
     if writer.dry_run && !webhook.supports_dry_run {
         let why = format!("admission webhook {:?} does not support dry run", webhook.name);
@@ -68,26 +66,26 @@ pub(super) async fn ask(
         failed(reason.to_owned(), 400)
     })?;
     let uid = uuid::Uuid::new_v4().to_string();
-    let old = review.attributes.old.map(|old| review.converted(old, place));
-    let question = AdmissionReview {
+    let old = review.attributes.old.map(|old| review.converted(old, version_index));
+    let payload = AdmissionReview {
         kind: "AdmissionReview",
         api_version: format!("admission.k8s.io/{version}"),
-        request: Question {
+        request: AdmissionRequest {
             uid: &uid,
-            request: &review.admission_request(place),
+            request: &review.admission_request(version_index),
             object,
             old_object: old.as_deref().unwrap_or(&Value::Null),
         },
     };
-    let body = serde_json::to_vec(&question).map_err(|error| failed(error.to_string(), 500))?;
+    let body = serde_json::to_vec(&payload).map_err(|error| failed(error.to_string(), 500))?;
     let body = send(webhook, body, &writer.seat).await?;
-    let answer = answer::read(&body, &webhook.name, phase, (version, &uid))
+    let response = response::read(&body, &webhook.name, phase, (version, &uid))
         .map_err(|reason| failed(reason, 503))?;
-    pass_on(&answer, &webhook.name, &writer.annotations);
-    Ok(answer)
+    pass_on(&response, &webhook.name, &writer.annotations);
+    Ok(response)
 }
 
-/// Sends a question; waits no longer than the webhook's time-out. The request gives back its seats
+/// Sends a review; waits no longer than the webhook's time-out. The request gives back its seats
 /// before, so that they are free for others.
 async fn send(
     webhook: &Webhook,
@@ -120,13 +118,13 @@ async fn send(
 }
 
 /// Passes warnings on to the client, and annotations to the audit event.
-fn pass_on(answer: &Answer, webhook: &str, annotations: &RequestAnnotations) {
-    let total: usize = answer.warnings.iter().map(String::len).sum();
-    for warning in &answer.warnings {
+fn pass_on(response: &AdmissionResponse, webhook: &str, annotations: &RequestAnnotations) {
+    let total: usize = response.warnings.iter().map(String::len).sum();
+    for warning in &response.warnings {
         let max = if total > WARNINGS_LEN_MAX { WARNING_LEN_MAX } else { warning.len() };
         annotations.warn(warning[..warning.floor_char_boundary(max)].to_owned());
     }
-    for (key, value) in answer.audit_annotations.iter().take(ANNOTATIONS_MAX) {
+    for (key, value) in response.audit_annotations.iter().take(ANNOTATIONS_MAX) {
         let key = format!("{webhook}/{key}");
         if names::qualified_name(&key).is_empty() {
             let end = value.floor_char_boundary(ANNOTATION_LEN_MAX);

@@ -13,26 +13,26 @@ pub(super) fn may_match(webhook: &Webhook, request: &Request<'_>) -> bool {
     webhook.resources.matches_rules(request).is_some()
 }
 
-/// The place of the resource that a webhook wants to see, among those that serve the object; `None`
+/// The index of the resource that a webhook wants to see, among those that serve the object; `None`
 /// if it is not asked.
-pub(super) async fn place(
+pub(super) async fn version_index(
     webhook: &Webhook,
     phase: Phase,
     review: &Review<'_>,
     object: &Value,
 ) -> Result<Option<usize>, Status> {
-    let Some(place) = webhook.resources.matches(&review.request_with(object)) else {
+    let Some(version_index) = webhook.resources.matches(&review.request_with(object)) else {
         return Ok(None);
     };
     if webhook.conditions.is_empty() {
-        return Ok(Some(place));
+        return Ok(Some(version_index));
     }
-    review.prepare(object, place).await?;
+    review.prepare(object, version_index).await?;
     let (began, operation) = (Instant::now(), review.attributes.operation.name());
-    let holds = webhook.conditions.hold(review, place, object);
+    let holds = webhook.conditions.hold(review, version_index, object);
     phase.observe_conditions(&webhook.name, operation, &holds, began.elapsed());
     match holds {
-        Ok(true) => Ok(Some(place)),
+        Ok(true) => Ok(Some(version_index)),
         Ok(false) => Ok(None),
         Err(_) if webhook.ignores_failures => Ok(None),
         Err(error) => Err(review.attributes.forbidden(&error)),

@@ -9,15 +9,15 @@ use prometheus::{HistogramVec, IntCounterVec, register_histogram_vec, register_i
 pub(super) enum Phase {
     /// While the object may change.
     Mutating,
-    /// Afterwards.
+    /// Once the object is final.
     Validating,
 }
 
 /// Why a webhook made a request fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// It refused it.
-    Refusal,
+    /// The webhook denied the request.
+    Denied,
     /// It could not be asked.
     Call,
     /// Its answer could not be applied.
@@ -117,7 +117,7 @@ impl Phase {
             .observe(elapsed.as_secs_f64());
         if let Some(cause) = rejection {
             let error = match cause {
-                Cause::Refusal => "no_error",
+                Cause::Denied => "no_error",
                 Cause::Call => "calling_webhook_error",
                 Cause::Server => "apiserver_internal_error",
             };

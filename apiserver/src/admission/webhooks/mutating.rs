@@ -9,12 +9,12 @@ use kontiki_api::Status;
 use kontiki_json::{Value, json};
 
 use super::{
-    answer::Answer,
     call,
     compiled::Webhook,
     matching,
     metrics::Phase,
-    outcome::{Failure, Turn, settle},
+    outcome::{CallIndex, Failure, settle},
+    response::AdmissionResponse,
 };
 use crate::admission::review::Review;
 
@@ -56,11 +56,15 @@ pub(super) async fn call_all(
         if !calls.is_due(webhook) {
             continue;
         }
-        let Some(place) = matching::place(webhook, Phase::Mutating, review, &object).await? else {
+        let Some(version_index) =
+            matching::version_index(webhook, Phase::Mutating, review, &object).await?
+        else {
             continue;
         };
-        let turn = Turn { phase: Phase::Mutating, round: usize::from(calls.again), index };
-        if let Some(changed) = call_one(webhook, review, place, &object, turn).await? {
+        let call_index =
+            CallIndex { phase: Phase::Mutating, round: usize::from(calls.again), index };
+        if let Some(changed) = call_one(webhook, review, version_index, &object, call_index).await?
+        {
             object = Cow::Owned(changed);
             calls.repeat_asked();
         }
@@ -81,18 +85,18 @@ pub(super) async fn call_all(
 async fn call_one(
     webhook: &Webhook,
     review: &Review<'_>,
-    place: usize,
+    version_index: usize,
     object: &Value,
-    turn: Turn,
+    call_index: CallIndex,
 ) -> Result<Option<Value>, Status> {
     let began = Instant::now();
-    review.prepare(object, place).await?;
-    let seen = review.converted(object, place);
-    let answer = call::ask(webhook, turn.phase, review, place, &seen).await;
+    review.prepare(object, version_index).await?;
+    let seen = review.converted(object, version_index);
+    let response = call::ask(webhook, call_index.phase, review, version_index, &seen).await;
     let outcome = loop {
-        let outcome = answer.as_ref().map_err(Clone::clone).and_then(|answer| {
-            let patch = answer.patch.as_ref().map(|(_, operations)| operations.clone());
-            let changed = apply(webhook, review, place, &seen, answer)?;
+        let outcome = response.as_ref().map_err(Clone::clone).and_then(|response| {
+            let patch = response.patch.as_ref().map(|(_, operations)| operations.clone());
+            let changed = apply(webhook, review, version_index, &seen, response)?;
             Ok((changed.filter(|changed| changed != object), patch))
         });
         if !review.complete().await? {
@@ -103,14 +107,14 @@ async fn call_one(
     let annotate = |prefix: &str, mut value: Value| {
         value["configuration"] = webhook.configuration.as_str().into();
         value["webhook"] = webhook.name.as_str().into();
-        review.attributes.writer.annotations.annotate(turn.key(prefix), value.to_string());
+        review.attributes.writer.annotations.annotate(call_index.key(prefix), value.to_string());
     };
     annotate("mutation.webhook.admission.k8s.io/", json!({"mutated": changes}));
     if let Ok((_, Some(patch))) = &outcome {
         let value = json!({"patch": patch, "patchType": "JSONPatch"});
         annotate("patch.webhook.admission.k8s.io/", value);
     }
-    let settled = settle(outcome, webhook, review.attributes, turn, began.elapsed())?;
+    let settled = settle(outcome, webhook, review.attributes, call_index, began.elapsed())?;
     Ok(settled.and_then(|(changed, _)| changed))
 }
 
@@ -119,14 +123,14 @@ async fn call_one(
 fn apply(
     webhook: &Webhook,
     review: &Review<'_>,
-    place: usize,
+    version_index: usize,
     seen: &Value,
-    answer: &Answer,
+    response: &AdmissionResponse,
 ) -> Result<Option<Value>, Failure> {
-    if let Some(status) = &answer.refusal {
-        return Err(Failure::Refusal(status.clone()));
+    if let Some(status) = &response.refusal {
+        return Err(Failure::Denied(status.clone()));
     }
-    let Some((patch, _)) = &answer.patch else { return Ok(None) };
+    let Some((patch, _)) = &response.patch else { return Ok(None) };
     let failed = |why: &str| Failure::Server(Status::internal_error(why));
     if seen.is_null() {
         return Err(failed(&format!(
@@ -137,6 +141,6 @@ fn apply(
     }
     let mut object = seen.clone();
     patch.apply(&mut object).map_err(|error| failed(&error.to_string()))?;
-    let completed = review.completed(object, place).map_err(|error| failed(&error))?;
+    let completed = review.completed(object, version_index).map_err(|error| failed(&error))?;
     Ok(Some(completed.0))
 }

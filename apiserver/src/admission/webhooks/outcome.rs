@@ -20,21 +20,21 @@ pub(super) enum Failure {
         code: u16,
     },
     /// It refused the request.
-    Refusal(Status),
+    Denied(Status),
     /// The API server cannot ask it or do what it says.
     Server(Status),
 }
 
-/// The place of a call in its phase, for audit annotations.
+/// The index of a call in its phase, for audit annotations.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Turn {
+pub(super) struct CallIndex {
     pub(super) phase: Phase,
     /// 1 when mutating webhooks are asked again.
     pub(super) round: usize,
     pub(super) index: usize,
 }
 
-impl Turn {
+impl CallIndex {
     /// The key of an audit annotation.
     pub(super) fn key(self, prefix: &str) -> String {
         format!("{prefix}round_{}_index_{}", self.round, self.index)
@@ -46,11 +46,11 @@ pub(super) fn settle<T>(
     outcome: Result<T, Failure>,
     webhook: &Webhook,
     attributes: &Attributes<'_>,
-    turn: Turn,
+    call_index: CallIndex,
     elapsed: Duration,
 ) -> Result<Option<T>, Status> {
     let (name, operation) = (webhook.name.as_str(), attributes.operation.name());
-    let observe = |code, cause| turn.phase.observe(name, operation, elapsed, (code, cause));
+    let observe = |code, cause| call_index.phase.observe(name, operation, elapsed, (code, cause));
     let failure = match outcome {
         Ok(result) => {
             observe(200, None);
@@ -59,8 +59,8 @@ pub(super) fn settle<T>(
         Err(failure) => failure,
     };
     match failure {
-        Failure::Refusal(status) => {
-            observe(status.code, Some(Cause::Refusal));
+        Failure::Denied(status) => {
+            observe(status.code, Some(Cause::Denied));
             Err(status)
         }
         Failure::Server(status) => {
@@ -69,16 +69,16 @@ pub(super) fn settle<T>(
         }
         Failure::Call { reason, code } if webhook.ignores_failures => {
             observe(code, None);
-            turn.phase.failed_open(name);
+            call_index.phase.failed_open(name);
             tracing::warn!(
                 webhook = name,
                 "failed calling a webhook, admitting the request: {reason}"
             );
-            let prefix = match turn.phase {
+            let prefix = match call_index.phase {
                 Phase::Mutating => "failed-open.mutation.webhook.admission.k8s.io/",
                 Phase::Validating => "failed-open.validating.webhook.admission.k8s.io/",
             };
-            attributes.writer.annotations.annotate(turn.key(prefix), name);
+            attributes.writer.annotations.annotate(call_index.key(prefix), name);
             Ok(None)
         }
         Failure::Call { reason, code } => {

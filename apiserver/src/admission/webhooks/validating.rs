@@ -10,7 +10,7 @@ use super::{
     compiled::Webhook,
     matching,
     metrics::Phase,
-    outcome::{Failure, Turn, settle},
+    outcome::{CallIndex, Failure, settle},
 };
 use crate::admission::review::Review;
 
@@ -19,9 +19,11 @@ pub(super) async fn call_all(all: &[Arc<Webhook>], review: &Review<'_>) -> Resul
     let mut calls = Vec::new();
     for webhook in all {
         let object = &*review.attributes.object;
-        if let Some(place) = matching::place(webhook, Phase::Validating, review, object).await? {
-            let turn = Turn { phase: Phase::Validating, round: 0, index: calls.len() };
-            calls.push(call_one(webhook, review, place, turn));
+        if let Some(version_index) =
+            matching::version_index(webhook, Phase::Validating, review, object).await?
+        {
+            let call_index = CallIndex { phase: Phase::Validating, round: 0, index: calls.len() };
+            calls.push(call_one(webhook, review, version_index, call_index));
         }
     }
     join_all(calls).await.into_iter().collect()
@@ -30,16 +32,16 @@ pub(super) async fn call_all(all: &[Arc<Webhook>], review: &Review<'_>) -> Resul
 async fn call_one(
     webhook: &Webhook,
     review: &Review<'_>,
-    place: usize,
-    turn: Turn,
+    version_index: usize,
+    call_index: CallIndex,
 ) -> Result<(), Status> {
     let began = Instant::now();
-    review.prepare(review.attributes.object, place).await?;
-    let object = review.converted(review.attributes.object, place);
-    let answer = call::ask(webhook, turn.phase, review, place, &object).await;
-    let outcome = answer.and_then(|answer| match answer.refusal {
-        Some(status) => Err(Failure::Refusal(status)),
+    review.prepare(review.attributes.object, version_index).await?;
+    let object = review.converted(review.attributes.object, version_index);
+    let response = call::ask(webhook, call_index.phase, review, version_index, &object).await;
+    let outcome = response.and_then(|response| match response.refusal {
+        Some(status) => Err(Failure::Denied(status)),
         None => Ok(()),
     });
-    settle(outcome, webhook, review.attributes, turn, began.elapsed()).map(drop)
+    settle(outcome, webhook, review.attributes, call_index, began.elapsed()).map(drop)
 }

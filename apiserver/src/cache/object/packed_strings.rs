@@ -11,7 +11,7 @@ pub struct PackedStrings(Box<str>);
 
 impl PackedStrings {
     /// Packs strings.
-    pub fn of<'a>(texts: impl Iterator<Item = &'a str>) -> PackedStrings {
+    pub fn pack<'a>(texts: impl Iterator<Item = &'a str>) -> PackedStrings {
         let mut packed = String::with_capacity(128);
         for text in texts {
             match text.contains(SEPARATOR) {
@@ -38,8 +38,8 @@ pub struct Labels(PackedStrings);
 
 impl Labels {
     /// Packs keys with their values.
-    pub fn of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
-        Labels(PackedStrings::of(pairs.flat_map(|(key, value)| [key, value])))
+    pub fn pack<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
+        Labels(PackedStrings::pack(pairs.flat_map(|(key, value)| [key, value])))
     }
 
     /// All keys with their values.
@@ -69,19 +69,19 @@ mod tests {
     #[test]
     fn packed_strings_round_trip() {
         let texts = ["", "a", "", "bc", ""];
-        let packed = PackedStrings::of(texts.into_iter());
+        let packed = PackedStrings::pack(texts.into_iter());
         assert_eq!(packed.iter().collect::<Vec<_>>(), texts);
         assert_eq!((packed.get(3), packed.get(4), packed.get(5)), (Some("bc"), Some(""), None));
         assert_eq!(PackedStrings::default().get(0), None);
-        assert_eq!(PackedStrings::of(["a\0b", "c"].into_iter()).get(1), Some("c"));
+        assert_eq!(PackedStrings::pack(["a\0b", "c"].into_iter()).get(1), Some("c"));
     }
 
     #[test]
     fn labels_are_found_by_key() {
-        let labels = Labels::of([("a", "b"), ("b", ""), ("c", "a")].into_iter());
+        let labels = Labels::pack([("a", "b"), ("b", ""), ("c", "a")].into_iter());
         let found = ["a", "b", "c", ""].map(|key| labels.label(key));
         assert_eq!(found, [Some("b"), Some(""), Some("a"), None]);
         assert!(!labels.is_empty());
-        assert!(Labels::of([].into_iter()).is_empty());
+        assert!(Labels::pack([].into_iter()).is_empty());
     }
 }

@@ -24,12 +24,12 @@ pub(super) fn peek(
         Value::Null => Labels::default(),
         Value::Object(labels) if labels.values().all(Value::is_string) => {
             let labels = labels.iter();
-            Labels::of(labels.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?))))
+            Labels::pack(labels.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?))))
         }
         _ => return Err(Error::custom("metadata.labels is not a map of strings")),
     };
     let values: Vec<String> = fields.iter().map(|field| field.value(&object)).collect();
-    Ok((labels, PackedStrings::of(values.iter().map(String::as_str))))
+    Ok((labels, PackedStrings::pack(values.iter().map(String::as_str))))
 }
 
 #[cfg(test)]

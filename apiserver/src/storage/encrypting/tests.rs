@@ -25,10 +25,10 @@ fn kv(key: &str, value: Bytes, revision: u64) -> KeyValue {
 }
 
 /// A server that knows older keys than the store has.
-struct Behind(Arc<DataKeys>, Arc<DataKeys>);
+struct StaleKeys(Arc<DataKeys>, Arc<DataKeys>);
 
 #[async_trait]
-impl KeySource for Behind {
+impl KeySource for StaleKeys {
     async fn known(&self) -> Result<Arc<DataKeys>, BackendError> {
         Ok(self.0.clone())
     }
@@ -93,7 +93,7 @@ impl Backend for Recorder {
 #[tokio::test]
 async fn server_that_is_behind_writes_secrets_with_the_newest_key() {
     for known in [keys(0, &[]), keys(10, &[1])] {
-        let (store, source) = (Arc::new(Recorder::default()), Behind(known, keys(20, &[1, 2])));
+        let (store, source) = (Arc::new(Recorder::default()), StaleKeys(known, keys(20, &[1, 2])));
         let backend = Encrypting::new(store.clone(), Arc::new(source), &Keys::default());
         for key in [SECRET, "/registry/configmaps/default/a"] {
             let reply = backend.txn(Txn::of([Op::Put(Put::new(key, plain()))])).await.unwrap();
@@ -117,7 +117,7 @@ impl WatchStream for Repeating {
 
 #[tokio::test]
 async fn watch_reads_keys_that_it_lacks_and_starts_over_behind_a_retired_one() {
-    let source = Arc::new(Behind(keys(10, &[1]), keys(20, &[3])));
+    let source = Arc::new(StaleKeys(keys(10, &[1]), keys(20, &[3])));
     let backend = Encrypting::new(Arc::new(Recorder::default()), source, &Keys::default());
     let next = async |id: u32| {
         let value = keys(1, &[id]).keys[0].encrypt(SECRET.as_bytes(), &plain()).unwrap();

@@ -39,7 +39,7 @@ impl<'a> ProxyName<'a> {
     }
 }
 
-pub(super) async fn of(state: &ServerState, info: &RequestInfo) -> Result<DialTarget, Status> {
+pub(super) async fn resolve(state: &ServerState, info: &RequestInfo) -> Result<DialTarget, Status> {
     let kind = info.resource.trim_end_matches('s');
     let asked = ProxyName::parse(&info.name)
         .ok_or_else(|| Status::bad_request(format!("invalid {kind} request {:?}", info.name)))?;
@@ -89,7 +89,7 @@ fn pod(asked: ProxyName<'_>, pod: &Value) -> Result<DialTarget, Status> {
     let address = pod["status"]["podIP"].as_str().and_then(|ip| ip.parse().ok());
     let address = address.ok_or_else(|| Status::bad_request("address not allowed"))?;
     check_address(address)?;
-    let location = Location::of_pod(pod);
+    let location = Location::for_pod(pod);
     Ok(DialTarget::new(SocketAddr::new(address, port), asked.security(), location))
 }
 

@@ -15,9 +15,7 @@ use kontiki_resources::protobuf::encode;
 use crate::{
     cache::{
         Resource,
-        event::{
-            Event, EventType, {self},
-        },
+        event::{self, Event, EventType},
         object::Object,
     },
     verbs::{

@@ -14,7 +14,7 @@ use crate::{
 /// Validates all defaults of a schema.
 pub(super) fn validate(source: &Value, path: &Path) -> Errors {
     let mut checker = Checker { errors: Errors::new(), budget: OBJECT_COST_MAX };
-    checker.visit(&Schema::new(source), source, &Place::Plain, path);
+    checker.visit(&Schema::new(source), source, &Location::Plain, path);
     checker.errors
 }
 
@@ -25,19 +25,19 @@ struct Checker {
 }
 
 /// Where a default is.
-enum Place<'a> {
+enum Location<'a> {
     /// In the fields that a schema declares.
     Plain,
     /// In the metadata of an embedded object.
-    Metadata { parent: Option<&'a Place<'a>>, field: &'a str },
+    Metadata { parent: Option<&'a Location<'a>>, field: &'a str },
 }
 
 impl Checker {
-    fn visit(&mut self, schema: &Schema, source: &Value, place: &Place<'_>, path: &Path) {
-        let place = if schema.is_embedded { &Place::Plain } else { place };
+    fn visit(&mut self, schema: &Schema, source: &Value, location: &Location<'_>, path: &Path) {
+        let location = if schema.is_embedded { &Location::Plain } else { location };
         if let Some(default) = &schema.default {
             let path = path.child("default");
-            let mut errors = check(default, schema, place, &path);
+            let mut errors = check(default, schema, location, &path);
             if errors.is_empty()
                 && let Some(validations) = Validations::new(source, schema.is_embedded)
             {
@@ -46,16 +46,18 @@ impl Checker {
             self.errors.extend(errors);
         }
         if let Some(items) = &schema.items {
-            self.visit(items, &source["items"], place, &path.child("items"));
+            self.visit(items, &source["items"], location, &path.child("items"));
         }
         for (name, property) in &schema.properties {
             let path = path.child("properties").key(name);
-            let inner = match place {
-                Place::Metadata { .. } => Place::Metadata { parent: Some(place), field: name },
-                Place::Plain if schema.is_embedded && is_meta_field(name) => {
-                    Place::Metadata { parent: None, field: name }
+            let inner = match location {
+                Location::Metadata { .. } => {
+                    Location::Metadata { parent: Some(location), field: name }
                 }
-                Place::Plain => Place::Plain,
+                Location::Plain if schema.is_embedded && is_meta_field(name) => {
+                    Location::Metadata { parent: None, field: name }
+                }
+                Location::Plain => Location::Plain,
             };
             self.visit(property, &source["properties"][&**name], &inner, &path);
         }
@@ -66,10 +68,10 @@ fn is_meta_field(name: &str) -> bool {
     matches!(name, "apiVersion" | "kind" | "metadata")
 }
 
-fn check(default: &Value, schema: &Schema, place: &Place<'_>, path: &Path) -> Errors {
+fn check(default: &Value, schema: &Schema, location: &Location<'_>, path: &Path) -> Errors {
     let mut errors = Errors::new();
-    if let Place::Metadata { .. } = place {
-        let object = surround(default.clone(), Some(place));
+    if let Location::Metadata { .. } = location {
+        let object = surround(default.clone(), Some(location));
         validate_object(&object, &Path::root(), &mut errors);
         if !errors.is_empty() {
             let detail = format!("must result in valid metadata: {}", errors.aggregate());
@@ -102,9 +104,9 @@ fn below(path: &Path, error: &Error) -> Error {
 }
 
 /// The smallest object that has the value in this place.
-fn surround(value: Value, place: Option<&Place<'_>>) -> Value {
-    match place {
-        Some(Place::Metadata { parent, field }) => surround(json!({ (*field): value }), *parent),
+fn surround(value: Value, location: Option<&Location<'_>>) -> Value {
+    match location {
+        Some(Location::Metadata { parent, field }) => surround(json!({ (*field): value }), *parent),
         _ => {
             let mut object = value;
             for (field, text) in [("apiVersion", "validation/v1"), ("kind", "Validation")] {

@@ -23,14 +23,15 @@ const NAMED_MAX: usize = 4;
 /// with such errors are left out, because their types are not known.
 pub(super) fn validate(schema: &Value, path: &Path, known: &Errors) -> Errors {
     let mut checker = Checker { known, errors: Errors::new(), total: 0, expensive: Vec::new() };
-    let place = Place { declared: None, count: Some(1), uncorrelated: None, is_root: true };
-    checker.visit(schema, &place, path);
+    let context =
+        SchemaContext { declared: None, count: Some(1), uncorrelated: None, is_root: true };
+    checker.visit(schema, &context, path);
     checker.check_total(path);
     checker.errors
 }
 
 /// What applies to a schema because of those around it.
-struct Place {
+struct SchemaContext {
     /// The type of the value, if rules around it needed it already.
     declared: Option<Declared>,
     /// The most values that an object may have here; `None` if that has no limit.
@@ -48,14 +49,14 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn visit(&mut self, schema: &Value, place: &Place, path: &Path) {
+    fn visit(&mut self, schema: &Value, context: &SchemaContext, path: &Path) {
         let rules = list(schema, RULES);
-        let is_object = place.is_root || schema["x-kubernetes-embedded-resource"] == true;
-        let declared = match &place.declared {
+        let is_object = context.is_root || schema["x-kubernetes-embedded-resource"] == true;
+        let declared = match &context.declared {
             None if !rules.is_empty() => Declared::from_schema(schema, "selfType", is_object),
             known => known.clone(),
         };
-        self.visit_inner(schema, declared.as_ref(), place, path);
+        self.visit_inner(schema, declared.as_ref(), context, path);
         if rules.is_empty() || self.has_known_error(path) {
             return;
         }
@@ -68,9 +69,9 @@ impl Checker<'_> {
             return;
         };
         let scope = Scope::new(&declared);
-        let count = place.count.unwrap_or_else(|| declared.max_cardinality());
+        let count = context.count.unwrap_or_else(|| declared.max_cardinality());
         for (index, rule) in rules.iter().enumerate() {
-            self.check(rule, &scope, count, place, &path.index(index));
+            self.check(rule, &scope, count, context, &path.index(index));
         }
     }
 
@@ -78,28 +79,33 @@ impl Checker<'_> {
         &mut self,
         schema: &Value,
         declared: Option<&Declared>,
-        place: &Place,
+        context: &SchemaContext,
         path: &Path,
     ) {
         let element = declared.and_then(|declared| declared.element()).cloned();
-        let count = place.count.and_then(|count| Some(count.saturating_mul(max_elements(schema)?)));
-        let inner =
-            |declared, uncorrelated| Place { declared, count, uncorrelated, is_root: false };
+        let count =
+            context.count.and_then(|count| Some(count.saturating_mul(max_elements(schema)?)));
+        let inner = |declared, uncorrelated| SchemaContext {
+            declared,
+            count,
+            uncorrelated,
+            is_root: false,
+        };
         let additional = &schema["additionalProperties"];
         if additional.is_object() {
-            let place = inner(element.clone(), place.uncorrelated.clone());
-            self.visit(additional, &place, &path.child("additionalProperties"));
+            let context = inner(element.clone(), context.uncorrelated.clone());
+            self.visit(additional, &context, &path.child("additionalProperties"));
         }
         for (name, property) in entries(&schema["properties"]) {
             let declared = declared.and_then(|declared| field(declared, name, property));
-            let place = inner(declared, place.uncorrelated.clone());
-            self.visit(property, &place, &path.child("properties").key(name));
+            let context = inner(declared, context.uncorrelated.clone());
+            self.visit(property, &context, &path.child("properties").key(name));
         }
         if schema["items"].is_object() {
             let has_keys = schema["x-kubernetes-list-type"] == "map";
             let own = (!has_keys).then(|| path.clone());
-            let place = inner(element, place.uncorrelated.clone().or(own));
-            self.visit(&schema["items"], &place, &path.child("items"));
+            let context = inner(element, context.uncorrelated.clone().or(own));
+            self.visit(&schema["items"], &context, &path.child("items"));
         }
     }
 
@@ -107,7 +113,14 @@ impl Checker<'_> {
         self.known.iter().any(|error| error.field.as_str().starts_with(path.as_str()))
     }
 
-    fn check(&mut self, rule: &Value, scope: &Scope<'_>, count: u64, place: &Place, path: &Path) {
+    fn check(
+        &mut self,
+        rule: &Value,
+        scope: &Scope<'_>,
+        count: u64,
+        context: &SchemaContext,
+        path: &Path,
+    ) {
         let own = path.child("rule");
         let is_optional = rule["optionalOldSelf"] == true;
         let compiled = scope.compile(text(rule, "rule"), &RULE, is_optional);
@@ -131,7 +144,7 @@ impl Checker<'_> {
                 }
             }
         }
-        if let Some(list) = place.uncorrelated.as_ref().filter(|_| uses_old) {
+        if let Some(list) = context.uncorrelated.as_ref().filter(|_| uses_old) {
             let detail = format!(
                 "oldSelf cannot be used on the uncorrelatable portion of the schema within {list}"
             );

@@ -5,15 +5,9 @@ use http::Method;
 use kontiki_access::request_info::RequestInfo;
 use kontiki_api::{
     Catalogue,
-    fieldpath::{
-        TypeRef, {self},
-    },
-    managed_fields::{
-        FieldFilter, RequestScope, {self},
-    },
-    patch::{
-        JsonPatch, {self},
-    },
+    fieldpath::{self, TypeRef},
+    managed_fields::{self, FieldFilter, RequestScope},
+    patch::{self, JsonPatch},
     quantity::Quantity,
     schema::{Schema, TypeId},
     selector::{FieldSelector, Selector},
@@ -30,9 +24,7 @@ use kontiki_json::{Value, json};
 use kontiki_raft::types::Revision;
 use kontiki_resources::{
     kinds, protobuf,
-    schema::{
-        FieldValidation, GroupVersionKind, {self},
-    },
+    schema::{self, FieldValidation, GroupVersionKind},
     strategy::Context,
 };
 

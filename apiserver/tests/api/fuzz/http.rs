@@ -191,12 +191,12 @@ async fn malformed_and_slow_clients_do_not_block_others() {
     let mut crowd = Vec::new();
     for number in 0..100 {
         let mut stream = connect(&cluster, address).await;
-        let begun: &[u8] = if number % 2 == 0 {
+        let partial: &[u8] = if number % 2 == 0 {
             b"GET /livez HTTP/1.1\r\nHost: loc"
         } else {
             b"POST /api/v1/namespaces HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n{"
         };
-        stream.write_all(begun).await.unwrap();
+        stream.write_all(partial).await.unwrap();
         crowd.push(stream);
     }
     let ordinary = b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";

@@ -76,18 +76,18 @@ fn walk(type_ref: TypeRef<'_>, old: Option<&Value>, new: Option<&Value>) -> (Cha
     let atom = |value: Option<&Value>| type_ref.atom(value.unwrap_or(&Value::Null));
     let leaf = match (atom(shapes[0].or(shapes[1])), atom(shapes[1].or(shapes[0]))) {
         (Atom::Map(old_entries), Atom::Map(entries)) => {
-            MapComparison::of(old, new).compare(old_entries, entries, &mut diff)
+            MapComparison::new(old, new).compare(old_entries, entries, &mut diff)
         }
         (Atom::List(items), _) => {
             let (old, new) = (old.and_then(Value::as_array), new.and_then(Value::as_array));
             compare_lists(items, old.map(Vec::as_slice), new.map(Vec::as_slice), &mut diff)
         }
         (Atom::Map(entries), _) => {
-            MapComparison::of(old, None).compare(entries, entries, &mut diff);
+            MapComparison::new(old, None).compare(entries, entries, &mut diff);
             true
         }
         (_, Atom::Map(entries)) => {
-            MapComparison::of(None, new).compare(entries, entries, &mut diff);
+            MapComparison::new(None, new).compare(entries, entries, &mut diff);
             true
         }
         _ => true,
@@ -152,7 +152,7 @@ struct MapComparison<'v> {
 }
 
 impl<'v> MapComparison<'v> {
-    fn of(old: Option<&'v Value>, new: Option<&'v Value>) -> MapComparison<'v> {
+    fn new(old: Option<&'v Value>, new: Option<&'v Value>) -> MapComparison<'v> {
         MapComparison {
             old: old.and_then(Value::as_object),
             new: new.and_then(Value::as_object),

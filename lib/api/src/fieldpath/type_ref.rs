@@ -56,7 +56,7 @@ impl<'a> TypeRef<'a> {
         TypeRef { schema, shape: Target::Type(type_id), semantics: None }
     }
 
-    fn of(schema: &'a Schema, shape: &'a Shape) -> TypeRef<'a> {
+    fn from_shape(schema: &'a Schema, shape: &'a Shape) -> TypeRef<'a> {
         TypeRef { schema, shape: Target::Shape(shape), semantics: None }
     }
 
@@ -98,7 +98,7 @@ impl<'a> TypeRef<'a> {
     fn list(self, inner: &'a Shape) -> Atom<'a> {
         match self.semantics {
             Some(semantics @ Semantics { list_type: Some(ListType::Set | ListType::Map), .. }) => {
-                Atom::List(Items { type_ref: TypeRef::of(self.schema, inner), semantics })
+                Atom::List(Items { type_ref: TypeRef::from_shape(self.schema, inner), semantics })
             }
             _ => Atom::AtomicList,
         }
@@ -127,9 +127,9 @@ impl<'a> Entries<'a> {
                     shape: Target::Shape(&field.shape),
                     semantics: Some(&field.semantics),
                 },
-                None => TypeRef::of(schema, &ANY),
+                None => TypeRef::from_shape(schema, &ANY),
             },
-            Entries::Values(schema, shape) => TypeRef::of(schema, shape),
+            Entries::Values(schema, shape) => TypeRef::from_shape(schema, shape),
         }
     }
 }

@@ -173,7 +173,7 @@ fn size(text: &str) -> Option<Option<u64>> {
 mod tests {
     use super::*;
 
-    fn of(annotations: &[(&str, &str)]) -> (Settings, Vec<String>) {
+    fn settings_from(annotations: &[(&str, &str)]) -> (Settings, Vec<String>) {
         let mut ingress = Ingress::default();
         let all = annotations.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         ingress.metadata.annotations = Some(all.collect());
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn annotations_of_ingress_nginx_are_read_as_well() {
-        let (settings, problems) = of(&[
+        let (settings, problems) = settings_from(&[
             ("nginx.ingress.kubernetes.io/ssl-redirect", "False"),
             ("nginx.ingress.kubernetes.io/proxy-body-size", "8m"),
             ("nginx.ingress.kubernetes.io/proxy-read-timeout", "3600"),
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn invalid_values_are_reported_and_left_out() {
-        let (settings, problems) = of(&[
+        let (settings, problems) = settings_from(&[
             ("kontiki.dev/ssl-redirect", "maybe"),
             ("kontiki.dev/backend-protocol", "FCGI"),
             ("kontiki.dev/proxy-body-size", "-1"),

@@ -31,7 +31,7 @@ impl Step {
                 for value in values.into_iter().filter(|value| !value.is_null()) {
                     let items = value.as_array();
                     let items = items.ok_or_else(|| mismatch(value, "is not array or slice"))?;
-                    found.extend(slice.of(items)?);
+                    found.extend(slice.select(items)?);
                 }
                 Ok(found)
             }
@@ -82,7 +82,7 @@ fn descend<'a>(value: &'a Value, found: &mut Vec<&'a Value>) {
 }
 
 impl Slice {
-    fn of(self, items: &[Value]) -> Result<impl Iterator<Item = &Value>, PathError> {
+    fn select(self, items: &[Value]) -> Result<impl Iterator<Item = &Value>, PathError> {
         let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
         let from_end = |place: i64| if place < 0 { place + length } else { place };
         let start = from_end(self.start.unwrap_or(0));

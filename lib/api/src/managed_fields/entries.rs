@@ -133,7 +133,7 @@ impl ManagedFields {
     }
 
     /// Decodes `managedFields` of a stored object; empty if they are invalid.
-    pub fn of_object(object: &Value) -> ManagedFields {
+    pub fn from_object(object: &Value) -> ManagedFields {
         ManagedFields::decode(&object["metadata"]["managedFields"]).unwrap_or_default()
     }
 

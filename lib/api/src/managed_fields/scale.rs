@@ -40,7 +40,7 @@ fn replicas_of_scale() -> Path {
 /// `managedFields` of the Scale of an object.
 pub fn to_scale(handler: &ScaleHandler, object: &Value) -> Option<Value> {
     let mut managed = ManagedFields::default();
-    for entry in ManagedFields::of_object(object).entries {
+    for entry in ManagedFields::from_object(object).entries {
         let path = handler.path(&entry.api_version).flatten();
         if path.is_some_and(|path| entry.fields.set().contains(&path.0)) {
             let mut id = entry.id;
@@ -60,9 +60,9 @@ pub fn to_scale(handler: &ScaleHandler, object: &Value) -> Option<Value> {
 
 /// `managedFields` of an object after a write of its Scale.
 pub fn to_parent(handler: &ScaleHandler, object: &Value, scale: &Value) -> Option<Value> {
-    let mut of_scale = ManagedFields::of_object(scale);
+    let mut of_scale = ManagedFields::from_object(scale);
     let mut managed = ManagedFields::default();
-    for mut entry in ManagedFields::of_object(object).entries {
+    for mut entry in ManagedFields::from_object(object).entries {
         let Some(path) = handler.path(&entry.api_version) else { continue };
         let set = entry.fields.set();
         if let Some(path) = path.filter(|path| set.contains(&path.0)) {

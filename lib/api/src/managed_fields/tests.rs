@@ -17,7 +17,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn of(api_version: &'static str, kind: &'static str) -> Scenario {
+    fn new(api_version: &'static str, kind: &'static str) -> Scenario {
         Scenario { api_version, kind, live: None, minute: 0 }
     }
 

@@ -87,7 +87,7 @@ fn previous_managed_fields(
     live: Option<&Value>,
     sent: Option<&Value>,
 ) -> Option<ManagedFields> {
-    let of_live = || live.map(ManagedFields::of_object).unwrap_or_default();
+    let of_live = || live.map(ManagedFields::from_object).unwrap_or_default();
     let Some(sent) = sent.filter(|_| scope.subresource.is_empty()) else {
         return Some(of_live());
     };

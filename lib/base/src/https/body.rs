@@ -29,7 +29,7 @@ pub struct RequestBody {
     /// `None` once it has been read.
     unread: Option<Incoming>,
     /// Whether the handler has begun to read it.
-    begun: bool,
+    is_started: bool,
     /// Where the remainder goes when the handler drops the body.
     remainder: Option<Arc<Remainder>>,
 }
@@ -38,7 +38,7 @@ type Remainder = Mutex<Option<Unread>>;
 
 struct Unread {
     body: Incoming,
-    begun: bool,
+    is_started: bool,
 }
 
 impl std::fmt::Debug for Unread {
@@ -50,13 +50,14 @@ impl std::fmt::Debug for Unread {
 impl RequestBody {
     /// A body whose remainder needs no draining, as in HTTP/2.
     pub(super) fn new(body: Incoming) -> RequestBody {
-        RequestBody { unread: Some(body), begun: false, remainder: None }
+        RequestBody { unread: Some(body), is_started: false, remainder: None }
     }
 
     /// A body, and the handle that drains it after the handler has responded.
     pub(super) fn with_drain(body: Incoming) -> (RequestBody, Drain) {
         let remainder = (!body.is_end_stream()).then(Arc::default);
-        let body = RequestBody { unread: Some(body), begun: false, remainder: remainder.clone() };
+        let body =
+            RequestBody { unread: Some(body), is_started: false, remainder: remainder.clone() };
         (body, Drain(remainder))
     }
 }
@@ -64,7 +65,7 @@ impl RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         if let (Some(remainder), Some(body)) = (self.remainder.take(), self.unread.take()) {
-            *remainder.lock() = Some(Unread { body, begun: self.begun });
+            *remainder.lock() = Some(Unread { body, is_started: self.is_started });
         }
     }
 }
@@ -77,7 +78,7 @@ impl Body for RequestBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.begun = true;
+        self.is_started = true;
         let Some(body) = &mut self.unread else { return Poll::Ready(None) };
         let frame = Pin::new(body).poll_frame(cx);
         if matches!(frame, Poll::Ready(None | Some(Err(_)))) {
@@ -103,7 +104,7 @@ impl Drain {
     /// `expects_continue` says that the client sends the body only after `100 Continue`.
     pub(super) async fn finish<B>(self, expects_continue: bool, response: &mut Response<B>) {
         let Some(unread) = self.0.and_then(|remainder| remainder.lock().take()) else { return };
-        let never_sent = expects_continue && !unread.begun;
+        let never_sent = expects_continue && !unread.is_started;
         if never_sent || !read_to_end(unread.body).await {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);

@@ -45,7 +45,7 @@ pub(super) struct Connections<S> {
 
 impl<S: Serve> Handler for Connections<S> {
     async fn serve(&self, stream: Stream, address: SocketAddr, shutdown: CancellationToken) {
-        let peer = Peer::of(&stream, address);
+        let peer = Peer::from_stream(&stream, address);
         let remaining = peer.remaining(UnixTime::now());
         let closing = Closing {
             shutdown,

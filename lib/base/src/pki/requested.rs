@@ -36,13 +36,13 @@ pub struct Requested {
 
 /// Reads a signing request in PEM.
 pub fn read(pem: &str) -> Result<Requested, Error> {
-    Requested::of(&parse(&der_of(pem)?)?)
+    Requested::from_request(&parse(&der_of(pem)?)?)
 }
 
 impl Requested {
     /// A subject with two common names is refused: some verifiers take the first for the user, others
     /// the last. So is a name that only some can decode.
-    fn of(request: &X509CertificationRequest<'_>) -> Result<Requested, Error> {
+    fn from_request(request: &X509CertificationRequest<'_>) -> Result<Requested, Error> {
         let subject = &request.certification_request_info.subject;
         let mut names = texts(subject.iter_common_name())?;
         if names.len() > 1 {
@@ -182,7 +182,7 @@ fn to_be_signed(
     // Positive, and without a leading zero.
     serial[0] = serial[0] & 0x7f | 0x40;
     let times = sequence(&[time(validity.not_before)?, time(validity.not_after)?]);
-    let requested = Requested::of(request).map_err(|error| error.reason)?;
+    let requested = Requested::from_request(request).map_err(|error| error.reason)?;
     let has_empty_subject = info.subject.iter().next().is_none();
     let extensions = certificate_extensions(&requested, has_empty_subject, issuer, usages)?;
     Ok(sequence(&[

@@ -51,10 +51,10 @@ impl Validity {
 
     /// The validity of one certificate, whose issuer is not verified; `None` if it cannot be parsed.
     pub fn of_certificate(der: &[u8]) -> Option<Validity> {
-        Validity::of(der).ok()
+        Validity::parse(der).ok()
     }
 
-    fn of(der: &[u8]) -> Result<Validity, Error> {
+    fn parse(der: &[u8]) -> Result<Validity, Error> {
         let (_, certificate) = X509Certificate::from_der(der).map_err(|_| Error::BadDer)?;
         let validity = certificate.validity();
         let time = |seconds: i64| {
@@ -108,8 +108,9 @@ fn verify_path(
         None,
         None,
     )?;
-    path.intermediate_certificates()
-        .try_fold(Validity::of(leaf)?, |validity, one| Ok(validity.and(Validity::of(&one.der())?)))
+    path.intermediate_certificates().try_fold(Validity::parse(leaf)?, |validity, one| {
+        Ok(validity.and(Validity::parse(&one.der())?))
+    })
 }
 
 fn verify_version_1(
@@ -124,7 +125,7 @@ fn verify_version_1(
     if certificate.signature_algorithm != certificate.tbs_certificate.signature {
         return Err(Error::SignatureAlgorithmMismatch);
     }
-    let validity = Validity::of(der)?;
+    let validity = Validity::parse(der)?;
     if now < validity.not_before {
         return Err(Error::CertNotValidYet { time: now, not_before: validity.not_before });
     }
@@ -133,7 +134,7 @@ fn verify_version_1(
     }
     let (_, issuer) =
         Sequence::from_der(certificate.issuer().as_raw()).map_err(|_| Error::BadDer)?;
-    let signed = Signed::of(der).ok_or(Error::BadDer)?;
+    let signed = Signed::parse(der).ok_or(Error::BadDer)?;
     // Name constraints apply to names that version 1 does not have: such roots are skipped.
     let is_issuer = |root: &&TrustAnchor<'_>| {
         root.name_constraints.is_none() && root.subject.as_ref() == &*issuer.content
@@ -156,7 +157,7 @@ struct Signed<'a> {
 }
 
 impl<'a> Signed<'a> {
-    fn of(der: &'a [u8]) -> Option<Signed<'a>> {
+    fn parse(der: &'a [u8]) -> Option<Signed<'a>> {
         let parts = Sequence::from_der_and_then(der, |whole| {
             let (rest, _) = Sequence::from_der(whole)?;
             let content = &whole[..whole.len() - rest.len()];

@@ -114,9 +114,9 @@ mod tests {
 
     /// Presents any certificate.
     #[derive(Debug)]
-    struct Shown(Arc<CertifiedKey>);
+    struct FixedCertificate(Arc<CertifiedKey>);
 
-    impl ResolvesClientCert for Shown {
+    impl ResolvesClientCert for FixedCertificate {
         fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
             Some(self.0.clone())
         }
@@ -155,7 +155,7 @@ mod tests {
         let shown = CertifiedKey::new(certificates(chain).unwrap(), key);
         let config = ClientConfig::builder_with_protocol_versions(&[version])
             .with_root_certificates(server.roots.store().unwrap())
-            .with_client_cert_resolver(Arc::new(Shown(Arc::new(shown))));
+            .with_client_cert_resolver(Arc::new(FixedCertificate(Arc::new(shown))));
         let (near, far) = tokio::io::duplex(64 << 10);
         let name = ServerName::try_from("server").unwrap();
         let (accepted, _connected) = tokio::join!(

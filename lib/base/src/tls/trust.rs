@@ -67,20 +67,23 @@ impl Trust {
 
 /// Verifies clients with the current roots.
 #[derive(Debug)]
-pub(super) struct OfClients {
+pub(super) struct RotatingClientVerifier {
     trust: Trust,
     clients: ClientCertificates,
     initial: Arc<dyn ClientCertVerifier>,
 }
 
-impl OfClients {
-    pub(super) fn new(trust: Trust, clients: ClientCertificates) -> Result<OfClients, Error> {
+impl RotatingClientVerifier {
+    pub(super) fn new(
+        trust: Trust,
+        clients: ClientCertificates,
+    ) -> Result<RotatingClientVerifier, Error> {
         let initial = client_verifier(trust.initial.clone(), clients)?;
-        Ok(OfClients { trust, clients, initial })
+        Ok(RotatingClientVerifier { trust, clients, initial })
     }
 }
 
-impl ClientCertVerifier for OfClients {
+impl ClientCertVerifier for RotatingClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.initial.client_auth_mandatory()
     }
@@ -128,19 +131,22 @@ impl ClientCertVerifier for OfClients {
 
 /// Verifies servers and their names with the current roots.
 #[derive(Debug)]
-pub(super) struct OfServers {
+pub(super) struct RotatingServerVerifier {
     trust: Trust,
     initial: Arc<WebPkiServerVerifier>,
 }
 
-impl OfServers {
-    pub(super) fn new(trust: Trust) -> Result<OfServers, Error> {
+impl RotatingServerVerifier {
+    pub(super) fn new(trust: Trust) -> Result<RotatingServerVerifier, Error> {
         let initial = WebPkiServerVerifier::builder(trust.initial.clone()).build();
-        Ok(OfServers { trust, initial: initial.map_err(|e| Error::Config(e.to_string()))? })
+        Ok(RotatingServerVerifier {
+            trust,
+            initial: initial.map_err(|e| Error::Config(e.to_string()))?,
+        })
     }
 }
 
-impl CertificateVerifier for OfServers {
+impl CertificateVerifier for RotatingServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

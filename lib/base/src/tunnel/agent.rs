@@ -24,7 +24,8 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Destinations, PATH, PROTOCOL, Refusal, STREAM_WINDOW_BYTES, STREAMS_MAX, TUNNEL_WINDOW_BYTES,
+    ConnectError, Destinations, PATH, PROTOCOL, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    TUNNEL_WINDOW_BYTES,
 };
 use crate::{
     backoff::Backoff,
@@ -32,11 +33,7 @@ use crate::{
     http1::send_once,
     splice,
     tasks::{TaskKind, Tasks},
-    tls::{
-        Credentials, Roots,
-        peer::Validity,
-        {self},
-    },
+    tls::{self, Credentials, Roots, peer::Validity},
 };
 
 const SERVER: TaskKind = TaskKind::logged("tunnels to a server");
@@ -288,22 +285,22 @@ async fn connect(
 async fn open_destination(
     destinations: &Destinations,
     request: &Request<Incoming>,
-) -> Result<TcpStream, Refusal> {
+) -> Result<TcpStream, ConnectError> {
     let authority = request.uri().authority().filter(|_| request.method() == Method::CONNECT);
     let address: SocketAddr =
-        authority.and_then(|text| text.as_str().parse().ok()).ok_or(Refusal::NotAllowed)?;
+        authority.and_then(|text| text.as_str().parse().ok()).ok_or(ConnectError::NotAllowed)?;
     if !destinations.allow(address.ip()) {
-        return Err(Refusal::NotAllowed);
+        return Err(ConnectError::NotAllowed);
     }
     let connected = timeout(CONNECT_MAX, TcpStream::connect(address)).await;
     let stream = connected
-        .map_err(|_| Refusal::TimedOut)?
+        .map_err(|_| ConnectError::TimedOut)?
         .and_then(|stream| {
             stream.set_nodelay(true)?;
             splice::keep_alive(&stream)?;
             Ok(stream)
         })
-        .map_err(|error| Refusal::of_error(&error))?;
+        .map_err(|error| ConnectError::from_io(&error))?;
     Ok(stream)
 }
 

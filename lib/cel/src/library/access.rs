@@ -1,4 +1,4 @@
-//! Questions to the authorizer: `authorizer.group('apps').resource('deployments').check('get')`.
+//! Requests to the authorizer: `authorizer.group('apps').resource('deployments').check('get')`.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{
     meter::{Error, Meter},
     value::{
         Outcome, Value,
-        access::{Access, Asker, Decision, Question, Resource, Target},
+        access::{Access, AccessRequest, Decision, Resource, ScopedAuthorizer, Target},
     },
 };
 
@@ -51,25 +51,25 @@ pub(super) const TABLE: &[Row] = &[
 ];
 
 fn path<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
-    let [Value::Access(Access::Authorizer(asker)), Value::String(path)] = args else {
+    let [Value::Access(Access::Authorizer(scoped)), Value::String(path)] = args else {
         return Err(Error::NoOverload);
     };
     if path.trim().is_empty() {
         return Err(Error::new("path must not be empty"));
     }
     let target = Target::Path(path.to_string()).into();
-    Ok(Value::Access(Access::Target(asker.clone(), target)))
+    Ok(Value::Access(Access::Target(scoped.clone(), target)))
 }
 
 fn group<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
-    let [Value::Access(Access::Authorizer(asker)), Value::String(group)] = args else {
+    let [Value::Access(Access::Authorizer(scoped)), Value::String(group)] = args else {
         return Err(Error::NoOverload);
     };
-    Ok(Value::Access(Access::Group(asker.clone(), Arc::from(&**group))))
+    Ok(Value::Access(Access::Group(scoped.clone(), Arc::from(&**group))))
 }
 
 fn account<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
-    let [Value::Access(Access::Authorizer(asker)), Value::String(namespace), Value::String(name)] =
+    let [Value::Access(Access::Authorizer(scoped)), Value::String(namespace), Value::String(name)] =
         args
     else {
         return Err(Error::NoOverload);
@@ -81,11 +81,11 @@ fn account<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
         return Err(Error::new("Invalid service account namespace"));
     }
     let service_account = Some(Arc::new((namespace.to_string(), name.to_string())));
-    Ok(Value::Access(Access::Authorizer(Asker { service_account, ..*asker })))
+    Ok(Value::Access(Access::Authorizer(ScopedAuthorizer { service_account, ..*scoped })))
 }
 
 fn resource<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
-    let [Value::Access(Access::Group(asker, group)), Value::String(resource)] = args else {
+    let [Value::Access(Access::Group(scoped, group)), Value::String(resource)] = args else {
         return Err(Error::NoOverload);
     };
     if resource.trim().is_empty() {
@@ -93,32 +93,32 @@ fn resource<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
     }
     let (group, resource) = (group.to_string(), resource.to_string());
     let target = Target::Resource(Resource { group, resource, ..Resource::default() });
-    Ok(Value::Access(Access::Target(asker.clone(), target.into())))
+    Ok(Value::Access(Access::Target(scoped.clone(), target.into())))
 }
 
 /// A resource with one more field set.
 fn narrowed<'a>(args: &[Value<'a>], set: fn(&mut Resource, String)) -> Outcome<'a> {
-    if let [Value::Access(Access::Target(asker, target)), Value::String(text)] = args
+    if let [Value::Access(Access::Target(scoped, target)), Value::String(text)] = args
         && let Target::Resource(resource) = &**target
     {
         let mut resource = resource.clone();
         set(&mut resource, text.to_string());
         let target = Target::Resource(resource).into();
-        return Ok(Value::Access(Access::Target(asker.clone(), target)));
+        return Ok(Value::Access(Access::Target(scoped.clone(), target)));
     }
     Err(Error::NoOverload)
 }
 
 fn check<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
-    let [Value::Access(Access::Target(asker, target)), Value::String(verb)] = args else {
+    let [Value::Access(Access::Target(scoped, target)), Value::String(verb)] = args else {
         return Err(Error::NoOverload);
     };
-    let question = Question {
-        service_account: asker.service_account.as_deref().cloned(),
+    let request = AccessRequest {
+        service_account: scoped.service_account.as_deref().cloned(),
         verb: verb.to_string(),
         target: (**target).clone(),
     };
-    Ok(Value::Access(Access::Decision(asker.authorizer.check(&question).into())))
+    Ok(Value::Access(Access::Decision(scoped.authorizer.check(&request).into())))
 }
 
 fn decision<'s>(args: &'s [Value<'_>]) -> Result<&'s Decision, Error> {

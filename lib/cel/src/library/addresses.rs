@@ -14,39 +14,39 @@ use crate::{
 pub(super) const TABLE: &[Row] = &[
     row("ip", "(string) ip", Rule::Read, ip),
     row("ip", "cidr.() ip", Rule::Accessor, |args, _| {
-        of_network(args, |network| Value::Ip(network.addr()))
+        read_network(args, |network| Value::Ip(network.addr()))
     }),
     row("isIP", "(string) bool", Rule::Read, |args, _| {
         Ok(Value::Bool(parse_address(text(args)?).is_ok()))
     }),
     row("ip.isCanonical", "(string) bool", Rule::ReadTwice, is_canonical),
     row("family", "ip.() int", Rule::Accessor, |args, _| {
-        of_address(args, |address| Value::Int(if address.is_ipv4() { 4 } else { 6 }))
+        read_address(args, |address| Value::Int(if address.is_ipv4() { 4 } else { 6 }))
     }),
     row("isUnspecified", "ip.() bool", Rule::Accessor, |args, _| {
-        of_address(args, |address| Value::Bool(address.is_unspecified()))
+        read_address(args, |address| Value::Bool(address.is_unspecified()))
     }),
     row("isLoopback", "ip.() bool", Rule::Accessor, |args, _| {
-        of_address(args, |address| Value::Bool(address.is_loopback()))
+        read_address(args, |address| Value::Bool(address.is_loopback()))
     }),
     row("isLinkLocalMulticast", "ip.() bool", Rule::Accessor, |args, _| {
-        of_address(args, |address| Value::Bool(is_link_local_multicast(address)))
+        read_address(args, |address| Value::Bool(is_link_local_multicast(address)))
     }),
     row("isLinkLocalUnicast", "ip.() bool", Rule::Accessor, |args, _| {
-        of_address(args, |address| Value::Bool(is_link_local_unicast(address)))
+        read_address(args, |address| Value::Bool(is_link_local_unicast(address)))
     }),
     row("isGlobalUnicast", "ip.() bool", Rule::Accessor, |args, _| {
-        of_address(args, |address| Value::Bool(is_global_unicast(address)))
+        read_address(args, |address| Value::Bool(is_global_unicast(address)))
     }),
     row("cidr", "(string) cidr", Rule::Read, cidr),
     row("isCIDR", "(string) bool", Rule::Read, |args, _| {
         Ok(Value::Bool(parse_network(text(args)?).is_ok()))
     }),
     row("prefixLength", "cidr.() int", Rule::Accessor, |args, _| {
-        of_network(args, |network| Value::Int(network.prefix_len().into()))
+        read_network(args, |network| Value::Int(network.prefix_len().into()))
     }),
     row("masked", "cidr.() cidr", Rule::Accessor, |args, _| {
-        of_network(args, |network| Value::Cidr(network.trunc()))
+        read_network(args, |network| Value::Cidr(network.trunc()))
     }),
     row("containsIP", "cidr.(string) bool", Rule::ContainsIp(true), contains_ip),
     row("containsIP", "cidr.(ip) bool", Rule::ContainsIp(false), contains_ip),
@@ -108,14 +108,14 @@ fn is_canonical<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
     Ok(Value::Bool(parse_address(text)?.to_string() == text))
 }
 
-fn of_address<'a>(args: &[Value<'a>], read: fn(IpAddr) -> Value<'static>) -> Outcome<'a> {
+fn read_address<'a>(args: &[Value<'a>], read: fn(IpAddr) -> Value<'static>) -> Outcome<'a> {
     match args {
         [Value::Ip(address)] => Ok(read(*address)),
         _ => Err(Error::NoOverload),
     }
 }
 
-fn of_network<'a>(args: &[Value<'a>], read: fn(IpNet) -> Value<'static>) -> Outcome<'a> {
+fn read_network<'a>(args: &[Value<'a>], read: fn(IpNet) -> Value<'static>) -> Outcome<'a> {
     match args {
         [Value::Cidr(network)] => Ok(read(*network)),
         _ => Err(Error::NoOverload),

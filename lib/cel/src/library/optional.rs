@@ -8,8 +8,8 @@ use crate::{
 };
 
 pub(super) const TABLE: &[Row] = &[
-    row("optional.of", "(A) optional(A)", Rule::One, of),
-    row("optional.ofNonZeroValue", "(A) optional(A)", Rule::One, of_non_zero),
+    row("optional.of", "(A) optional(A)", Rule::One, wrap),
+    row("optional.ofNonZeroValue", "(A) optional(A)", Rule::One, wrap_non_zero),
     row("optional.none", "() optional(A)", Rule::One, |_, _| Ok(Value::Optional(None))),
     row("value", "optional(A).() A", Rule::One, value),
     row("hasValue", "optional(A).() bool", Rule::One, has_value),
@@ -22,11 +22,11 @@ pub(super) const TABLE: &[Row] = &[
     row("unwrapOpt", "list(optional(A)).() list(A)", Rule::One, unwrap),
 ];
 
-fn of<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
+fn wrap<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {
     args.first().cloned().map(Value::some).ok_or(Error::NoOverload)
 }
 
-fn of_non_zero<'a>(args: &[Value<'a>], meter: &Meter) -> Outcome<'a> {
+fn wrap_non_zero<'a>(args: &[Value<'a>], meter: &Meter) -> Outcome<'a> {
     let Some(value) = args.first() else { return Err(Error::NoOverload) };
     let is_zero = match value {
         Value::Null | Value::Bool(false) | Value::Int(0) | Value::Uint(0) => true,
@@ -35,7 +35,7 @@ fn of_non_zero<'a>(args: &[Value<'a>], meter: &Meter) -> Outcome<'a> {
         Value::String(_) | Value::Bytes(_) | Value::List(_) | Value::Map(_) => value.size() == 0,
         _ => false,
     };
-    if is_zero { Ok(Value::Optional(None)) } else { of(args, meter) }
+    if is_zero { Ok(Value::Optional(None)) } else { wrap(args, meter) }
 }
 
 fn value<'a>(args: &[Value<'a>], _: &Meter) -> Outcome<'a> {

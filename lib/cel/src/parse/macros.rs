@@ -27,7 +27,7 @@ impl Parser<'_> {
         mut args: Vec<Expr>,
     ) -> Expanded {
         let has_bindings = self.has_bindings;
-        let mut make = Maker { nodes: &mut self.nodes, offset };
+        let mut make = NodeBuilder { nodes: &mut self.nodes, offset };
         let Some(target) = target else {
             if name == "has" && args.len() == 1 {
                 return make.has(args.remove(0));
@@ -56,7 +56,7 @@ impl Parser<'_> {
 }
 
 /// Makes the nodes of an expansion; all stand where the macro is called.
-struct Maker<'a> {
+struct NodeBuilder<'a> {
     nodes: &'a mut Nodes,
     offset: usize,
 }
@@ -67,7 +67,7 @@ struct Variables {
     second: Option<Name>,
 }
 
-impl Maker<'_> {
+impl NodeBuilder<'_> {
     fn has(&mut self, argument: Expr) -> Expanded {
         let offset = self.nodes.offsets[argument.id];
         let Kind::Select(select) = argument.kind else {

@@ -76,11 +76,11 @@ impl Declared {
     }
 
     /// What is known of a value that an expression gives. Objects count as `dyn`.
-    pub fn of_type(of: &Type) -> Declared {
+    pub fn from_type(of: &Type) -> Declared {
         match of {
-            Type::List(element) => Declared::list(Declared::of_type(element)),
+            Type::List(element) => Declared::list(Declared::from_type(element)),
             Type::Map(pair) if matches!(pair.0, Type::String) => {
-                Declared::map(Declared::of_type(&pair.1))
+                Declared::map(Declared::from_type(&pair.1))
             }
             Type::Bool
             | Type::Bytes

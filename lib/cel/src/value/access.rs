@@ -5,15 +5,15 @@ use std::{fmt, sync::Arc};
 use super::Value;
 use crate::types::Native;
 
-/// Answers questions about access. The API server implements it.
+/// Decides on access. The API server implements it.
 pub trait Authorizer: Send + Sync {
     /// Whether someone may do something.
-    fn check(&self, question: &Question) -> Decision;
+    fn check(&self, request: &AccessRequest) -> Decision;
 }
 
 /// Who wants to do what.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct AccessRequest {
     /// The namespace and name of a service account; the user of the request if `None`.
     pub service_account: Option<(String, String)>,
     /// The verb, such as `get`.
@@ -21,7 +21,7 @@ pub struct Question {
     pub target: Target,
 }
 
-/// What a question concerns.
+/// What a request concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A path that is no resource.
@@ -29,7 +29,7 @@ pub enum Target {
     Resource(Resource),
 }
 
-/// A resource in a question; empty fields mean all.
+/// A resource in a request; empty fields mean all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resource {
     pub group: String,
@@ -52,20 +52,20 @@ pub struct Decision {
 /// A value on the way to a decision.
 #[derive(Clone, Debug)]
 pub enum Access<'a> {
-    Authorizer(Asker<'a>),
-    Group(Asker<'a>, Arc<str>),
-    Target(Asker<'a>, Arc<Target>),
+    Authorizer(ScopedAuthorizer<'a>),
+    Group(ScopedAuthorizer<'a>, Arc<str>),
+    Target(ScopedAuthorizer<'a>, Arc<Target>),
     Decision(Arc<Decision>),
 }
 
 /// An authorizer and the account that it is asked about.
 #[derive(Clone)]
-pub struct Asker<'a> {
+pub struct ScopedAuthorizer<'a> {
     pub(crate) authorizer: &'a dyn Authorizer,
     pub(crate) service_account: Option<Arc<(String, String)>>,
 }
 
-impl fmt::Debug for Asker<'_> {
+impl fmt::Debug for ScopedAuthorizer<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Asker").field(&self.service_account).finish()
     }
@@ -74,13 +74,13 @@ impl fmt::Debug for Asker<'_> {
 impl<'a> Access<'a> {
     /// The variable `authorizer`.
     pub fn authorizer(authorizer: &'a dyn Authorizer) -> Value<'a> {
-        Value::Access(Access::Authorizer(Asker { authorizer, service_account: None }))
+        Value::Access(Access::Authorizer(ScopedAuthorizer { authorizer, service_account: None }))
     }
 
     /// The variable `authorizer.requestResource`.
     pub fn resource(authorizer: &'a dyn Authorizer, resource: Resource) -> Value<'a> {
-        let asker = Asker { authorizer, service_account: None };
-        Value::Access(Access::Target(asker, Target::Resource(resource).into()))
+        let scoped = ScopedAuthorizer { authorizer, service_account: None };
+        Value::Access(Access::Target(scoped, Target::Resource(resource).into()))
     }
 
     pub(crate) fn native(&self) -> Native {

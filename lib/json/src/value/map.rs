@@ -29,7 +29,7 @@ impl Map {
     }
 
     /// A map of these members. Gives them back if a name is repeated.
-    pub(crate) fn of_distinct(pairs: Vec<Pair>) -> Result<Map, Vec<Pair>> {
+    pub(crate) fn from_distinct(pairs: Vec<Pair>) -> Result<Map, Vec<Pair>> {
         if pairs.is_empty() {
             return Ok(Map::new());
         }

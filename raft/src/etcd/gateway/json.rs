@@ -107,7 +107,7 @@ pub(super) struct Call(MethodDescriptor);
 
 impl Call {
     /// The method for a path of the gateway.
-    pub(super) fn of(path: &str) -> Option<Call> {
+    pub(super) fn from_path(path: &str) -> Option<Call> {
         let path = path.strip_prefix(super::PREFIX)?;
         let found = CALLS.iter().find_map(|(service, calls)| {
             calls.iter().find(|(own, _)| *own == path).map(|(_, name)| (service, name))
@@ -195,7 +195,8 @@ mod tests {
         let mut found = BTreeSet::new();
         for (service, calls) in CALLS {
             for (path, name) in *calls {
-                let call = Call::of(&format!("/v3/{path}")).unwrap_or_else(|| panic!("{path}"));
+                let call =
+                    Call::from_path(&format!("/v3/{path}")).unwrap_or_else(|| panic!("{path}"));
                 assert_eq!(call.path(), format!("/{service}/{name}").as_str());
                 found.insert(call.0.full_name().to_owned());
             }
@@ -204,13 +205,13 @@ mod tests {
             service.methods().map(|method| method.full_name().to_owned()).collect::<Vec<_>>()
         });
         assert_eq!(found, all.collect());
-        assert!(Call::of("/v3/nothing").is_none());
-        assert!(Call::of("/v3/kv/range/").is_none());
+        assert!(Call::from_path("/v3/nothing").is_none());
+        assert!(Call::from_path("/v3/kv/range/").is_none());
     }
 
     #[test]
     fn json_round_trips_in_etcds_form() {
-        let put = Call::of("/v3/kv/txn").unwrap();
+        let put = Call::from_path("/v3/kv/txn").unwrap();
         for text in [
             r#"{"compare":[{"target":"MOD","key":"Zm9v","mod_revision":"5"}],"success":[{"request_put":{"key":"Zm9v","value":"eA==","lease":"-7"}}]}"#,
             r#"{"compare":[{"result":"NOT_EQUAL","key":"Zm9v","version":"0"}]}"#,
@@ -219,7 +220,7 @@ mod tests {
             assert_eq!(super::text(&put.input(), encoded).unwrap(), text);
         }
         // Field names and numbers are accepted in either form.
-        let range = Call::of("/v3/kv/range").unwrap().input();
+        let range = Call::from_path("/v3/kv/range").unwrap().input();
         let either = [
             r#"{"key":"Zm9v","sort_order":"DESCEND","limit":"5","range_end":"AA==","new":1}"#,
             r#"{"key":"Zm9v","sortOrder":2,"limit":5,"rangeEnd":"AA=="}"#,

@@ -130,7 +130,7 @@ mod tests {
     #[tokio::test]
     async fn messages_are_separated_regardless_of_chunks() {
         let text = r#"{"ID": "7"} {"ID": 8}"#;
-        let input = Call::of("/v3/lease/keepalive").unwrap().input();
+        let input = Call::from_path("/v3/lease/keepalive").unwrap().input();
         for size in 1..=text.len() {
             let pieces = text.as_bytes().chunks(size).map(Bytes::copy_from_slice);
             let frames = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
@@ -144,7 +144,7 @@ mod tests {
 
     #[tokio::test]
     async fn truncated_and_oversized_messages_are_refused() {
-        let input = || Call::of("/v3/kv/put").unwrap().input();
+        let input = || Call::from_path("/v3/kv/put").unwrap().input();
         let body = |text: Vec<u8>| http_body_util::Full::new(Bytes::from(text));
         let mut messages = Messages::new(body(b"{".to_vec()), input());
         assert_eq!(

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// An action with its revision and its times.
-struct Placed {
+struct TimedAction {
     number: usize,
     began: Moment,
     /// `None` if the client got no reply.
@@ -24,15 +24,16 @@ struct Placed {
 /// Finds actions with a later revision than others that began after they had ended.
 pub(super) fn check(records: &[Record], took_effect: &BTreeMap<usize, Revision>) -> Vec<String> {
     let placed = records.iter().enumerate();
-    let placed: Vec<Placed> =
+    let placed: Vec<TimedAction> =
         placed.filter_map(|(number, record)| place(number, record, took_effect)).collect();
-    let mut ends: Vec<&Placed> = placed.iter().filter(|placed| placed.ended.is_some()).collect();
+    let mut ends: Vec<&TimedAction> =
+        placed.iter().filter(|placed| placed.ended.is_some()).collect();
     ends.sort_by_key(|placed| placed.ended);
-    let mut begins: Vec<&Placed> = placed.iter().collect();
+    let mut begins: Vec<&TimedAction> = placed.iter().collect();
     begins.sort_by_key(|placed| placed.began);
     let mut violations = Vec::new();
     let mut ended = ends.into_iter().peekable();
-    let mut newest: Option<&Placed> = None;
+    let mut newest: Option<&TimedAction> = None;
     for later in begins {
         while let Some(earlier) = ended.next_if(|earlier| earlier.ended < Some(later.began)) {
             if newest.is_none_or(|newest| earlier.revision > newest.revision) {
@@ -60,7 +61,7 @@ fn place(
     number: usize,
     record: &Record,
     took_effect: &BTreeMap<usize, Revision>,
-) -> Option<Placed> {
+) -> Option<TimedAction> {
     let Record { action, began, ended } = record;
     let written = took_effect.get(&number).copied();
     let read = match (action, ended) {
@@ -71,7 +72,7 @@ fn place(
         _ => None,
     };
     let known = ended.as_ref().filter(|(_, outcome)| !matches!(outcome, Outcome::Unknown(_)));
-    Some(Placed {
+    Some(TimedAction {
         number,
         began: *began,
         ended: known.map(|(moment, _)| *moment),

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use super::{Moment, Recorded, at};
 use crate::{
-    sim::history::Watched,
+    sim::history::WatchRecord,
     types::{Revision, WatchEvent},
 };
 
 /// The events of all revisions that any watch delivered.
-pub(super) struct Truth(BTreeMap<Revision, (Moment, Vec<WatchEvent>)>);
+pub(super) struct CommittedEvents(BTreeMap<Revision, (Moment, Vec<WatchEvent>)>);
 
-impl Truth {
+impl CommittedEvents {
     /// Collects the events of watches of all keys, and compares all other watches with them.
-    pub(super) fn gather(recorded: &Recorded, violations: &mut Vec<String>) -> Truth {
-        let mut truth = Truth(BTreeMap::new());
+    pub(super) fn gather(recorded: &Recorded, violations: &mut Vec<String>) -> CommittedEvents {
+        let mut truth = CommittedEvents(BTreeMap::new());
         for watched in recorded.watches.iter().filter(|watched| is_whole(watched)) {
             for (moment, batch) in &watched.batches {
                 if batch.events.is_empty() {
@@ -47,11 +47,11 @@ impl Truth {
     }
 
     /// The first violation of a watch.
-    fn hold(&self, watched: &Watched) -> Option<String> {
+    fn hold(&self, watched: &WatchRecord) -> Option<String> {
         let mut next = watched.from;
         for (moment, batch) in &watched.batches {
             let blame = |what: &str| {
-                let Watched { watcher, from, .. } = watched;
+                let WatchRecord { watcher, from, .. } = watched;
                 let (revision, at) = (batch.revision, at(*moment));
                 Some(format!("watcher {watcher} from {from}, at {at}, revision {revision}: {what}"))
             };
@@ -90,6 +90,6 @@ impl Truth {
     }
 }
 
-fn is_whole(watched: &Watched) -> bool {
+fn is_whole(watched: &WatchRecord) -> bool {
     watched.range.start.is_empty() && watched.range.end.is_none()
 }

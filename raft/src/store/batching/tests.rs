@@ -10,10 +10,10 @@ fn proposal(name: &str) -> (PendingProposal, ReplyReceiver) {
 }
 
 /// A written batch, and the channel that completes it.
-struct One(Vec<String>, Option<oneshot::Sender<()>>);
+struct WrittenBatch(Vec<String>, Option<oneshot::Sender<()>>);
 
 #[derive(Clone, Default)]
-struct Written(Arc<Mutex<Vec<One>>>);
+struct Written(Arc<Mutex<Vec<WrittenBatch>>>);
 
 impl Written {
     fn write(
@@ -22,7 +22,7 @@ impl Written {
     ) -> impl Future<Output = Option<BoxStream<'static, Attempt<Reply>>>> + use<> {
         let (go, goes) = oneshot::channel::<()>();
         let names = proposals.iter().map(|p| String::from_utf8_lossy(&p.0).into_owned());
-        self.0.lock().push(One(names.collect(), Some(go)));
+        self.0.lock().push(WrittenBatch(names.collect(), Some(go)));
         let count = proposals.len();
         let answers = goes.into_stream().flat_map(move |_| {
             futures::stream::iter((0..count).map(|_| Attempt::Done(Reply::None)))

@@ -40,7 +40,7 @@ impl SpaceProbe {
         let (folder, reserve, spare) = (self.folder.clone(), self.reserve, self.spare.clone());
         let read = move || match spare {
             Some(spare) => spare.space_with_it(&folder, reserve).ok(),
-            None => DiskSpace::of(&folder).ok(),
+            None => DiskSpace::measure(&folder).ok(),
         };
         let reading = self.pending.get_or_insert_with(|| Box::pin(blocking(read)));
         let read = timeout(PROBE_MAX, reading).await.ok()?;

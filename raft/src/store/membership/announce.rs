@@ -25,11 +25,11 @@ pub(super) async fn run(inner: Arc<Inner>, own: MemberNode, shutdown: Cancellati
         }
         if known == Some(false) {
             let member = own.to_member(inner.identity.member, false);
-            let told = tokio::select! { biased;
+            let announced = tokio::select! { biased;
                 () = shutdown.cancelled() => return,
-                told = inner.request_membership_change(MembershipRequest::Add(member)) => told,
+                announced = inner.request_membership_change(MembershipRequest::Add(member)) => announced,
             };
-            if let Err(error) = told {
+            if let Err(error) = announced {
                 tracing::info!("failed to announce this member's addresses: {error}");
                 tokio::select! { biased;
                     () = shutdown.cancelled() => return,

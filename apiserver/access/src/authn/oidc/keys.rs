@@ -103,7 +103,7 @@ impl Keys {
     }
 
     /// The candidates for a token's signature: the key with this ID, or all keys without an ID.
-    pub(super) fn of(&self, id: Option<&str>) -> Vec<DecodingKey> {
+    pub(super) fn candidates(&self, id: Option<&str>) -> Vec<DecodingKey> {
         let current = self.current.load();
         let candidates = current.iter().filter(|(known, _)| id.is_none() || known.as_deref() == id);
         candidates.map(|(_, key)| key.clone()).collect()

@@ -11,7 +11,7 @@ use super::super::{
     go_struct::{GoField, GoType, go_value},
     validation::Validate,
 };
-use crate::expressions::{Scope, Wanted};
+use crate::expressions::{ResultType, Scope};
 
 const CONDITIONS_MAX: usize = 64;
 const ANNOTATIONS_MAX: usize = 20;
@@ -74,7 +74,7 @@ pub(in crate::kinds) fn validate_conditions(
         let expression = condition.child("expression");
         match expression.text().trim() {
             "" => errors.required(&expression.path, ""),
-            source => compile(errors, &expression, source, scope, Wanted::Bool),
+            source => compile(errors, &expression, source, scope, ResultType::Bool),
         }
         let name = condition.child("name");
         errors.validate_required_format(&name, names::qualified_name);
@@ -95,7 +95,7 @@ fn validate_variable(errors: &mut Errors, variable: &Field<'_>, scopes: &mut Sco
     if expression.text().trim().is_empty() {
         return errors.required(&expression.path, "expression is not specified");
     }
-    let of = match scopes.expressions.compile(expression.text(), Wanted::Any) {
+    let of = match scopes.expressions.compile(expression.text(), ResultType::Any) {
         Ok((_, of)) => Some(of),
         Err(detail) => {
             errors.invalid(&expression.path, expression.text(), &detail);
@@ -111,11 +111,11 @@ fn validate_validation(errors: &mut Errors, validation: &Field<'_>, scopes: &Sco
     if expression.text().trim().is_empty() {
         errors.required(&expression.path, "expression is not specified");
     } else {
-        compile(errors, &expression, expression.text(), &scopes.expressions, Wanted::Bool);
+        compile(errors, &expression, expression.text(), &scopes.expressions, ResultType::Bool);
     }
     let (message, from) = (validation.child("message"), validation.child("messageExpression"));
     if !from.text().trim().is_empty() {
-        compile(errors, &from, from.text(), &scopes.messages, Wanted::Text);
+        compile(errors, &from, from.text(), &scopes.messages, ResultType::Text);
     } else if !from.is_empty() {
         errors.invalid(&from.path, from.text(), "must be non-empty if specified");
     }
@@ -149,7 +149,7 @@ fn validate_annotations(errors: &mut Errors, policy: &str, list: &Field<'_>, sco
                 errors.required(&expression.path, &detail);
             }
             source => {
-                if let Err(detail) = scope.compile(source, Wanted::TextOrNull) {
+                if let Err(detail) = scope.compile(source, ResultType::TextOrNull) {
                     errors.invalid(&expression.path, expression.text(), &detail);
                 }
             }
@@ -166,7 +166,7 @@ pub(super) fn compile(
     field: &Field<'_>,
     source: &str,
     scope: &Scope,
-    wanted: Wanted,
+    wanted: ResultType,
 ) {
     if let Err(detail) = scope.compile(source, wanted) {
         errors.invalid(&field.path, source, &detail);

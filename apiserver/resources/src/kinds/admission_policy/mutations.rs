@@ -6,7 +6,7 @@ use super::{
     super::{field::Field, validation::Validate},
     expressions::{compile, validate_variables},
 };
-use crate::expressions::{Scope, Wanted};
+use crate::expressions::{ResultType, Scope};
 
 /// Validates the expressions of a policy.
 pub(super) fn validate(errors: &mut Errors, spec: &Field<'_>) {
@@ -24,8 +24,8 @@ pub(super) fn validate(errors: &mut Errors, spec: &Field<'_>) {
 fn validate_mutation(errors: &mut Errors, mutation: &Field<'_>, scope: &Scope) {
     let patch_type = mutation.child("patchType");
     let (wanted, used, other) = match patch_type.text() {
-        "ApplyConfiguration" => (Wanted::Object, "applyConfiguration", "jsonPatch"),
-        "JSONPatch" => (Wanted::Patches, "jsonPatch", "applyConfiguration"),
+        "ApplyConfiguration" => (ResultType::Object, "applyConfiguration", "jsonPatch"),
+        "JSONPatch" => (ResultType::Patches, "jsonPatch", "applyConfiguration"),
         _ => {
             let known = ["ApplyConfiguration", "JSONPatch"];
             return errors.validate_required_enum(&patch_type, &known);
@@ -43,7 +43,8 @@ fn validate_mutation(errors: &mut Errors, mutation: &Field<'_>, scope: &Scope) {
         errors.required(&used.path, &detail);
     }
     if other.is_set() {
-        let shown = if wanted == Wanted::Object { "{jsonPatch}" } else { "{applyConfiguration}" };
+        let shown =
+            if wanted == ResultType::Object { "{jsonPatch}" } else { "{applyConfiguration}" };
         let detail = format!("must not be specified when patchType is {}", patch_type.text());
         errors.invalid(&other.path, shown, &detail);
     }

@@ -86,7 +86,7 @@ pub(super) fn validate_update(errors: &mut Errors, new: &Field<'_>, old: &Field<
     if allocation.is_set() && old_allocation.is_set() {
         errors.validate_immutable(&allocation, &old_allocation);
     } else if allocation.is_set() {
-        let requests = RequestNames::of(&new.child("spec").child("devices"));
+        let requests = RequestNames::from_devices(&new.child("spec").child("devices"));
         validate_allocation(errors, &allocation, &requests);
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct RequestNames<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 
 impl<'a> RequestNames<'a> {
     /// The names in the `devices` of a claim's spec.
-    pub(super) fn of(devices: &Field<'a>) -> RequestNames<'a> {
+    pub(super) fn from_devices(devices: &Field<'a>) -> RequestNames<'a> {
         let names = devices.child("requests").items().map(|request| {
             let alternatives = request.child("firstAvailable");
             let parts = alternatives.items().map(|item| item.child("name").text());
@@ -87,7 +87,7 @@ impl<'a> RequestNames<'a> {
 /// Validates the spec of a claim.
 pub(super) fn validate_spec(errors: &mut Errors, spec: &Field<'_>) {
     let devices = spec.child("devices");
-    let requests = RequestNames::of(&devices);
+    let requests = RequestNames::from_devices(&devices);
     validate_set(errors, &devices.child("requests"), REQUESTS_MAX, validate_request, name_key);
     validate_list(errors, &devices.child("constraints"), CONSTRAINTS_MAX, |errors, constraint| {
         validate_constraint(errors, constraint, &requests);

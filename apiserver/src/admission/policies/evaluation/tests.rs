@@ -3,7 +3,7 @@
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec,
 };
-use kontiki_cel::{Authorizer, Decision as Access, Question, Resource, Target};
+use kontiki_cel::{AccessRequest, Authorizer, Decision as Access, Resource, Target};
 use kontiki_json::{Value as Json, json};
 
 use super::*;
@@ -13,9 +13,9 @@ use crate::admission::policies::inputs::Lazy;
 struct Reader;
 
 impl Authorizer for Reader {
-    fn check(&self, question: &Question) -> Access {
-        assert!(matches!(question.target, Target::Resource(_)));
-        Access { allowed: question.verb == "get", reason: String::new(), error: None }
+    fn check(&self, request: &AccessRequest) -> Access {
+        assert!(matches!(request.target, Target::Resource(_)));
+        Access { allowed: request.verb == "get", reason: String::new(), error: None }
     }
 }
 

@@ -92,7 +92,7 @@ fn container(random: &mut Random, name: &str) -> Value {
 fn invariants_hold_after_every_write() {
     for seed in 1..120 {
         let mut random = Random(seed * 7919);
-        let mut scenario = Scenario::of("v1", "Pod");
+        let mut scenario = Scenario::new("v1", "Pod");
         for _ in 0..12 {
             let manager = *random.one(&["x", "y", "z"]);
             let config = pod(&mut random);
@@ -123,7 +123,7 @@ fn applies(scenario: &mut Scenario, manager: &str, config: &Value, seed: u64) {
     let merged = normalized(merge(type_ref, &live, config));
     assert_eq!(merged, live, "seed {seed}: {config}");
     // The applier owns exactly the fields of its configuration.
-    let owned = ManagedFields::of_object(&live);
+    let owned = ManagedFields::from_object(&live);
     let own = owned
         .entries
         .iter()
@@ -146,7 +146,7 @@ fn check_invariants(scenario: &Scenario, seed: u64) {
     let live = scenario.live.clone().expect("an object");
     validate(type_ref(scenario), &live).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     let stored = &live["metadata"]["managedFields"];
-    let managed = ManagedFields::of_object(&live);
+    let managed = ManagedFields::from_object(&live);
     assert_eq!(managed.clone().encode().unwrap_or_default(), *stored, "seed {seed}");
     let mut updated = Set::default();
     for entry in managed.entries {
@@ -240,7 +240,7 @@ fn the_fast_path_for_creates_gives_the_same_managed_fields() {
         let mut object = if kind == "Pod" { pod(&mut random) } else { services.clone() };
         object["status"] = json!({"phase": "Pending"});
         insert_invalid_values(&mut random, &mut object);
-        let scenario = Scenario::of("v1", kind);
+        let scenario = Scenario::new("v1", kind);
         let now = jiff::Timestamp::UNIX_EPOCH;
         for subresource in ["", "status"] {
             let scope = scenario.scope(subresource);

@@ -7,7 +7,7 @@ use super::{Scenario, config_map};
 
 #[test]
 fn a_create_owns_the_set_fields_without_the_identity() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.update(
         "kubectl-create",
         json!({
@@ -21,7 +21,7 @@ fn a_create_owns_the_set_fields_without_the_identity() {
 
 #[test]
 fn fields_that_go_always_encodes_have_no_owner() {
-    let mut scenario = Scenario::of("apps/v1", "Deployment");
+    let mut scenario = Scenario::new("apps/v1", "Deployment");
     scenario.update(
         "kubectl-create",
         json!({
@@ -43,7 +43,7 @@ fn fields_that_go_always_encodes_have_no_owner() {
 
 #[test]
 fn an_update_owns_only_changed_fields() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.update("one", config_map(json!({"a": "1", "b": "2", "c": "3"})));
     scenario.update("two", config_map(json!({"a": "1", "b": "9", "d": "4"})));
     expect![[r#"
@@ -64,7 +64,7 @@ fn an_update_owns_only_changed_fields() {
 
 #[test]
 fn status_fields_are_owned_by_status_writers() {
-    let mut scenario = Scenario::of("v1", "Pod");
+    let mut scenario = Scenario::new("v1", "Pod");
     let spec = json!({"nodeName": "n"});
     scenario.update("creator", json!({"spec": spec, "status": {"phase": "Running"}}));
     scenario.update_subresource(
@@ -83,7 +83,7 @@ fn status_fields_are_owned_by_status_writers() {
 
 #[test]
 fn an_apply_that_creates_owns_the_leaves() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.apply("me", config_map(json!({"a": "1"})));
     expect!["me Apply @1: .data.a"].assert_eq(&scenario.managers());
     assert_eq!(scenario.object(), config_map(json!({"a": "1"})));
@@ -94,7 +94,7 @@ fn an_apply_that_creates_owns_the_leaves() {
 
 #[test]
 fn an_apply_removes_fields_that_it_no_longer_contains() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.apply("me", config_map(json!({"a": "1", "b": "2"})));
     scenario.update("other", config_map(json!({"a": "1", "b": "2", "c": "3"})));
     scenario.apply("me", config_map(json!({"a": "1"})));
@@ -107,7 +107,7 @@ fn an_apply_removes_fields_that_it_no_longer_contains() {
 
 #[test]
 fn fields_of_other_appliers_are_not_removed() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.apply("one", config_map(json!({"a": "1", "b": "2"})));
     scenario.apply("two", config_map(json!({"b": "2"})));
     expect![[r#"
@@ -123,7 +123,7 @@ fn fields_of_other_appliers_are_not_removed() {
 
 #[test]
 fn conflicts_name_managers_and_fields() {
-    let mut scenario = Scenario::of("apps/v1", "Deployment");
+    let mut scenario = Scenario::new("apps/v1", "Deployment");
     scenario.update("kubectl", json!({"spec": {"replicas": 3, "paused": true}}));
     scenario.update_subresource("hpa", "scale", json!({"spec": {"replicas": 5, "paused": true}}));
     expect![[r#"Apply failed with 1 conflict: conflict with "hpa" with subresource "scale" using apps/v1: .spec.replicas"#]]
@@ -145,7 +145,7 @@ fn conflicts_name_managers_and_fields() {
 
 #[test]
 fn applying_the_same_value_shares_ownership() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.update("one", config_map(json!({"a": "1"})));
     scenario.apply("two", config_map(json!({"a": "1"})));
     expect![[r#"
@@ -156,7 +156,7 @@ fn applying_the_same_value_shares_ownership() {
 
 #[test]
 fn untracked_fields_are_owned_by_before_first_apply() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.update("one", config_map(json!({"a": "1"})));
     let cleared = json!({"metadata": {"managedFields": [{}]}, "data": {"a": "1"}});
     scenario.update("one", cleared);
@@ -173,7 +173,7 @@ fn untracked_fields_are_owned_by_before_first_apply() {
 
 #[test]
 fn empty_and_invalid_managed_fields_of_clients_are_ignored() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     scenario.update("one", config_map(json!({"a": "1"})));
     let empty = json!({"metadata": {"managedFields": []}, "data": {"a": "1", "b": "1"}});
     scenario.update("two", empty);
@@ -197,7 +197,7 @@ fn empty_and_invalid_managed_fields_of_clients_are_ignored() {
 
 #[test]
 fn associative_lists_merge_by_key_in_the_order_of_the_configuration() {
-    let mut scenario = Scenario::of("v1", "Pod");
+    let mut scenario = Scenario::new("v1", "Pod");
     let containers = |names: &[&str]| -> kontiki_json::Value {
         names.iter().map(|name| json!({"name": name, "image": "i"})).collect()
     };
@@ -216,7 +216,7 @@ fn associative_lists_merge_by_key_in_the_order_of_the_configuration() {
 
 #[test]
 fn list_keys_use_their_defaults() {
-    let mut scenario = Scenario::of("v1", "Service");
+    let mut scenario = Scenario::new("v1", "Service");
     scenario
         .apply("me", json!({"spec": {"ports": [{"port": 80}, {"port": 80, "protocol": "UDP"}]}}));
     expect![[r#"me Apply @1: .spec.ports[port=80,protocol="TCP"] .spec.ports[port=80,protocol="UDP"] .spec.ports[port=80,protocol="TCP"].port .spec.ports[port=80,protocol="UDP"].port .spec.ports[port=80,protocol="UDP"].protocol"#]]
@@ -227,10 +227,10 @@ fn list_keys_use_their_defaults() {
 
 #[test]
 fn atomic_values_are_one_field() {
-    let mut scenario = Scenario::of("apps/v1", "Deployment");
+    let mut scenario = Scenario::new("apps/v1", "Deployment");
     scenario.apply("me", json!({"spec": {"selector": {"matchLabels": {"a": "b"}}}}));
     expect!["me Apply @1: .spec.selector"].assert_eq(&scenario.managers());
-    let mut scenario = Scenario::of("v1", "Pod");
+    let mut scenario = Scenario::new("v1", "Pod");
     let with =
         |args: kontiki_json::Value| json!({"spec": {"containers": [{"name": "a", "args": args}]}});
     scenario.update("one", with(json!(["x", "y"])));
@@ -242,7 +242,7 @@ fn atomic_values_are_one_field() {
 
 #[test]
 fn sets_of_several_appliers_are_merged() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     let with = |finalizers: &[&str]| json!({"metadata": {"finalizers": finalizers}});
     scenario.apply("one", with(&["a/x"]));
     scenario.apply("two", with(&["a/y"]));
@@ -257,7 +257,7 @@ fn sets_of_several_appliers_are_merged() {
 
 #[test]
 fn schema_errors_name_the_path() {
-    let mut scenario = Scenario::of("apps/v1", "Deployment");
+    let mut scenario = Scenario::new("apps/v1", "Deployment");
     expect!["failed to create typed patch object (/a; apps/v1, Kind=Deployment): .spec.replica: field not declared in schema"]
         .assert_eq(&scenario.apply_error("me", json!({"spec": {"replica": 1}})));
     expect![[r#"
@@ -273,7 +273,7 @@ fn schema_errors_name_the_path() {
 
 #[test]
 fn the_oldest_update_managers_are_merged() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     let mut data = kontiki_json::Map::new();
     for number in 0..13 {
         data.insert(format!("k{number:02}"), "v".into());
@@ -291,7 +291,7 @@ fn the_oldest_update_managers_are_merged() {
 
 #[test]
 fn kubectl_can_change_fields_from_client_side_apply_without_conflict() {
-    let mut scenario = Scenario::of("v1", "ConfigMap");
+    let mut scenario = Scenario::new("v1", "ConfigMap");
     let annotation = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"a"},"data":{"a":"1","b":"1"}}"#;
     let with = |data: kontiki_json::Value| {
         json!({
@@ -317,7 +317,7 @@ fn kubectl_can_change_fields_from_client_side_apply_without_conflict() {
 
 #[test]
 fn managers_of_other_api_versions_keep_their_fields() {
-    let mut scenario = Scenario::of("autoscaling/v2", "HorizontalPodAutoscaler");
+    let mut scenario = Scenario::new("autoscaling/v2", "HorizontalPodAutoscaler");
     scenario.update("two", json!({"spec": {"minReplicas": 1, "maxReplicas": 3}}));
     scenario.api_version = "autoscaling/v1";
     scenario.update("one", json!({"spec": {"minReplicas": 1, "maxReplicas": 5}}));

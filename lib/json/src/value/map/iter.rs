@@ -99,7 +99,7 @@ impl<K: Into<CompactString>> Extend<(K, Value)> for Map {
 impl<K: Into<CompactString>> FromIterator<(K, Value)> for Map {
     fn from_iter<I: IntoIterator<Item = (K, Value)>>(members: I) -> Map {
         let pairs = members.into_iter().map(|(key, value)| (key.into(), value)).collect();
-        Map::of_distinct(pairs).unwrap_or_else(|pairs| {
+        Map::from_distinct(pairs).unwrap_or_else(|pairs| {
             let mut map = Map::new();
             map.extend(pairs);
             map

@@ -64,7 +64,7 @@ struct OutcomeCause {
 }
 
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct AdmissionResponse {
     /// The refusal, if it is one.
     pub(super) refusal: Option<Status>,
     /// The patch and its text, if there is one that changes something.
@@ -73,14 +73,14 @@ pub(super) struct Answer {
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads the answer to the question `uid`, which was asked in a version of `AdmissionReview`. The
+/// Reads the response to the request `uid`, which was asked in a version of `AdmissionReview`. The
 /// errors are upstream's.
 pub(super) fn read(
     body: &[u8],
     webhook: &str,
     phase: Phase,
     (version, uid): (&str, &str),
-) -> Result<Answer, String> {
+) -> Result<AdmissionResponse, String> {
     let review: Review = serde_json::from_slice(body).map_err(|error| {
         format!("failed to call webhook: couldn't get version/kind; json parse error: {error}")
     })?;
@@ -106,7 +106,7 @@ pub(super) fn read(
     let allowed = response.allowed.unwrap_or_default();
     let patch =
         response.patch.filter(|patch| allowed && phase == Phase::Mutating && !patch.is_empty());
-    Ok(Answer {
+    Ok(AdmissionResponse {
         patch: patch.map(|patch| read_patch(&patch)).transpose()?.flatten(),
         refusal: (!allowed).then(|| refusal(webhook, response.status.unwrap_or_default())),
         audit_annotations: response.audit_annotations.unwrap_or_default(),
@@ -194,10 +194,10 @@ mod tests {
         });
         kontiki_api::patch::merge(&mut review, response);
         match read(review.to_string().as_bytes(), "w", phase, ("v1", "u")) {
-            Ok(Answer { refusal: Some(status), .. }) => {
+            Ok(AdmissionResponse { refusal: Some(status), .. }) => {
                 format!("{} {}: {}", status.code, status.reason, status.message)
             }
-            Ok(Answer { patch: Some((_, patch)), .. }) => patch.to_string(),
+            Ok(AdmissionResponse { patch: Some((_, patch)), .. }) => patch.to_string(),
             Ok(_) => "allowed".to_owned(),
             Err(error) => error,
         }

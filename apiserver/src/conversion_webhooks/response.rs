@@ -57,7 +57,7 @@ struct Outcome {
     message: Option<String>,
 }
 
-/// The converted objects, in the order of the question. A webhook may change everything but the kind
+/// The converted objects, in the order of the request. A webhook may change everything but the kind
 /// of an object, and of its metadata only labels and annotations.
 pub(super) fn read(
     body: &[u8],
