@@ -275,11 +275,11 @@ mod tests {
         };
         let service = json!({"service": {"namespace": "n", "name": "s", "path": "/a/"}});
         let expected = "https://s.n.svc:443/a?timeout=10s".to_owned();
-        assert_eq!(url(service), Ok(expected));
+        assert_eq!(url(service).unwrap(), expected);
         let expected = "https://[::1]:8443/?timeout=10s".to_owned();
-        assert_eq!(url(json!({"url": "https://[::1]:8443"})), Ok(expected));
+        assert_eq!(url(json!({"url": "https://[::1]:8443"})).unwrap(), expected);
         let expected = "https://a.example.com/b/c?timeout=10s".to_owned();
-        assert_eq!(url(json!({"url": "https://a.example.com/b/c"})), Ok(expected));
+        assert_eq!(url(json!({"url": "https://a.example.com/b/c"})).unwrap(), expected);
         assert!(url(json!({})).is_err());
     }
 }

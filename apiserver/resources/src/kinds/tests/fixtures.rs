@@ -1,6 +1,7 @@
 //! Minimal valid objects of the kinds whose strategy is a table of hooks.
 
 use super::*;
+use crate::strategy::Context;
 
 pub(super) fn workload(spec: &Value, restart: &str) -> Value {
     let mut all = json!({
