@@ -1,72 +1,41 @@
 //! Scheduled backups: how often, how many, and where to.
 
-use std::num::NonZeroUsize;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 
-use anyhow::Context;
-use anyhow::Result;
-use anyhow::bail;
-use anyhow::ensure;
-use clap::Args;
-use serde::Deserialize;
-use serde::Serialize;
+use anyhow::{Context, Result, bail, ensure};
 use url::Url;
 
-use kontiki_command::duration;
+use crate::table::settings;
 
-const INTERVAL: Duration = Duration::from_secs(3_600);
 const INTERVAL_MAX: Duration = Duration::from_secs(366 * 86_400);
-const RETENTION: usize = 24;
 
-/// Flags, variables and file keys.
-#[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", default)]
-pub(crate) struct BackupSettings {
-    /// Folder for scheduled backups [default: no scheduled backups]
-    #[arg(long, env = "KONTIKI_BACKUP_DIR", value_name = "DIR")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_dir: Option<PathBuf>,
-    /// Time between scheduled backups [default: 1h]
-    #[arg(long, env = "KONTIKI_BACKUP_INTERVAL", value_name = "TIME", value_parser = duration::parse)]
-    #[serde(skip_serializing_if = "Option::is_none", with = "duration::option")]
-    backup_interval: Option<Duration>,
-    /// Scheduled backups to keep [default: 24]
-    #[arg(long, env = "KONTIKI_BACKUP_RETENTION", value_name = "NUMBER")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_retention: Option<usize>,
-    /// File with the passphrase for the cluster's keys in scheduled backups [default: keys are left out]
-    #[arg(long, env = "KONTIKI_BACKUP_PASSPHRASE_FILE", value_name = "FILE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_passphrase_file: Option<PathBuf>,
-    /// S3 bucket for scheduled backups [default: no scheduled backups]
-    #[arg(long, env = "KONTIKI_BACKUP_S3_BUCKET", value_name = "NAME")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_s3_bucket: Option<String>,
-    /// Address of the S3 server with that bucket
-    #[arg(long, env = "KONTIKI_BACKUP_S3_ENDPOINT", value_name = "URL")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_s3_endpoint: Option<String>,
-    /// Folder in the bucket [default: none]
-    #[arg(long, env = "KONTIKI_BACKUP_S3_PREFIX", value_name = "PATH")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_s3_prefix: Option<String>,
-    /// Region of the bucket [default: us-east-1]
-    #[arg(long, env = "KONTIKI_BACKUP_S3_REGION", value_name = "NAME")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_s3_region: Option<String>,
-    /// File with the CA certificates of the S3 server [default: the system's]
-    #[arg(long, env = "KONTIKI_BACKUP_S3_CA_FILE", value_name = "FILE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_s3_ca_file: Option<PathBuf>,
-    /// AWS credentials file for the bucket [default: the variables AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY]
-    #[arg(long, env = "KONTIKI_BACKUP_S3_CREDENTIALS_FILE", value_name = "FILE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup_s3_credentials_file: Option<PathBuf>,
+settings! {
+    #[derive(PartialEq)]
+    pub(crate) struct BackupSettings {
+        /// Folder for scheduled backups
+        backup_dir: PathBuf, "DIR", prose "no scheduled backups";
+        /// Time between scheduled backups
+        backup_interval: Duration, "TIME", default "1h";
+        /// Scheduled backups to keep
+        backup_retention: usize, "NUMBER", default "24";
+        /// File with the passphrase for the cluster's keys in scheduled backups
+        backup_passphrase_file: PathBuf, "FILE", prose "keys are left out";
+        /// S3 bucket for scheduled backups
+        backup_s3_bucket: String, "NAME", prose "no scheduled backups";
+        /// Address of the S3 server with that bucket
+        backup_s3_endpoint: String, "URL";
+        /// Folder in the bucket
+        backup_s3_prefix: String, "PATH", prose "none";
+        /// Region of the bucket
+        backup_s3_region: String, "NAME", default "us-east-1";
+        /// File with the CA certificates of the S3 server
+        backup_s3_ca_file: PathBuf, "FILE", prose "the system's";
+        /// AWS credentials file for the bucket
+        backup_s3_credentials_file: PathBuf, "FILE",
+            prose "the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+    }
 }
 
-/// Validated settings.
 #[derive(Clone, Debug)]
 pub struct Backups {
     /// `None` if no backups are scheduled.
@@ -82,7 +51,6 @@ pub struct Schedule {
     pub location: Location,
 }
 
-/// Where backups are written.
 #[derive(Clone, Debug)]
 pub enum Location {
     Folder(PathBuf),
@@ -103,7 +71,7 @@ pub struct S3Location {
 }
 
 impl Backups {
-    pub fn from_settings(settings: &BackupSettings) -> Result<Backups> {
+    pub(crate) fn from_settings(settings: &BackupSettings) -> Result<Backups> {
         let location = match (&settings.backup_dir, &settings.backup_s3_bucket) {
             (Some(_), Some(_)) => bail!("give --backup-dir or --backup-s3-bucket, not both"),
             (Some(folder), None) => {
@@ -126,13 +94,13 @@ impl Backups {
                 return Ok(Backups { schedule: None });
             }
         };
-        let interval = settings.backup_interval.unwrap_or(INTERVAL);
+        let interval = settings.backup_interval();
         ensure!(
             (Duration::from_secs(1)..=INTERVAL_MAX).contains(&interval)
                 && interval.subsec_nanos() == 0,
             "--backup-interval {interval:?} must be whole seconds between 1s and 366d"
         );
-        let retention = NonZeroUsize::new(settings.backup_retention.unwrap_or(RETENTION))
+        let retention = NonZeroUsize::new(settings.backup_retention())
             .context("--backup-retention 0 would keep no backup; it must be positive")?;
         let passphrase_file = settings.backup_passphrase_file.clone();
         Ok(Backups { schedule: Some(Schedule { interval, retention, passphrase_file, location }) })
@@ -148,8 +116,8 @@ fn s3_location(settings: &BackupSettings, bucket: &str) -> Result<S3Location> {
         is_name(bucket),
         "--backup-s3-bucket {bucket:?} is no name of a bucket; a folder in it is --backup-s3-prefix"
     );
-    let region = settings.backup_s3_region.as_deref().unwrap_or("us-east-1");
-    ensure!(is_name(region), "--backup-s3-region {region:?} is no name of a region");
+    let region = settings.backup_s3_region();
+    ensure!(is_name(&region), "--backup-s3-region {region:?} is no name of a region");
     let prefix = settings.backup_s3_prefix.as_deref().unwrap_or_default();
     let folders: Vec<&str> = prefix.split('/').filter(|folder| !folder.is_empty()).collect();
     ensure!(
@@ -160,7 +128,7 @@ fn s3_location(settings: &BackupSettings, bucket: &str) -> Result<S3Location> {
         endpoint: endpoint(settings.backup_s3_endpoint.as_deref())?,
         bucket: bucket.to_owned(),
         prefix: folders.iter().map(|folder| format!("{folder}/")).collect(),
-        region: region.to_owned(),
+        region,
         ca_file: settings.backup_s3_ca_file.clone(),
         credentials_file: settings.backup_s3_credentials_file.clone(),
     })
@@ -195,7 +163,7 @@ mod tests {
     fn destination_turns_backups_on() {
         assert!(check("").unwrap().is_none());
         let schedule = check("backup-dir: /b").unwrap().unwrap();
-        assert_eq!((schedule.interval, schedule.retention.get()), (INTERVAL, RETENTION));
+        assert_eq!((schedule.interval, schedule.retention.get()), (Duration::from_hours(1), 24));
         let yaml = "backup-s3-bucket: b, backup-s3-endpoint: 'https://h', backup-s3-prefix: /x//y";
         let Location::S3(s3) = check(yaml).unwrap().unwrap().location else { panic!("a folder") };
         assert_eq!([s3.prefix, s3.region], ["x/y/", "us-east-1"]);

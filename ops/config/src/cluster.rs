@@ -1,15 +1,36 @@
-//! The address families of a cluster.
+//! The address ranges and names of a cluster, and their address families.
 
-use anyhow::Result;
-use anyhow::bail;
-use anyhow::ensure;
+use std::net::IpAddr;
+
+use anyhow::{Result, bail, ensure};
 use ipnet::IpNet;
-use kontiki_netproxy::plan::Family;
+use kontiki_netproxy::{plan::Family, pod_network::Mode as PodNetworkMode};
+use serde::{Deserialize, Serialize};
 
-use super::ClusterSettings;
+use crate::network::PortRange;
+
+/// The file in a backup that holds the cluster's networks and names.
+pub const CLUSTER_ATTACHMENT: &str = "cluster.json";
 
 /// Size of a node's range of IPv6 addresses for pods.
 const NODE_MASK_SIZE_IPV6: u8 = 64;
+
+/// Networks and names that all nodes of a cluster share. Joining nodes get those of the first server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterSettings {
+    pub cluster_cidr: Vec<IpNet>,
+    pub service_cidr: Vec<IpNet>,
+    pub cluster_dns: Vec<IpAddr>,
+    pub cluster_domain: String,
+    pub service_node_port_range: PortRange,
+    /// Missing in clusters of earlier releases.
+    #[serde(default)]
+    pub pod_network: PodNetworkMode,
+    /// Whether the cluster was created with `--store-only`.
+    #[serde(default)]
+    pub store_only: bool,
+}
 
 impl ClusterSettings {
     /// The address families of pods, the main one first.
@@ -17,17 +38,17 @@ impl ClusterSettings {
         self.cluster_cidr.iter().map(|cidr| Family::of(cidr.addr())).collect()
     }
 
-    /// These settings with the second ranges of `wanted`. `None` if it has none to add.
-    pub fn with_second_family(&self, wanted: &ClusterSettings) -> Option<ClusterSettings> {
-        let cluster_cidr = second(&self.cluster_cidr, &wanted.cluster_cidr);
-        let service_cidr = second(&self.service_cidr, &wanted.service_cidr);
+    /// These settings with the second ranges of `requested`. `None` if it has none to add.
+    pub fn with_second_family(&self, requested: &ClusterSettings) -> Option<ClusterSettings> {
+        let cluster_cidr = second(&self.cluster_cidr, &requested.cluster_cidr);
+        let service_cidr = second(&self.service_cidr, &requested.service_cidr);
         if self.store_only || (cluster_cidr.is_none() && service_cidr.is_none()) {
             return None;
         }
         let mut extended = self.clone();
         extended.cluster_cidr.extend(cluster_cidr);
         extended.service_cidr.extend(service_cidr);
-        let servers = wanted
+        let servers = requested
             .cluster_dns
             .iter()
             .filter(|address| service_cidr.is_some_and(|range| range.contains(*address)));
@@ -53,9 +74,9 @@ impl ClusterSettings {
     }
 }
 
-/// The range that `wanted` has in addition.
-fn second(own: &[IpNet], wanted: &[IpNet]) -> Option<IpNet> {
-    match (own, wanted) {
+/// The range that `requested` has in addition.
+fn second(own: &[IpNet], requested: &[IpNet]) -> Option<IpNet> {
+    match (own, requested) {
         ([own], [first, second]) if own == first => Some(*second),
         _ => None,
     }
@@ -68,8 +89,8 @@ fn list(cidrs: &[IpNet]) -> String {
 pub(super) fn check_ranges(cluster_cidr: &[IpNet], service_cidr: &[IpNet]) -> Result<()> {
     for (flag, cidrs) in [("--cluster-cidr", cluster_cidr), ("--service-cidr", service_cidr)] {
         for (name, family) in [("IPv4", Family::V4), ("IPv6", Family::V6)] {
-            let of_family = cidrs.iter().filter(|cidr| Family::of(cidr.addr()) == family);
-            ensure!(of_family.count() < 2, "{flag} has two ranges of {name}; give one per family");
+            let in_family = cidrs.iter().filter(|cidr| Family::of(cidr.addr()) == family);
+            ensure!(in_family.count() < 2, "{flag} has two ranges of {name}; give one per family");
         }
     }
     for (pods, services) in
@@ -103,21 +124,17 @@ pub(super) fn check_ranges(cluster_cidr: &[IpNet], service_cidr: &[IpNet]) -> Re
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
 
     use super::*;
-    use crate::ServerSettings;
-    use crate::cluster_settings;
+    use crate::server::{ServerSettings, cluster_settings};
 
     fn settings(cluster_cidr: &str, service_cidr: &str) -> Result<ClusterSettings> {
-        let ranges = |text: &str| {
-            Some(text.split(' ').map(|range| range.parse().expect("a range")).collect())
-        };
-        cluster_settings(&ServerSettings {
-            cluster_cidr: ranges(cluster_cidr),
-            service_cidr: ranges(service_cidr),
-            ..ServerSettings::default()
-        })
+        let yaml = format!(
+            "cluster-cidr: {:?}\nservice-cidr: {:?}",
+            Vec::from_iter(cluster_cidr.split(' ')),
+            Vec::from_iter(service_cidr.split(' '))
+        );
+        cluster_settings(&serde_saphyr::from_str::<ServerSettings>(&yaml)?)
     }
 
     #[test]

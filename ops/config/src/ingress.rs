@@ -2,45 +2,27 @@
 
 use std::net::IpAddr;
 
-use anyhow::Context as _;
-use anyhow::Result;
-use anyhow::ensure;
-use clap::Args;
+use anyhow::{Context as _, Result, ensure};
 use ipnet::IpNet;
 use kontiki_ingress::Destination;
-use serde::Deserialize;
-use serde::Serialize;
 
-/// Flags, variables and file keys.
-#[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", default)]
-pub(crate) struct IngressSettings {
-    /// Port of this node for HTTP requests to Ingresses; 0 disables it [default: 80]
-    #[arg(long, env = "KONTIKI_INGRESS_HTTP_PORT", value_name = "PORT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ingress_http_port: Option<u16>,
-    /// Port of this node for HTTPS requests to Ingresses; 0 disables it [default: 443]
-    #[arg(long, env = "KONTIKI_INGRESS_HTTPS_PORT", value_name = "PORT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ingress_https_port: Option<u16>,
-    /// File for the access log of Ingresses, or - for standard output [default: none]
-    #[arg(long, env = "KONTIKI_INGRESS_ACCESS_LOG", value_name = "FILE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ingress_access_log: Option<String>,
-    /// Proxies in front of Ingress whose X-Forwarded headers are believed [default: none]
-    #[arg(
-        long,
-        env = "KONTIKI_INGRESS_TRUSTED_PROXIES",
-        value_name = "CIDRS",
-        value_delimiter = ','
-    )]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ingress_trusted_proxies: Option<Vec<String>>,
+use crate::table::settings;
+
+settings! {
+    pub(crate) struct IngressSettings {
+        /// Port of this node for HTTP requests to Ingresses; 0 disables it
+        ingress_http_port: u16, "PORT", default "80";
+        /// Port of this node for HTTPS requests to Ingresses; 0 disables it
+        ingress_https_port: u16, "PORT", default "443";
+        /// File for the access log of Ingresses, or - for standard output
+        ingress_access_log: String, "FILE", prose "none";
+        /// Proxies in front of Ingress whose X-Forwarded headers are believed
+        ingress_trusted_proxies: Vec<String>, "CIDRS", prose "none";
+    }
 }
 
-/// Validated settings.
 #[derive(Clone, Debug)]
-pub(crate) struct Ingress {
+pub struct Ingress {
     http_port: Option<u16>,
     https_port: Option<u16>,
     access_log: Option<Destination>,
@@ -48,27 +30,28 @@ pub(crate) struct Ingress {
 }
 
 impl Ingress {
-    pub(super) fn from_settings(settings: IngressSettings) -> Result<Ingress> {
-        let port = |given: Option<u16>, default| Some(given.unwrap_or(default)).filter(|p| *p > 0);
-        let http_port = port(settings.ingress_http_port, 80);
-        let https_port = port(settings.ingress_https_port, 443);
+    pub(super) fn from_settings(settings: &IngressSettings) -> Result<Ingress> {
+        let port = |port: u16| (port > 0).then_some(port);
+        let http_port = port(settings.ingress_http_port());
+        let https_port = port(settings.ingress_https_port());
         ensure!(
             http_port.is_none() || http_port != https_port,
             "--ingress-http-port and --ingress-https-port {} must differ",
             https_port.unwrap_or_default()
         );
-        let trusted = settings.ingress_trusted_proxies.unwrap_or_default();
+        let trusted = settings.ingress_trusted_proxies.as_deref().unwrap_or_default();
         Ok(Ingress {
             http_port,
             https_port,
-            access_log: settings.ingress_access_log.filter(|path| !path.is_empty()).map(|path| {
-                if path == "-" { Destination::Stdout } else { Destination::File(path.into()) }
-            }),
+            access_log: settings.ingress_access_log.as_deref().filter(|path| !path.is_empty()).map(
+                |path| {
+                    if path == "-" { Destination::Stdout } else { Destination::File(path.into()) }
+                },
+            ),
             trusted_proxies: trusted.iter().map(|text| range(text)).collect::<Result<_>>()?,
         })
     }
 
-    /// The options of a node.
     pub fn options(&self, node_name: &str) -> kontiki_ingress::Options {
         kontiki_ingress::Options {
             node_name: node_name.to_owned(),
@@ -100,7 +83,7 @@ mod tests {
                 ingress_https_port: https,
                 ..IngressSettings::default()
             };
-            Ingress::from_settings(settings).ok().map(|it| (it.http_port, it.https_port))
+            Ingress::from_settings(&settings).ok().map(|it| (it.http_port, it.https_port))
         };
         assert_eq!(ports(None, None), Some((Some(80), Some(443))));
         assert_eq!(ports(Some(8080), Some(0)), Some((Some(8080), None)));

@@ -1,18 +1,11 @@
 //! Reads configuration files and merges them with variables and flags.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::Context;
-use anyhow::Result;
-use anyhow::anyhow;
-use kontiki_json::Map;
-use kontiki_json::Value;
-use kontiki_json::json;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
+use anyhow::{Context, Result, anyhow};
 use kontiki_files::read_if_exists;
+use kontiki_json::{Map, Value, json};
+use serde::{Serialize, de::DeserializeOwned};
 
 const DEFAULT_FILE: &str = "/etc/kontiki/config.yaml";
 
@@ -43,27 +36,27 @@ fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Re
     if text.trim().is_empty() {
         return Ok(());
     }
-    let wrong = || format!("in configuration {}", path.display());
-    let value: Option<Map> = kontiki_files::parse_secret_yaml(text).with_context(wrong)?;
+    let location = || format!("in configuration {}", path.display());
+    let value: Option<Map> = kontiki_files::parse_secret_yaml(text).with_context(location)?;
     for (key, value) in value.unwrap_or_default() {
-        let value = in_its_form::<T>(&key, value).with_context(wrong)?;
+        let value = coerce::<T>(&key, value).with_context(location)?;
         merged.insert(key, value);
     }
     Ok(())
 }
 
 /// The value in the form that its key has. A key takes what its flag takes: a list as one text with
-/// commas, and numbers and truth values with or without quotes.
-fn in_its_form<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value> {
+/// commas, and numbers and booleans with or without quotes.
+fn coerce<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value> {
     let read = |value: &Value| kontiki_json::from_value::<T>(json!({key: value})).map(drop);
     let Err(error) = read(&value) else { return Ok(value) };
-    let text_of = |value: &Value| match value {
+    let to_text = |value: &Value| match value {
         Value::Number(_) | Value::Bool(_) => value.to_string().into(),
         other => other.clone(),
     };
-    let mut forms = vec![text_of(&value)];
+    let mut forms = vec![to_text(&value)];
     match &forms[0].clone() {
-        Value::Array(items) => forms.push(items.iter().map(text_of).collect()),
+        Value::Array(items) => forms.push(items.iter().map(to_text).collect()),
         Value::String(text) => {
             let scalar = Value::parse(text.as_bytes()).ok();
             forms.extend(scalar.filter(|one| matches!(one, Value::Number(_) | Value::Bool(_))));

@@ -2,35 +2,23 @@
 
 use std::net::IpAddr;
 
-use anyhow::Result;
-use anyhow::anyhow;
-use anyhow::ensure;
-use clap::Args;
+use anyhow::{Result, anyhow, ensure};
 use kontiki_controllers::AddressRange;
-use serde::Deserialize;
-use serde::Serialize;
 
-use super::ClusterSettings;
+use crate::{cluster::ClusterSettings, table::settings};
 
-/// Most ranges in a pool.
 const RANGES_MAX: usize = 64;
 
-/// Flags, variables and file keys.
-#[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", default)]
-pub(crate) struct LoadBalancerSettings {
-    /// Addresses for Services of type LoadBalancer, as CIDRs or FIRST-LAST [default: those of the nodes]
-    #[arg(long, env = "KONTIKI_LOAD_BALANCER_POOL", value_name = "RANGES", value_delimiter = ',')]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    load_balancer_pool: Option<Vec<String>>,
-    /// Address of the API that the leading server has, in a network of all servers
-    #[arg(long, env = "KONTIKI_VIP", value_name = "IP")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    vip: Option<IpAddr>,
+settings! {
+    pub(crate) struct LoadBalancerSettings {
+        /// Addresses for Services of type LoadBalancer, as CIDRs or FIRST-LAST
+        load_balancer_pool: Vec<String>, "RANGES", prose "those of the nodes";
+        /// Address of the API that the leading server has, in a network of all servers
+        vip: IpAddr, "IP";
+    }
 }
 
 impl LoadBalancerSettings {
-    /// The validated pool.
     pub(super) fn pool(&self, cluster: &ClusterSettings) -> Result<Vec<AddressRange>> {
         let texts = self.load_balancer_pool.iter().flatten();
         let ranges = texts.map(|text| {
@@ -52,7 +40,6 @@ impl LoadBalancerSettings {
         Ok(ranges)
     }
 
-    /// The validated address of the API.
     pub(super) fn vip(&self, cluster: &ClusterSettings) -> Result<Option<IpAddr>> {
         if let Some(vip) = self.vip {
             ensure!(

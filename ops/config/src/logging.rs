@@ -1,18 +1,16 @@
 //! Starts the log of a server or agent.
 
-use crate::CommonSettings;
 use anyhow::{Result, anyhow, bail};
 use kontiki_base::telemetry::{self, LogFormat};
+
+use crate::common::CommonSettings;
 
 /// Openraft warns about every missed heartbeat of a member; our store logs once that the member is
 /// lost.
 const OPENRAFT_LOG: &str = "openraft=error,openraft::core::heartbeat=off";
 
-const DEFAULT_LOG: &str = "info";
-
 /// The given filter, with openraft's warnings off unless it names openraft.
-fn log_filter(given: Option<&str>) -> String {
-    let filter = given.unwrap_or(DEFAULT_LOG);
+fn log_filter(filter: &str) -> String {
     if filter.contains("openraft") {
         return filter.to_owned();
     }
@@ -20,12 +18,12 @@ fn log_filter(given: Option<&str>) -> String {
 }
 
 pub fn start_logging(settings: &CommonSettings) -> Result<()> {
-    let format = match settings.log_format.as_deref() {
-        None | Some("text") => LogFormat::Text,
-        Some("json") => LogFormat::Json,
-        Some(other) => bail!("--log-format {other:?} is unknown; it is text or json"),
+    let format = match settings.log_format().as_str() {
+        "text" => LogFormat::Text,
+        "json" => LogFormat::Json,
+        other => bail!("--log-format {other:?} is unknown; it is text or json"),
     };
-    let filter = log_filter(settings.log.as_deref());
+    let filter = log_filter(&settings.log());
     telemetry::init(&filter, format).map_err(|error| anyhow!("--log: {error}"))
 }
 
@@ -35,8 +33,8 @@ mod tests {
 
     #[test]
     fn openraft_warnings_are_off_by_default() {
-        assert_eq!(log_filter(None), format!("info,{OPENRAFT_LOG}"));
-        assert_eq!(log_filter(Some("debug")), format!("debug,{OPENRAFT_LOG}"));
-        assert_eq!(log_filter(Some("warn,openraft=debug")), "warn,openraft=debug");
+        assert_eq!(log_filter(&CommonSettings::default().log()), format!("info,{OPENRAFT_LOG}"));
+        assert_eq!(log_filter("debug"), format!("debug,{OPENRAFT_LOG}"));
+        assert_eq!(log_filter("warn,openraft=debug"), "warn,openraft=debug");
     }
 }

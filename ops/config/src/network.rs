@@ -1,15 +1,10 @@
 //! Addresses, ranges and host names.
 
-use std::fmt;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::str::FromStr;
+use std::{fmt, net::IpAddr, str::FromStr};
 
-use anyhow::Context;
-use anyhow::Result;
+use anyhow::{Context, Result};
 use ipnet::IpNet;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A range of ports, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,13 +75,7 @@ pub(super) fn hostname() -> Result<String> {
 
 /// RFC 1123 subdomains, which names of nodes are.
 pub fn is_subdomain(name: &str) -> bool {
-    let is_label = |label: &str| {
-        let edge = |byte: Option<u8>| byte.is_some_and(|b| b.is_ascii_alphanumeric());
-        edge(label.bytes().next())
-            && edge(label.bytes().last())
-            && label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-    };
-    name.len() <= 253 && name.split('.').all(is_label)
+    kontiki_api::names::dns1123_subdomain(name).is_empty()
 }
 
 #[cfg(test)]

@@ -1,16 +1,13 @@
 //! `--node-ip`: one address, or one of each family.
 
-use std::fmt;
-use std::net::IpAddr;
-use std::str::FromStr;
+use std::{fmt, net::IpAddr, str::FromStr};
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The addresses of a node. The first is its main one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "String")]
-pub(crate) struct NodeIp(Vec<IpAddr>);
+pub struct NodeIp(Vec<IpAddr>);
 
 impl NodeIp {
     pub fn addresses(&self) -> &[IpAddr] {
@@ -18,7 +15,7 @@ impl NodeIp {
     }
 }
 
-/// In files it may also be a list.
+/// In files, `node-ip` may also be a list. Serde prints the name of this type in its error.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Written {

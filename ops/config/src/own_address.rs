@@ -1,20 +1,16 @@
 //! This host's own addresses, as others reach them.
 
-use std::net::IpAddr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
-use std::net::ToSocketAddrs;
-use std::net::UdpSocket;
-use std::time::Duration;
+use std::{
+    future::ready,
+    net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket},
+    time::Duration,
+};
 
-use anyhow::Context;
-use anyhow::Result;
+use anyhow::{Context, Result};
+use kontiki_base::backoff::{Backoff, retry_if};
+use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_netproxy::plan::Family;
 use tokio::time::Instant;
-use tokio::time::sleep;
-
-use kontiki_kubeconfig::API_PORT;
-use kontiki_kubeconfig::with_port;
 
 /// How long to wait for an address of a second family: routers announce it some time after the link
 /// is up.
@@ -47,7 +43,7 @@ pub(crate) fn own_address(family: Family, peer: Option<&str>) -> Result<IpAddr> 
         )
     })?;
     let table = std::fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default();
-    Ok(lasting(address.ip(), &table))
+    Ok(stable(address.ip(), &table))
 }
 
 /// This host's addresses of both families, as far as it has them now, that of `peer`'s family first.
@@ -77,16 +73,14 @@ pub async fn own_addresses(families: &[Family], peer: Option<&str>) -> Result<Ve
 /// This host's address of a second family. Waits for a while if it has none.
 pub async fn second_address(family: Family, peer: Option<&str>) -> Option<IpAddr> {
     let deadline = Instant::now() + SECOND_FAMILY_MAX;
-    loop {
-        match own_address(family, peer) {
-            Ok(address) => return Some(address),
-            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-            Err(error) => {
-                tracing::warn!("this host takes part in one address family only: {error:#}");
-                return None;
-            }
-        }
-    }
+    let backoff = Backoff::new(POLL_INTERVAL, POLL_INTERVAL);
+    let attempt = || ready(own_address(family, peer));
+    retry_if(backoff, "find a second address", |_| Instant::now() < deadline, attempt)
+        .await
+        .inspect_err(|error| {
+            tracing::warn!("this host takes part in one address family only: {error:#}");
+        })
+        .ok()
 }
 
 fn resolve(host: &str) -> Result<Vec<SocketAddr>> {
@@ -101,9 +95,9 @@ fn resolve(host: &str) -> Result<Vec<SocketAddr>> {
 const TEMPORARY: u8 = 0x01;
 const UNUSABLE: u8 = 0x08 | 0x20 | 0x40;
 
-/// The address itself, or instead of a temporary one (RFC 8981), which changes every day, the lasting
+/// The address itself, or instead of a temporary one (RFC 8981), which changes every day, the stable
 /// one of the same network. `table` is `/proc/net/if_inet6`.
-fn lasting(address: IpAddr, table: &str) -> IpAddr {
+fn stable(address: IpAddr, table: &str) -> IpAddr {
     let IpAddr::V6(own) = address else { return address };
     let entries = table.lines().filter_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -117,12 +111,12 @@ fn lasting(address: IpAddr, table: &str) -> IpAddr {
     if flags & TEMPORARY == 0 {
         return address;
     }
-    let lasting = entries.iter().find(|(other, flags, at)| {
+    let stable = entries.iter().find(|(other, flags, at)| {
         at == device
             && flags & (TEMPORARY | UNUSABLE) == 0
             && other.segments()[..4] == own.segments()[..4]
     });
-    lasting.map_or(address, |(other, ..)| IpAddr::V6(*other))
+    stable.map_or(address, |(other, ..)| IpAddr::V6(*other))
 }
 
 #[cfg(test)]
@@ -130,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn temporary_addresses_are_replaced_by_lasting_ones() {
+    fn temporary_addresses_are_replaced_by_stable_ones() {
         let table = "\
             00000000000000000000000000000001 01 80 10 80       lo\n\
             20010db8000000010000000000000007 02 40 00 01     eth0\n\
@@ -145,7 +139,7 @@ mod tests {
             ("2001:db8:0:3::1", "2001:db8:0:3::1"),
             ("192.0.2.7", "192.0.2.7"),
         ] {
-            let found = lasting(address.parse().unwrap(), table);
+            let found = stable(address.parse().unwrap(), table);
             assert_eq!(found, expected.parse::<IpAddr>().unwrap(), "{address}");
         }
     }

@@ -1,18 +1,14 @@
-//! `docs/operations/configuration.md` has a table of every flag: this keeps it true.
+//! Writes and checks the tables of flags in `docs/operations/configuration.md`.
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::{collections::BTreeMap, fmt::Write};
 
-use clap::Arg;
-use clap::Args;
-use clap::Command;
+use clap::{Arg, Args, Command};
 
-use super::AgentSettings;
-use super::ServerSettings;
+use super::{AgentSettings, ServerSettings};
 
 const PAGE: &str = include_str!("../../../docs/operations/configuration.md");
 const BEGIN: &str =
-    "<!-- The tables are written by `UPDATE_EXPECT=1 cargo test -p kontiki-cli`. -->\n";
+    "<!-- The tables are written by `UPDATE_EXPECT=1 cargo test -p kontiki-config`. -->\n";
 
 /// The headings of the page, and how the names of their flags begin. The first that fits counts.
 const TOPICS: &[(&str, &str)] = &[
@@ -97,5 +93,5 @@ fn the_page_has_every_flag_as_the_program_has_it() {
         std::fs::write(page, format!("{head}{tables}")).unwrap();
         return;
     }
-    assert!(present == tables, "run UPDATE_EXPECT=1 cargo test -p kontiki-cli");
+    assert!(present == tables, "run UPDATE_EXPECT=1 cargo test -p kontiki-config");
 }

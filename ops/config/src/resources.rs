@@ -2,116 +2,62 @@
 
 use std::path::Path;
 
-use anyhow::Context;
-use anyhow::Error;
-use anyhow::Result;
-use anyhow::bail;
-use anyhow::ensure;
-use clap::Args;
-use kontiki_kubelet::Options;
-use kontiki_kubelet::node::machine::Machine;
-use kontiki_kubelet::node::machine::pid_capacity;
-use kontiki_kubelet::node::pinning::cpu_manager;
-use kontiki_kubelet::node::pinning::memory_manager;
-use kontiki_kubelet::node::pinning::topology;
-use kontiki_kubelet::node::pinning::topology::Ids;
-use kontiki_kubelet::node::pinning::topology::Topology;
-use kontiki_kubelet::node::pressure::Threshold;
-use kontiki_kubelet::resources::cgroup::Version;
-use kontiki_kubelet::resources::quantity;
-use kontiki_kubelet::resources::reserved::Reserved;
-use kontiki_kubelet::resources::swap;
-use kontiki_kubelet::resources::swap::SwapBehavior;
-use serde::Deserialize;
-use serde::Serialize;
+use anyhow::{Context, Error, Result, bail, ensure};
+use kontiki_kubelet::{
+    Options,
+    node::{
+        machine::{Machine, pid_capacity},
+        pinning::{
+            cpu_manager, memory_manager, topology,
+            topology::{Ids, Topology},
+        },
+        pressure::Threshold,
+    },
+    resources::{cgroup::Version, quantity, reserved::Reserved, swap, swap::SwapBehavior},
+};
 
-/// Flags, variables and file keys.
-#[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", default)]
-pub(crate) struct ResourceSettings {
-    /// What pods must leave to the operating system, of cpu, memory, ephemeral-storage and pid
-    #[arg(
-        long,
-        env = "KONTIKI_SYSTEM_RESERVED",
-        value_name = "RESOURCE=AMOUNT",
-        value_delimiter = ','
-    )]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    system_reserved: Option<Vec<String>>,
-    /// What pods must leave to Kontiki and containerd, of cpu, memory, ephemeral-storage and pid
-    #[arg(
-        long,
-        env = "KONTIKI_KUBE_RESERVED",
-        value_name = "RESOURCE=AMOUNT",
-        value_delimiter = ','
-    )]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    kube_reserved: Option<Vec<String>>,
-    /// Most pods on this node [default: 110]
-    #[arg(long, env = "KONTIKI_MAX_PODS", value_name = "NUMBER")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_pods: Option<u32>,
-    /// Most processes and threads in a pod, -1 for no limit [default: half of the machine's]
-    #[arg(
-        long,
-        env = "KONTIKI_POD_MAX_PIDS",
-        value_name = "NUMBER",
-        allow_negative_numbers = true
-    )]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pod_max_pids: Option<i64>,
-    /// Size at which a container's log is rotated [default: 10Mi]
-    #[arg(long, env = "KONTIKI_CONTAINER_LOG_MAX_SIZE", value_name = "SIZE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container_log_max_size: Option<String>,
-    /// Most log files of a container [default: 5]
-    #[arg(long, env = "KONTIKI_CONTAINER_LOG_MAX_FILES", value_name = "NUMBER")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container_log_max_files: Option<u32>,
-    /// NoSwap, or LimitedSwap to let Burstable pods use swap space [default: NoSwap]
-    #[arg(long, env = "KONTIKI_SWAP_BEHAVIOR", value_name = "NAME")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    swap_behavior: Option<String>,
-    /// Do not start on a machine with swap space
-    #[arg(long, env = "KONTIKI_FAIL_SWAP_ON", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    fail_swap_on: Option<bool>,
-    /// none, or static to give Guaranteed pods CPUs of their own [default: none]
-    #[arg(long, env = "KONTIKI_CPU_MANAGER_POLICY", value_name = "NAME")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cpu_manager_policy: Option<String>,
-    /// Options of the static policy: full-pcpus-only, strict-cpu-reservation
-    #[arg(
-        long,
-        env = "KONTIKI_CPU_MANAGER_POLICY_OPTIONS",
-        value_name = "NAME=true",
-        value_delimiter = ','
-    )]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cpu_manager_policy_options: Option<Vec<String>>,
-    /// CPUs that no pod gets for itself, as in 0-1,8; replaces cpu in the reservations
-    #[arg(long, env = "KONTIKI_RESERVED_CPUS", value_name = "LIST")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reserved_cpus: Option<String>,
-    /// None, or Static to give Guaranteed pods memory of the fewest NUMA nodes [default: None]
-    #[arg(long, env = "KONTIKI_MEMORY_MANAGER_POLICY", value_name = "NAME")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    memory_manager_policy: Option<String>,
-    /// On which NUMA nodes the reserved memory is, as in 0:memory=1Gi;1:memory=100Mi
-    #[arg(long, env = "KONTIKI_RESERVED_MEMORY", value_name = "LIST")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reserved_memory: Option<String>,
+use crate::table::settings;
+
+settings! {
+    pub(crate) struct ResourceSettings {
+        /// What pods must leave to the operating system, of cpu, memory, ephemeral-storage and pid
+        system_reserved: Vec<String>, "RESOURCE=AMOUNT";
+        /// What pods must leave to Kontiki and containerd, of cpu, memory, ephemeral-storage and
+        /// pid
+        kube_reserved: Vec<String>, "RESOURCE=AMOUNT";
+        /// Most pods on this node
+        max_pods: u32, "NUMBER", default "110";
+        /// Most processes and threads in a pod, -1 for no limit
+        pod_max_pids: i64, "NUMBER", prose "half of the machine's", with allow_negative_numbers;
+        /// Size at which a container's log is rotated
+        container_log_max_size: String, "SIZE", default "10Mi";
+        /// Most log files of a container
+        container_log_max_files: u32, "NUMBER", default "5";
+        /// NoSwap, or LimitedSwap to let Burstable pods use swap space
+        swap_behavior: String, "NAME", default "NoSwap";
+        /// Do not start on a machine with swap space
+        fail_swap_on: bool;
+        /// none, or static to give Guaranteed pods CPUs of their own
+        cpu_manager_policy: String, "NAME", default "none";
+        /// Options of the static policy: full-pcpus-only, strict-cpu-reservation
+        cpu_manager_policy_options: Vec<String>, "NAME=true";
+        /// CPUs that no pod gets for itself, as in 0-1,8; replaces cpu in the reservations
+        reserved_cpus: String, "LIST";
+        /// None, or Static to give Guaranteed pods memory of the fewest NUMA nodes
+        memory_manager_policy: String, "NAME", default "None";
+        /// On which NUMA nodes the reserved memory is, as in 0:memory=1Gi;1:memory=100Mi
+        reserved_memory: String, "LIST";
+    }
 }
 
-/// Validated settings; `None` is the kubelet's default.
 #[derive(Clone, Debug)]
-pub(crate) struct Resources {
+pub struct Resources {
     system_reserved: Reserved,
     kube_reserved: Reserved,
-    max_pods: Option<u32>,
+    max_pods: u32,
     pod_pids_limit: Option<u32>,
-    log_size_max: Option<u64>,
-    log_files_max: Option<u32>,
+    log_size_max: u64,
+    log_files_max: u32,
     swap_behavior: SwapBehavior,
     cpu_manager: Option<cpu_manager::Policy>,
     memory_manager: Option<memory_manager::Policy>,
@@ -146,41 +92,31 @@ impl Resources {
                 "the reservations leave no {name} for pods: reserve less"
             );
         }
-        let log_size = |text: &String| {
-            let bytes = quantity::value(text).filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
-            bytes.with_context(|| {
-                format!("--container-log-max-size {text} is not a size such as 10Mi")
-            })
-        };
-        let log_files_max = settings.container_log_max_files;
-        ensure!(
-            log_files_max.is_none_or(|files| files > 1),
-            "--container-log-max-files is at least 2"
-        );
+        let log_files_max = settings.container_log_max_files();
+        ensure!(log_files_max > 1, "--container-log-max-files is at least 2");
         Ok(Resources {
             system_reserved,
             kube_reserved,
-            max_pods: settings.max_pods,
+            max_pods: settings.max_pods(),
             pod_pids_limit: match settings.pod_max_pids {
                 Some(limit) => u32::try_from(limit).ok().filter(|limit| *limit > 0),
                 None => pid_capacity().map(|capacity| capacity / 2),
             },
-            log_size_max: settings.container_log_max_size.as_ref().map(log_size).transpose()?,
+            log_size_max: settings.log_size_max()?,
             log_files_max,
-            swap_behavior: settings.swap_behavior(Version::of_this_machine(), swap::capacity())?,
+            swap_behavior: settings.swap(Version::of_this_machine(), swap::capacity())?,
             cpu_manager: settings.cpu_manager(reserved_cpus, reserved.millicpu)?,
             memory_manager: settings.memory_manager(machine.memory - left.memory)?,
         })
     }
 
-    /// Sets a kubelet's options.
     pub fn apply(&self, options: &mut Options) {
         options.system_reserved = self.system_reserved;
         options.kube_reserved = self.kube_reserved;
-        options.max_pods = self.max_pods.unwrap_or(options.max_pods);
+        options.max_pods = self.max_pods;
         options.pod_pids_limit = self.pod_pids_limit;
-        options.log_size_max = self.log_size_max.unwrap_or(options.log_size_max);
-        options.log_files_max = self.log_files_max.unwrap_or(options.log_files_max);
+        options.log_size_max = self.log_size_max;
+        options.log_files_max = self.log_files_max;
         options.swap_behavior = self.swap_behavior;
         options.cpu_manager.clone_from(&self.cpu_manager);
         options.memory_manager.clone_from(&self.memory_manager);
@@ -200,22 +136,28 @@ impl ResourceSettings {
         Ok(cpus)
     }
 
-    fn swap_behavior(&self, version: Version, swap_bytes: i64) -> Result<SwapBehavior> {
+    fn log_size_max(&self) -> Result<u64> {
+        let text = self.container_log_max_size();
+        let bytes = quantity::value(&text).filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
+        bytes.with_context(|| format!("--container-log-max-size {text} is not a size such as 10Mi"))
+    }
+
+    fn swap(&self, version: Version, swap_bytes: i64) -> Result<SwapBehavior> {
         ensure!(
             self.fail_swap_on != Some(true) || swap_bytes == 0,
             "--fail-swap-on: swap is on; turn it off with swapoff --all"
         );
-        match self.swap_behavior.as_deref() {
-            None | Some("NoSwap") => Ok(SwapBehavior::NoSwap),
-            Some("LimitedSwap") if version == Version::V2 => Ok(SwapBehavior::LimitedSwap),
-            Some("LimitedSwap") => bail!("--swap-behavior LimitedSwap needs cgroup v2"),
-            Some(other) => bail!("--swap-behavior {other} is neither NoSwap nor LimitedSwap"),
+        match self.swap_behavior().as_str() {
+            "NoSwap" => Ok(SwapBehavior::NoSwap),
+            "LimitedSwap" if version == Version::V2 => Ok(SwapBehavior::LimitedSwap),
+            "LimitedSwap" => bail!("--swap-behavior LimitedSwap needs cgroup v2"),
+            other => bail!("--swap-behavior {other} is neither NoSwap nor LimitedSwap"),
         }
     }
 
     fn cpu_manager(&self, reserved: Ids, millicpu: i64) -> Result<Option<cpu_manager::Policy>> {
         let options = self.cpu_manager_policy_options.as_deref().unwrap_or_default();
-        match self.cpu_manager_policy.as_deref().unwrap_or("none") {
+        match self.cpu_manager_policy().as_str() {
             "none" if options.is_empty() => return Ok(None),
             "none" => bail!("--cpu-manager-policy-options needs --cpu-manager-policy static"),
             "static" => {}
@@ -238,7 +180,7 @@ impl ResourceSettings {
     }
 
     fn memory_manager(&self, reserved: i64) -> Result<Option<memory_manager::Policy>> {
-        match self.memory_manager_policy.as_deref().unwrap_or("None") {
+        match self.memory_manager_policy().as_str() {
             "None" => return Ok(None),
             "Static" => {}
             other => bail!("--memory-manager-policy {other} is neither None nor Static"),
@@ -286,7 +228,7 @@ mod tests {
             ("swap-behavior: LimitedSwap", Version::V2, 1, Some(SwapBehavior::LimitedSwap)),
             ("swap-behavior: LimitedSwap", Version::V1, 1, None),
         ] {
-            assert_eq!(settings(yaml).swap_behavior(version, bytes).ok(), expected, "{yaml}");
+            assert_eq!(settings(yaml).swap(version, bytes).ok(), expected, "{yaml}");
         }
     }
 }

@@ -1,11 +1,9 @@
 //! The labels and taints that a node registers with. What the API server would refuse is refused
 //! here, or the node would never appear.
 
-use anyhow::Result;
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Taint;
-use kontiki_api::names::label_value;
-use kontiki_api::names::qualified_name;
+use kontiki_api::names::{label_value, qualified_name};
 use kontiki_apiserver::admission::is_allowed_node_label;
 
 /// Reads `KEY=VALUE`.
@@ -20,7 +18,7 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
 
 /// Reads a list of `KEY[=VALUE]:EFFECT`.
 pub(super) fn taints(list: Option<&[String]>) -> Result<Vec<Taint>> {
-    let all: Vec<Taint> = super::each("--register-with-taints", list, taint)?;
+    let all: Vec<Taint> = crate::list::parse("--register-with-taints", list, taint)?;
     let mut seen = std::collections::BTreeSet::new();
     for Taint { key, effect, .. } in &all {
         ensure!(seen.insert((key, effect)), "--register-with-taints has {key}:{effect} twice");

@@ -1,28 +1,26 @@
 //! The time that pods get when the machine shuts down.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::Result;
-use anyhow::ensure;
+use anyhow::{Result, ensure};
+use kontiki_command::duration;
 use kontiki_kubelet::node::shutdown::plan::Periods;
 
-use super::WorkerSettings;
-use super::duration;
-use super::each;
+use crate::list;
 
 const BY_PRIORITY: &str = "--shutdown-grace-period-by-pod-priority";
 
-pub(super) fn periods(settings: &WorkerSettings) -> Result<Periods> {
-    let total = settings.shutdown_grace_period.unwrap_or_default();
-    let critical = settings.shutdown_grace_period_critical_pods.unwrap_or_default();
+pub(super) fn periods(
+    total: Duration,
+    critical: Duration,
+    by_priority: Option<&[String]>,
+) -> Result<Periods> {
     ensure!(
         critical <= total,
         "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period \
          {total:?} and cannot be longer"
     );
-    let listed = settings.shutdown_grace_period_by_pod_priority.as_deref();
-    let listed: Vec<(i32, Duration)> = each(BY_PRIORITY, listed, range)?;
+    let listed: Vec<(i32, Duration)> = list::parse(BY_PRIORITY, by_priority, range)?;
     let ranges: BTreeMap<i32, Duration> = listed.iter().copied().collect();
     ensure!(ranges.len() == listed.len(), "{BY_PRIORITY} has a priority twice");
     for period in ranges.values().chain([&total, &critical]) {

@@ -1,0 +1,150 @@
+//! Settings that servers and agents share. An agent has no others.
+
+use std::{net::IpAddr, path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use kontiki_files::DATA_DIR;
+use kontiki_kubelet::pod::admission::sysctl::Allowlist;
+
+use crate::{
+    eviction::{Eviction, EvictionSettings},
+    ingress::{Ingress, IngressSettings},
+    network::{self, is_subdomain},
+    node_ip::NodeIp,
+    resources::{ResourceSettings, Resources},
+    table::{settings, value::Words},
+    worker::{Worker, WorkerSettings},
+};
+
+settings! {
+    pub struct CommonSettings {
+        /// Folder for everything this host keeps
+        data_dir: PathBuf, "DIR";
+        /// Any server of the cluster to join
+        join: String, "HOST[:PORT]";
+        /// Token for joining the cluster
+        token: Words, "TOKEN", with hide_env_values;
+        /// Name of this host in the cluster
+        node_name: String, "NAME", prose "the hostname";
+        /// Address of this node for the others, or one of each family
+        node_ip: NodeIp, "IP[,IP]", prose "those with the default routes";
+        /// Port of the kubelet
+        kubelet_port: u16, "PORT", default "10250";
+        /// Also serve metrics on this address, at the ports 2381, 10249, 10257 and 10259 of etcd
+        /// and Kubernetes; the first two need no credentials
+        metrics_bind_address: IpAddr, "IP", prose "off";
+        /// Socket of a containerd that runs already
+        container_runtime_endpoint: String, "SOCKET", prose "one is started";
+        /// Folder with the CNI plugins
+        cni_bin_dir: PathBuf, "DIR", prose "/usr/lib/cni, /opt/cni/bin or /usr/libexec/cni";
+        /// Folder for the logs of pods
+        pod_logs_dir: PathBuf, "DIR", default "/var/log/pods";
+        /// Parent of all pods' cgroups
+        cgroup_root: String, "PATH", default "/kubepods";
+        /// Sysctls that pods may set besides the safe ones; NAME* for all that start so
+        allowed_unsafe_sysctls: Vec<String>, "NAMES";
+        /// Do not enforce network policies for the pods of this node
+        disable_network_policy: bool;
+        /// How often the kubelet reports its node
+        node_status_update_frequency: Duration, "TIME", default "10s";
+        /// What is logged, as in info,kontiki_raft=debug
+        log: String, "FILTER", default "info", prose "and openraft=error";
+        /// How log lines look: text or json
+        log_format: String, "FORMAT", default "text";
+    }
+}
+
+settings! {
+    #[serde(deny_unknown_fields)]
+    pub struct AgentSettings {
+        include {
+            pub common: CommonSettings,
+            eviction: EvictionSettings,
+            resources: ResourceSettings,
+            ingress: IngressSettings,
+            worker: WorkerSettings,
+        }
+    }
+}
+
+/// Validated settings of both servers and agents.
+#[derive(Clone, Debug)]
+pub struct Common {
+    pub eviction: Eviction,
+    pub resources: Resources,
+    pub ingress: Ingress,
+    pub worker: Worker,
+    pub data_dir: PathBuf,
+    pub join: Option<String>,
+    pub token: Option<String>,
+    pub node_name: String,
+    pub node_ip: Option<NodeIp>,
+    pub kubelet_port: u16,
+    pub metrics_bind_address: Option<IpAddr>,
+    pub container_runtime_endpoint: Option<String>,
+    pub cni_bin_dir: Option<PathBuf>,
+    pub pod_logs_dir: Option<PathBuf>,
+    pub cgroup_root: Option<String>,
+    pub sysctls: Allowlist,
+    pub network_policies: bool,
+    pub node_status_update_frequency: Duration,
+}
+
+impl Common {
+    pub(crate) fn from_settings(
+        settings: CommonSettings,
+        eviction: &EvictionSettings,
+        resources: &ResourceSettings,
+        ingress: &IngressSettings,
+        worker: &WorkerSettings,
+    ) -> Result<Common> {
+        let node_name = node_name(settings.node_name.clone())?;
+        let eviction = Eviction::from_settings(eviction)?;
+        Ok(Common {
+            resources: Resources::from_settings(resources, &eviction.hard)?,
+            eviction,
+            ingress: Ingress::from_settings(ingress)?,
+            worker: Worker::from_settings(worker, settings.container_runtime_endpoint.as_deref())?,
+            kubelet_port: settings.kubelet_port(),
+            pod_logs_dir: Some(settings.pod_logs_dir()),
+            cgroup_root: Some(settings.cgroup_root()),
+            node_status_update_frequency: settings.node_status_update_frequency(),
+            data_dir: settings.data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR)),
+            join: settings.join,
+            token: settings.token.map(|words| words.0),
+            node_name,
+            node_ip: settings.node_ip,
+            metrics_bind_address: settings.metrics_bind_address,
+            container_runtime_endpoint: settings.container_runtime_endpoint,
+            cni_bin_dir: settings.cni_bin_dir,
+            sysctls: Allowlist::new(&settings.allowed_unsafe_sysctls.unwrap_or_default())
+                .context("--allowed-unsafe-sysctls")?,
+            network_policies: !settings.disable_network_policy.unwrap_or(false),
+        })
+    }
+}
+
+/// Validates an agent's settings.
+pub fn agent(settings: AgentSettings) -> Result<Common> {
+    Common::from_settings(
+        settings.common,
+        &settings.eviction,
+        &settings.resources,
+        &settings.ingress,
+        &settings.worker,
+    )
+}
+
+/// The name of this host in the cluster.
+pub fn node_name(given: Option<String>) -> Result<String> {
+    let name = match given {
+        Some(name) => name,
+        None => network::hostname()?,
+    };
+    ensure!(
+        is_subdomain(&name),
+        "--node-name {name:?} is no valid node name: it consists of lower-case letters, digits, \
+         '-' and '.', and starts and ends with a letter or digit"
+    );
+    Ok(name)
+}

@@ -1,0 +1,434 @@
+//! Settings of `kontiki server`.
+
+use std::{
+    net::{IpAddr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+
+use anyhow::{Result, bail, ensure};
+use ipnet::IpNet;
+use kontiki_controllers::{AddressRange, AutoscalerOptions};
+use kontiki_kubeconfig::{API_PORT, with_port};
+use kontiki_netproxy::{plan::Family, pod_network::Mode as PodNetworkMode};
+use kontiki_raft::Retention;
+
+use crate::{
+    access::{Access, AccessSettings},
+    autoscaler::AutoscalerSettings,
+    backups::{BackupSettings, Backups},
+    cluster::{self, ClusterSettings},
+    common::{Common, CommonSettings},
+    eviction::EvictionSettings,
+    ingress::IngressSettings,
+    list,
+    load_balancer::LoadBalancerSettings,
+    network::{PortRange, nth_address},
+    own_address::{own_address, present_addresses},
+    resources::ResourceSettings,
+    table::settings,
+    worker::WorkerSettings,
+};
+
+settings! {
+    #[serde(deny_unknown_fields)]
+    pub struct ServerSettings {
+        include {
+            pub common: CommonSettings,
+            eviction: EvictionSettings,
+            resources: ResourceSettings,
+            ingress: IngressSettings,
+            worker: WorkerSettings,
+            access: AccessSettings,
+            autoscaler: AutoscalerSettings,
+            load_balancer: LoadBalancerSettings,
+            backups: BackupSettings,
+        }
+        /// Address to listen on
+        bind_address: IpAddr, "IP", prose "all of the host's";
+        /// Address under which others reach this server
+        advertise_address: IpAddr, "IP", prose "the one with the default route";
+        /// More names and addresses that the API's certificate is valid for, as of a balancer
+        tls_san: Vec<String>, "HOST";
+        /// Port of the Kubernetes API
+        api_port: u16, "PORT", default "6443";
+        /// Port of the store's etcd API
+        store_port: u16, "PORT", default "2379";
+        /// Port of the store's members among each other
+        peer_port: u16, "PORT", default "2380";
+        /// Addresses of other servers' peers, if all of them have changed since this server ran
+        /// last
+        peers: Vec<String>, "HOST[:PORT]";
+        /// Megabytes per second that a snapshot for another server may take
+        snapshot_rate: u32, "MB", default "100";
+        /// Highest version of the store's formats and commands to use, so that servers can go back
+        /// to the release that has it
+        cluster_version: u32, "NUMBER", prose "the one that all servers speak";
+        /// After a restore without the cluster's keys: delete the Secrets that cannot be decrypted
+        discard_encrypted_secrets: bool;
+        /// Run the control plane without a worker
+        no_agent: bool;
+        /// Run the replicated store alone, with etcd's API, for other software
+        store_only: bool;
+        /// With --store-only: keep history for so long
+        retention_period: Duration, "TIME", prose "until a client compacts it";
+        /// With --store-only: keep so many revisions
+        retention_revisions: u64, "NUMBER", prose "until a client compacts them";
+        /// How often idle watches of etcd's API get progress notifications, if they request them
+        watch_progress_notify_interval: Duration, "TIME", default "10m";
+        /// Addresses of pods: a range, or one of each address family
+        cluster_cidr: Vec<IpNet>, "CIDR", default "10.42.0.0/16";
+        /// Addresses of Services, with the same families
+        service_cidr: Vec<IpNet>, "CIDR", default "10.43.0.0/16";
+        /// Addresses of the cluster's DNS
+        cluster_dns: Vec<IpAddr>, "IP", prose "the tenth of each range of --service-cidr";
+        /// Ports for Services of type NodePort
+        service_node_port_range: PortRange, "FIRST-LAST", default "30000-32767";
+        /// How pods of different nodes reach each other: vxlan-cross-subnet, vxlan, routes or
+        /// wireguard
+        pod_network: PodNetworkMode, "MODE", default "vxlan-cross-subnet",
+            prose "by routes where two nodes share a segment, by VXLAN elsewhere";
+        /// How long certificates are valid that are requested through the API, at most
+        cluster_signing_duration: Duration, "TIME", default "365d";
+        /// How long a node may miss heartbeats before it is marked not ready
+        node_monitor_grace_period: Duration, "TIME", default "40s";
+        /// How often the status of nodes is checked
+        node_monitor_period: Duration, "TIME", default "5s";
+        /// Seconds that pods tolerate a node that is not ready
+        default_not_ready_toleration_seconds: u32, "SECONDS", default "5";
+        /// Seconds that pods tolerate a node that is unreachable
+        default_unreachable_toleration_seconds: u32, "SECONDS", default "5";
+        /// Time between the store's heartbeats
+        heartbeat_interval: Duration, "TIME", default "100ms";
+        /// Shortest time without a heartbeat of the leader after which an election starts
+        election_timeout: Duration, "TIME", default "200ms";
+        /// Components that another installation provides: scheduler, controllers
+        disable: Vec<String>, "NAMES";
+        /// Controllers to run: * for all, NAME for one, -NAME for all but one
+        controllers: Vec<String>, "NAMES", default "*", with allow_hyphen_values;
+    }
+}
+
+/// Validated settings of a server.
+#[derive(Clone, Debug)]
+pub struct Server {
+    pub common: Common,
+    pub bind_address: IpAddr,
+    advertise_address: Option<IpAddr>,
+    pub tls_san: Vec<String>,
+    pub api_port: u16,
+    pub store_port: u16,
+    pub peer_port: u16,
+    peers: Vec<String>,
+    /// Bytes per second.
+    pub snapshot_rate: u64,
+    pub cluster_version: Option<u32>,
+    pub discard_encrypted_secrets: bool,
+    pub retention: Retention,
+    pub watch_progress_notify_interval: Duration,
+    pub with_agent: bool,
+    pub cluster: ClusterSettings,
+    pub signing_duration: Duration,
+    pub node_monitor_grace_period: Duration,
+    pub node_monitor_period: Duration,
+    pub not_ready_toleration: Duration,
+    pub unreachable_toleration: Duration,
+    pub heartbeat_interval: Duration,
+    pub election_timeout: Duration,
+    pub disabled: Vec<Component>,
+    pub controllers: Vec<String>,
+    pub access: Access,
+    pub autoscaler: AutoscalerOptions,
+    pub load_balancer_pool: Vec<AddressRange>,
+    pub vip: Option<IpAddr>,
+    pub backups: Backups,
+}
+
+/// Components that can be disabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Component {
+    Scheduler,
+    Controllers,
+}
+
+impl Server {
+    pub fn from_settings(settings: ServerSettings) -> Result<Server> {
+        let cluster = cluster_settings(&settings)?;
+        let retention = retention(&settings)?;
+        let seconds = |value: u32| Duration::from_secs(value.into());
+        let heartbeat_interval = settings.heartbeat_interval();
+        let election_timeout = settings.election_timeout();
+        ensure!(
+            election_timeout >= heartbeat_interval * 2,
+            "--election-timeout {election_timeout:?} must be at least twice --heartbeat-interval \
+             {heartbeat_interval:?}, or a healthy leader is voted out"
+        );
+        let [api_port, store_port, peer_port] = ports(&settings)?;
+        let watch_progress_notify_interval = settings.watch_progress_notify_interval();
+        ensure!(
+            !watch_progress_notify_interval.is_zero(),
+            "--watch-progress-notify-interval must be positive"
+        );
+        check_values(&settings)?;
+        Ok(Server {
+            bind_address: settings.bind_address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
+            advertise_address: settings.advertise_address,
+            tls_san: settings.tls_san.clone().unwrap_or_default(),
+            api_port,
+            store_port,
+            peer_port,
+            peers: settings.peers.clone().unwrap_or_default(),
+            snapshot_rate: u64::from(settings.snapshot_rate()) * 1_000_000,
+            cluster_version: settings.cluster_version,
+            discard_encrypted_secrets: settings.discard_encrypted_secrets.unwrap_or(false),
+            retention,
+            watch_progress_notify_interval,
+            vip: settings.load_balancer.vip(&cluster)?,
+            backups: Backups::from_settings(&settings.backups)?,
+            load_balancer_pool: settings.load_balancer.pool(&cluster)?,
+            with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only,
+            cluster,
+            signing_duration: settings.cluster_signing_duration(),
+            node_monitor_grace_period: settings.node_monitor_grace_period(),
+            node_monitor_period: settings.node_monitor_period(),
+            not_ready_toleration: seconds(settings.default_not_ready_toleration_seconds()),
+            unreachable_toleration: seconds(settings.default_unreachable_toleration_seconds()),
+            heartbeat_interval,
+            election_timeout,
+            access: Access::from_settings(&settings.access)?,
+            autoscaler: settings.autoscaler.options()?,
+            disabled: components(settings.disable.as_deref().unwrap_or_default())?,
+            controllers: controllers(settings.controllers())?,
+            common: Common::from_settings(
+                settings.common,
+                &settings.eviction,
+                &settings.resources,
+                &settings.ingress,
+                &settings.worker,
+            )?,
+        })
+    }
+
+    /// The address under which others reach this server. It has the main address family of Services,
+    /// because pods find the API by one.
+    pub fn advertised(&self, cluster: &ClusterSettings) -> Result<IpAddr> {
+        let families = cluster.families();
+        let given = Some(self.bind_address).filter(|address| !address.is_unspecified());
+        let join = self.common.join.as_deref();
+        match self.advertise_address.or(given) {
+            Some(address) => {
+                let serves = cluster.store_only || address.is_loopback();
+                ensure!(
+                    serves || families.first() == Some(&Family::of(address)),
+                    "{address} cannot be the address of this server: pods find the API by a Service \
+                     with an address of {}; give one of this family with --advertise-address",
+                    cluster.service_cidr[0]
+                );
+                Ok(address)
+            }
+            None if cluster.store_only => Ok(present_addresses(join)?[0]),
+            None => own_address(families[0], join).map_err(|error| match present_addresses(join) {
+                Ok(present) => error.context(format!(
+                    "this host has only the address {}; a cluster of its family needs ranges of it: \
+                     give --cluster-cidr and --service-cidr to the first server",
+                    present[0]
+                )),
+                Err(_) => error,
+            }),
+        }
+    }
+
+    pub fn api_listen(&self) -> SocketAddr {
+        SocketAddr::new(self.bind_address, self.api_port)
+    }
+
+    pub fn store_listen(&self) -> SocketAddr {
+        SocketAddr::new(self.bind_address, self.store_port)
+    }
+
+    /// Addresses to try for peers: those of `--peers`, and the server of `--join`.
+    pub fn peer_hints(&self) -> Vec<String> {
+        let join = self.common.join.iter().map(|host| with_port(host, API_PORT));
+        let join = join.filter_map(|server| {
+            let (host, _) = server.rsplit_once(':')?;
+            Some(format!("{host}:{}", self.peer_port))
+        });
+        self.peers.iter().map(|peer| with_port(peer, self.peer_port)).chain(join).collect()
+    }
+
+    pub fn peer_listen(&self) -> SocketAddr {
+        SocketAddr::new(self.bind_address, self.peer_port)
+    }
+}
+
+/// An API server compacts the store itself, so retention can only be set with `--store-only`.
+fn retention(settings: &ServerSettings) -> Result<Retention> {
+    let (revisions, period) = (settings.retention_revisions, settings.retention_period);
+    ensure!(
+        settings.store_only.unwrap_or(false) || (revisions.is_none() && period.is_none()),
+        "--retention-period and --retention-revisions go with --store-only: the API server \
+         compacts by itself"
+    );
+    Ok(Retention { revisions, period })
+}
+
+/// The ports of the API, the store and the peers.
+fn ports(settings: &ServerSettings) -> Result<[u16; 3]> {
+    let api_port = settings.api_port();
+    let store_port = settings.store_port();
+    let peer_port = settings.peer_port();
+    ensure!(
+        api_port != peer_port && api_port != store_port && store_port != peer_port,
+        "--api-port {api_port}, --store-port {store_port} and --peer-port {peer_port} must differ"
+    );
+    Ok([api_port, store_port, peer_port])
+}
+
+/// Refuses values that their types allow.
+fn check_values(settings: &ServerSettings) -> Result<()> {
+    ensure!(
+        settings.snapshot_rate != Some(0),
+        "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
+    );
+    if let Some(address) = settings.advertise_address {
+        ensure!(!address.is_unspecified(), "--advertise-address {address} is no host's address");
+    }
+    Ok(())
+}
+
+pub(crate) fn cluster_settings(settings: &ServerSettings) -> Result<ClusterSettings> {
+    let cluster_cidr = list::non_empty(settings, ServerSettings::cluster_cidr);
+    let service_cidr = list::non_empty(settings, ServerSettings::service_cidr);
+    cluster::check_ranges(&cluster_cidr, &service_cidr)?;
+    let cluster_dns = match &settings.cluster_dns {
+        Some(addresses) if !addresses.is_empty() => addresses.clone(),
+        _ => service_cidr.iter().map(|cidr| nth_address(cidr, 10)).collect(),
+    };
+    if let Some(outside) =
+        cluster_dns.iter().find(|dns| !service_cidr.iter().any(|cidr| cidr.contains(*dns)))
+    {
+        bail!("--cluster-dns {outside} is not within --service-cidr {}", service_cidr[0]);
+    }
+    Ok(ClusterSettings {
+        cluster_cidr,
+        service_cidr,
+        cluster_dns,
+        cluster_domain: "cluster.local".to_owned(),
+        service_node_port_range: settings.service_node_port_range(),
+        pod_network: settings.pod_network(),
+        store_only: settings.store_only.unwrap_or(false),
+    })
+}
+
+fn controllers(controllers: Vec<String>) -> Result<Vec<String>> {
+    let options = kontiki_controllers::Options { controllers, ..Default::default() };
+    if let Some(name) = options.unknown_controller() {
+        bail!("--controllers {name:?} is not in the list of known controllers");
+    }
+    Ok(options.controllers)
+}
+
+fn components(names: &[String]) -> Result<Vec<Component>> {
+    let mut components = Vec::new();
+    for name in names {
+        components.push(match name.as_str() {
+            "scheduler" => Component::Scheduler,
+            "controllers" => Component::Controllers,
+            _ => bail!("--disable {name:?} is unknown; scheduler and controllers can be disabled"),
+        });
+    }
+    Ok(components)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    fn server(yaml: &str) -> Result<Server> {
+        let settings: ServerSettings = serde_saphyr::from_str(yaml)?;
+        Server::from_settings(settings)
+    }
+
+    #[test]
+    fn defaults_are_those_of_a_server_with_a_worker() {
+        let server = server("node-name: a").unwrap();
+        assert_eq!(server.api_listen().to_string(), "[::]:6443");
+        assert_eq!(server.cluster.cluster_dns, ["10.43.0.10".parse::<IpAddr>().unwrap()]);
+        assert_eq!(server.node_monitor_grace_period, Duration::from_secs(40));
+        assert!(server.with_agent);
+    }
+
+    #[test]
+    fn file_keys_are_the_names_of_the_flags() {
+        let server = server(
+            "data-dir: /tmp/x\nbind-address: 127.0.0.1\napi-port: 16443\nno-agent: true\n\
+             node-name: s1\nnode-monitor-grace-period: 2s\ncluster-signing-duration: 30d\nservice-node-port-range: 31000-31999\n\
+             horizontal-pod-autoscaler-sync-period: 5s\nhorizontal-pod-autoscaler-tolerance: 0.05\n",
+        )
+        .unwrap();
+        assert_eq!(server.common.data_dir, PathBuf::from("/tmp/x"));
+        assert_eq!(server.api_listen().to_string(), "127.0.0.1:16443");
+        assert_eq!(server.advertised(&server.cluster).unwrap().to_string(), "127.0.0.1");
+        assert_eq!(server.node_monitor_grace_period, Duration::from_secs(2));
+        assert_eq!(server.signing_duration, Duration::from_secs(30 * 24 * 3600));
+        let autoscaler = (server.autoscaler.sync_period.as_secs(), server.autoscaler.tolerance);
+        assert_eq!(autoscaler, (5, 0.05));
+        assert!(!server.with_agent);
+    }
+
+    #[test]
+    fn invalid_settings_are_refused_with_their_value() {
+        let cases = [
+            (
+                "api-port: 2380",
+                "--api-port 2380, --store-port 2379 and --peer-port 2380 must differ",
+            ),
+            ("node-name: Big_Name", "--node-name \"Big_Name\" is no valid node name"),
+            ("cluster-cidr: [10.43.0.0/24]", "--cluster-cidr 10.43.0.0/24 and --service-cidr"),
+            ("cluster-dns: [10.44.0.10]", "--cluster-dns 10.44.0.10 is not within --service-cidr"),
+            ("cluster-cidr: [10.1.0.0/16, 10.2.0.0/16]", "--cluster-cidr has two ranges of IPv4"),
+            ("authorization-mode: [ABAC]", "authorization-mode \"ABAC\" is not a valid mode"),
+            ("audit-log-path: x", "--audit-policy-file and --audit-log-path go together"),
+            ("controllers: ['*', -deploy]", "--controllers \"-deploy\" is not in the list"),
+            (
+                "horizontal-pod-autoscaler-tolerance: 1.5",
+                "--horizontal-pod-autoscaler-tolerance 1.5 must be",
+            ),
+            (
+                "load-balancer-pool: [10.0.0.9-10.0.0.1]",
+                "--load-balancer-pool \"10.0.0.9-10.0.0.1\" is not a CIDR",
+            ),
+            (
+                "load-balancer-pool: [10.42.7.0/24]",
+                "--load-balancer-pool 10.42.7.0/24 and --cluster-cidr 10.42.0.0/16 overlap",
+            ),
+            (
+                "load-balancer-pool: [127.0.0.1]",
+                "--load-balancer-pool 127.0.0.1 has addresses of 127.0.0.0/8",
+            ),
+            ("vip: 10.43.0.7", "--vip 10.43.0.7 and --service-cidr 10.43.0.0/16 overlap"),
+            (
+                "vip: 10.0.0.7\nload-balancer-pool: [10.0.0.0/24]",
+                "--vip 10.0.0.7 is also in --load-balancer-pool 10.0.0.0/24",
+            ),
+            ("disable: [kubelet]", "--disable \"kubelet\" is unknown"),
+            ("election-timeout: 60ms", "--election-timeout 60ms must be at least twice"),
+        ];
+        for (yaml, expected) in cases {
+            let yaml = if yaml.starts_with("node-name") {
+                yaml.to_owned()
+            } else {
+                format!("node-name: a\n{yaml}")
+            };
+            let error = server(&yaml).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{yaml}: {error}");
+        }
+    }
+
+    #[test]
+    fn unknown_key_is_reported() {
+        let error = server("no-agents: true").unwrap_err().to_string();
+        assert!(error.contains("no-agents"), "{error}");
+    }
+}
