@@ -1,4 +1,4 @@
-//! The command line: one file for each command.
+//! The command line, and which crate runs each command.
 
 mod agent;
 mod completions;

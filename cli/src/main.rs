@@ -1,7 +1,5 @@
-//! The `kontiki` binary: starts servers and agents, and has the operator's commands.
-//!
-//! This crate puts the others together: it has configuration, certificates, joining, start and
-//! shutdown ([`server`], [`agent`]), and one file for each command ([`commands`]).
+//! The `kontiki` binary. It parses the command line ([`commands`]), and puts the libraries together to a
+//! [`server`] or an [`agent`]. The other commands are in the crates under `ops/`.
 
 mod agent;
 mod commands;

@@ -34,6 +34,7 @@ const CHECKS: &[Check] = &[
     Check { name: "import rules", violations: edges::forbidden },
     Check { name: "one set of features", violations: builds::not_unified },
     Check { name: "declared tests", violations: builds::undeclared_tests },
+    Check { name: "patches", violations: builds::unused_patches },
     Check { name: "inherited lints", violations: files::lints_not_inherited },
     Check { name: "file length", violations: files::too_long },
     Check { name: "machine paths", violations: files::machine_paths },

@@ -102,7 +102,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
             .as_deref()
             .map(|path| path.strip_prefix("unix://").unwrap_or(path).into()),
         cni_bin_dir: config.cni_bin_dir.clone().unwrap_or(defaults.cni_bin_dir.clone()),
-        pod_log_dir: config.pod_logs_dir.clone().unwrap_or(defaults.pod_log_dir.clone()),
+        pod_log_dir: config.pod_logs_dir.clone(),
         cluster_dns: cluster.cluster_dns.clone(),
         cluster_domain: cluster.cluster_domain.clone(),
         listen: SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), config.kubelet_port),
@@ -110,7 +110,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
         lease_duration: interval * 4,
         status_update_interval: interval,
         sysctls: config.sysctls.clone(),
-        cgroup_root: config.cgroup_root.clone().unwrap_or(defaults.cgroup_root.clone()),
+        cgroup_root: config.cgroup_root.clone(),
         ..defaults
     }
 }

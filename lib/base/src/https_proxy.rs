@@ -12,7 +12,15 @@ use hyper_util::{
 use tokio::net::TcpStream;
 use tower::ServiceExt;
 
-use crate::errors::error_chain;
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Direct(tower::BoxError),
+    #[error("unsupported scheme of the proxy {0}: use http")]
+    Scheme(Uri),
+    #[error("through the proxy {proxy}")]
+    Proxy { proxy: Uri, source: tower::BoxError },
+}
 
 pub struct Proxies(Matcher);
 
@@ -32,29 +40,28 @@ impl Proxies {
     }
 
     /// Connects to the host of an `https` URL.
-    pub async fn connect(&self, uri: &Uri) -> Result<TcpStream, String> {
+    pub async fn connect(&self, uri: &Uri) -> Result<TcpStream, Error> {
         if let Some(connected) = self.tunnel(uri).await {
             return connected;
         }
         let connected = direct().oneshot(uri.clone()).await;
-        connected.map(TokioIo::into_inner).map_err(|error| error_chain(&error))
+        connected.map(TokioIo::into_inner).map_err(|error| Error::Direct(error.into()))
     }
 
     /// The same, if there is a proxy for the host.
-    pub async fn tunnel(&self, uri: &Uri) -> Option<Result<TcpStream, String>> {
+    pub async fn tunnel(&self, uri: &Uri) -> Option<Result<TcpStream, Error>> {
         let is_local = is_local(uri.host().unwrap_or_default());
         let proxy = if is_local { None } else { self.0.intercept(uri) }?;
         if proxy.uri().scheme_str() != Some("http") {
-            let why = format!("unsupported scheme of the proxy {}: use http", proxy.uri());
-            return Some(Err(why));
+            return Some(Err(Error::Scheme(proxy.uri().clone())));
         }
         let mut tunnel = Tunnel::new(proxy.uri().clone(), direct());
         if let Some(auth) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(auth.clone());
         }
-        let through = |error| format!("through the proxy {}: {}", proxy.uri(), error_chain(&error));
+        let through = |source| Error::Proxy { proxy: proxy.uri().clone(), source };
         let connected = tunnel.oneshot(uri.clone()).await;
-        Some(connected.map(TokioIo::into_inner).map_err(through))
+        Some(connected.map(TokioIo::into_inner).map_err(|error| through(error.into())))
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serializer};
-
 const DAY: Duration = Duration::from_hours(24);
 
 /// Reads numbers with units. Days come first.
@@ -20,28 +18,6 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     parsed.filter(|parsed| parsed.subsec_nanos() % 1_000_000 == 0).ok_or_else(|| {
         format!("{text:?} is not a duration; write a number and a unit, as in 300ms, 2s or 24h")
     })
-}
-
-/// For serde's `with`, on optional fields.
-pub mod option {
-    use super::{Deserialize, Deserializer, Duration, Serializer, parse};
-
-    pub fn serialize<S: Serializer>(
-        value: &Option<Duration>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        match value {
-            Some(value) => serializer.serialize_str(&format!("{}ms", value.as_millis())),
-            None => serializer.serialize_none(),
-        }
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<Duration>, D::Error> {
-        let text = Option::<String>::deserialize(deserializer)?;
-        text.map(|text| parse(&text)).transpose().map_err(serde::de::Error::custom)
-    }
 }
 
 #[cfg(test)]

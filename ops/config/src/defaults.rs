@@ -61,8 +61,8 @@ fn the_kubelet_has_the_same_defaults() {
     assert_eq!(format!("{applied:?}"), format!("{own:?}"));
     assert_eq!(common.kubelet_port, own.listen.port());
     assert_eq!(common.node_status_update_frequency, own.status_update_interval);
-    assert_eq!(common.pod_logs_dir, Some(own.pod_log_dir));
-    assert_eq!(common.cgroup_root, Some(own.cgroup_root));
+    assert_eq!(common.pod_logs_dir, own.pod_log_dir);
+    assert_eq!(common.cgroup_root, own.cgroup_root);
 }
 
 #[test]

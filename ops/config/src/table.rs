@@ -188,7 +188,7 @@ macro_rules! settings {
                 };
 
                 $($(
-                    pub(crate) fn $field(&self) -> $type {
+                    $visibility fn $field(&self) -> $type {
                         self.$field.clone().unwrap_or_else(|| table::parse_default($default))
                     }
                 )?)*

@@ -66,6 +66,14 @@ pub(super) fn undeclared_tests(tree: &[SourceFile]) -> Vec<String> {
     violations
 }
 
+/// Cargo only warns of a `[patch]` whose crate has moved to another version.
+pub(super) fn unused_patches(tree: &[SourceFile]) -> Vec<String> {
+    tree.iter()
+        .filter(|file| file.path == "Cargo.lock" && file.text.contains("[[patch.unused]]"))
+        .map(|_| "Cargo.lock has an unused patch; give it the version that is in use".to_owned())
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

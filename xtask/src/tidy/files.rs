@@ -2,8 +2,8 @@
 
 use super::SourceFile;
 
-/// Lines of a file without its tests; 300 is the target.
-const LINES_MAX: usize = 900;
+/// Lines of a file with its tests; 300 is the target.
+const LINES_MAX: usize = 600;
 
 /// Folders that depend on the machine. Split, so that this file does not violate the rule.
 const MACHINE_PATHS: &[&str] =
@@ -25,17 +25,10 @@ pub(super) fn lints_not_inherited(tree: &[SourceFile]) -> Vec<String> {
 /// Files with too many lines.
 pub(super) fn too_long(tree: &[SourceFile]) -> Vec<String> {
     sources(tree)
-        .map(|file| (file, lines_without_tests(&file.text)))
+        .map(|file| (file, file.text.lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .map(|(file, lines)| format!("{} has {lines} lines, {LINES_MAX} are allowed", file.path))
         .collect()
-}
-
-fn lines_without_tests(text: &str) -> usize {
-    let lines: Vec<&str> = text.lines().collect();
-    let opens_tests =
-        |pair: &[&str]| pair[0] == "#[cfg(test)]" && pair[1].starts_with("mod tests {");
-    lines.windows(2).position(opens_tests).unwrap_or(lines.len())
 }
 
 /// Modules without documentation, except modules of tests.
@@ -93,8 +86,8 @@ mod tests {
     }
 
     #[test]
-    fn tests_are_not_counted() {
-        assert_eq!(lines_without_tests("a\nb\n#[cfg(test)]\nmod tests {\n}\n"), 2);
-        assert_eq!(lines_without_tests("a\nb\n#[cfg(test)]\nuse x;\n"), 4);
+    fn a_file_may_have_600_lines() {
+        let file = |lines| SourceFile { path: "a.rs".to_owned(), text: "\n".repeat(lines) };
+        assert_eq!(too_long(&[file(600), file(601)]), ["a.rs has 601 lines, 600 are allowed"]);
     }
 }

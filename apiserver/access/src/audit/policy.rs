@@ -1,9 +1,6 @@
 //! The audit policy: the first rule that matches a request determines how much of it is logged.
 
-use std::fmt::Display;
-
-use kontiki_api::{user::UserInfo, yaml};
-use kontiki_json::Value;
+use kontiki_api::user::UserInfo;
 use serde::Deserialize;
 
 use crate::request_info::RequestInfo;
@@ -133,14 +130,9 @@ impl RequestConfig {
 impl Policy {
     /// Parses and validates a policy file.
     pub fn parse(text: &str) -> Result<Policy, PolicyError> {
-        let unreadable = |error: &dyn Display| PolicyError::Unreadable(error.to_string());
-        let yaml::Document { mut value, duplicate_keys } =
-            yaml::first(text).map_err(|error| unreadable(&error))?;
-        if !duplicate_keys.0.is_empty() {
-            return Err(unreadable(&duplicate_keys));
-        }
-        remove_null_fields(&mut value);
-        let policy: Policy = kontiki_json::from_value(value).map_err(|error| unreadable(&error))?;
+        // Settings are not read as objects are: an unquoted `no` or `123` can be a name here.
+        let policy: Policy = serde_saphyr::from_str(text)
+            .map_err(|error| PolicyError::Unreadable(error.to_string()))?;
         if policy.kind != "Policy" || policy.api_version != "audit.k8s.io/v1" {
             let what = format!("{}, Kind={}", policy.api_version, policy.kind);
             return Err(PolicyError::Version(what));
@@ -165,16 +157,6 @@ impl Policy {
             omit_stages,
             omits_managed_fields: own.unwrap_or(self.omit_managed_fields),
         }
-    }
-}
-
-/// To Go, a key without a value is a missing one.
-fn remove_null_fields(value: &mut Value) {
-    if let Some(fields) = value.as_object_mut() {
-        fields.retain(|_, field| !field.is_null());
-        fields.values_mut().for_each(remove_null_fields);
-    } else if let Some(items) = value.as_array_mut() {
-        items.iter_mut().for_each(remove_null_fields);
     }
 }
 
@@ -315,6 +297,12 @@ rules:
         let config = Policy::parse(POLICY).unwrap().evaluate(&eve, &info);
         assert!(config.omits(Stage::RequestReceived) && config.omits(Stage::ResponseStarted));
         assert!(!config.omits(Stage::ResponseComplete));
+    }
+
+    #[test]
+    fn names_need_no_quotes() {
+        let with = |names| Policy::parse(&format!("{POLICY}  users: [{names}]\n")).unwrap();
+        assert_eq!(with("no, 123"), with("'no', '123'"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::Shape;
 
 /// When a field is encoded. This follows the Go structs: values are always encoded, pointers if
-/// they are set, and fields for_shape `omitempty` if they are not empty.
+/// they are set, and fields of `omitempty` if they are not empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// If it was set, even to an empty value.

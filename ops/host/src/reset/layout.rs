@@ -54,10 +54,11 @@ impl Layout {
             "{} is not the data folder of a server or agent; name that with --data-dir",
             data_dir.display()
         );
+        let defaults = kontiki_config::CommonSettings::default();
         let endpoint = settings.container_runtime_endpoint;
         let node = NodeRecord::load(&data_dir).unwrap_or_else(|| NodeRecord {
-            cgroup_root: settings.cgroup_root.unwrap_or_else(|| "/kubepods".to_owned()),
-            pod_logs_dir: settings.pod_logs_dir.unwrap_or_else(|| "/var/log/pods".into()),
+            cgroup_root: settings.cgroup_root.unwrap_or_else(|| defaults.cgroup_root()),
+            pod_logs_dir: settings.pod_logs_dir.unwrap_or_else(|| defaults.pod_logs_dir()),
             runtime_endpoint: endpoint.map(|path| path.trim_start_matches("unix://").into()),
         });
         let pods = names(&data_dir.join("kubelet/pods")).into_iter().collect();

@@ -17,15 +17,6 @@ use super::{
     layout::{Layout, names},
 };
 
-/// Our tables of nftables, in the family `inet`.
-const TABLES: [&str; 6] = [
-    "kontiki",
-    "kontiki-connection-limit",
-    "kontiki-dns",
-    "kontiki-pod-network",
-    "kontiki-policies",
-    "kontiki-vip",
-];
 /// The name of the pods' network in the files of CNI.
 const NETWORK: &str = "kontiki";
 const CNI_RESULTS: &str = "/var/lib/cni/results";
@@ -54,9 +45,10 @@ async fn list(program: &'static str, words: &[&str]) -> Result<String, Error> {
 
 async fn remove_tables() -> Result<(), Error> {
     let listed = list("nft", &["list", "tables"]).await?;
-    let tables = listed.lines().filter_map(|line| line.strip_prefix("table inet "));
-    for table in tables.filter(|table| TABLES.contains(table)) {
-        command::run("nft", &["delete", "table", "inet", table], "").await?;
+    for (family, table) in kontiki_netproxy::TABLES {
+        if listed.lines().any(|line| line == format!("table {family} {table}")) {
+            command::run("nft", &["delete", "table", family, table], "").await?;
+        }
     }
     Ok(())
 }
