@@ -343,10 +343,7 @@ impl Worker {
         }
         if let PodAction::Start(Start { name, .. }) = &action {
             self.state.resize.start_container(name);
-            let ended = runtime.latest(name).filter(|latest| latest.is_exited());
-            if let Some(ended) = ended.filter(|ended| !runtime.resized.contains(&ended.id)) {
-                self.state.count_restart(&self.pod, ended, now);
-            }
+            self.state.count_restart(&self.pod, runtime, name, now);
         }
         let pod_context = self.pod_context(runtime);
         let cancellable = pod_context.cancellable.clone();

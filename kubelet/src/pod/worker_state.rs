@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::pod::{
     backoff::CrashBackoff,
-    observed::ContainerStatus,
+    observed::PodRuntimeStatus,
     resize::Resize,
     spec::{PodExt, ProbeKind},
 };
@@ -178,9 +178,19 @@ pub struct ProbeResults {
 
 impl WorkerState {
     /// Lengthens the back-off of a container that has ended and starts again. Another image gets a new one.
-    pub fn count_restart(&mut self, pod: &Pod, ended: &ContainerStatus, now: Timestamp) {
-        let is_changed =
-            pod.container(&ended.name).is_some_and(|one| ended.settings.is_outdated(&one));
+    pub fn count_restart(
+        &mut self,
+        pod: &Pod,
+        runtime: &PodRuntimeStatus,
+        name: &str,
+        now: Timestamp,
+    ) {
+        let Some(ended) = runtime.latest(name).filter(|latest| latest.is_exited()) else { return };
+        let is_changed = pod.container(name).is_some_and(|one| ended.settings.is_outdated(&one));
+        // A stop for a resize is no crash. `resized` also has those stopped for another image.
+        if runtime.resized.contains(&ended.id) && !is_changed {
+            return;
+        }
         let before = self.backoffs.get(&ended.name).copied().filter(|_| !is_changed);
         let finished = ended.finished_at.unwrap_or(ended.created_at);
         self.backoffs.insert(ended.name.clone(), CrashBackoff::after_start(before, finished, now));

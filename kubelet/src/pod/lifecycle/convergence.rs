@@ -161,9 +161,7 @@ impl World {
 
     fn start(&mut self, name: &str, attempt: u32) {
         let sandbox_id = self.runtime.ready_sandbox().expect("only in a sandbox").id.clone();
-        if let Some(last) = self.runtime.latest(name).filter(|last| last.is_exited()) {
-            self.state.count_restart(&self.pod, last, self.now);
-        }
+        self.state.count_restart(&self.pod, &self.runtime, name, self.now);
         self.runtime.containers.push(ContainerStatus {
             id: format!("{name}/{attempt}"),
             name: name.to_owned(),

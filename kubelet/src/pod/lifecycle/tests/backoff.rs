@@ -7,7 +7,12 @@ use crate::pod::observed_settings::ObservedSettings;
 
 #[test]
 fn another_image_resets_the_back_off() {
-    for (image, seconds) in [("example/app", 160), ("example/old", 10)] {
+    for (image, was_stopped, seconds) in [
+        ("example/app", false, 160),
+        ("example/old", false, 10),
+        ("example/app", true, 80),
+        ("example/old", true, 10),
+    ] {
         let World { pod, mut runtime, mut state } = World::read(
             "
             main web
@@ -16,7 +21,12 @@ fn another_image_resets_the_back_off() {
             ",
         );
         runtime.containers[0].settings = ObservedSettings::with_image(image);
-        state.count_restart(&pod, &runtime.containers[0], at(NOW));
-        assert_eq!(state.backoffs["web"].delay, Duration::from_secs(seconds), "{image}");
+        runtime.resized.extend(was_stopped.then(|| runtime.containers[0].id.clone()));
+        state.count_restart(&pod, &runtime, "web", at(NOW));
+        assert_eq!(
+            state.backoffs["web"].delay,
+            Duration::from_secs(seconds),
+            "{image} {was_stopped}"
+        );
     }
 }
