@@ -16,12 +16,10 @@ pub use service::{
     device_plugin_client, device_plugin_server, registration_client, registration_server,
 };
 
-/// The version of this interface.
 pub const VERSION: &str = "v1beta1";
 /// What [`Device::health`] says about a device that can be used.
 pub const HEALTHY: &str = "Healthy";
 
-/// Nothing.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Empty {}
 
@@ -31,7 +29,6 @@ pub struct DevicePluginOptions {
     /// It wants `PreStartContainer` before each start of a container.
     #[prost(bool, tag = "1")]
     pub pre_start_required: bool,
-    /// It has `GetPreferredAllocation`.
     #[prost(bool, tag = "2")]
     pub get_preferred_allocation_available: bool,
 }
@@ -39,7 +36,6 @@ pub struct DevicePluginOptions {
 /// A plugin introduces itself on the kubelet's own socket.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RegisterRequest {
-    /// The version of its interface.
     #[prost(string, tag = "1")]
     pub version: String,
     /// The name of its socket, next to the kubelet's.
@@ -53,15 +49,12 @@ pub struct RegisterRequest {
     pub options: Option<DevicePluginOptions>,
 }
 
-/// All devices of a plugin.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ListAndWatchResponse {
-    /// The devices.
     #[prost(message, repeated, tag = "1")]
     pub devices: Vec<Device>,
 }
 
-/// A device.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Device {
     /// Its id, unique among devices of its resource.
@@ -70,23 +63,18 @@ pub struct Device {
     /// [`HEALTHY`] or not.
     #[prost(string, tag = "2")]
     pub health: String,
-    /// Where it is.
     #[prost(message, optional, tag = "3")]
     pub topology: Option<TopologyInfo>,
 }
 
-/// Where a device is.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TopologyInfo {
-    /// Its NUMA nodes.
     #[prost(message, repeated, tag = "1")]
     pub nodes: Vec<NumaNode>,
 }
 
-/// A NUMA node.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct NumaNode {
-    /// Its number.
     #[prost(int64, tag = "1")]
     pub id: i64,
 }
@@ -124,12 +112,10 @@ pub struct PreferredAllocationResponse {
 /// Which devices a container should get.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ContainerPreferredAllocationResponse {
-    /// By id.
     #[prost(string, repeated, tag = "1")]
     pub device_ids: Vec<String>,
 }
 
-/// Gives devices to containers.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AllocateRequest {
     /// One entry for each container.
@@ -137,10 +123,8 @@ pub struct AllocateRequest {
     pub container_requests: Vec<ContainerAllocateRequest>,
 }
 
-/// Gives devices to a container.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ContainerAllocateRequest {
-    /// By id.
     #[prost(string, repeated, tag = "1")]
     pub devices_ids: Vec<String>,
 }
@@ -162,10 +146,8 @@ pub struct ContainerAllocateResponse {
     /// Files and directories of the node.
     #[prost(message, repeated, tag = "2")]
     pub mounts: Vec<Mount>,
-    /// Device nodes.
     #[prost(message, repeated, tag = "3")]
     pub devices: Vec<DeviceSpec>,
-    /// Annotations for the runtime.
     #[prost(btree_map = "string, string", tag = "4")]
     pub annotations: BTreeMap<String, String>,
     /// Devices that the Container Device Interface describes.
@@ -176,10 +158,8 @@ pub struct ContainerAllocateResponse {
 /// A file or directory of the node in a container.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Mount {
-    /// Its path in the container.
     #[prost(string, tag = "1")]
     pub container_path: String,
-    /// Its path on the node.
     #[prost(string, tag = "2")]
     pub host_path: String,
     /// Whether the container can only read it.
@@ -187,13 +167,10 @@ pub struct Mount {
     pub read_only: bool,
 }
 
-/// A device node of the node in a container.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeviceSpec {
-    /// Its path in the container.
     #[prost(string, tag = "1")]
     pub container_path: String,
-    /// Its path on the node.
     #[prost(string, tag = "2")]
     pub host_path: String,
     /// Any of `r`, `w` and `m`.
@@ -212,11 +189,9 @@ pub struct CdiDevice {
 /// A container is about to start with these devices.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PreStartContainerRequest {
-    /// By id.
     #[prost(string, repeated, tag = "1")]
     pub devices_ids: Vec<String>,
 }
 
-/// The devices are ready.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct PreStartContainerResponse {}

@@ -38,16 +38,12 @@ pub mod v1beta1 {
     pub const SERVICE: &str = "v1beta1.DRAPlugin";
 }
 
-/// A ResourceClaim.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Claim {
-    /// Its namespace.
     #[prost(string, tag = "1")]
     pub namespace: String,
-    /// Its uid.
     #[prost(string, tag = "2")]
     pub uid: String,
-    /// Its name.
     #[prost(string, tag = "3")]
     pub name: String,
 }
@@ -55,7 +51,6 @@ pub struct Claim {
 /// Prepares the devices of claims on the node.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodePrepareResourcesRequest {
-    /// The claims.
     #[prost(message, repeated, tag = "1")]
     pub claims: Vec<Claim>,
 }
@@ -71,7 +66,6 @@ pub struct NodePrepareResourcesResponse {
 /// What became of a claim.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodePrepareResourceResponse {
-    /// Its devices.
     #[prost(message, repeated, tag = "1")]
     pub devices: Vec<Device>,
     /// Why it could not be prepared.
@@ -79,16 +73,13 @@ pub struct NodePrepareResourceResponse {
     pub error: String,
 }
 
-/// A prepared device.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Device {
     /// The requests of the claim that it is for; empty for all.
     #[prost(string, repeated, tag = "1")]
     pub request_names: Vec<String>,
-    /// Its pool.
     #[prost(string, tag = "2")]
     pub pool_name: String,
-    /// Its name in the pool.
     #[prost(string, tag = "3")]
     pub device_name: String,
     /// Its names in the Container Device Interface.
@@ -102,7 +93,6 @@ pub struct Device {
 /// Undoes [`NodePrepareResourcesRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodeUnprepareResourcesRequest {
-    /// The claims.
     #[prost(message, repeated, tag = "1")]
     pub claims: Vec<Claim>,
 }

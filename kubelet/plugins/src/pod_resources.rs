@@ -20,7 +20,6 @@ pub struct AllocatableResourcesRequest {}
 /// All devices that pods can get, also those that are taken.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AllocatableResourcesResponse {
-    /// The devices.
     #[prost(message, repeated, tag = "1")]
     pub devices: Vec<ContainerDevices>,
     /// The CPUs that containers can get for themselves.
@@ -35,7 +34,6 @@ pub struct AllocatableResourcesResponse {
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ListPodResourcesRequest {}
 
-/// The devices of all pods.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ListPodResourcesResponse {
     /// The pods, also those without devices.
@@ -46,29 +44,22 @@ pub struct ListPodResourcesResponse {
 /// Asks for the devices of a pod.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetPodResourcesRequest {
-    /// Its name.
     #[prost(string, tag = "1")]
     pub pod_name: String,
-    /// Its namespace.
     #[prost(string, tag = "2")]
     pub pod_namespace: String,
 }
 
-/// The devices of a pod.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetPodResourcesResponse {
-    /// The pod.
     #[prost(message, optional, tag = "1")]
     pub pod_resources: Option<PodResources>,
 }
 
-/// The devices of a pod.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PodResources {
-    /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its namespace.
     #[prost(string, tag = "2")]
     pub namespace: String,
     /// Its sidecars and containers.
@@ -76,10 +67,8 @@ pub struct PodResources {
     pub containers: Vec<ContainerResources>,
 }
 
-/// The devices of a container.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ContainerResources {
-    /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
     /// Devices of device plugins.
@@ -99,24 +88,19 @@ pub struct ContainerResources {
 /// Memory or huge pages on some NUMA nodes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ContainerMemory {
-    /// The resource.
     #[prost(string, tag = "1")]
     pub memory_type: String,
     /// Bytes.
     #[prost(uint64, tag = "2")]
     pub size: u64,
-    /// Where it is.
     #[prost(message, optional, tag = "3")]
     pub topology: Option<TopologyInfo>,
 }
 
-/// Devices of one resource.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ContainerDevices {
-    /// The resource.
     #[prost(string, tag = "1")]
     pub resource_name: String,
-    /// The devices, by id.
     #[prost(string, repeated, tag = "2")]
     pub device_ids: Vec<String>,
     /// Where they are.
@@ -127,30 +111,23 @@ pub struct ContainerDevices {
 /// The devices of a claim.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DynamicResource {
-    /// The claim's name.
     #[prost(string, tag = "2")]
     pub claim_name: String,
-    /// Its namespace.
     #[prost(string, tag = "3")]
     pub claim_namespace: String,
-    /// Its devices.
     #[prost(message, repeated, tag = "4")]
     pub claim_resources: Vec<ClaimResource>,
 }
 
-/// A device of a claim.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ClaimResource {
     /// Its names in the Container Device Interface.
     #[prost(message, repeated, tag = "1")]
     pub cdi_devices: Vec<CdiDevice>,
-    /// Its driver.
     #[prost(string, tag = "2")]
     pub driver_name: String,
-    /// Its pool.
     #[prost(string, tag = "3")]
     pub pool_name: String,
-    /// Its name in the pool.
     #[prost(string, tag = "4")]
     pub device_name: String,
     /// Which share of the device it is.

@@ -16,7 +16,6 @@ pub use service::{registration_client, registration_server};
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct InfoRequest {}
 
-/// Who a plugin is.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PluginInfo {
     /// `CSIPlugin`, `DevicePlugin` or `DRAPlugin`.
@@ -28,7 +27,6 @@ pub struct PluginInfo {
     /// The socket of its service; empty if it is the one that was asked.
     #[prost(string, tag = "3")]
     pub endpoint: String,
-    /// Versions of its service.
     #[prost(string, repeated, tag = "4")]
     pub supported_versions: Vec<String>,
 }
@@ -36,7 +34,6 @@ pub struct PluginInfo {
 /// Tells a plugin whether it is registered.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RegistrationStatus {
-    /// Whether it is.
     #[prost(bool, tag = "1")]
     pub plugin_registered: bool,
     /// Why it is not.
@@ -44,6 +41,5 @@ pub struct RegistrationStatus {
     pub error: String,
 }
 
-/// The answer to a [`RegistrationStatus`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RegistrationStatusResponse {}

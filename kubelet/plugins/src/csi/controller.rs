@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use super::{CapacityRange, Topology, VolumeCapability};
 
-/// Makes a volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CreateVolumeRequest {
     /// Its name; a second request with the same name finds the same volume.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its size.
     #[prost(message, optional, tag = "2")]
     pub capacity_range: Option<CapacityRange>,
     /// How it will be used.
@@ -19,7 +17,6 @@ pub struct CreateVolumeRequest {
     /// Parameters of its StorageClass.
     #[prost(btree_map = "string, string", tag = "4")]
     pub parameters: BTreeMap<String, String>,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "5")]
     pub secrets: BTreeMap<String, String>,
     /// Where it has to be reachable.
@@ -38,21 +35,17 @@ pub struct TopologyRequirement {
     pub preferred: Vec<Topology>,
 }
 
-/// The volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CreateVolumeResponse {
-    /// The volume.
     #[prost(message, optional, tag = "1")]
     pub volume: Option<Volume>,
 }
 
-/// A volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Volume {
     /// Its size; 0 if it is not known.
     #[prost(int64, tag = "1")]
     pub capacity_bytes: i64,
-    /// Its id.
     #[prost(string, tag = "2")]
     pub volume_id: String,
     /// What the driver wants to be told about it.
@@ -63,25 +56,19 @@ pub struct Volume {
     pub accessible_topology: Vec<Topology>,
 }
 
-/// Deletes a volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "2")]
     pub secrets: BTreeMap<String, String>,
 }
 
-/// It is deleted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteVolumeResponse {}
 
-/// Attaches a volume to a node.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerPublishVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
     /// The driver's id of the node.
@@ -93,7 +80,6 @@ pub struct ControllerPublishVolumeRequest {
     /// Whether it is only read.
     #[prost(bool, tag = "4")]
     pub readonly: bool,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "5")]
     pub secrets: BTreeMap<String, String>,
     /// What the driver said when it made the volume.
@@ -101,7 +87,6 @@ pub struct ControllerPublishVolumeRequest {
     pub volume_context: BTreeMap<String, String>,
 }
 
-/// It is attached.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerPublishVolumeResponse {
     /// What the node needs to know.
@@ -109,39 +94,32 @@ pub struct ControllerPublishVolumeResponse {
     pub publish_context: BTreeMap<String, String>,
 }
 
-/// Detaches a volume from a node.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerUnpublishVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
     /// The driver's id of the node.
     #[prost(string, tag = "2")]
     pub node_id: String,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "3")]
     pub secrets: BTreeMap<String, String>,
 }
 
-/// It is detached.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerUnpublishVolumeResponse {}
 
 /// Asks whether a volume can be used like this.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ValidateVolumeCapabilitiesRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
     /// What the driver said when it made the volume.
     #[prost(btree_map = "string, string", tag = "2")]
     pub volume_context: BTreeMap<String, String>,
-    /// The uses.
     #[prost(message, repeated, tag = "3")]
     pub volume_capabilities: Vec<VolumeCapability>,
 }
 
-/// Whether it can.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ValidateVolumeCapabilitiesResponse {
     /// The uses, if all are possible.
@@ -175,7 +153,6 @@ pub struct ControllerGetCapabilitiesResponse {
     pub capabilities: Vec<ControllerServiceCapability>,
 }
 
-/// A capability of the controller.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerServiceCapability {
     /// Calls that it answers.
@@ -186,7 +163,6 @@ pub struct ControllerServiceCapability {
 /// Calls that a controller answers.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerRpc {
-    /// Which ones.
     #[prost(enumeration = "ControllerRpcType", tag = "1")]
     pub r#type: i32,
 }
@@ -197,26 +173,20 @@ pub struct ControllerRpc {
 pub enum ControllerRpcType {
     /// None of these.
     Unknown = 0,
-    /// `CreateVolume`, `DeleteVolume`.
     CreateDeleteVolume = 1,
-    /// `ControllerPublishVolume`, `ControllerUnpublishVolume`.
     PublishUnpublishVolume = 2,
-    /// `ControllerExpandVolume`.
     ExpandVolume = 9,
     /// It knows the modes for one and for many pods of a node.
     SingleNodeMultiWriter = 13,
 }
 
-/// Enlarges a volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerExpandVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
     /// Its new size.
     #[prost(message, optional, tag = "2")]
     pub capacity_range: Option<CapacityRange>,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "3")]
     pub secrets: BTreeMap<String, String>,
     /// How it is used.
@@ -224,10 +194,8 @@ pub struct ControllerExpandVolumeRequest {
     pub volume_capability: Option<VolumeCapability>,
 }
 
-/// It is enlarged.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ControllerExpandVolumeResponse {
-    /// Its size.
     #[prost(int64, tag = "1")]
     pub capacity_bytes: i64,
     /// Whether the node has to enlarge the file system.

@@ -12,7 +12,6 @@ pub struct GetPluginInfoResponse {
     /// Its name, such as `csi.example.com`.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its version.
     #[prost(string, tag = "2")]
     pub vendor_version: String,
     /// More about it.
@@ -32,18 +31,14 @@ pub struct GetPluginCapabilitiesResponse {
     pub capabilities: Vec<PluginCapability>,
 }
 
-/// A capability of the driver.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PluginCapability {
-    /// A service that it has.
     #[prost(message, optional, tag = "1")]
     pub service: Option<PluginService>,
 }
 
-/// A service of the driver.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PluginService {
-    /// Which one.
     #[prost(enumeration = "PluginServiceType", tag = "1")]
     pub r#type: i32,
 }

@@ -7,19 +7,16 @@ use super::{CapacityRange, Topology, VolumeCapability};
 /// Prepares a volume on the node, once for all pods.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeStageVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
     /// What the controller said when it attached the volume.
     #[prost(btree_map = "string, string", tag = "2")]
     pub publish_context: BTreeMap<String, String>,
-    /// Where.
     #[prost(string, tag = "3")]
     pub staging_target_path: String,
     /// How it is used.
     #[prost(message, optional, tag = "4")]
     pub volume_capability: Option<VolumeCapability>,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "5")]
     pub secrets: BTreeMap<String, String>,
     /// What the driver said when it made the volume.
@@ -27,29 +24,24 @@ pub struct NodeStageVolumeRequest {
     pub volume_context: BTreeMap<String, String>,
 }
 
-/// It is prepared.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeStageVolumeResponse {}
 
 /// Undoes `NodeStageVolume`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeUnstageVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
-    /// Where.
     #[prost(string, tag = "2")]
     pub staging_target_path: String,
 }
 
-/// It is undone.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeUnstageVolumeResponse {}
 
 /// Makes a volume appear at a path, for one pod.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodePublishVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
     /// What the controller said when it attached the volume.
@@ -67,7 +59,6 @@ pub struct NodePublishVolumeRequest {
     /// Whether it is only read.
     #[prost(bool, tag = "6")]
     pub readonly: bool,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "7")]
     pub secrets: BTreeMap<String, String>,
     /// What the driver said when it made the volume, and what it wants to know about the pod.
@@ -75,32 +66,26 @@ pub struct NodePublishVolumeRequest {
     pub volume_context: BTreeMap<String, String>,
 }
 
-/// It is there.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodePublishVolumeResponse {}
 
 /// Undoes `NodePublishVolume`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeUnpublishVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
-    /// The path.
     #[prost(string, tag = "2")]
     pub target_path: String,
 }
 
-/// It is undone.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeUnpublishVolumeResponse {}
 
 /// Asks how full a volume is.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeGetVolumeStatsRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
-    /// Where it is.
     #[prost(string, tag = "2")]
     pub volume_path: String,
     /// Where it was prepared.
@@ -114,7 +99,6 @@ pub struct NodeGetVolumeStatsResponse {
     /// In bytes, and in inodes.
     #[prost(message, repeated, tag = "1")]
     pub usage: Vec<VolumeUsage>,
-    /// Whether it works.
     #[prost(message, optional, tag = "2")]
     pub volume_condition: Option<VolumeCondition>,
 }
@@ -122,39 +106,30 @@ pub struct NodeGetVolumeStatsResponse {
 /// How much of a volume is used.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VolumeUsage {
-    /// What is left.
     #[prost(int64, tag = "1")]
     pub available: i64,
-    /// All of it.
     #[prost(int64, tag = "2")]
     pub total: i64,
-    /// What is used.
     #[prost(int64, tag = "3")]
     pub used: i64,
-    /// Of what.
     #[prost(enumeration = "UsageUnit", tag = "4")]
     pub unit: i32,
 }
 
-/// Units of usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum UsageUnit {
     /// None of these.
     Unknown = 0,
-    /// Bytes.
     Bytes = 1,
-    /// Inodes.
     Inodes = 2,
 }
 
-/// Whether a volume works.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VolumeCondition {
     /// Whether it does not.
     #[prost(bool, tag = "1")]
     pub abnormal: bool,
-    /// What is wrong.
     #[prost(string, tag = "2")]
     pub message: String,
 }
@@ -171,7 +146,6 @@ pub struct NodeGetCapabilitiesResponse {
     pub capabilities: Vec<NodeServiceCapability>,
 }
 
-/// A capability of the node service.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeServiceCapability {
     /// Calls that it answers.
@@ -182,7 +156,6 @@ pub struct NodeServiceCapability {
 /// Calls that a node service answers.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeRpc {
-    /// Which ones.
     #[prost(enumeration = "NodeCapability", tag = "1")]
     pub r#type: i32,
 }
@@ -193,11 +166,8 @@ pub struct NodeRpc {
 pub enum NodeCapability {
     /// None of these.
     Unknown = 0,
-    /// `NodeStageVolume`, `NodeUnstageVolume`.
     StageUnstageVolume = 1,
-    /// `NodeGetVolumeStats`.
     GetVolumeStats = 2,
-    /// `NodeExpandVolume`.
     ExpandVolume = 3,
     /// Its statistics say whether the volume works.
     VolumeCondition = 4,
@@ -220,7 +190,6 @@ pub struct NodeGetInfoResponse {
     /// How many volumes it can attach; 0 if it does not say.
     #[prost(int64, tag = "2")]
     pub max_volumes_per_node: i64,
-    /// Where the node is.
     #[prost(message, optional, tag = "3")]
     pub accessible_topology: Option<Topology>,
 }
@@ -228,10 +197,8 @@ pub struct NodeGetInfoResponse {
 /// Enlarges a volume's file system.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeExpandVolumeRequest {
-    /// The volume.
     #[prost(string, tag = "1")]
     pub volume_id: String,
-    /// Where it is.
     #[prost(string, tag = "2")]
     pub volume_path: String,
     /// Its new size.
@@ -243,12 +210,10 @@ pub struct NodeExpandVolumeRequest {
     /// How it is used.
     #[prost(message, optional, tag = "5")]
     pub volume_capability: Option<VolumeCapability>,
-    /// Secrets of the driver.
     #[prost(btree_map = "string, string", tag = "6")]
     pub secrets: BTreeMap<String, String>,
 }
 
-/// It is enlarged.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NodeExpandVolumeResponse {
     /// Its size; 0 if the driver does not say.

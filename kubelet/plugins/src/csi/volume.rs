@@ -13,10 +13,8 @@ pub struct VolumeCapability {
     pub access_mode: Option<AccessMode>,
 }
 
-/// As what a volume is accessed.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum AccessType {
-    /// As a device.
     #[prost(message, tag = "1")]
     Block(BlockVolume),
     /// As a file system.
@@ -28,13 +26,11 @@ pub enum AccessType {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct BlockVolume {}
 
-/// A volume that is mounted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MountVolume {
     /// The file system; empty for the driver's choice.
     #[prost(string, tag = "1")]
     pub fs_type: String,
-    /// Mount options.
     #[prost(string, repeated, tag = "2")]
     pub mount_flags: Vec<String>,
     /// The group that owns the files, for drivers that set it themselves.
@@ -45,12 +41,10 @@ pub struct MountVolume {
 /// By how many nodes and pods a volume is used.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AccessMode {
-    /// The mode.
     #[prost(enumeration = "AccessModeKind", tag = "1")]
     pub mode: i32,
 }
 
-/// Access modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum AccessModeKind {
@@ -58,7 +52,6 @@ pub enum AccessModeKind {
     Unknown = 0,
     /// One node reads and writes.
     SingleNodeWriter = 1,
-    /// One node reads.
     SingleNodeReaderOnly = 2,
     /// Many nodes read.
     MultiNodeReaderOnly = 3,

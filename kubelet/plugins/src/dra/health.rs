@@ -15,18 +15,14 @@ pub use service::{d_r_a_resource_health_client as client, d_r_a_resource_health_
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct NodeWatchResourcesRequest {}
 
-/// The health of all devices.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodeWatchResourcesResponse {
-    /// The devices.
     #[prost(message, repeated, tag = "1")]
     pub devices: Vec<DeviceHealth>,
 }
 
-/// The health of a device.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeviceHealth {
-    /// Which device.
     #[prost(message, optional, tag = "1")]
     pub device: Option<DeviceIdentifier>,
     /// Whether it can be used.
@@ -43,13 +39,10 @@ pub struct DeviceHealth {
     pub message: String,
 }
 
-/// A device of a driver.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeviceIdentifier {
-    /// Its pool.
     #[prost(string, tag = "1")]
     pub pool_name: String,
-    /// Its name in the pool.
     #[prost(string, tag = "2")]
     pub device_name: String,
 }
@@ -60,8 +53,6 @@ pub struct DeviceIdentifier {
 pub enum HealthStatus {
     /// It is not known.
     Unknown = 0,
-    /// It can.
     Healthy = 1,
-    /// It cannot.
     Unhealthy = 2,
 }
