@@ -53,7 +53,7 @@ pub async fn tail_of_log(path: &Path) -> String {
 }
 
 /// Removes the logs of a pod whose containers were removed.
-pub async fn remove_of_pod(options: &Options, namespace: &str, name: &str, uid: &str) {
+pub async fn remove_for_pod(options: &Options, namespace: &str, name: &str, uid: &str) {
     for directory in options.paths().all_pod_logs(namespace, name, uid) {
         let _ = tokio::fs::remove_dir_all(directory).await;
     }

@@ -1,26 +1,19 @@
 //! The kubelet's metrics, with the names of Kubernetes.
 
-pub mod devices;
-mod family;
 pub mod node;
 pub mod pods;
 pub mod resources;
-pub mod runtime;
-pub mod volumes;
 
 use std::{sync::LazyLock, time::Duration};
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind};
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder, register_histogram, register_histogram_vec, register_int_counter_vec,
-    register_int_gauge, register_int_gauge_vec,
+    TextEncoder, register_histogram, register_int_counter_vec, register_int_gauge,
+    register_int_gauge_vec,
 };
-
-use tokio::time::Instant;
-
-use crate::pod::spec::{PodExt, ProbeKind};
 
 static RUNNING_PODS: LazyLock<IntGauge> = LazyLock::new(|| {
     register_int_gauge!("kubelet_running_pods", "Number of pods that have a running pod sandbox")
@@ -144,88 +137,14 @@ static EVICTIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     )
     .expect("the metric is registered once")
 });
-static REMOVED_IMAGES: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    register_int_counter_vec!(
-        "kubelet_image_garbage_collected_total",
-        "Total number of images garbage collected by the kubelet, whether through disk usage or image age.",
-        &["reason"]
-    )
-    .expect("the metric is registered once")
-});
-
-/// Buckets of storage operations, as in Kubernetes.
-const STORAGE_SECONDS: [f64; 13] =
-    [0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 15.0, 25.0, 50.0, 120.0, 300.0, 600.0];
-
-static CSI_OPERATIONS: LazyLock<HistogramVec> = LazyLock::new(|| {
-    register_histogram_vec!(
-        "csi_operations_seconds",
-        "Container Storage Interface operation duration with gRPC error code status total",
-        &["driver_name", "method_name", "grpc_status_code", "migrated"],
-        STORAGE_SECONDS.to_vec()
-    )
-    .expect("the metric is registered once")
-});
-static STORAGE_OPERATIONS: LazyLock<HistogramVec> = LazyLock::new(|| {
-    register_histogram_vec!(
-        "storage_operation_duration_seconds",
-        "Storage operation duration",
-        &["volume_plugin", "operation_name", "status", "migrated"],
-        STORAGE_SECONDS.to_vec()
-    )
-    .expect("the metric is registered once")
-});
-
-static STORAGE_ERRORS: family::Counter = family::Counter::new(
-    "storage_operation_errors_total",
-    "Failed operations on volumes.",
-    &["volume_plugin", "operation_name"],
-);
-
-/// Observes a call of a CSI driver.
-pub fn observe_csi_operation(driver: &str, method: &str, code: &str, took: Duration) {
-    let labels = [driver, method, code, "false"];
-    CSI_OPERATIONS.with_label_values(&labels).observe(took.as_secs_f64());
-}
-
-/// Observes an operation on a volume. The names of plugins and operations are those of Kubernetes.
-pub async fn observe_storage_operation<T, E>(
-    plugin: &str,
-    operation: &str,
-    work: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    let start = Instant::now();
-    let outcome = work.await;
-    record_storage_operation(plugin, operation, start, &outcome);
-    outcome
-}
-
-/// The same for an operation that has ended.
-pub fn record_storage_operation<T, E>(
-    plugin: &str,
-    operation: &str,
-    start: Instant,
-    outcome: &Result<T, E>,
-) {
-    STORAGE_ERRORS.count_if(outcome.is_err(), &[plugin, operation]);
-    let status = if outcome.is_ok() { "success" } else { "fail-unknown" };
-    let labels = [plugin, operation, status, "false"];
-    STORAGE_OPERATIONS.with_label_values(&labels).observe(start.elapsed().as_secs_f64());
-}
 
 /// Makes the series of a signal, so that its first eviction shows in rates.
 fn expect_evictions(signal: &str) {
     EVICTIONS.with_label_values(&[signal]);
 }
 
-/// Counts an evicted pod.
 pub fn count_eviction(signal: &str) {
     EVICTIONS.with_label_values(&[signal]).inc();
-}
-
-/// Counts an image that was removed to free disk space.
-pub fn count_removed_image() {
-    REMOVED_IMAGES.with_label_values(&["space"]).inc();
 }
 
 #[cfg(test)]

@@ -1,17 +1,16 @@
 //! The node as a whole: the machine ([`machine`]), its Node object ([`status`], pure, and
 //! [`registration`]), its Lease ([`lease`]), pods that no longer exist ([`orphaned_pods`]),
-//! periodic work for all pods ([`housekeeping`]), OOM kills ([`oom_watcher`]), and the state that
+//! periodic work for all pods ([`housekeeping`]), OOM kills ([`oom_watcher`]), and the handles that
 //! pod workers share ([`context`]).
 
 pub mod allocation;
+pub mod cgroup_settings;
 pub mod cgroups;
 pub mod container_resources;
+pub mod containers;
 pub mod context;
-pub mod disk_usage;
 pub mod eviction;
 pub mod housekeeping;
-pub mod image_gc;
-pub mod image_records;
 pub mod lease;
 pub mod log_rotation;
 pub mod machine;
@@ -20,5 +19,8 @@ pub mod orphaned_pods;
 pub mod pinning;
 pub mod pressure;
 pub mod registration;
+pub mod resizable;
+pub mod runtime_startup;
 pub mod shutdown;
+pub mod state;
 pub mod status;

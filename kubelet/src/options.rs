@@ -9,6 +9,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::Taint;
 use kontiki_base::tls::{Credentials, Roots};
+use kontiki_kubelet_core::paths::Paths;
 use tokio::sync::watch;
 
 use crate::{
@@ -28,7 +29,6 @@ pub const RESERVED_SPACE_FILE: &str = "reserved-space";
 /// Options of the kubelet. [`Options::new`] fills in the defaults of Kubernetes.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Name of the Node object.
     pub node_name: String,
     /// The node's own addresses, at most one per family; the first is the primary one.
     pub node_addresses: Vec<IpAddr>,
@@ -39,7 +39,6 @@ pub struct Options {
     pub well_known_dir: Option<PathBuf>,
     /// Directory of state that does not outlive a reboot.
     pub run_dir: PathBuf,
-    /// Directory of the pods' logs.
     pub pod_log_dir: PathBuf,
     /// Directory of links to container logs, which log agents read.
     pub container_log_dir: PathBuf,
@@ -63,9 +62,7 @@ pub struct Options {
     pub pod_network: PodNetwork,
     /// MTU of the interfaces of new pods, once it is known; 0, or `None` here, leaves it to the kernel.
     pub pod_mtu: Option<watch::Receiver<Option<u32>>>,
-    /// DNS servers of pods.
     pub cluster_dns: Vec<IpAddr>,
-    /// DNS domain of the cluster.
     pub cluster_domain: String,
     /// Parent of all pods' cgroups, absolute from the root of the hierarchy.
     pub cgroup_root: String,
@@ -75,7 +72,6 @@ pub struct Options {
     pub serving: Credentials,
     /// CAs of the client certificates that the HTTPS server accepts.
     pub client_roots: Roots,
-    /// `leaseDurationSeconds` of the node's Lease.
     pub lease_duration: Duration,
     /// How often the Lease is renewed.
     pub lease_renew_interval: Duration,
@@ -92,7 +88,6 @@ pub struct Options {
     pub cpu_manager: Option<cpu_manager::Policy>,
     /// The memory manager's static policy; `None` is the policy `None`.
     pub memory_manager: Option<memory_manager::Policy>,
-    /// Which containers may swap.
     pub swap_behavior: SwapBehavior,
     /// A directory on the disk of this server's store, which pods must not fill.
     pub store_dir: Option<PathBuf>,
@@ -120,9 +115,7 @@ pub struct Options {
     pub max_pods: u32,
     /// Sysctls that pods may set in addition to the safe ones.
     pub sysctls: Allowlist,
-    /// Labels the node registers with.
     pub node_labels: BTreeMap<String, String>,
-    /// Taints the node registers with.
     pub node_taints: Vec<Taint>,
     /// `kubeletVersion` of the node.
     pub version: String,
@@ -202,7 +195,7 @@ impl Options {
 
     /// Paths of files and directories under the data directory.
     pub fn paths(&self) -> Paths {
-        Paths { data_dir: self.data_dir.clone(), pod_log_dir: self.pod_log_dir.clone() }
+        Paths::new(self.data_dir.clone(), self.pod_log_dir.clone())
     }
 }
 
@@ -211,117 +204,4 @@ pub fn cni_bin_dir() -> PathBuf {
     let directories = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"].map(PathBuf::from);
     let found = directories.iter().find(|directory| directory.join("ptp").exists());
     found.unwrap_or(&directories[0]).clone()
-}
-
-/// Paths of files and directories under the data directory.
-#[derive(Clone, Debug)]
-pub struct Paths {
-    data_dir: PathBuf,
-    pod_log_dir: PathBuf,
-}
-
-impl Paths {
-    /// Paths below a directory of a test.
-    #[cfg(test)]
-    pub fn below(directory: &std::path::Path) -> Paths {
-        Paths { data_dir: directory.to_owned(), pod_log_dir: directory.join("logs") }
-    }
-
-    /// A private containerd's directory: configuration, images, state, socket, log.
-    pub fn containerd(&self) -> PathBuf {
-        self.data_dir.join("containerd")
-    }
-
-    /// CNI configuration.
-    pub fn cni_conf(&self) -> PathBuf {
-        self.data_dir.join("cni/net.d")
-    }
-
-    /// CNI plugins for pods with IPv6.
-    pub fn cni_plugins(&self) -> PathBuf {
-        self.data_dir.join("cni/bin")
-    }
-
-    /// Addresses allocated by the host-local plugin.
-    pub fn cni_data(&self) -> PathBuf {
-        self.data_dir.join("cni/data")
-    }
-
-    /// The directory of all pods.
-    pub fn pods(&self) -> PathBuf {
-        self.data_dir.join("pods")
-    }
-
-    /// The directory of one pod.
-    pub fn pod(&self, uid: &str) -> PathBuf {
-        self.pods().join(uid)
-    }
-
-    /// One pod's hosts file.
-    pub fn hosts(&self, uid: &str) -> PathBuf {
-        self.pod(uid).join("etc-hosts")
-    }
-
-    /// The directory of a pod's volume, laid out as in Kubernetes.
-    pub fn volume(&self, uid: &str, plugin: &str, name: &str) -> PathBuf {
-        self.pod(uid).join("volumes").join(format!("kubernetes.io~{plugin}")).join(name)
-    }
-
-    /// The device of a pod's volume with volumeMode `Block`, laid out as in Kubernetes.
-    pub fn volume_device(&self, uid: &str, plugin: &str, name: &str) -> PathBuf {
-        self.pod(uid).join("volumeDevices").join(format!("kubernetes.io~{plugin}")).join(name)
-    }
-
-    /// The ResourceClaims that drivers have prepared on this node.
-    pub fn resource_claims(&self) -> PathBuf {
-        self.data_dir.join("resource-claims.json")
-    }
-
-    /// Where the node keeps the volumes that it makes for claims.
-    pub fn local_volumes(&self) -> PathBuf {
-        let directory = self.data_dir.join("local-volumes");
-        std::path::absolute(&directory).unwrap_or(directory)
-    }
-
-    /// The records of a pod's volumes that have storage outside of its directory.
-    pub fn storage_records(&self, uid: &str) -> PathBuf {
-        self.pod(uid).join("storage")
-    }
-
-    /// The record of one volume, by its name in the pod.
-    pub fn storage_record(&self, uid: &str, name: &str) -> PathBuf {
-        self.storage_records(uid).join(format!("{name}.json"))
-    }
-
-    /// Where a volume plugin keeps what all pods share, laid out as in Kubernetes.
-    pub fn plugin(&self, plugin: &str) -> PathBuf {
-        self.data_dir.join("plugins/kubernetes.io").join(plugin)
-    }
-
-    /// The subPath mounts of a pod's volumes.
-    pub fn sub_paths(&self, uid: &str) -> PathBuf {
-        self.pod(uid).join("volume-subpaths")
-    }
-
-    /// A `Localhost` seccomp profile, by the path that pods name.
-    pub fn seccomp_profile(&self, name: &str) -> PathBuf {
-        self.data_dir.join("seccomp").join(name)
-    }
-
-    /// Termination messages of a container.
-    pub fn termination_log(&self, uid: &str, container: &str, attempt: u32) -> PathBuf {
-        self.pod(uid).join("containers").join(container).join(format!("{attempt}.log"))
-    }
-
-    /// A pod's log directory.
-    pub fn pod_logs(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
-        self.pod_log_dir.join(format!("{namespace}_{name}_{uid}"))
-    }
-
-    /// The directories that may hold a pod's logs: older releases wrote them under the data
-    /// directory.
-    pub fn all_pod_logs(&self, namespace: &str, name: &str, uid: &str) -> [PathBuf; 2] {
-        let old = self.data_dir.join("pod-logs").join(format!("{namespace}_{name}_{uid}"));
-        [self.pod_logs(namespace, name, uid), old]
-    }
 }

@@ -1,6 +1,5 @@
-//! One pod on this node: its spec with defaults ([`spec`]), its state in the runtime
-//! ([`observed`]), what to do next ([`lifecycle`]), its status in the API ([`status`]) and the loop
-//! that drives them ([`worker`]).
+//! One pod on this node: its state in the runtime ([`observed`]), what to do next ([`lifecycle`]),
+//! its status in the API ([`status`]) and the loop that drives them ([`worker`]).
 //!
 //! ```text
 //!   API, files ──> pod ─┐
@@ -14,7 +13,6 @@ pub mod backoff;
 pub mod backoff_events;
 pub mod create;
 pub mod inbox;
-pub mod labels;
 pub mod lifecycle;
 pub mod observe;
 pub mod observed;
@@ -22,9 +20,10 @@ pub mod observed_settings;
 pub mod operations;
 pub mod prober;
 pub mod resize;
-pub mod spec;
+pub mod static_pod_queue;
 pub mod status;
 pub mod status_reporter;
 pub mod user_namespaces;
 pub mod worker;
 pub mod worker_state;
+pub mod workers;

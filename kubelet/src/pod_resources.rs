@@ -5,6 +5,11 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kontiki_api::Object;
+use kontiki_kubelet_core::{
+    PodWorkers, grpc,
+    spec::{PodExt, is_sidecar, is_terminal},
+};
+use kontiki_kubelet_devices::DeviceOfResource;
 use kontiki_plugins::{
     device_plugin::{NumaNode, TopologyInfo},
     pod_resources::{
@@ -17,16 +22,13 @@ use kontiki_plugins::{
 use tonic::{Request, Response, Status, transport::Server};
 
 use crate::{
-    devices::DeviceOfResource,
-    grpc,
     node::{context::Context, pinning::topology::Ids},
-    pod::spec::{PodExt, is_sidecar, is_terminal},
     resources::Amounts,
 };
 
 /// Serves until the task is stopped.
 pub async fn serve(context: Arc<Context>) {
-    let socket = context.csi.root().join("pod-resources/kubelet.sock");
+    let socket = context.volumes.plugin_root().join("pod-resources/kubelet.sock");
     let service = PodResourcesListerServer::new(Lister(context));
     grpc::serve(&socket, || Server::builder().add_service(service.clone())).await;
 }
@@ -46,8 +48,8 @@ impl Lister {
     }
 
     fn container(&self, pod: &Pod, container: &Container) -> ContainerResources {
-        let devices = self.0.devices.of_container(pod.uid(), &container.name);
-        let pinned = self.0.pinning.of_pod(pod.uid());
+        let devices = self.0.devices.for_container(pod.uid(), &container.name);
+        let pinned = self.0.pinning.for_pod(pod.uid());
         let cpus = pinned.cpus.get(&container.name).into_iter().flatten();
         let block = pinned.memory.get(&container.name);
         ContainerResources {
@@ -55,7 +57,7 @@ impl Lister {
             memory: block.map(|block| memory(&block.nodes, &block.sizes)).unwrap_or_default(),
             name: container.name.clone(),
             devices: devices.into_iter().flat_map(entries).collect(),
-            dynamic_resources: self.0.claims.of_container(pod, container),
+            dynamic_resources: self.0.claims.for_container(pod, container),
         }
     }
 }
@@ -87,7 +89,7 @@ impl PodResourcesLister for Lister {
         &self,
         _: Request<ListPodResourcesRequest>,
     ) -> Result<Response<ListPodResourcesResponse>, Status> {
-        let pods = self.0.known_pods();
+        let pods = self.0.workers.pods();
         let active = pods.iter().filter(|pod| !is_terminal(pod.phase()));
         let pod_resources = active.map(|pod| self.pod(pod)).collect();
         Ok(Response::new(ListPodResourcesResponse { pod_resources }))
@@ -110,7 +112,7 @@ impl PodResourcesLister for Lister {
         request: Request<GetPodResourcesRequest>,
     ) -> Result<Response<GetPodResourcesResponse>, Status> {
         let GetPodResourcesRequest { pod_name, pod_namespace } = request.into_inner();
-        let pod = self.0.newest_pod(&pod_namespace, &pod_name).ok_or_else(|| {
+        let pod = self.0.workers.newest_pod(&pod_namespace, &pod_name).ok_or_else(|| {
             Status::unknown(format!("pod {pod_name} in namespace {pod_namespace} not found"))
         })?;
         let pod_resources = Some(self.pod(&pod));

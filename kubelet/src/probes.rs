@@ -9,37 +9,32 @@ pub mod target;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use error::ProbeError;
 use k8s_openapi::api::core::v1::{Container, Probe};
 use kontiki_base::{CancellationToken, backoff::Backoff, tasks::TaskKind};
+use kontiki_kubelet_core::{
+    environment::expand::expand,
+    spec::{PodExt, ProbeKind},
+};
+use state::{ProbeResult, ProbeState, Thresholds};
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep_until, timeout},
 };
 
 use crate::{
-    environment::expand::expand,
     metrics,
     node::context::Context,
-    pod::{
-        inbox::Inbox,
-        spec::{PodExt, ProbeKind},
-    },
+    pod::inbox::Inbox,
     runtime::{self, client::ExecOutput},
 };
-use error::ProbeError;
-use state::{ProbeResult, ProbeState, Thresholds};
 
-/// One probe of one running container.
 pub struct ProbeTask {
     /// The state that all workers share.
     pub context: Arc<Context>,
-    /// The container's name.
     pub container: String,
-    /// The runtime's id of the container.
     pub container_id: String,
-    /// The type of the probe.
     pub kind: ProbeKind,
-    /// The pod's address.
     pub address: IpAddr,
     /// How long the container has been running.
     pub age: Duration,
@@ -59,7 +54,7 @@ impl ProbeTask {
     /// Runs the probe until the token is cancelled.
     pub fn spawn(self, stop: CancellationToken) {
         let context = self.context.clone();
-        context.tasks.spawn_infallible(TaskKind::logged("probe"), async move {
+        context.node.tasks.spawn_infallible(TaskKind::logged("probe"), async move {
             tokio::select! { biased;
                 () = stop.cancelled() => {}
                 () = Box::pin(self.run()) => {}
@@ -71,7 +66,7 @@ impl ProbeTask {
         let probe = self
             .inbox
             .latest()
-            .and_then(|pod| self.kind.of(&*pod.container(&self.container)?).cloned());
+            .and_then(|pod| self.kind.probe(&*pod.container(&self.container)?).cloned());
         let Some(probe) = &probe else { return };
         let seconds = |value: Option<i32>, least: i32| {
             Duration::from_secs(value.unwrap_or(least).max(least).unsigned_abs().into())
@@ -103,7 +98,7 @@ impl ProbeTask {
             let took = asked_at.elapsed();
             if retries_early && state.is_undecided() && outcome.is_err() {
                 let next = counted_at + period;
-                let soon = Instant::now() + early.next_delay();
+                let soon = Instant::now() + early.next_exact_delay();
                 if soon < next {
                     sleep_until(soon).await;
                     continue;
@@ -140,7 +135,7 @@ impl ProbeTask {
             }
         };
         if let Some(message) = message {
-            self.context.warning(&pod, Some(&self.container), "Unhealthy", &message);
+            self.context.node.warning(&pod, Some(&self.container), "Unhealthy", &message);
         }
         let passed = (answer != ProbeResult::Unknown).then_some(outcome.is_ok());
         metrics::count_probe(&pod, &self.container, self.kind, passed, took);
@@ -168,7 +163,7 @@ impl ProbeTask {
                 let title = self.kind.title();
                 let problem = format!("Probe terminated redirects, Response body: {}", reply.body);
                 let message = format!("{title} probe warning: {problem}");
-                self.context.warning(&pod, Some(&self.container), "ProbeWarning", &message);
+                self.context.node.warning(&pod, Some(&self.container), "ProbeWarning", &message);
             }
             return Ok(());
         }

@@ -14,7 +14,6 @@ mod query;
 mod stats;
 mod streaming;
 mod token_review;
-mod usage;
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -26,15 +25,12 @@ use hyper::body::Frame;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::{
-    https::{
-        Limits, Peer, RequestBody, {self},
-    },
+    https::{self, Limits, Peer, RequestBody},
     listen,
     tasks::{TaskKind, Tasks},
     tls::{
-        ClientCertificates, Trust,
+        self, ClientCertificates, Trust,
         peer::{PeerCertificates, verify_client},
-        {self},
     },
 };
 use kontiki_json::json;
@@ -42,10 +38,10 @@ use rustls::pki_types::UnixTime;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::usage::{DiskUsages, Usages};
 use crate::{
     metrics::node::{observe_request, request_labels},
     node::context::Context,
+    stats::{DiskUsages, Usages},
 };
 
 /// Connections at once; more wait to be accepted.
@@ -58,12 +54,7 @@ const DRAIN_MAX: Duration = Duration::from_millis(500);
 pub enum Error {
     /// The address is in use or not available.
     #[error("cannot listen on {address}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The cause.
-        source: std::io::Error,
-    },
+    Listen { address: SocketAddr, source: std::io::Error },
     /// Certificate or roots are unusable.
     #[error("cannot serve")]
     Tls(#[from] tls::Error),
@@ -169,7 +160,7 @@ async fn answer(
     if request.method() != Method::GET {
         return text(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed\n");
     }
-    let since_round = || context.relisted_at.lock().map(|at| at.elapsed()).unwrap_or_default();
+    let since_round = || context.state.since_relist();
     match parts[..] {
         ["configz"] => json_text(configz::configz(&context.options).to_string()),
         ["healthz"] | ["healthz", _] => {
@@ -199,12 +190,9 @@ async fn answer(
 }
 
 fn pods(context: &Context) -> Response<Body> {
-    let workers = context.workers.lock();
-    let items: Vec<kontiki_json::Value> = workers
-        .values()
-        .filter_map(|inbox| inbox.latest())
-        .map(|pod| Pod::to_value(&pod))
-        .collect();
+    let workers = context.workers.inboxes();
+    let items: Vec<kontiki_json::Value> =
+        workers.iter().filter_map(|inbox| inbox.latest()).map(|pod| Pod::to_value(&pod)).collect();
     let list = json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items });
     json_text(list.to_string())
 }
@@ -224,7 +212,6 @@ fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
     response
 }
 
-/// A response with a streamed body.
 fn stream_body(receiver: mpsc::Receiver<Bytes>) -> Response<Body> {
     let frames = ReceiverStream::new(receiver).map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
     let mut response = text(StatusCode::OK, "");

@@ -1,47 +1,27 @@
 //! Starts all parts of the kubelet.
 
-use std::{
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use k8s_openapi::api::{
-    core::v1::{Node, Pod, Service as ServiceObject},
-    storage::v1::CSIDriver,
-};
 use kontiki_base::{
     CancellationToken,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::{Client, EventRecorder, Informer, ListOptions};
+use kontiki_client::Client;
+use kontiki_kubelet_core::plugin_registration;
+use kontiki_kubelet_devices::{DevicePluginHandler, dra};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
-    csi,
-    devices::{self, Devices},
-    dra,
-    images::Images,
     node::{
-        allocation::WaitingPods,
-        context::Context,
-        eviction, housekeeping, image_gc, lease, log_rotation,
-        machine::Machine,
-        oom_watcher,
-        pinning::{self, Pinning},
-        registration, shutdown,
+        context::Context, eviction, housekeeping, lease, log_rotation, oom_watcher, pinning,
+        registration, runtime_startup, shutdown,
     },
     options::Options,
-    plugin_registration, pod_resources,
-    references::ReferencedObjects,
-    runtime::{Runtime, startup},
+    pod_resources,
+    runtime::Runtime,
     server,
-    sources::{self, files::StaticPods, static_pod_queue::StaticPodQueue},
-    tokens::Tokens,
-    volumes::{
-        local::{self, sync::LocalVolumes},
-        storage::{expansion, in_use::VolumesInUse},
-        usage::{self, Figures},
-    },
+    sources::{self, files::StaticPods},
+    volumes::CsiHandler,
 };
 
 /// Why a kubelet cannot start. Without containerd it starts all the same, and reports its node as
@@ -57,7 +37,6 @@ pub enum Error {
 /// agent finds a running containerd at once, so its node stays ready.
 const RUNTIME_START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A kubelet.
 pub struct Service {
     options: Options,
     client: Client,
@@ -73,8 +52,8 @@ impl Service {
     pub async fn run(self, tasks: &Tasks) -> Result<(), Error> {
         let shutdown = tasks.shutdown();
         let own = tasks.child();
-        let runtime = Runtime::new(&startup::socket(&self.options));
-        let context = Arc::new(context(self.options, self.client, runtime, &own));
+        let runtime = Runtime::new(&runtime_startup::socket(&self.options));
+        let context = Arc::new(Context::open(self.options, self.client, runtime, &own));
         server::start(&context, &own).await?;
         tokio::select! { biased;
             () = shutdown.cancelled() => {}
@@ -85,83 +64,34 @@ impl Service {
     }
 }
 
-fn context(options: Options, client: Client, runtime: Runtime, tasks: &Tasks) -> Context {
-    let recorder = EventRecorder::start(client.clone(), "kubelet", &options.node_name, tasks);
-    let services = Informer::start::<ServiceObject>(client.clone(), ListOptions::default(), tasks);
-    let own_pods = ListOptions::default().fields(&format!("spec.nodeName={}", options.node_name));
-    let pods = Informer::start::<Pod>(client.clone(), own_pods, tasks);
-    let own_node = ListOptions::default().fields(&format!("metadata.name={}", options.node_name));
-    let nodes = Informer::start::<Node>(client.clone(), own_node, tasks);
-    let csi_drivers = Informer::start::<CSIDriver>(client.clone(), ListOptions::default(), tasks);
-    let csi_root = csi::root::link(&options.data_dir, options.well_known_dir.as_deref());
-    Context {
-        claims: dra::Claims::open(options.paths().resource_claims()),
-        devices: Devices::open(csi_root.join("device-plugins")),
-        pinning: Pinning::open(&options),
-        csi: csi::Drivers::new(csi_drivers, csi_root),
-        is_new_node: !options.paths().pods().exists(),
-        machine: Machine::read(&options.data_dir),
-        images: Images::open(&options.images, &options.data_dir),
-        references: ReferencedObjects::new(client.clone(), tasks.child()),
-        tokens: Tokens::new(client.clone()),
-        services,
-        nodes,
-        pods,
-        storage: VolumesInUse::restore(&options.paths()),
-        local_volumes: LocalVolumes::new(&options.paths()),
-        volume_figures: Figures::default(),
-        recorder,
-        runtime,
-        client,
-        options,
-        tasks: tasks.clone(),
-        workers: parking_lot::Mutex::default(),
-        owners: parking_lot::Mutex::default(),
-        waiting_pods: WaitingPods::default(),
-        has_new_logs: AtomicBool::new(false),
-        static_pod_queue: StaticPodQueue::default(),
-        image_records: parking_lot::Mutex::default(),
-        pressure: parking_lot::Mutex::default(),
-        is_runtime_ready: AtomicBool::new(false),
-        is_shutting_down: AtomicBool::new(false),
-        relisted_at: parking_lot::Mutex::default(),
-        node_status_trigger: Arc::default(),
-    }
-}
-
 /// Starts the background tasks: those that report the node at once, those that handle pods once
 /// containerd is up.
 async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
-    let nodes = &context.nodes;
-    let of_handler = Arc::downgrade(context);
-    nodes.on_change(move |_| {
-        if let Some(context) = of_handler.upgrade() {
-            context.storage.node_has_changed();
-        }
-    });
+    let nodes = &context.cache.nodes;
+
     let shutdown = tasks.shutdown();
     let run = |name: &'static str, work: futures::future::BoxFuture<'static, ()>| {
         tasks.spawn_infallible(TaskKind::logged(name), run_until_shutdown(shutdown.clone(), work));
     };
     run("node lease", Box::pin(lease::renew_periodically(context.clone(), nodes.clone())));
-    run("local volumes", Box::pin(local::sync::keep(context.clone())));
+    run("local volumes", Box::pin(context.volumes.clone().sync_local_volumes()));
     let status = registration::sync_periodically(context.clone(), nodes.clone());
-    run("device plugins", Box::pin(devices::serve_registration(context.clone())));
-    run("ResourceSlices", Box::pin(dra::remove_abandoned_slices(context.clone())));
+    run("device plugins", Box::pin(context.devices.clone().serve_registration()));
+    run("ResourceSlices", Box::pin(context.claims.clone().remove_abandoned_slices()));
     run("pod resources", Box::pin(pod_resources::serve(context.clone())));
     let csi_node_exists = Arc::new(Notify::new());
-    run("CSINode", Box::pin(csi::follow_node(context.clone(), csi_node_exists.clone())));
+    run("CSINode", Box::pin(context.volumes.clone().sync_csi_node(csi_node_exists.clone())));
     run("plugin registration", Box::pin(register_plugins(context.clone(), csi_node_exists)));
     let mut startup =
-        std::pin::pin!(startup::start_runtime(&context.options, &context.runtime, tasks));
+        std::pin::pin!(runtime_startup::start_runtime(&context.options, &context.runtime, tasks));
     let is_ready = timeout(RUNTIME_START_TIMEOUT, &mut startup).await.is_ok();
     if is_ready {
-        context.set_runtime_ready();
+        context.state.set_runtime_ready();
     }
     run("node status", Box::pin(status));
     if !is_ready {
         startup.await;
-        context.set_runtime_ready();
+        context.state.set_runtime_ready();
     }
     // Static pods have to be known before orphaned pods are removed.
     let manifests = StaticPods::open(context).await;
@@ -174,21 +104,21 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     run("pod housekeeping", Box::pin(housekeeping::resync_periodically(context.clone())));
     run("log rotation", Box::pin(log_rotation::follow(context.clone())));
     run("container counts", Box::pin(housekeeping::count_containers_periodically(context.clone())));
-    run("images", Box::pin(image_gc::collect_periodically(context.clone())));
+    run("images", Box::pin(context.images.clone().collect_periodically()));
     run("pinning", Box::pin(pinning::follow(context.clone())));
     run("evictions", Box::pin(eviction::monitor(context.clone())));
-    run("volume expansion", Box::pin(expansion::expand_periodically(context.clone())));
+    run("volume expansion", Box::pin(context.volumes.clone().expand_periodically()));
     run("node shutdown", Box::pin(shutdown::follow(context.clone())));
-    run("volume usage", Box::pin(usage::measure_periodically(context.clone())));
+    run("volume usage", Box::pin(context.volumes.clone().measure_periodically()));
 }
 
 /// Registers plugins once the node is, because drivers add to its objects.
 async fn register_plugins(context: Arc<Context>, csi_node_exists: Arc<Notify>) {
     csi_node_exists.notified().await;
-    let folder = context.csi.root().join("plugins_registry");
-    let devices = devices::DevicePluginHandler(context.clone());
-    let claims = dra::DraHandler(context.clone());
-    let csi = csi::CsiHandler::new(context);
+    let folder = context.volumes.plugin_root().join("plugins_registry");
+    let devices = DevicePluginHandler(context.devices.clone());
+    let claims = dra::DraHandler(context.claims.clone());
+    let csi = CsiHandler::new(context.volumes.clone());
     plugin_registration::follow(folder, vec![Box::new(csi), Box::new(devices), Box::new(claims)])
         .await;
 }

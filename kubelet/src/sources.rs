@@ -4,7 +4,6 @@
 pub mod api;
 pub mod files;
 pub mod manifest;
-pub mod static_pod_queue;
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -16,39 +15,27 @@ use kontiki_base::{
     backoff::Backoff,
     tasks::{TaskKind, panic_message},
 };
-use tokio::time::sleep;
+use kontiki_kubelet_core::spec::{PodExt, is_terminal};
 
 use crate::{
     node::{allocation, context::Context, orphaned_pods},
-    pod::{
-        inbox::Inbox,
-        spec::{PodExt, is_terminal},
-        worker::Worker,
-    },
+    pod::{inbox::Inbox, worker::Worker},
 };
 
 /// Adds or updates a pod of a source.
 pub fn upsert(context: &Arc<Context>, pod: Arc<Pod>) {
-    let mut workers = context.workers.lock();
-    if let Some(inbox) = workers.get(pod.uid()) {
-        let has_ended = is_terminal(pod.phase());
-        inbox.pod(pod);
-        drop(workers);
-        if has_ended {
+    let Some(inbox) = context.workers.deliver(&pod) else {
+        if is_terminal(pod.phase()) {
             allocation::retry_deferred(context);
         }
         return;
-    }
-    let inbox = Arc::new(Inbox::default());
-    inbox.pod(pod.clone());
-    workers.insert(pod.uid().to_owned(), inbox.clone());
-    drop(workers);
+    };
     let name = format!("{}/{}", pod.namespace(), pod.name());
     if pod.is_static() {
-        context.static_pod_queue.join(&name, pod.uid());
+        context.workers.static_pods().join(&name, pod.uid());
     }
-    let (context, shutdown) = (context.clone(), context.tasks.shutdown());
-    let tasks = context.tasks.clone();
+    let (context, shutdown) = (context.clone(), context.node.tasks.shutdown());
+    let tasks = context.node.tasks.clone();
     tasks.spawn_infallible(TaskKind::logged("pod worker"), async move {
         let may_start = tokio::select! { biased;
             () = shutdown.cancelled() => false,
@@ -60,12 +47,8 @@ pub fn upsert(context: &Arc<Context>, pod: Arc<Pod>) {
         if may_start {
             Box::pin(run_worker(&context, &inbox, shutdown)).await;
         }
-        context.static_pod_queue.leave(&name, &uid);
-        let mut workers = context.workers.lock();
-        if workers.get(&uid).is_some_and(|known| Arc::ptr_eq(known, &inbox)) {
-            workers.remove(&uid);
-        }
-        drop(workers);
+        context.workers.static_pods().leave(&name, &uid);
+        context.workers.remove(&uid, &inbox);
         allocation::retry_deferred(&context);
     });
 }
@@ -77,7 +60,7 @@ async fn wait_for_predecessors(context: &Context, inbox: &Inbox, pod: &Pod, name
         return true;
     }
     let predecessors_removed = async {
-        context.static_pod_queue.wait_until_first(name, pod.uid()).await;
+        context.workers.static_pods().wait_until_first(name, pod.uid()).await;
         orphaned_pods::remove_predecessors(context, pod).await;
     };
     tokio::select! { biased;
@@ -88,7 +71,7 @@ async fn wait_for_predecessors(context: &Context, inbox: &Inbox, pod: &Pod, name
 
 /// Removes a pod that its source does not have any more.
 pub fn remove(context: &Arc<Context>, uid: &str, last: Option<Arc<Pod>>) {
-    if let Some(inbox) = context.inbox(uid) {
+    if let Some(inbox) = context.workers.inbox(uid) {
         inbox.removed(last);
     }
 }
@@ -106,7 +89,7 @@ async fn run_worker(context: &Arc<Context>, inbox: &Arc<Inbox>, shutdown: Cancel
         tracing::error!(pod = name, "pod worker panicked: {}", panic_message(&*panic));
         tokio::select! { biased;
             () = shutdown.cancelled() => return,
-            () = sleep(backoff.next_delay()) => {}
+            () = backoff.wait() => {}
         }
     }
 }

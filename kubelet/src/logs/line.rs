@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 
-/// A parsed line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Line<'a> {
     /// When it was written, as in the log.

@@ -11,14 +11,12 @@ const SUFFIX: &str = ".log";
 /// Longest file name of common file systems. Longer names are truncated.
 const NAME_MAX: usize = 255;
 
-/// The name of a container's link.
 pub fn name(pod: &str, namespace: &str, container: &str, id: &str) -> String {
     let mut name = format!("{pod}_{namespace}_{container}-{id}");
     name.truncate(NAME_MAX - SUFFIX.len());
     name + SUFFIX
 }
 
-/// Creates a link to a container's log.
 pub async fn create(directory: &Path, name: &str, log: &Path) {
     let link = async {
         tokio::fs::create_dir_all(directory).await?;

@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use kontiki_kubelet_core::directory_watch::DirectoryWatch;
 use tokio::{
     fs::File,
     io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader, Take},
@@ -18,14 +19,12 @@ use tokio::{
 };
 
 use super::line;
-use crate::directory_watch::DirectoryWatch;
 
 /// How often a follower checks whether the container still runs.
 const CONTAINER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Block size for reading a file from its end.
 const BLOCK: u64 = 64 << 10;
 
-/// The options of `kubectl logs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogOptions {
     /// Continue while the container runs.
@@ -53,7 +52,6 @@ pub struct LineFilter {
 }
 
 impl LineFilter {
-    /// A filter for a new reader.
     pub fn new(options: LogOptions) -> LineFilter {
         LineFilter { left: options.limit_bytes, options, at_line_start: true }
     }

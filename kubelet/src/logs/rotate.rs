@@ -5,12 +5,22 @@
 //! NAME/0.log   NAME/0.log.20261120-102357   NAME/0.log.20261120-101500
 //! ```
 
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use jiff::Timestamp;
-use kontiki_base::errors::error_chain;
 
-use crate::runtime::Runtime;
+use crate::runtime::{self, Runtime};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Rename(#[from] io::Error),
+    #[error(transparent)]
+    Reopen(#[from] runtime::Error),
+}
 
 /// Rotated files of a log, oldest first.
 pub async fn rotated(log: &Path) -> Vec<PathBuf> {
@@ -42,14 +52,14 @@ pub async fn rotate(
     container_id: &str,
     log: &Path,
     now: Timestamp,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let stamp = now.strftime("%Y%m%d-%H%M%S%.3f").to_string();
     let target = PathBuf::from(format!("{}.{stamp}", log.display()));
-    tokio::fs::rename(log, &target).await.map_err(|error| error.to_string())?;
+    tokio::fs::rename(log, &target).await?;
     if let Err(error) = runtime.reopen_container_log(container_id).await {
         // The container still writes to the renamed file: restore its name.
         let _ = tokio::fs::rename(&target, log).await;
-        return Err(error_chain(&error));
+        return Err(error.into());
     }
     Ok(())
 }

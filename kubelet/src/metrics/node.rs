@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kontiki_base::tls;
+use kontiki_kubelet_core::metrics::{Counter, Gauge, Histogram};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::family::{Counter, Gauge, Histogram};
 use crate::{node::pressure::Signal, options::Options, resources::cgroup::Version};
 
 const REQUEST: &[&str] = &["method", "path", "server_type", "long_running"];
@@ -72,16 +72,20 @@ static REQUEST_SECONDS: Histogram = Histogram::new(
 
 /// Sets what is read from the options and the machine.
 pub fn refresh(options: &Options) {
-    NAME.of(&[&options.node_name]).set(1.0);
-    CONFIG_ERROR.of(&[]).set(0.0);
+    NAME.with_labels(&[&options.node_name]).set(1.0);
+    CONFIG_ERROR.with_labels(&[]).set(0.0);
     for signal in Signal::ALL.into_iter().chain([Signal::AllocatableMemoryAvailable]) {
         super::expect_evictions(signal.name());
     }
-    CGROUP_VERSION.of(&[]).set(if Version::of_this_machine() == Version::V2 { 2.0 } else { 1.0 });
+    CGROUP_VERSION.with_labels(&[]).set(if Version::of_this_machine() == Version::V2 {
+        2.0
+    } else {
+        1.0
+    });
     let chain = tls::certificates(&options.serving.identity().chain_pem).unwrap_or_default();
     if let Some(Ok((_, leaf))) = chain.first().map(|der| X509Certificate::from_der(der)) {
         let left = leaf.validity().not_after.timestamp() - Timestamp::now().as_second();
-        CERTIFICATE_TTL.of(&[]).set(left as f64);
+        CERTIFICATE_TTL.with_labels(&[]).set(left as f64);
     }
 }
 
@@ -89,13 +93,13 @@ pub fn refresh(options: &Options) {
 pub fn observe_relist(took: Duration, interval: Duration) {
     RELIST_SECONDS.observe(&[], took);
     RELIST_INTERVAL.observe(&[], interval);
-    RELISTED_AT.of(&[]).set(Timestamp::now().as_second() as f64);
+    RELISTED_AT.with_labels(&[]).set(Timestamp::now().as_second() as f64);
 }
 
 /// Sets the times of the last shutdown.
 pub fn set_shutdown(start: Timestamp, end: Option<Timestamp>) {
-    SHUTDOWN_START.of(&[]).set(start.as_second() as f64);
-    SHUTDOWN_END.of(&[]).set(end.unwrap_or_default().as_second() as f64);
+    SHUTDOWN_START.with_labels(&[]).set(start.as_second() as f64);
+    SHUTDOWN_END.with_labels(&[]).set(end.unwrap_or_default().as_second() as f64);
 }
 
 /// The labels of a request. Clients cannot make up new values.
@@ -108,7 +112,6 @@ pub fn request_labels(method: &str, path: &str) -> [&'static str; 4] {
     [method.unwrap_or("other"), path, "readwrite", if is_long { "true" } else { "false" }]
 }
 
-/// Observes a request.
 pub fn observe_request(labels: [&str; 4], took: Duration) {
     REQUESTS.count(&labels);
     REQUEST_SECONDS.observe(&labels, took);

@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use kontiki_api::{Object, time::elapsed};
-
-use super::family::{Counter, Gauge, Histogram};
-use crate::pod::spec::{PodExt, is_terminal};
+use kontiki_kubelet_core::{
+    metrics::{Counter, Gauge, Histogram},
+    spec::{PodExt, is_terminal},
+};
 
 static STARTED_PODS: Counter =
     Counter::new("kubelet_started_pods_total", "Attempts to start a sandbox.", &[]);
@@ -133,7 +134,6 @@ pub fn observe_worker(operation: &str, took: Duration) {
     WORKER_SECONDS.observe(&[operation], took);
 }
 
-/// Observes a write of a status.
 pub fn observe_status_write(took: Duration) {
     STATUS_SECONDS.observe(&[], took);
 }
@@ -153,14 +153,15 @@ pub async fn observe_cgroup<T>(operation: &str, work: impl Future<Output = T>) -
     outcome
 }
 
-/// Sets the numbers of pods.
 pub fn set_counts(pods: &[Arc<Pod>]) {
     for (label, is_static) in [("", false), ("true", true)] {
         let desired = pods.iter().filter(|pod| pod.is_static() == is_static);
-        DESIRED.of(&[label]).set(desired.clone().count() as f64);
-        ACTIVE.of(&[label]).set(desired.filter(|pod| !is_terminal(pod.phase())).count() as f64);
+        DESIRED.with_labels(&[label]).set(desired.clone().count() as f64);
+        ACTIVE
+            .with_labels(&[label])
+            .set(desired.filter(|pod| !is_terminal(pod.phase())).count() as f64);
     }
     MIRRORS
-        .of(&[])
+        .with_labels(&[])
         .set(pods.iter().filter(|pod| pod.is_static() && !pod.is_deleting()).count() as f64);
 }

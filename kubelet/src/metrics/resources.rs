@@ -15,7 +15,6 @@ static PREEMPTIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
         .expect("the metric is registered once")
 });
 
-/// Counts a rejected pod.
 pub fn count_rejection(reason: &str) {
     // Pods can name any size of pages, and the number of series has to be bounded.
     let reason =
@@ -23,7 +22,6 @@ pub fn count_rejection(reason: &str) {
     REJECTIONS.with_label_values(&[reason]).inc();
 }
 
-/// Counts a preempted pod.
 pub fn count_preemption(resource: &str) {
     PREEMPTIONS.with_label_values(&[resource]).inc();
 }

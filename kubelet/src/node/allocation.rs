@@ -7,18 +7,18 @@ use futures::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, quota::is_extended_resource};
 use kontiki_client::ObjectKey;
+use kontiki_kubelet_core::spec::{PodExt, is_critical, is_terminal};
 use parking_lot::Mutex;
 
 use crate::{
     metrics,
-    node::{context::Context, pressure::is_critical},
+    node::{context::Context, resizable},
     pod::{
         inbox::{Inbox, Stage},
-        resize::{self, Allocation, DEFERRED, INFEASIBLE, Refusal},
-        spec::{PodExt, is_terminal},
+        resize::{self, Allocation, DEFERRED, INFEASIBLE, PendingResize},
         worker_state::Eviction,
     },
-    resources::{Amounts, fit, host_ports, huge_pages, quantity, resizable},
+    resources::{Amounts, fit, host_ports, huge_pages, quantity},
 };
 
 /// The pods whose admission or resize waits for resources, by uid.
@@ -35,7 +35,6 @@ pub enum Admission {
     Rejected {
         /// The reason of the event and of the pod's status.
         reason: String,
-        /// The message.
         message: String,
     },
 }
@@ -62,7 +61,7 @@ fn holders(context: &Context, except: &Pod) -> Vec<Holder> {
         (has_started && !has_ended && pod.uid() != except.uid())
             .then_some(Holder { pod, is_leaving })
     };
-    context.workers.lock().values().filter_map(holder).collect()
+    context.workers.inboxes().iter().filter_map(holder).collect()
 }
 
 fn allocatable(context: &Context) -> Amounts {
@@ -73,7 +72,7 @@ fn allocatable(context: &Context) -> Amounts {
         ("memory", node.memory),
         ("ephemeral-storage", node.ephemeral_storage),
     ];
-    let mut all = huge_pages::amounts(huge_pages::of_this_machine());
+    let mut all = huge_pages::amounts(huge_pages::host_pools());
     all.extend(plain.map(|(name, amount)| (name.to_owned(), amount)));
     all.extend(advertised(context));
     all
@@ -82,7 +81,7 @@ fn allocatable(context: &Context) -> Amounts {
 /// The extended resources that an administrator has put into the node's status. Those of device plugins
 /// are checked when their devices are chosen.
 fn advertised(context: &Context) -> Amounts {
-    let node = context.nodes.get(&ObjectKey::new("", &context.options.node_name));
+    let node = context.cache.nodes.get(&ObjectKey::new("", &context.options.node_name));
     let capacity = node.iter().filter_map(|node| node.status.as_ref()?.capacity.as_ref()).flatten();
     let devices = context.devices.amounts();
     capacity
@@ -96,7 +95,7 @@ fn advertised(context: &Context) -> Amounts {
 /// Decides about a pod that is new to this kubelet. One that `has_run` under an earlier kubelet
 /// stays, even if the node has less to allocate now.
 pub fn admit(context: &Context, inbox: &Inbox, pod: &Pod, has_run: bool) -> Admission {
-    if !has_run && let Some(message) = context.pressure.lock().rejection_message(pod) {
+    if !has_run && let Some(message) = context.state.rejection_message(pod) {
         return Admission::Rejected { reason: "Evicted".to_owned(), message };
     }
     let mut waiting = context.waiting_pods.0.lock();
@@ -145,9 +144,9 @@ fn make_room(context: &Context, pod: &Pod) -> Admission {
     for victim in victims {
         let eviction = Eviction::preemption(victim);
         tracing::warn!(pod = victim.log_name(), by = pod.log_name(), "preempting pod");
-        context.warning(victim, None, eviction.reason, &eviction.message);
+        context.node.warning(victim, None, eviction.reason, &eviction.message);
         metrics::resources::count_preemption(&first.resource);
-        if let Some(inbox) = context.inbox(victim.uid()) {
+        if let Some(inbox) = context.workers.inbox(victim.uid()) {
             inbox.evict(eviction);
         }
     }
@@ -157,11 +156,11 @@ fn make_room(context: &Context, pod: &Pod) -> Admission {
 /// Releases CPUs and memory of pods whose objects are gone, also of those that an earlier kubelet
 /// ran.
 pub fn release_pinning_of_deleted_pods(context: &Context) {
-    if context.pods.synced().now_or_never().is_none() {
+    if context.cache.pods.synced().now_or_never().is_none() {
         return;
     }
-    let in_api = context.pods.list();
-    context.pinning.release(|uid| match context.inbox(uid) {
+    let in_api = context.cache.pods.list();
+    context.pinning.release(|uid| match context.workers.inbox(uid) {
         Some(inbox) => inbox.is_removed(),
         None => in_api.iter().all(|pod| pod.uid() != uid),
     });
@@ -181,15 +180,16 @@ pub fn allocate(
     inbox: &Inbox,
     allocated: &Pod,
     pod: &Pod,
-) -> Result<Allocation, Refusal> {
+) -> Result<Allocation, PendingResize> {
     let mut deferred = context.waiting_pods.0.lock();
     let holders = holders(context, pod);
     let others = holders.iter().map(|holder| &*holder.pod);
-    let obstacle = resizable::obstacle(&context.options, allocated, pod).map(|message| Refusal {
-        reason: INFEASIBLE,
-        message: message.to_owned(),
-        generation: pod.metadata.generation,
-    });
+    let obstacle =
+        resizable::obstacle(&context.options, allocated, pod).map(|message| PendingResize {
+            reason: INFEASIBLE,
+            message: message.to_owned(),
+            generation: pod.metadata.generation,
+        });
     if let Some(refusal) = obstacle.or_else(|| resize::refusal(pod, others, &context.allocatable()))
     {
         if refusal.reason == DEFERRED {
@@ -213,7 +213,7 @@ pub fn forget(context: &Context, uid: &str) {
 /// Wakes the pods that wait for resources. To be called when a pod has released some.
 pub fn retry_deferred(context: &Context) {
     let deferred = context.waiting_pods.0.lock().clone();
-    for inbox in deferred.iter().filter_map(|uid| context.inbox(uid)) {
+    for inbox in deferred.iter().filter_map(|uid| context.workers.inbox(uid)) {
         inbox.wake();
     }
 }

@@ -10,15 +10,21 @@ use std::{
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
+use kontiki_kubelet_core::{
+    PodWorkers,
+    spec::{PodExt, is_terminal},
+};
 use rustix::process::{Pid, Signal, kill_process};
 use walkdir::WalkDir;
 
 use crate::{
-    node::{context::Context, machine::pid_capacity},
-    pod::spec::{PodExt, is_terminal},
+    node::{
+        cgroup_settings::{self, CgroupSettings},
+        context::Context,
+        machine::pid_capacity,
+    },
     resources::{
         cgroup::{Version, pod_cgroup},
-        cgroup_settings::{self, CgroupSettings},
         huge_pages,
     },
 };
@@ -36,7 +42,7 @@ pub async fn prepare(context: &Context, pod: &Pod) {
     let cgroup = pod_cgroup(&context.options.cgroup_root, pod);
     let (given, name, target) = (settings(context, pod), pod.log_name(), cgroup.clone());
     let version = Version::of_this_machine();
-    let pages = huge_pages::files(version, &cgroup, pod, huge_pages::of_this_machine());
+    let pages = huge_pages::files(version, &cgroup, pod, huge_pages::host_pools());
     update(context, Vec::new()).await;
     let work = move || {
         if kill_processes(&target) {
@@ -54,12 +60,12 @@ pub async fn prepare(context: &Context, pod: &Pod) {
 /// Updates the settings of the cgroup of all pods, and the weights of the Burstable and BestEffort
 /// classes and of all pods from their current requests.
 pub async fn update_weights(context: &Context) {
-    update(context, context.known_pods()).await;
+    update(context, context.workers.pods()).await;
 }
 
 /// Updates the cgroups above pods, and the weights of some pods.
 async fn update(context: &Context, weighted: Vec<Arc<Pod>>) {
-    let pods = context.known_pods();
+    let pods = context.workers.pods();
     let root = context.options.cgroup_root.trim_end_matches('/').to_owned();
     let (machine, reserved) = (context.machine.clone(), context.options.reserved());
     let work = move || {
@@ -68,10 +74,10 @@ async fn update(context: &Context, weighted: Vec<Arc<Pod>>) {
             tracing::debug!("cannot make cgroup {root}: {error}");
         }
         let pid_max = pid_capacity().map_or(0, i64::from);
-        let of_all = cgroup_settings::of_all_pods(&machine, pid_max, reserved);
+        let of_all = cgroup_settings::for_all_pods(&machine, pid_max, reserved);
         write_settings(version, &root, &of_all, Limits::Exact);
         let active = pods.iter().filter(|pod| !is_terminal(pod.phase()) && !pod.is_deleting());
-        for (class, given) in cgroup_settings::of_classes(active.map(AsRef::as_ref)) {
+        for (class, given) in cgroup_settings::for_classes(active.map(AsRef::as_ref)) {
             let cgroup = format!("{root}/{class}");
             if let Err(error) = create(version, Path::new(ROOT), &cgroup) {
                 tracing::debug!("cannot make cgroup {cgroup}: {error}");
@@ -86,7 +92,7 @@ async fn update(context: &Context, weighted: Vec<Arc<Pod>>) {
         for pod in &weighted {
             // A missing cgroup is created together with the pod's sandbox. Limits change only in
             // step with those of the containers.
-            let given = cgroup_settings::of_pod(pod).without_limits();
+            let given = cgroup_settings::for_pod(pod).without_limits();
             write_settings(version, &pod_cgroup(&root, pod), &given, Limits::Exact);
         }
     };
@@ -95,9 +101,9 @@ async fn update(context: &Context, weighted: Vec<Arc<Pod>>) {
 
 fn settings(context: &Context, pod: &Pod) -> CgroupSettings {
     let pids = context.options.pod_pids_limit.map(i64::from);
-    let of_pod = cgroup_settings::of_pod(pod);
+    let of_pod = cgroup_settings::for_pod(pod);
     // A quota would throttle containers on their exclusive CPUs.
-    let cpu_quota = of_pod.cpu_quota.filter(|_| context.pinning.of_pod(pod.uid()).cpus.is_empty());
+    let cpu_quota = of_pod.cpu_quota.filter(|_| context.pinning.for_pod(pod.uid()).cpus.is_empty());
     CgroupSettings { pids, cpu_quota, ..of_pod }
 }
 
@@ -106,7 +112,6 @@ fn settings(context: &Context, pod: &Pod) -> CgroupSettings {
 pub enum Limits {
     /// Only if they become higher.
     Raise,
-    /// Always.
     Exact,
 }
 

@@ -7,7 +7,7 @@ use kontiki_api::Object;
 use crate::{
     node::{
         context::Context,
-        pinning::{Assignment, CpuSet},
+        pinning::{Assignment, CpuSet, Error},
     },
     resources::{
         cgroup::{self, Version},
@@ -21,8 +21,8 @@ pub async fn for_creation(
     context: &Context,
     pod: &Pod,
     container: &Container,
-) -> Result<LinuxContainerResources, String> {
-    if context.pinning.of_pod(pod.uid()) != Assignment::default() {
+) -> Result<LinuxContainerResources, Error> {
+    if context.pinning.for_pod(pod.uid()) != Assignment::default() {
         context.pinning.reconcile(&context.runtime).await?;
     }
     let CpuSet { cpus, nodes } = context.pinning.cpu_set(pod.uid(), &container.name);
@@ -38,7 +38,7 @@ pub fn for_update(context: &Context, pod: &Pod, container: &Container) -> LinuxC
         let bytes = context.options.swap_behavior.limit(pod, container, memory, swap::capacity());
         swap::set_limit(version, bytes, &mut resources);
     }
-    if context.pinning.of_pod(pod.uid()).cpus.contains_key(&container.name) {
+    if context.pinning.for_pod(pod.uid()).cpus.contains_key(&container.name) {
         // It cannot use more than its CPUs, and a quota would throttle it all the same.
         resources.cpu_quota = -1;
     }

@@ -22,6 +22,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, quantity::Quantity};
 use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::spec::{PodExt, is_critical};
 use parking_lot::Mutex;
 use thresholds::{Met, Thresholds};
 use tokio::{
@@ -35,15 +36,10 @@ use crate::{
     metrics,
     node::{
         context::Context,
-        image_gc,
-        pressure::{
-            Candidate, Condition, Signal, Threshold, {self},
-        },
+        pressure::{self, Candidate, Condition, Signal, Threshold},
     },
-    pod::{inbox::Stage, spec::PodExt, worker_state::Eviction},
-    resources::{
-        quantity, {self},
-    },
+    pod::{inbox::Stage, worker_state::Eviction},
+    resources::{self, quantity},
 };
 
 /// The next pod is evicted once the last one is cleaned up, or this long after its grace period.
@@ -116,7 +112,7 @@ impl Evictions {
         let mut collected_at: Option<Instant> = None;
         loop {
             if images.is_none() {
-                images = image_gc::directory(context).await;
+                images = context.images.directory().await;
             }
             let (observed, now) = (signals::observe(context, images.as_deref()), Instant::now());
             let met = thresholds.update(&observed, now);
@@ -130,7 +126,7 @@ impl Evictions {
             };
             if let Some(first) = met.iter().find(is_next) {
                 let signal = first.threshold.signal;
-                context.node_warning(
+                context.node.node_warning(
                     "EvictionThresholdMet",
                     &format!("Attempting to reclaim {}", signal.resource()),
                 );
@@ -151,10 +147,9 @@ impl Evictions {
     fn update_conditions(&self, met: &[Met]) {
         let met: Vec<Threshold> = met.iter().map(|met| met.threshold).collect();
         let period = self.context.options.eviction_pressure_transition_period;
-        if self.context.pressure.lock().update(&met, Timestamp::now(), period) {
+        if self.context.state.update_pressure(&met, Timestamp::now(), period) {
             let signals: Vec<&str> = met.iter().map(|threshold| threshold.signal.name()).collect();
             tracing::warn!(?signals, "node pressure has changed");
-            self.context.node_status_trigger.notify_one();
         }
     }
 
@@ -176,11 +171,10 @@ impl Evictions {
     /// Removes dead containers and unused images. Returns whether there were any.
     async fn collect_garbage(&self) -> bool {
         let had_containers = clean_up::remove_dead_containers(&self.context, None).await;
-        let freed =
-            image_gc::remove_unused(&self.context, u64::MAX).await.unwrap_or_else(|error| {
-                tracing::warn!("cannot remove unused images: {}", error_chain(&error));
-                0
-            });
+        let freed = self.context.images.remove_unused(u64::MAX).await.unwrap_or_else(|error| {
+            tracing::warn!("cannot remove unused images: {}", error_chain(&error));
+            0
+        });
         had_containers || freed > 0
     }
 
@@ -218,12 +212,12 @@ impl Evictions {
     }
 
     fn pods(&self, is_wanted: fn(Stage) -> bool) -> Vec<Arc<Pod>> {
-        let workers = self.context.workers.lock();
+        let workers = self.context.workers.inboxes();
         let pods = workers
-            .values()
+            .iter()
             .filter(|inbox| is_wanted(inbox.stage()))
             .filter_map(|inbox| inbox.allocated());
-        pods.filter(|pod| !pressure::is_critical(pod)).collect()
+        pods.filter(|pod| !is_critical(pod)).collect()
     }
 
     /// Measures pods, and sorts them into the order in which they are evicted.
@@ -239,7 +233,7 @@ impl Evictions {
     async fn candidate(&self, signal: Signal, pod: Arc<Pod>) -> Candidate<(Arc<Pod>, Usage)> {
         let mut usage = usage::measure(&self.context, &pod, signal, Containers::All).await;
         if signal.condition() == Condition::Disk && signal.resource() != "inodes" {
-            usage.total += self.growth.of_pod(&self.context, pod.uid());
+            usage.total += self.growth.for_pod(&self.context, pod.uid());
         }
         let request =
             resources::demand(&pod).requests.get(signal.resource()).map_or(0, Quantity::units);
@@ -254,10 +248,10 @@ impl Evictions {
 
     /// Evicts a pod. Of one that has terminated, only the files are removed.
     fn evict(&self, pod: &Arc<Pod>, eviction: Eviction, signal: &str) {
-        let Some(inbox) = self.context.inbox(pod.uid()) else { return };
+        let Some(inbox) = self.context.workers.inbox(pod.uid()) else { return };
         if inbox.stage() < Stage::Evicted {
             tracing::warn!(pod = pod.log_name(), "evicting pod: {}", eviction.message);
-            self.context.warning(pod, None, eviction.reason, &eviction.message);
+            self.context.node.warning(pod, None, eviction.reason, &eviction.message);
             metrics::count_eviction(signal);
         }
         let pending = Pending {
@@ -279,7 +273,7 @@ fn message(met: &Met, pod: &Pod, usage: &Usage) -> String {
     let resource = met.threshold.signal.resource();
     let mut message = format!(
         "The node was low on resource: {resource}. Threshold quantity: {}, available: {}. ",
-        bytes(met.threshold.of(met.observed.capacity)),
+        bytes(met.threshold.amount(met.observed.capacity)),
         bytes(met.observed.available)
     );
     for (name, used) in usage.containers.iter().filter(|_| resource != "inodes") {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use k8s_cri::v1 as cri;
 use kontiki_base::backoff::Backoff;
+use kontiki_kubelet_core::PodWorkers;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -27,34 +28,28 @@ pub async fn dispatch_runtime_events(context: Arc<Context>) {
         match Events::subscribe(&context.runtime).await {
             Ok(mut events) => {
                 backoff.reset();
-                context.wake_all();
+                context.workers.wake_all();
                 while let Some(event) = events.next().await {
-                    let owners = context.owners.lock();
-                    let pod = owners.get(event.container_id()).map(|owned| owned.pod.clone());
-                    drop(owners);
-                    if let Some(inbox) = pod.and_then(|uid| context.inbox(&uid)) {
+                    let pod = context.containers.pod_uid(event.container_id());
+                    if let Some(inbox) = pod.and_then(|uid| context.workers.inbox(&uid)) {
                         inbox.exited(event.container_id());
                     }
                 }
-            }
-            // A restart of containerd causes a few failures.
-            Err(status) if backoff.failures() == 8 => {
-                tracing::warn!("cannot subscribe to containerd's events: {}", status.message());
+                backoff.wait().await;
             }
             Err(status) => {
-                tracing::debug!("cannot subscribe to containerd's events: {}", status.message())
+                backoff.failed("subscribe to containerd's events", status.message()).await
             }
         }
-        sleep(backoff.next_delay()).await;
     }
 }
 
 /// Periodically syncs all pods, removes orphaned pods and updates the weights of cgroups.
 pub async fn resync_periodically(context: Arc<Context>) {
-    context.pods.synced().await;
+    context.cache.pods.synced().await;
     let mut delay = SECOND_RESYNC_DELAY;
     loop {
-        context.wake_all();
+        context.workers.wake_all();
         orphaned_pods::remove_orphaned_pods(&context).await;
         cgroups::update_weights(&context).await;
         sleep(delay).await;
@@ -66,7 +61,7 @@ pub async fn resync_periodically(context: Arc<Context>) {
 pub async fn count_containers_periodically(context: Arc<Context>) {
     loop {
         let started = Instant::now();
-        let before = context.relisted_at.lock().replace(started).unwrap_or(started);
+        let before = context.state.start_relist(started).unwrap_or(started);
         if let Ok(containers) = context.runtime.containers(None).await {
             metrics::node::observe_relist(started.elapsed(), started - before);
             update_running_metrics(&context.runtime, &containers).await;

@@ -14,7 +14,7 @@ use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{Error, ObjectKey, Patch, Store};
 use kontiki_json::json;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::node::context::Context;
 
@@ -34,15 +34,11 @@ pub async fn renew_periodically(context: Arc<Context>, nodes: Store<Node>) {
                 sleep_until(started + interval).await;
             }
             failed => {
-                let delay = backoff.next_delay();
-                if backoff.failures() > 5 {
-                    let reason = match failed {
-                        Ok(Err(error)) => error_chain(&error),
-                        _ => "no response in time".to_owned(),
-                    };
-                    tracing::warn!("cannot renew the node's lease: {reason}");
-                }
-                sleep(delay).await;
+                let reason = match failed {
+                    Ok(Err(error)) => error_chain(&error),
+                    _ => "no response in time".to_owned(),
+                };
+                backoff.failed("renew the node's lease", reason).await;
             }
         }
     }
@@ -62,9 +58,9 @@ async fn renew(context: &Context, nodes: &Store<Node>) -> Result<(), Error> {
     if let Some(owners) = owners(name, nodes) {
         patch["metadata"] = json!({ "ownerReferences": owners });
     }
-    match context.client.patch::<Lease>(&key, Patch::Merge(patch)).await {
+    match context.node.client.patch::<Lease>(&key, Patch::Merge(patch)).await {
         Err(error) if error.is_not_found() => {
-            context.client.create(&lease(context, nodes)).await.map(drop)
+            context.node.client.create(&lease(context, nodes)).await.map(drop)
         }
         outcome => outcome.map(drop),
     }

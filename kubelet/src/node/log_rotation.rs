@@ -1,18 +1,14 @@
 //! Decides when logs are rotated. The faster a log grows, the sooner its size is checked again:
 //! inotify would report every line.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_cri::v1 as cri;
+use kontiki_kubelet_core::labels;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{logs::rotate, node::context::Context, pod::labels};
+use crate::{logs::rotate, node::context::Context};
 
 /// Shortest and longest time between two checks of a log.
 const CHECK_MIN: Duration = Duration::from_millis(10);
@@ -22,7 +18,6 @@ const LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// The delay after a failure. One is expected when a container exits while its log is rotated.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// The log of a running container.
 struct Log {
     path: PathBuf,
     size: u64,
@@ -36,10 +31,10 @@ pub async fn follow(context: Arc<Context>) {
     let mut logs = BTreeMap::new();
     let mut list_at = Instant::now();
     loop {
-        if context.has_new_logs.swap(false, Ordering::SeqCst) || list_at <= Instant::now() {
+        if context.containers.take_new_logs() || list_at <= Instant::now() {
             list_at = Instant::now() + RETRY;
             if let Ok(containers) = context.runtime.containers(None).await {
-                logs = of_running(&context, containers, logs).await;
+                logs = list_running(&context, containers, logs).await;
                 list_at = Instant::now() + LIST_INTERVAL;
             }
         }
@@ -55,7 +50,7 @@ pub async fn follow(context: Arc<Context>) {
 }
 
 /// The logs of the running containers, by id.
-async fn of_running(
+async fn list_running(
     context: &Context,
     mut containers: Vec<cri::Container>,
     mut known: BTreeMap<String, Log>,
@@ -101,7 +96,7 @@ async fn check(context: &Context, id: &str, log: &mut Log, latest: Instant) {
             if log.failures == 3 {
                 tracing::warn!("cannot rotate {}: {problem}", log.path.display());
             }
-            context.has_new_logs.store(true, Ordering::SeqCst);
+            context.containers.set_new_logs();
             log.due_at = now + RETRY;
             return;
         }

@@ -2,19 +2,16 @@
 
 use std::{fs, path::Path};
 
+use kontiki_kubelet_core::{disk_usage, environment::fields::Allocatable};
+
 use crate::{
-    environment::fields::Allocatable,
-    node::{
-        disk_usage,
-        pressure::{Signal, Threshold},
-    },
+    node::pressure::{Signal, Threshold},
     resources::reserved::Reserved,
 };
 
 /// The hardware and operating system of the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
-    /// CPUs.
     pub cpus: u32,
     /// Memory in bytes.
     pub memory: i64,
@@ -61,7 +58,7 @@ impl Machine {
     ) -> Allocatable {
         let left = |signal: Signal, capacity: u64| {
             let threshold = eviction_hard.iter().find(|threshold| threshold.signal == signal);
-            capacity.saturating_sub(threshold.map_or(0, |threshold| threshold.of(capacity)))
+            capacity.saturating_sub(threshold.map_or(0, |threshold| threshold.amount(capacity)))
         };
         let memory = left(Signal::MemoryAvailable, u64::try_from(self.memory).unwrap_or(0));
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -6,13 +6,14 @@
 
 use std::{io, os::fd::OwnedFd, sync::Arc};
 
+use kontiki_kubelet_core::async_fd;
 use rustix::{
     fs::{Mode, OFlags, SeekFrom},
     io::Errno,
 };
 use tokio::io::unix::AsyncFd;
 
-use crate::{async_fd, node::context::Context};
+use crate::node::context::Context;
 
 const KERNEL_LOG: &str = "/dev/kmsg";
 /// Longest record of the kernel log.
@@ -55,7 +56,6 @@ fn open() -> io::Result<AsyncFd<OwnedFd>> {
     async_fd::readable(log)
 }
 
-/// Reads the next record.
 async fn next<'a>(log: &AsyncFd<OwnedFd>, record: &'a mut [u8]) -> io::Result<&'a [u8]> {
     loop {
         let mut ready = log.readable().await?;
@@ -66,11 +66,9 @@ async fn next<'a>(log: &AsyncFd<OwnedFd>, record: &'a mut [u8]) -> io::Result<&'
 }
 
 fn record_oom_kill(context: &Context, container: &str) {
-    let pod = context.owners.lock().get_mut(container).map(|owned| {
-        owned.out_of_memory = true;
-        owned.pod.clone()
-    });
-    if let Some(inbox) = pod.and_then(|pod| context.inbox(&pod)) {
+    context.containers.set_oom_killed(container);
+    let pod = context.containers.pod_uid(container);
+    if let Some(inbox) = pod.and_then(|pod| context.workers.inbox(&pod)) {
         inbox.exited(container);
     }
 }

@@ -6,12 +6,12 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, errors::error_chain};
-use tokio::time::sleep;
+use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 
 use crate::{
     logs,
     node::{allocation, cgroups::remove_cgroup, context::Context},
-    pod::{labels, operations, spec::DEFAULT_GRACE_PERIOD},
+    pod::operations,
 };
 
 /// Stops and removes the sandboxes and directories of pods without a worker. Call this only after
@@ -32,13 +32,13 @@ pub async fn remove_orphaned_pods(context: &Context) {
         }
     }
     unknown.extend(context.claims.pods());
-    unknown.retain(|uid| context.inbox(uid).is_none());
+    unknown.retain(|uid| context.workers.inbox(uid).is_none());
     for uid in unknown {
         let own: Vec<&cri::PodSandbox> =
             sandboxes.iter().filter(|sandbox| uid_of(sandbox).as_ref() == Some(&uid)).collect();
         remove_pod(context, &uid, &own).await;
     }
-    context.devices.release(|uid| context.inbox(uid).is_none()).await;
+    context.devices.release(|uid| context.workers.inbox(uid).is_none()).await;
     allocation::release_pinning_of_deleted_pods(context);
 }
 
@@ -56,7 +56,7 @@ pub async fn remove_predecessors(context: &Context, pod: &Pod) {
                     label(sandbox, labels::POD_NAME) == pod.name()
                         && label(sandbox, labels::POD_NAMESPACE) == pod.namespace()
                         && uid != pod.uid()
-                        && context.inbox(&uid).is_none()
+                        && context.workers.inbox(&uid).is_none()
                 });
                 let Some(first) = sandboxes.first() else { return };
                 let uid = label(first, labels::POD_UID);
@@ -65,7 +65,7 @@ pub async fn remove_predecessors(context: &Context, pod: &Pod) {
             }
             Err(error) => tracing::debug!("cannot list orphaned pods: {}", error_chain(&error)),
         }
-        sleep(backoff.next_delay()).await;
+        backoff.wait().await;
     }
 }
 
@@ -101,10 +101,12 @@ async fn remove_pod(context: &Context, uid: &str, sandboxes: &[&cri::PodSandbox]
             }
             let in_sandbox = name.map(|name| (name.namespace.clone(), name.name.clone()));
             if let Some((namespace, name)) = name_in_logs(context, uid).or(in_sandbox) {
-                logs::remove_of_pod(&context.options, &namespace, &name, uid).await;
+                logs::remove_for_pod(&context.options, &namespace, &name, uid).await;
             }
         }
-        Err(message) => tracing::warn!(uid, "cannot remove an orphaned pod: {message}"),
+        Err(message) => {
+            tracing::warn!(uid, "cannot remove an orphaned pod: {}", error_chain(&message))
+        }
     }
 }
 

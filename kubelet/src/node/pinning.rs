@@ -14,6 +14,11 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kontiki_api::Object;
 use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::{
+    labels,
+    spec::{PodExt, is_sidecar},
+    state_file::{StateFile, WriteError},
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::timeout};
@@ -22,25 +27,26 @@ use topology::{Ids, format_list};
 use crate::{
     node::context::Context,
     options::Options,
-    pod::{
-        admission::Rejection,
-        labels,
-        spec::{PodExt, is_sidecar},
-    },
+    pod::admission::Rejection,
     resources::{pod_level, qos_class},
-    runtime::Runtime,
-    state_file::StateFile,
+    runtime::{self, Runtime},
 };
 
 /// `cpuManagerReconcilePeriod`: how soon a failed update is tried again.
 const RECONCILE_PERIOD: Duration = Duration::from_secs(10);
 
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Checkpoint(#[from] WriteError),
+    #[error(transparent)]
+    Runtime(#[from] runtime::Error),
+}
+
 /// What a pod has for itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// CPUs.
     pub cpus: cpu_manager::Assignment,
-    /// Memory.
     pub memory: memory_manager::Assignment,
 }
 
@@ -56,7 +62,6 @@ enum Checkpoint {
 /// The CPUs and NUMA nodes of a container. An empty list is no restriction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CpuSet {
-    /// `cpuset.cpus`
     pub cpus: String,
     /// `cpuset.mems`
     pub nodes: String,
@@ -70,7 +75,6 @@ struct Applied {
     containers: BTreeMap<String, CpuSet>,
 }
 
-/// The assignments of a node.
 pub struct Pinning {
     cpu: Option<cpu_manager::Policy>,
     memory: Option<memory_manager::Policy>,
@@ -133,14 +137,13 @@ impl Pinning {
         self.changed.notify_one();
     }
 
-    /// The assignment of a pod.
-    pub fn of_pod(&self, uid: &str) -> Assignment {
+    pub fn for_pod(&self, uid: &str) -> Assignment {
         self.pods.lock().get(uid).cloned().unwrap_or_default()
     }
 
     /// Where a container may run now.
     pub fn cpu_set(&self, uid: &str, container: &str) -> CpuSet {
-        let mut own = self.of_pod(uid);
+        let mut own = self.for_pod(uid);
         let shared = || Some(self.cpu.as_ref()?.shared(&assigned_cpus(&self.pods.lock())));
         let cpus = own.cpus.remove(container).or_else(shared).unwrap_or_default();
         let nodes = own.memory.remove(container).map(|block| block.nodes).unwrap_or_default();
@@ -148,7 +151,7 @@ impl Pinning {
     }
 
     /// Writes the checkpoint, and moves running containers to their CPUs.
-    pub async fn reconcile(&self, runtime: &Runtime) -> Result<(), String> {
+    pub async fn reconcile(&self, runtime: &Runtime) -> Result<(), Error> {
         let mut applied = self.applied.lock().await;
         let pods = self.pods.lock().clone();
         if applied.checkpoint.as_ref() != Some(&pods) {
@@ -156,7 +159,7 @@ impl Pinning {
             self.file.write(move || serde_json::to_vec(&checkpoint).expect("plain data")).await?;
             applied.checkpoint = Some(pods);
         }
-        let mut containers = runtime.containers(None).await.map_err(|error| error_chain(&error))?;
+        let mut containers = runtime.containers(None).await?;
         containers.retain(|container| container.state() == cri::ContainerState::ContainerRunning);
         applied.containers.retain(|id, _| containers.iter().any(|container| container.id == *id));
         for container in containers {
@@ -193,7 +196,7 @@ pub async fn follow(context: Arc<Context>) {
     loop {
         let _ = timeout(RECONCILE_PERIOD, pinning.changed.notified()).await;
         if let Err(problem) = pinning.reconcile(&context.runtime).await {
-            tracing::warn!("cannot update the CPUs of containers: {problem}");
+            tracing::warn!("cannot update the CPUs of containers: {}", error_chain(&problem));
         }
     }
 }

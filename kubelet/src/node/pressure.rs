@@ -10,33 +10,27 @@ use std::{
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::time::elapsed;
-
-use crate::{
-    pod::spec::PodExt,
-    resources::{qos_class, quantity},
+use kontiki_kubelet_core::{
+    disk_usage::Availability,
+    spec::{PodExt, is_critical},
 };
 
-/// The lowest priority that only system pods have.
-const SYSTEM_CRITICAL: i32 = 2_000_000_000;
+use crate::resources::{qos_class, quantity};
+
 const MEMORY_TAINT: &str = "node.kubernetes.io/memory-pressure";
 
-/// An eviction signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
-    /// `memory.available`
     MemoryAvailable,
     /// `allocatableMemory.available`: the cgroup of all pods. It has the thresholds of
     /// `memory.available`.
     AllocatableMemoryAvailable,
     /// `nodefs.available`: the disk with the pods' volumes and logs.
     NodeFsAvailable,
-    /// `nodefs.inodesFree`
     NodeFsInodesFree,
     /// `imagefs.available`: the disk with images and writable layers.
     ImageFsAvailable,
-    /// `imagefs.inodesFree`
     ImageFsInodesFree,
-    /// `pid.available`
     PidAvailable,
 }
 
@@ -84,14 +78,10 @@ impl Signal {
     }
 }
 
-/// A pressure condition of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// `DiskPressure`
     Disk,
-    /// `MemoryPressure`
     Memory,
-    /// `PIDPressure`
     Pid,
 }
 
@@ -106,16 +96,6 @@ impl Condition {
     }
 }
 
-/// How much of a resource is available.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Availability {
-    /// What is available.
-    pub available: u64,
-    /// The total.
-    pub capacity: u64,
-}
-
-/// The value of a threshold.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ThresholdValue {
     /// An absolute amount.
@@ -127,7 +107,6 @@ pub enum ThresholdValue {
 /// An eviction threshold: it is met when less than its value is available.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Threshold {
-    /// The signal.
     pub signal: Signal,
     /// The least that must be available.
     pub value: ThresholdValue,
@@ -172,7 +151,7 @@ impl Threshold {
         clippy::cast_sign_loss,
         reason = "a percentage of a disk need not be exact to the byte"
     )]
-    pub fn of(&self, capacity: u64) -> u64 {
+    pub fn amount(&self, capacity: u64) -> u64 {
         match self.value {
             ThresholdValue::Amount(amount) => amount,
             ThresholdValue::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
@@ -180,7 +159,6 @@ impl Threshold {
     }
 }
 
-/// The measured signals.
 pub type Observations = BTreeMap<Signal, Availability>;
 
 /// The node's pressure conditions. They stay for a transition period, so that they do not flap.
@@ -204,7 +182,6 @@ impl Pressure {
         before != self.conditions()
     }
 
-    /// The current conditions.
     pub fn conditions(&self) -> BTreeSet<Condition> {
         self.seen_at.keys().copied().collect()
     }
@@ -224,15 +201,6 @@ impl Pressure {
     }
 }
 
-/// Whether a pod is critical, and never evicted.
-pub fn is_critical(pod: &Pod) -> bool {
-    pod.is_static() || pod.is_mirror() || priority(pod) >= SYSTEM_CRITICAL
-}
-
-fn priority(pod: &Pod) -> i32 {
-    pod.pod_spec().priority.unwrap_or(0)
-}
-
 fn tolerates_memory_pressure(pod: &Pod) -> bool {
     pod.pod_spec().tolerations.iter().flatten().any(|toleration| {
         let effect = toleration.effect.as_deref().unwrap_or_default();
@@ -248,11 +216,8 @@ fn tolerates_memory_pressure(pod: &Pod) -> bool {
 /// A pod that may be evicted.
 #[derive(Clone, Debug)]
 pub struct Candidate<P> {
-    /// The pod.
     pub pod: P,
-    /// Its priority.
     pub priority: i32,
-    /// Its request of the resource.
     pub request: u64,
     /// Its usage of the resource, if known.
     pub usage: Option<u64>,
@@ -272,6 +237,7 @@ pub fn rank_for_eviction<P>(signal: Signal, candidates: &mut [Candidate<P>]) {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::{PodSpec, Toleration};
+    use kontiki_kubelet_core::spec::SYSTEM_CRITICAL;
 
     use super::*;
 
@@ -311,7 +277,7 @@ mod tests {
             (Signal::MemoryAvailable, (100 << 20) - 1, 1 << 30, true),
             (Signal::PidAvailable, 0, 1000, false),
         ] {
-            let is_met = |one: &Threshold| one.signal == signal && available < one.of(capacity);
+            let is_met = |one: &Threshold| one.signal == signal && available < one.amount(capacity);
             assert_eq!(
                 Threshold::defaults().iter().any(is_met),
                 short,

@@ -1,11 +1,7 @@
 //! Registers the Node object, updates its status, and writes the CNI configuration from its pod
 //! ranges.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -17,15 +13,13 @@ use kontiki_client::{Error, EventType, ObjectKey, Patch, Regarding, Store};
 use kontiki_json::{Map, Value, json};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 
 use crate::{
     node::{
         context::Context,
-        status::{
-            RuntimeStatus, RuntimeUnavailable, {self},
-        },
+        status::{self, RuntimeStatus, RuntimeUnavailable},
     },
     runtime::{config::cni_conflist, features::Features},
 };
@@ -38,9 +32,9 @@ const UNREADY_POLL_DURATION: Duration = Duration::from_secs(10);
 
 /// Updates the Node object until the task is stopped. `nodes` contains only this node.
 pub async fn sync_periodically(context: Arc<Context>, nodes: Store<Node>) {
-    let changed = context.node_status_trigger.clone();
+    let changed = context.node.status.clone();
     let wake = changed.clone();
-    nodes.on_change(move |_| wake.notify_one());
+    nodes.on_change(move |_| wake.request_update());
     let mut pod_mtu = context.options.pod_mtu.clone();
     let mut keeper = NodeStatusUpdater {
         context,
@@ -69,17 +63,13 @@ pub async fn sync_periodically(context: Arc<Context>, nodes: Store<Node>) {
                 }
             }
             Err(error) => {
-                wait = backoff.next_delay();
-                if backoff.failures() > 4 {
-                    tracing::warn!("cannot update node status: {}", error_chain(&error));
-                }
-                sleep(wait).await;
+                backoff.failed("update node status", error_chain(&error)).await;
                 continue;
             }
         }
         let _ = timeout(wait, async {
             tokio::select! { biased;
-                () = changed.notified() => {}
+                () = changed.update_requested() => {}
                 () = next(&mut pod_mtu) => {}
             }
         })
@@ -131,29 +121,29 @@ impl NodeStatusUpdater {
         {
             self.network_configured_at = Some(Instant::now());
         }
-        let has_runtime = context.is_runtime_ready.load(Ordering::SeqCst);
+        let has_runtime = context.state.is_runtime_ready();
         if has_runtime && !self.had_runtime {
             self.network_configured_at = Some(Instant::now());
         }
         self.had_runtime = has_runtime;
         let mut runtime =
             if has_runtime { self.fetch_runtime_status().await } else { RuntimeStatus::default() };
-        if context.is_shutting_down.load(Ordering::SeqCst) {
+        if context.state.is_shutting_down() {
             runtime.conditions = Err(RuntimeUnavailable::ShuttingDown);
         }
-        let pressure = context.pressure.lock().conditions();
+        let pressure = context.state.pressure_conditions();
         let now = Timestamp::now();
         let old = known.as_ref().and_then(|node| node.status.clone()).unwrap_or_default();
-        let in_use = context.storage.attachable();
+        let in_use = context.volumes.attachable_in_use();
         let status =
             status::status(&context.options, &context.machine, &runtime, &pressure, &old, now);
         let status = status::with_volumes(status, &old, in_use);
         // Devices of a former machine of this name are not here.
-        let keeps_others = !context.is_new_node || self.last_written.is_some();
+        let keeps_others = !context.state.is_new() || self.last_written.is_some();
         let amounts = context.devices.amounts();
         let status = status::with_devices(status, &old, &amounts, keeps_others);
         let ready = is_ready(&status);
-        let annotations = status::annotations(context.local_volumes.directory.as_deref());
+        let annotations = status::annotations(context.volumes.local_directory());
         let Some(node) = known else {
             self.last_written = Some(self.register(annotations, status).await?);
             return Ok(ready);
@@ -161,12 +151,12 @@ impl NodeStatusUpdater {
         let labels = &context.options.node_labels;
         if !self.has_set_labels && !labels.is_empty() {
             let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
-            let written = context.client.patch::<Node>(&ObjectKey::of(&node), patch).await?;
+            let written = context.node.client.patch::<Node>(&ObjectKey::of(&node), patch).await?;
             (self.last_written, self.has_set_labels) = (Some(written.object), true);
         }
         if status::needs_annotations(&node, &annotations) {
             let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
-            let written = context.client.patch::<Node>(&ObjectKey::of(&node), patch).await?;
+            let written = context.node.client.patch::<Node>(&ObjectKey::of(&node), patch).await?;
             self.last_written = Some(written.object);
         }
         if status::needs_update(&old, &status, now) {
@@ -175,7 +165,8 @@ impl NodeStatusUpdater {
             }
             let key = ObjectKey::of(&node);
             let patch = json!({ "status": changed_fields(&old, status) });
-            let written = context.client.patch_status::<Node>(&key, Patch::Strategic(patch)).await;
+            let written =
+                context.node.client.patch_status::<Node>(&key, Patch::Strategic(patch)).await;
             match written {
                 Ok(written) => self.last_written = Some(written.object),
                 Err(error) if error.is_not_found() => self.last_written = None,
@@ -211,7 +202,7 @@ impl NodeStatusUpdater {
         let context = &self.context;
         let name = &context.options.node_name;
         let node = status::registration(&context.options, annotations, status);
-        let node = match context.client.create(&node).await {
+        let node = match context.node.client.create(&node).await {
             Ok(written) => {
                 tracing::info!(node = name, "registered node");
                 written.object
@@ -221,12 +212,12 @@ impl NodeStatusUpdater {
                 let key = ObjectKey::new("", name);
                 let labels = status::default_labels(&context.options);
                 let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
-                context.client.patch::<Node>(&key, patch).await?.object
+                context.node.client.patch::<Node>(&key, patch).await?.object
             }
             Err(error) => return Err(error),
         };
         let regarding = Regarding { uid: name.clone(), ..Regarding::object(&node) };
-        context.recorder.record(regarding, EventType::Normal, "Starting", "Starting kubelet.");
+        context.node.recorder.record(regarding, EventType::Normal, "Starting", "Starting kubelet.");
         Ok(node)
     }
 
@@ -235,7 +226,7 @@ impl NodeStatusUpdater {
         let state = if ready { "NodeReady" } else { "NodeNotReady" };
         let regarding = Regarding { uid: name.to_owned(), ..Regarding::object(node) };
         let message = format!("Node {name} status is now: {state}");
-        self.context.recorder.record(regarding, EventType::Normal, state, &message);
+        self.context.node.recorder.record(regarding, EventType::Normal, state, &message);
     }
 
     async fn fetch_runtime_status(&mut self) -> RuntimeStatus {

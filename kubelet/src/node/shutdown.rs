@@ -4,17 +4,18 @@
 mod logind;
 pub mod plan;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kontiki_api::Object;
-use kontiki_base::backoff::Backoff;
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{EventType, Regarding};
+use kontiki_kubelet_core::{
+    PodWorkers,
+    spec::{PodExt, is_terminal},
+    state_file::StateFile,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -24,10 +25,8 @@ use crate::{
     node::context::Context,
     pod::{
         inbox::Stage,
-        spec::{PodExt, is_terminal},
         worker_state::{Eviction, WorkerState},
     },
-    state_file::StateFile,
 };
 
 /// How long the API server may take to learn that pods have ended. It may be shutting down too.
@@ -74,7 +73,7 @@ pub async fn follow(context: Arc<Context>) {
     loop {
         let Err(error) = Box::pin(delay_shutdowns(&context, &mut backoff)).await;
         tracing::warn!("cannot delay the shutdown of the machine with systemd-logind: {error}");
-        sleep(backoff.next_delay()).await;
+        backoff.wait().await;
     }
 }
 
@@ -113,35 +112,37 @@ async fn delay_shutdowns(
 pub fn with_deletion_deferred(context: &Context, pod: &Arc<Pod>, state: &WorkerState) -> Arc<Pod> {
     let waits = state.evicted.is_none() && state.stopping_since.is_none();
     let mut pod = pod.clone();
-    if waits && pod.is_deleting() && context.is_shutting_down.load(Ordering::SeqCst) {
+    if waits && pod.is_deleting() && context.state.is_shutting_down() {
         Arc::make_mut(&mut pod).metadata.deletion_timestamp = None;
     }
     pod
 }
 
 fn set_shutting_down(context: &Context, now: bool) {
-    if context.is_shutting_down.swap(now, Ordering::SeqCst) == now {
+    if !context.state.set_shutting_down(now) {
         return;
     }
-    context.node_status_trigger.notify_one();
-    context.wake_all();
+
+    context.workers.wake_all();
     let what = if now { "event" } else { "cancellation" };
     let message = format!("Shutdown manager detected shutdown {what}");
     tracing::info!("{message}");
     let mut node = Node::default();
     node.metadata.name = Some(context.options.node_name.clone());
     node.metadata.uid = node.metadata.name.clone();
-    context.recorder.record(Regarding::object(&node), EventType::Normal, "Shutdown", &message);
+    context.node.recorder.record(Regarding::object(&node), EventType::Normal, "Shutdown", &message);
 }
 
 async fn terminate_all(context: &Context) {
     let start_time = Timestamp::now();
     record(context, Times { start_time, end_time: None }).await;
-    let mut pods = context.known_pods();
+    let mut pods = context.workers.pods();
     pods.retain(|pod| !has_ended(context, pod));
     for (period, group) in context.options.shutdown.periods.groups(&pods) {
         let deadline = Instant::now() + period;
-        for (pod, inbox) in group.iter().filter_map(|pod| Some((pod, context.inbox(pod.uid())?))) {
+        for (pod, inbox) in
+            group.iter().filter_map(|pod| Some((pod, context.workers.inbox(pod.uid())?)))
+        {
             inbox.evict(Eviction {
                 reason: "Terminated",
                 message: "Pod was terminated in response to imminent node shutdown.".to_owned(),
@@ -178,11 +179,11 @@ async fn until_all(
 }
 
 fn has_ended(context: &Context, pod: &Pod) -> bool {
-    context.inbox(pod.uid()).is_none_or(|inbox| inbox.stage() == Stage::Ended)
+    context.workers.inbox(pod.uid()).is_none_or(|inbox| inbox.stage() == Stage::Ended)
 }
 
 fn is_reported(context: &Context, pod: &Pod) -> bool {
-    let latest = context.inbox(pod.uid()).and_then(|inbox| inbox.latest());
+    let latest = context.workers.inbox(pod.uid()).and_then(|inbox| inbox.latest());
     pod.is_static() || latest.is_none_or(|latest| is_terminal(latest.phase()))
 }
 
@@ -199,6 +200,6 @@ async fn record(context: &Context, times: Times) {
     metrics::node::set_shutdown(times.start_time, times.end_time);
     let encode = move || serde_json::to_vec(&times).expect("times are strings");
     if let Err(problem) = state_file(context).write(encode).await {
-        tracing::warn!("{problem}");
+        tracing::warn!("{}", error_chain(&problem));
     }
 }

@@ -4,24 +4,20 @@
 pub mod sysctl;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-
-use super::{
-    create::apparmor_profile,
-    spec::{PodExt, as_container},
-};
-use crate::resources::qos_class;
+use kontiki_kubelet_core::spec::{PodExt, as_container};
 use sysctl::Allowlist;
+
+use super::create::apparmor_profile;
+use crate::resources::qos_class;
 
 /// Why a pod is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     /// The reason of the event and of the pod's status.
     pub reason: &'static str,
-    /// The message.
     pub message: String,
 }
 
-/// The features of a node.
 #[derive(Clone, Debug)]
 pub struct NodeFeatures {
     /// The sysctls that pods may set.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 
-/// The first delay.
 pub const FIRST: Duration = Duration::from_secs(10);
 /// The longest delay.
 pub const LIMIT: Duration = Duration::from_secs(300);

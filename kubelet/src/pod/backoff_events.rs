@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_kubelet_core::spec::PodExt;
 
 use crate::{
     node::context::Context,
-    pod::{lifecycle::PodPlan, spec::PodExt, worker_state::WorkerState},
+    pod::{lifecycle::PodPlan, worker_state::WorkerState},
 };
 
 /// Records events about back-offs.
@@ -33,13 +34,13 @@ impl BackoffEvents {
                 let pod_name = pod.log_name();
                 let message =
                     format!("Back-off restarting failed container {name} in pod {pod_name}");
-                context.warning(pod, Some(name), "BackOff", &message);
+                context.node.warning(pod, Some(name), "BackOff", &message);
             } else {
                 let container = pod.container(name);
                 let image = container.as_ref().and_then(|container| container.image.as_deref());
                 let message = format!("Back-off pulling image {:?}", image.unwrap_or_default());
-                context.event(pod, Some(name), "BackOff", &message);
-                context.warning(pod, Some(name), "Failed", "Error: ImagePullBackOff");
+                context.node.event(pod, Some(name), "BackOff", &message);
+                context.node.warning(pod, Some(name), "Failed", "Error: ImagePullBackOff");
             }
             self.recorded.insert(name.clone(), event);
         }

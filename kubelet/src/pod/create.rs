@@ -14,22 +14,17 @@ use std::{
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kontiki_api::Object;
-
-use crate::{
+use kontiki_kubelet_core::{
     environment::expand::expand,
-    options::Options,
-    pod::{
-        labels,
-        spec::{PodExt, seconds_or_zero},
-    },
-    resources::{cgroup, cgroup_settings},
+    labels,
+    spec::{PodExt, seconds_or_zero},
 };
-
 pub use mounts::{PlannedMount, SubPath, devices, mount_points, mounts, needs_recursive_read_only};
 pub use names::{dns_config, hosts_file, node_dns};
 pub use security::apparmor_profile;
 
-/// The default path of termination messages.
+use crate::{node::cgroup_settings, options::Options, resources::cgroup};
+
 pub const DEFAULT_TERMINATION_PATH: &str = "/dev/termination-log";
 
 fn pod_labels(pod: &Pod) -> HashMap<String, String> {
@@ -92,7 +87,7 @@ pub fn sandbox_config(
 fn sandbox_resources(pod: &Pod) -> cri::LinuxContainerResources {
     let mut pod = pod.clone();
     pod.spec.get_or_insert_default().overhead = None;
-    let settings = cgroup_settings::of_pod(&pod);
+    let settings = cgroup_settings::for_pod(&pod);
     cri::LinuxContainerResources {
         cpu_shares: settings.cpu_shares,
         cpu_period: cgroup::PERIOD_MICROSECONDS,
@@ -102,7 +97,6 @@ fn sandbox_resources(pod: &Pod) -> cri::LinuxContainerResources {
     }
 }
 
-/// The log directory of a pod.
 pub fn log_directory(options: &Options, pod: &Pod) -> PathBuf {
     options.paths().pod_logs(pod.namespace(), pod.name(), pod.uid())
 }
@@ -141,7 +135,6 @@ pub struct Isolation {
     pub recursive_read_only: bool,
 }
 
-/// The default user of an image.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ImageUser<'a> {
     /// Its id, if the image has a numeric user.
@@ -152,17 +145,13 @@ pub struct ImageUser<'a> {
 
 /// The input of a container's configuration, besides the pod.
 pub struct ContainerInputs<'a> {
-    /// Its attempt.
     pub attempt: u32,
     /// The container whose process namespace it joins, by id.
     pub target: Option<String>,
     /// The runtime's id of its image.
     pub image_id: String,
-    /// Its environment.
     pub environment: Vec<(String, String)>,
-    /// Its mounts.
     pub mounts: Vec<cri::Mount>,
-    /// Its device nodes.
     pub devices: Vec<cri::Device>,
     /// Annotations of its device plugins.
     pub annotations: BTreeMap<String, String>,
@@ -170,11 +159,8 @@ pub struct ContainerInputs<'a> {
     pub cdi_devices: Vec<String>,
     /// Groups that own the pod's PersistentVolumes.
     pub volume_groups: Vec<i64>,
-    /// The node's memory.
     pub node_memory: i64,
-    /// The default user of its image.
     pub image_user: ImageUser<'a>,
-    /// The isolation of its pod.
     pub isolation: &'a Isolation,
     /// Files of this machine with processor temperatures, which are masked.
     pub thermal_throttles: &'a [String],

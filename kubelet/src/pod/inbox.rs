@@ -5,16 +5,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::CancellationToken;
+use kontiki_kubelet_core::spec::ProbeKind;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::pod::{
     resize::{Allocation, with_allocation},
-    spec::ProbeKind,
     worker_state::Eviction,
 };
 
-/// The inbox of one pod's worker.
 #[derive(Default)]
 pub struct Inbox {
     wake: Notify,
@@ -50,7 +49,6 @@ pub struct PodUpdates {
     pub refresh_volumes: bool,
     /// Containers with an exit event, by id. The runtime may not show the exit yet.
     pub exited: BTreeSet<String>,
-    /// The pod is evicted.
     pub evicted: Option<Eviction>,
     /// Results of probes: container id, type of probe, success.
     pub probe_results: Vec<(String, ProbeKind, bool)>,
@@ -113,13 +111,11 @@ impl Inbox {
         self.removal.is_cancelled()
     }
 
-    /// The pod is evicted.
     pub fn evict(&self, eviction: Eviction) {
         self.advance(Stage::Evicted);
         self.update(|updates| updates.evicted = Some(eviction));
     }
 
-    /// Wakes the worker.
     pub fn wake(&self) {
         self.update(|_| {});
     }
@@ -142,7 +138,6 @@ impl Inbox {
         self.update(|updates| updates.probe_results.push((container_id.to_owned(), kind, passed)));
     }
 
-    /// Takes all updates.
     pub fn take(&self) -> PodUpdates {
         std::mem::take(&mut self.updates.lock())
     }

@@ -23,14 +23,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+pub use restart_all::{all_containers_restart, should_restart};
+pub use termination::{TerminationReason, termination_reason};
 
 use crate::pod::{
     observed::PodRuntimeStatus,
     worker_state::{Failure, Operation, Volumes, WorkerState},
 };
-
-pub use restart_all::{all_containers_restart, should_restart};
-pub use termination::{TerminationReason, termination_reason};
 
 /// What to do next, and what containers wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,43 +42,32 @@ pub struct PodPlan {
     pub recheck_at: Option<Timestamp>,
     /// Why the pod terminates, if it does.
     pub termination: Option<TerminationReason>,
-    /// Whether all containers have stopped.
     pub stopped: bool,
     /// Whether everything of the pod was removed from this node.
     pub gone: bool,
 }
 
-/// An action of the plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PodAction {
     /// Set up the volumes.
     PrepareVolumes,
     /// Create a sandbox; older ones are stopped first.
     CreateSandbox {
-        /// Its attempt.
         attempt: u32,
     },
-    /// Stop a sandbox.
     StopSandbox {
-        /// Its id.
         id: String,
     },
     /// Pull the image of a container, create and start it.
     Start(Start),
-    /// Stop a container.
     Kill {
-        /// Its id.
         id: String,
-        /// Its name.
         name: String,
-        /// Its grace period.
         grace: Duration,
-        /// Why.
         reason: KillReason,
     },
     /// Change the resources of running containers.
     Resize {
-        /// The containers.
         containers: Vec<Update>,
         /// Whether this completes the resize.
         is_last: bool,
@@ -120,9 +108,7 @@ impl PodAction {
 /// Which container is started, and how.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    /// Its name.
     pub name: String,
-    /// Its attempt.
     pub attempt: u32,
     /// A container with the same attempt that never started, to be removed first, by id.
     pub replaces: Option<String>,
@@ -133,9 +119,7 @@ pub struct Start {
 /// A running container that gets other resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: String,
     /// Whether its memory limit becomes lower.
     pub lowers_memory: bool,
@@ -146,13 +130,11 @@ pub struct Update {
 pub enum KillReason {
     /// Its spec names another image.
     ImageChanged,
-    /// The pod terminates.
     PodEnds,
     /// Its sandbox is not ready any more.
     SandboxChanged,
     /// The runtime does not know whether it runs.
     Unknown,
-    /// All containers of the pod restart.
     RestartAll,
     /// It gets other resources.
     Resize,
@@ -162,10 +144,8 @@ pub enum KillReason {
     Startup,
 }
 
-/// Why a container is waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The reason for its status.
     pub reason: &'static str,
     /// Details, may be empty.
     pub message: String,
@@ -180,7 +160,6 @@ pub struct PlanInput<'a> {
     pub runtime: &'a PodRuntimeStatus,
     /// Its worker's state.
     pub state: &'a WorkerState,
-    /// The time.
     pub now: Timestamp,
 }
 

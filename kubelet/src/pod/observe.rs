@@ -5,13 +5,11 @@ use std::{collections::BTreeMap, net::IpAddr, path::Path};
 
 use jiff::Timestamp;
 use k8s_cri::v1 as cri;
+use kontiki_kubelet_core::labels;
 
 use crate::{
-    node::context::{ContainerOwner, Context},
-    pod::{
-        labels,
-        observed::{ContainerState, ContainerStatus, PodRuntimeStatus, SandboxStatus, timestamp},
-    },
+    node::context::Context,
+    pod::observed::{ContainerState, ContainerStatus, PodRuntimeStatus, SandboxStatus, timestamp},
     runtime::Error,
 };
 
@@ -48,9 +46,9 @@ impl Observer {
                 status.containers.push(detail);
             }
         }
-        let mut owners = context.owners.lock();
+
         for id in sandboxes.iter().map(|s| &s.id).chain(containers.iter().map(|c| &c.id)) {
-            owners.entry(id.clone()).or_insert_with(|| ContainerOwner::new(uid));
+            context.containers.add(id, uid);
         }
         status.sort();
         Ok(status)
@@ -95,7 +93,7 @@ impl Observer {
         };
         let mut status = ContainerStatus::from_cri(&detail, &container.pod_sandbox_id);
         if status.state == ContainerState::Exited {
-            if context.was_oom_killed(&status.id) {
+            if context.containers.was_oom_killed(&status.id) {
                 status.mark_oom_killed();
             }
             let message = termination_message(&detail, status.exit_code).await;

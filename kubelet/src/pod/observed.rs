@@ -7,8 +7,9 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{
     ContainerStateTerminated, ContainerStatus as ApiStatus, PodStatus,
 };
+use kontiki_kubelet_core::labels;
 
-use crate::pod::{labels, observed_settings::ObservedSettings};
+use crate::pod::observed_settings::ObservedSettings;
 
 /// Exit code of a container that ended by SIGKILL.
 pub const SIGKILL_EXIT_CODE: i32 = 137;
@@ -63,13 +64,10 @@ pub enum ContainerState {
 pub struct ContainerStatus {
     /// The runtime's id.
     pub id: String,
-    /// Its name in the pod.
     pub name: String,
-    /// The sandbox it is in.
     pub sandbox_id: String,
     /// How many containers of this name the pod had before.
     pub attempt: u32,
-    /// Its state.
     pub state: ContainerState,
     /// When it was created.
     pub created_at: Timestamp,
@@ -141,12 +139,10 @@ impl PodRuntimeStatus {
 }
 
 impl ContainerStatus {
-    /// Running.
     pub fn is_running(&self) -> bool {
         self.state == ContainerState::Running
     }
 
-    /// Ended.
     pub fn is_exited(&self) -> bool {
         self.state == ContainerState::Exited
     }
@@ -226,7 +222,6 @@ impl ContainerStatus {
         }
     }
 
-    /// Converts a status of the CRI.
     pub fn from_cri(status: &cri::ContainerStatus, sandbox_id: &str) -> ContainerStatus {
         let metadata = status.metadata.clone().unwrap_or_default();
         let image = status.image.clone().unwrap_or_default();

@@ -4,10 +4,8 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{
     Container, ContainerUser, LinuxContainerUser, VolumeMount, VolumeMountStatus,
 };
+use kontiki_kubelet_core::labels;
 
-use crate::pod::labels;
-
-/// The settings of one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedSettings {
     /// The image in its spec; unknown for containers of older releases.
@@ -19,7 +17,6 @@ pub struct ObservedSettings {
 }
 
 impl ObservedSettings {
-    /// Reads a status of the CRI.
     pub fn from_cri(status: &cri::ContainerStatus) -> ObservedSettings {
         let recursive = status.mounts.iter().filter(|mount| mount.recursive_read_only);
         ObservedSettings {
@@ -39,7 +36,6 @@ impl ObservedSettings {
         ObservedSettings { image: Some(image.to_owned()), ..ObservedSettings::default() }
     }
 
-    /// `user` of the container's status.
     pub fn user(&self) -> Option<ContainerUser> {
         let cri::LinuxContainerUser { uid, gid, supplemental_groups } = self.user.clone()?;
         let supplemental_groups = Some(supplemental_groups).filter(|all| !all.is_empty());

@@ -1,6 +1,7 @@
 //! Executes the actions of a plan: one future per action, each with an [`OperationResult`] for the
 //! worker. All decisions are in the plan.
 
+mod error;
 mod hooks;
 mod images;
 mod isolation;
@@ -11,68 +12,50 @@ mod sandbox;
 pub(crate) use sandbox::remove_pod;
 mod start;
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use kontiki_api::{Object, PodReferences};
 use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::{cancellable::Cancellable, labels, spec::PodExt};
 
+use self::error::Error;
 use crate::{
-    csi, devices, dra, metrics,
+    metrics,
     node::context::Context,
     options::Options,
     pod::{
-        admission::{
-            NodeFeatures, Rejection, {self},
-        },
+        admission::{self, NodeFeatures, Rejection},
         lifecycle::{KillReason, PodAction},
         resize::Allocation,
-        spec::PodExt,
         worker_state::Operation,
     },
     runtime::features::apparmor_is_enabled,
-    volumes::{
-        MountedVolumes, {self},
-    },
+    volumes::{self, MountedVolumes},
 };
 
-/// The result of an operation.
 #[derive(Debug)]
 pub enum OperationResult {
     /// It succeeded, without a value.
     Done,
-    /// The node rejected the pod.
     Rejected(Rejection),
     /// The volumes are set up.
     Volumes(MountedVolumes),
-    /// A container was started.
     Started {
-        /// Its name.
         name: String,
-        /// Its resources.
         resources: ResourceRequirements,
     },
     /// Running containers have other resources.
     Resized {
-        /// The containers' resources.
         applied: Allocation,
         /// Whether this completed the resize.
         is_last: bool,
     },
-    /// It failed.
     Failed {
         /// The reason for the pod's or container's status.
         reason: &'static str,
-        /// The message.
         message: String,
     },
 }
@@ -82,44 +65,22 @@ pub enum OperationResult {
 pub struct OperationContext {
     /// The state that all workers share.
     pub context: Arc<Context>,
-    /// The pod.
     pub pod: Arc<Pod>,
     /// Its ready sandbox.
     pub sandbox: Option<Sandbox>,
-    /// Its volumes.
     pub mounted: MountedVolumes,
     /// Set while the operation can be cancelled.
     pub cancellable: Cancellable,
 }
 
-/// Whether an operation can be dropped now without leaving anything behind.
-#[derive(Clone, Debug, Default)]
-pub struct Cancellable(Arc<AtomicBool>);
-
-impl Cancellable {
-    /// Whether it can be cancelled now.
-    pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::SeqCst)
-    }
-
-    /// Allows or forbids it.
-    pub fn set(&self, on: bool) {
-        self.0.store(on, Ordering::SeqCst);
-    }
-}
-
 /// The sandbox in which containers are created.
 #[derive(Clone, Debug)]
 pub struct Sandbox {
-    /// Its id.
     pub id: String,
-    /// Its attempt.
     pub attempt: u32,
-    /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Executes one action.
 pub async fn execute(
     pod_context: OperationContext,
     action: PodAction,
@@ -160,7 +121,7 @@ pub async fn execute(
 /// Updates the volumes whose contents the kubelet writes.
 pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, OperationResult) {
     let OperationContext { context, pod, mounted, cancellable, .. } = &pod_context;
-    let outcome = match volumes::prepare(context, pod, &mounted.volumes, cancellable).await {
+    let outcome = match context.volumes.prepare(pod, &mounted.volumes, cancellable).await {
         Ok(mounted) => OperationResult::Volumes(mounted),
         Err(errors) => failed_volumes(&errors),
     };
@@ -168,11 +129,11 @@ pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, Opera
 }
 
 /// Why this node rejects a pod that has not run yet, if it does.
-async fn rejection(context: &Context, pod: &Pod) -> Result<Option<Rejection>, String> {
+async fn rejection(context: &Context, pod: &Pod) -> Result<Option<Rejection>, Error> {
     if pod.phase() != "Pending" {
         return Ok(None);
     }
-    if context.is_shutting_down.load(Ordering::SeqCst) {
+    if context.state.is_shutting_down() {
         let message = "Pod was rejected as the node is shutting down.".to_owned();
         return Ok(Some(Rejection { reason: "NodeShutdown", message }));
     }
@@ -182,15 +143,15 @@ async fn rejection(context: &Context, pod: &Pod) -> Result<Option<Rejection>, St
         supplemental_groups_policy: false,
     };
     if admission::needs_runtime_features(pod) {
-        let features = context.runtime.features().await.map_err(|e| e.message().to_owned())?;
+        let features = context.runtime.features().await?;
         abilities.supplemental_groups_policy = features.supplemental_groups_policy;
     }
     if let Some(rejection) = admission::rejection(pod, &abilities) {
         return Ok(Some(rejection));
     }
-    let Err(problem) = devices::allocate(context, pod).await else { return Ok(None) };
+    let Err(problem) = context.devices.allocate(pod).await else { return Ok(None) };
     context.devices.release(|uid| uid == pod.uid()).await;
-    let message = format!("Allocate failed due to {problem}, which is unexpected");
+    let message = format!("Allocate failed due to {}, which is unexpected", error_chain(&problem));
     Ok(Some(Rejection { reason: "UnexpectedAdmissionError", message }))
 }
 
@@ -203,10 +164,12 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
     match rejection {
         Ok(None) => {}
         Ok(Some(rejection)) => {
-            context.warning(pod, None, rejection.reason, &rejection.message);
+            context.node.warning(pod, None, rejection.reason, &rejection.message);
             return OperationResult::Rejected(rejection);
         }
-        Err(message) => return OperationResult::Failed { reason: "FailedMount", message },
+        Err(error) => {
+            return OperationResult::Failed { reason: "FailedMount", message: error_chain(&error) };
+        }
     }
     let paths = context.options.paths();
     if let Err(error) = tokio::fs::create_dir_all(paths.pod(pod.uid())).await {
@@ -215,15 +178,16 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
     // Watch before the first read, so that no change is missed.
     let mut references = PodReferences::of_volumes(pod);
     references.extend(PodReferences::of_containers(pod));
-    context.references.watch(pod, &references, &context.on_reference_change());
-    match volumes::prepare(context, pod, &BTreeMap::new(), &pod_context.cancellable).await {
+    context.cache.references.watch(pod, &references, &context.workers.on_reference_change());
+    match context.volumes.prepare(pod, &BTreeMap::new(), &pod_context.cancellable).await {
         Ok(mounted) => OperationResult::Volumes(mounted),
         Err(errors) => {
             for error in &errors {
-                context.warning(pod, None, error.event, &error.message);
+                context.node.warning(pod, None, error.event, &error.message);
             }
-            if let Some(rejection) = csi::limit::rejection(context, pod, &errors).await {
-                context.warning(pod, None, rejection.reason, &rejection.message);
+            if let Some(message) = context.volumes.attachment_limit_message(pod, &errors).await {
+                let rejection = Rejection { reason: "VolumeAttachmentLimitExceeded", message };
+                context.node.warning(pod, None, rejection.reason, &rejection.message);
                 return OperationResult::Rejected(rejection);
             }
             failed_volumes(&errors)
@@ -231,17 +195,23 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
     }
 }
 
-fn failed_volumes(errors: &[volumes::Error]) -> OperationResult {
+fn failed_volumes(errors: &[volumes::MountError]) -> OperationResult {
     let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
     OperationResult::Failed { reason: "FailedMount", message: messages.join("; ") }
 }
 
 async fn unprepare_claims(pod_context: &OperationContext) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
-    match dra::unprepare(context, pod.uid()).await {
+    match context.claims.unprepare(pod.uid()).await {
         Ok(()) => OperationResult::Done,
-        Err(message) => {
-            context.warning(pod, None, "FailedKillPod", &format!("error killing pod: {message}"));
+        Err(error) => {
+            let message = error_chain(&error);
+            context.node.warning(
+                pod,
+                None,
+                "FailedKillPod",
+                &format!("error killing pod: {message}"),
+            );
             OperationResult::Failed { reason: "FailedKillPod", message }
         }
     }
@@ -251,9 +221,11 @@ async fn release_volumes(pod_context: &OperationContext) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
     context.devices.release(|uid| uid == pod.uid()).await;
     // Only the volumes: the pod's directory also contains termination messages.
-    match volumes::release(context, pod.uid()).await {
+    match context.volumes.release(pod.uid()).await {
         Ok(()) => OperationResult::Done,
-        Err(message) => OperationResult::Failed { reason: "FailedUnmount", message },
+        Err(error) => {
+            OperationResult::Failed { reason: "FailedUnmount", message: error_chain(&error) }
+        }
     }
 }
 
@@ -277,7 +249,7 @@ async fn collect(
         } {
             tracing::warn!(pod = pod.log_name(), sandbox = id, "{}", error_chain(&error));
         }
-        context.owners.lock().remove(id);
+        context.containers.remove(id);
     }
     OperationResult::Done
 }
@@ -289,9 +261,9 @@ async fn remove_with_log(
 ) -> Result<(), crate::runtime::Error> {
     let status = context.runtime.container_status(id).await?;
     context.runtime.remove_container(id).await?;
-    context.owners.lock().remove(id);
+    context.containers.remove(id);
     let Some(status) = status else { return Ok(()) };
-    let name = status.labels.get(super::labels::CONTAINER_NAME).cloned().unwrap_or_default();
+    let name = status.labels.get(labels::CONTAINER_NAME).cloned().unwrap_or_default();
     let attempt = status.metadata.map_or(0, |metadata| metadata.attempt);
     let paths = context.options.paths();
     let _ = tokio::fs::remove_file(paths.termination_log(pod.uid(), &name, attempt)).await;

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::time::elapsed;
 use kontiki_base::CancellationToken;
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind};
 
 use crate::{
     metrics,
@@ -14,7 +15,6 @@ use crate::{
     pod::{
         inbox::Inbox,
         observed::{ContainerStatus, PodRuntimeStatus},
-        spec::{PodExt, ProbeKind},
         worker_state::WorkerState,
     },
     probes::ProbeTask,
@@ -49,7 +49,7 @@ impl PodProbes {
             let has_started = spec.startup_probe.is_none()
                 || state.probe_result(id, ProbeKind::Startup) == Some(true);
             let is_due = if kind == ProbeKind::Startup { !has_started } else { has_started };
-            kind.of(&spec).is_some() && is_due && (!ends || kind == ProbeKind::Readiness)
+            kind.probe(&spec).is_some() && is_due && (!ends || kind == ProbeKind::Readiness)
         };
         self.running.retain(|(id, kind), token| {
             let keep = should_run(id, *kind);

@@ -14,11 +14,11 @@ use std::{
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use kontiki_api::quantity::Quantity;
+use kontiki_kubelet_core::{environment::fields::Allocatable, spec::PodExt};
 use serde::Serialize;
 
 use crate::{
-    environment::fields::Allocatable,
-    pod::{spec::PodExt, worker_state::Failure},
+    pod::worker_state::Failure,
     resources::{Resources, demand, inherit, memory, millicpu, pod_level},
 };
 
@@ -28,7 +28,6 @@ pub type Allocation = BTreeMap<String, ResourceRequirements>;
 /// A name that no container has.
 pub const POD_LEVEL: &str = "";
 
-/// The state of a pod's resize.
 #[derive(Clone, Debug, Default)]
 pub struct Resize {
     /// What the node has allocated to each container.
@@ -38,7 +37,7 @@ pub struct Resize {
     /// The pod-level resources from which each container has the limits that it does not set.
     pub inherited: Allocation,
     /// Why the resources in the spec are not allocated.
-    pub pending: Option<Refusal>,
+    pub pending: Option<PendingResize>,
     /// The resize that is being applied.
     pub progress: Option<Progress>,
     /// Containers that restart with new resources: id by name.
@@ -58,12 +57,10 @@ pub struct Progress {
 
 /// Why a resize is not allocated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct PendingResize {
     /// `Deferred` or `Infeasible`.
     pub reason: &'static str,
-    /// Details.
     pub message: String,
-    /// The pod's generation.
     pub generation: Option<i64>,
 }
 
@@ -192,7 +189,6 @@ fn same(a: &ResourceRequirements, b: &ResourceRequirements) -> bool {
     [millicpu, memory].into_iter().all(|get| amounts(a, get) == amounts(b, get))
 }
 
-/// The resources in a pod's spec.
 pub fn spec_resources(pod: &Pod) -> Allocation {
     let containers = pod.init_containers().iter().chain(&pod.pod_spec().containers);
     let resources = |one: &Container| (one.name.clone(), one.resources.clone().unwrap_or_default());
@@ -232,14 +228,15 @@ pub fn refusal<'a>(
     pod: &Pod,
     others: impl Iterator<Item = &'a Pod>,
     node: &Allocatable,
-) -> Option<Refusal> {
+) -> Option<PendingResize> {
     let requests = |pod: &Pod| {
         let requests = demand(pod).requests;
         let cpu = requests.get("cpu").map_or(0, Quantity::millis);
         (cpu, requests.get("memory").map_or(0, Quantity::units))
     };
-    let refuse =
-        |reason, message| Some(Refusal { reason, message, generation: pod.metadata.generation });
+    let refuse = |reason, message| {
+        Some(PendingResize { reason, message, generation: pod.metadata.generation })
+    };
     let (cpu, memory) = requests(pod);
     let resources = [("memory", memory, node.memory), ("cpu", cpu, node.millicpu)];
     for (name, requested, capacity) in resources {

@@ -10,18 +10,17 @@ mod unstarted;
 use std::net::IpAddr;
 
 use containers::ContainerType;
-
 use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{HostIP, Pod, PodIP, PodStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use kontiki_kubelet_core::spec::{PodExt, as_container, is_terminal};
 
 use crate::{
     pod::{
         lifecycle::{PodPlan, TerminationReason},
         observed::PodRuntimeStatus,
-        spec::{PodExt, as_container, is_terminal},
         worker_state::{Operation, WorkerState},
     },
     resources::{pod_level, qos_class, total_requests},
@@ -31,26 +30,20 @@ use crate::{
 pub const OWNED_CONDITIONS: [&str; 8] = conditions::OWNED;
 pub use conditions::is_own_disruption;
 
-/// The input of a status.
 #[derive(Clone, Copy)]
 pub struct StatusInput<'a> {
     /// The newest version of the pod.
     pub pod: &'a Pod,
     /// The last reported status, which may be newer than the one in `pod`.
     pub reported: &'a PodStatus,
-    /// Its state in the runtime.
     pub runtime: &'a PodRuntimeStatus,
-    /// Its worker's state.
     pub state: &'a WorkerState,
     /// The plan for the same input.
     pub plan: &'a PodPlan,
-    /// The node's addresses.
     pub node_addresses: &'a [IpAddr],
-    /// The time.
     pub now: Timestamp,
 }
 
-/// The status to report.
 pub fn status(input: StatusInput<'_>) -> PodStatus {
     let StatusInput { pod, reported, runtime, plan, node_addresses, now, .. } = input;
     let container_statuses =

@@ -11,17 +11,14 @@ use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{DeleteOptions, Error, ObjectKey, Patch, Written};
 use kontiki_json::{Value, json};
+use kontiki_kubelet_core::spec::PodExt;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
     node::context::Context,
-    pod::{
-        spec::PodExt,
-        status::{OWNED_CONDITIONS, is_own_disruption},
-    },
+    pod::status::{OWNED_CONDITIONS, is_own_disruption},
 };
 
-/// The result of a write.
 enum WriteResult {
     Status(Box<Result<Written<Pod>, Error>>),
     Deletion(Result<u64, Error>),
@@ -35,9 +32,7 @@ struct Sent {
     changes: Value,
 }
 
-/// Reports the status of one pod.
 pub struct StatusReporter {
-    /// The status to report.
     desired: Option<PodStatus>,
     /// The status that the API server has, as far as known.
     api_status: PodStatus,
@@ -94,7 +89,6 @@ impl StatusReporter {
         }
     }
 
-    /// Reports a new status.
     pub fn report(&mut self, context: &Arc<Context>, pod: &Pod, status: PodStatus) {
         crate::metrics::pods::count_terminations(self.reported(), &status);
         self.desired = Some(status);
@@ -110,7 +104,7 @@ impl StatusReporter {
         self.retry_at = None;
         // The status of a static pod goes to its mirror pod.
         let uid = if pod.is_static() {
-            let Some(mirror) = context.mirror(pod) else { return };
+            let Some(mirror) = context.cache.mirror(pod) else { return };
             self.update_api_status(&mirror);
             mirror.uid().to_owned()
         } else {
@@ -118,7 +112,7 @@ impl StatusReporter {
         };
         let Some(sent) = self.next_write() else { return };
         let patch = json!({ "metadata": { "uid": uid }, "status": sent.changes });
-        let (key, client) = (ObjectKey::of(pod), context.client.clone());
+        let (key, client) = (ObjectKey::of(pod), context.node.client.clone());
         let write = async move {
             let started = Instant::now();
             let answer = client.patch_status::<Pod>(&key, Patch::Strategic(patch)).await;
@@ -151,7 +145,7 @@ impl StatusReporter {
         if self.in_flight.is_some() || waits || self.deleted {
             return self.deleted;
         }
-        let (key, client) = (ObjectKey::of(pod), context.client.clone());
+        let (key, client) = (ObjectKey::of(pod), context.node.client.clone());
         let options = DeleteOptions {
             grace_period_seconds: Some(0),
             uid: Some(pod.uid().to_owned()),
@@ -211,10 +205,8 @@ impl StatusReporter {
                 self.object_gone = !self.is_static
             }
             Some(error) => {
-                if self.backoff.failures() > 4 {
-                    tracing::warn!("cannot update pod status: {}", error_chain(&error));
-                }
-                self.retry_at = Some(Instant::now() + self.backoff.next_delay());
+                let wait = self.backoff.failed("update pod status", error_chain(&error));
+                self.retry_at = Some(wait.deadline());
             }
         }
     }

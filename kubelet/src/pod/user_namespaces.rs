@@ -14,6 +14,7 @@ use std::{
 };
 
 use k8s_cri::v1 as cri;
+use kontiki_base::fs::write_atomic;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -36,10 +37,7 @@ pub enum Error {
         "invalid user namespace mappings file {}: remove the pod it belongs to",
         path.display()
     )]
-    Invalid {
-        /// The file.
-        path: PathBuf,
-    },
+    Invalid { path: PathBuf },
     /// All ranges are in use.
     #[error("could not find an empty slot to allocate a user namespace")]
     Exhausted,
@@ -48,7 +46,6 @@ pub enum Error {
     Io {
         /// The directory or file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
 }
@@ -126,11 +123,7 @@ fn read(path: &Path) -> Result<Option<u32>, Error> {
 
 /// Writes a record durably: it must be on the disk before a process runs with its ids.
 fn write(directory: &Path, record: &Record) -> io::Result<()> {
-    let (next, path) = (directory.join("userns.next"), directory.join(FILE));
-    fs::write(&next, serde_json::to_vec(record)?)?;
-    fs::File::open(&next)?.sync_all()?;
-    fs::rename(&next, &path)?;
-    fs::File::open(directory)?.sync_all()
+    write_atomic(&directory.join(FILE), serde_json::to_vec(record)?, 0o644)
 }
 
 /// The user namespace for the runtime: the pod's range, or the node's users.

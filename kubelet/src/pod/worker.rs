@@ -8,11 +8,7 @@
 mod admission;
 mod resize;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
     StreamExt,
@@ -23,6 +19,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, time::elapsed};
 use kontiki_base::{CancellationToken, backoff::Backoff, errors::error_chain};
+use kontiki_kubelet_core::{
+    cancellable::Cancellable,
+    spec::{PodExt, is_terminal},
+};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
@@ -31,17 +31,12 @@ use crate::{
     pod::{
         backoff_events::BackoffEvents,
         inbox::Inbox,
-        lifecycle::{
-            KillReason, PlanInput, PodAction, PodPlan, Start, TerminationReason, {self},
-        },
+        lifecycle::{self, KillReason, PlanInput, PodAction, PodPlan, Start, TerminationReason},
         observe::Observer,
         observed::PodRuntimeStatus,
-        operations::{
-            Cancellable, OperationContext, OperationResult, Sandbox, {self},
-        },
+        operations::{self, OperationContext, OperationResult, Sandbox},
         prober::PodProbes,
         resize::with_allocation,
-        spec::{PodExt, is_terminal},
         status,
         status_reporter::StatusReporter,
         worker_state::{Failure, Operation, Volumes, WorkerState},
@@ -63,7 +58,6 @@ const CONFIG_ERROR: &str = "CreateContainerConfigError";
 
 type InFlight = BoxFuture<'static, Option<(Operation, OperationResult)>>;
 
-/// The worker of one pod.
 pub struct Worker {
     context: Arc<Context>,
     inbox: Arc<Inbox>,
@@ -92,10 +86,9 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A worker for a pod.
     pub fn new(context: Arc<Context>, inbox: Arc<Inbox>, pod: Arc<Pod>) -> Worker {
         let pending_since = (pod.phase() == "Pending").then(Instant::now);
-        let state = WorkerState::of(&pod);
+        let state = WorkerState::new(&pod);
         inbox.set_allocation(state.resize.allocated.clone());
         Worker {
             probers: PodProbes::new(context.clone(), inbox.clone()),
@@ -232,15 +225,8 @@ impl Worker {
     }
 
     fn retry_runtime(&mut self, error: &crate::runtime::Error) -> NextSync {
-        let delay = self.runtime_retry.next_delay();
-        if self.runtime_retry.failures() > 3 {
-            tracing::warn!(
-                pod = self.pod.log_name(),
-                "cannot get the pod's containers from the container runtime: {}",
-                error_chain(error)
-            );
-        }
-        NextSync::At(Instant::now() + delay)
+        let action = format!("get the containers of pod {} from the runtime", self.pod.log_name());
+        NextSync::At(self.runtime_retry.failed(action, error_chain(error)).deadline())
     }
 
     /// containerd sends an exit event before its status shows the exit. Until then it is polled.
@@ -250,7 +236,11 @@ impl Worker {
             let sandbox = runtime.sandboxes.iter().any(|s| &s.id == id && s.ready);
             (container || sandbox) && backoff.failures() < 16
         });
-        self.pending_exits.values_mut().map(Backoff::next_delay).min().map(|d| Instant::now() + d)
+        self.pending_exits
+            .values_mut()
+            .map(Backoff::next_exact_delay)
+            .min()
+            .map(|d| Instant::now() + d)
     }
 
     fn drop_stale_probe_results(&mut self, runtime: &PodRuntimeStatus) {
@@ -395,7 +385,6 @@ impl Worker {
         self.stop_retry.as_ref().map(Failure::retry_at).filter(|time| *time > now)
     }
 
-    /// Records the result of an operation.
     fn handle_result(&mut self, operation: Operation, outcome: OperationResult) {
         self.state.in_flight.remove(&operation);
         self.cancellable.remove(&operation);
@@ -432,7 +421,7 @@ impl Worker {
                 self.state.failures.remove(&name);
                 self.state.resize.restarting.remove(&name);
                 self.state.resize.applied.insert(name, resources);
-                self.context.has_new_logs.store(true, Ordering::SeqCst);
+                self.context.containers.set_new_logs();
                 // The shared CPUs may have changed since it was created.
                 self.context.pinning.wake();
             }
@@ -478,6 +467,5 @@ impl Worker {
 enum NextSync {
     /// Never: the pod is removed.
     Finished,
-    /// At this time.
     At(Instant),
 }

@@ -8,15 +8,10 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind};
 
-use crate::pod::{
-    backoff::CrashBackoff,
-    observed::PodRuntimeStatus,
-    resize::Resize,
-    spec::{PodExt, ProbeKind},
-};
+use crate::pod::{backoff::CrashBackoff, observed::PodRuntimeStatus, resize::Resize};
 
-/// The state of one pod's worker.
 #[derive(Clone, Debug, Default)]
 pub struct WorkerState {
     /// Restart back-off per container name.
@@ -25,15 +20,11 @@ pub struct WorkerState {
     pub failures: BTreeMap<String, Failure>,
     /// Why the sandbox could not be created.
     pub sandbox_failure: Option<Failure>,
-    /// Whether this node rejected the pod.
     pub rejected: bool,
-    /// The resize of the pod's containers.
     pub resize: Resize,
-    /// The state of the pod's volumes.
     pub volumes: Volumes,
     /// The results of probes, per container id.
     pub probe_results: BTreeMap<String, ProbeResults>,
-    /// The running operations.
     pub in_flight: BTreeSet<Operation>,
     /// Whether the pod was removed from its source without a graceful deletion.
     pub removed: bool,
@@ -52,11 +43,9 @@ pub struct WorkerState {
 /// Why a pod is evicted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eviction {
-    /// The message for the pod's status.
     pub message: String,
     /// Whether the pod gets the condition `DisruptionTarget`, because the node was under pressure.
     pub is_disruption: bool,
-    /// The reason for the pod's status.
     pub reason: &'static str,
     /// How long its containers have to stop.
     pub grace_period: Duration,
@@ -90,7 +79,6 @@ impl Eviction {
     }
 }
 
-/// State of the pod's volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Volumes {
     /// Not set up yet.
@@ -109,7 +97,6 @@ pub struct Failure {
     pub reason: &'static str,
     /// What went wrong.
     pub message: String,
-    /// When.
     pub at: Timestamp,
     /// How long to wait.
     pub delay: Duration,
@@ -147,9 +134,7 @@ impl Failure {
 pub enum Operation {
     /// Setting up volumes.
     PrepareVolumes,
-    /// Updating volumes.
     RefreshVolumes,
-    /// Creating the sandbox.
     CreateSandbox,
     /// Stopping a sandbox, by id.
     StopSandbox(String),
@@ -169,7 +154,6 @@ pub enum Operation {
     TearDown,
 }
 
-/// The probe results of one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProbeResults {
     /// Whether the last probe of each type succeeded; absent before the first result.
@@ -198,7 +182,7 @@ impl WorkerState {
 
     /// The initial state, with probe results from the reported status, so that a restart of the
     /// kubelet does not make pods unready.
-    pub fn of(pod: &Pod) -> WorkerState {
+    pub fn new(pod: &Pod) -> WorkerState {
         let mut state = WorkerState { resize: Resize::restore(pod), ..WorkerState::default() };
         let status = pod.status.clone().unwrap_or_default();
         let init = status.init_container_statuses.unwrap_or_default();
@@ -224,12 +208,10 @@ impl WorkerState {
         self.failures.retain(|name, _| before.container(name) == now.container(name));
     }
 
-    /// The last result of a probe.
     pub fn probe_result(&self, container_id: &str, kind: ProbeKind) -> Option<bool> {
         self.probe_results.get(container_id)?.by_kind.get(&kind).copied()
     }
 
-    /// Whether an operation is running.
     pub fn is_in_flight(&self, operation: &Operation) -> bool {
         self.in_flight.contains(operation)
     }

@@ -14,7 +14,6 @@ pub enum ProbeError {
 }
 
 impl ProbeError {
-    /// The message.
     pub fn message(&self) -> &str {
         match self {
             ProbeError::Failed(message) | ProbeError::Unknown(message) => message,

@@ -41,9 +41,9 @@ pub async fn probe(address: &str, service: &str, limit: Duration) -> Result<(), 
              exceeded"
         )));
     };
-    let answer = timeout_at(end, check(channel?, service)).await;
+    let response = timeout_at(end, check(channel?, service)).await;
     let late = |_| Err(format!("timeout: health rpc did not complete within {limit:?}"));
-    answer.unwrap_or_else(late).map_err(ProbeError::Failed)
+    response.unwrap_or_else(late).map_err(ProbeError::Failed)
 }
 
 async fn connect(address: &str) -> Result<Channel, ProbeError> {
@@ -71,8 +71,8 @@ async fn check(channel: Channel, service: &str) -> Result<(), String> {
     client.ready().await.map_err(|error| failed(&error))?;
     let request = Request::new(HealthCheckRequest { service: service.to_owned() });
     let codec = ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
-    let answer = client.unary(request, PathAndQuery::from_static(CHECK), codec).await;
-    let status = answer.map_err(|refused| explain(&refused))?.into_inner().status;
+    let response = client.unary(request, PathAndQuery::from_static(CHECK), codec).await;
+    let status = response.map_err(|refused| explain(&refused))?.into_inner().status;
     if status == SERVING {
         return Ok(());
     }

@@ -5,8 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::rt::TokioIo;
-use kontiki_base::tls;
+use kontiki_base::{http1::send_once, tls};
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -23,10 +22,8 @@ const BODY_MAX: usize = 10 << 10;
 /// Most redirects that are followed, as in Kubernetes.
 const REDIRECTS_MAX: usize = 10;
 
-/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Its status code.
     pub status: u16,
     /// The beginning of its body.
     pub body: String,
@@ -59,11 +56,11 @@ pub async fn get_following_redirects(
     for _ in 0..REDIRECTS_MAX {
         let url = target.url();
         let of_url = |problem: String| format!("Get {url:?}: {problem}");
-        let answer = match deadline {
+        let response = match deadline {
             Some(deadline) => timeout_at(deadline, get(&target)).await,
             None => Ok(get(&target).await),
         };
-        let reply = match answer {
+        let reply = match response {
             Ok(Ok(reply)) => reply,
             Ok(Err(problem)) => return Err(problem.map(of_url)),
             Err(_) => {
@@ -99,7 +96,7 @@ async fn get(target: &HttpTarget) -> Result<Reply, ProbeError> {
     } else {
         send(stream, target).await
     };
-    reply.map_err(ProbeError::Failed)
+    reply.map_err(|error| ProbeError::Failed(error.to_string()))
 }
 
 /// An I/O error as Go prints it.
@@ -113,10 +110,7 @@ fn words(error: &io::Error) -> String {
 async fn send(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     target: &HttpTarget,
-) -> Result<Reply, String> {
-    let say = |error: hyper::Error| error.to_string();
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(say)?;
+) -> Result<Reply, Box<dyn std::error::Error + Send + Sync>> {
     let mut request = Request::get(&target.path);
     let has = |name: &str| target.headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
     for (name, default) in
@@ -129,28 +123,15 @@ async fn send(
     for (name, value) in &target.headers {
         request = request.header(name, value);
     }
-    let request = request
-        .header(header::CONNECTION, "close")
-        .body(Empty::<Bytes>::new())
-        .map_err(|error| error.to_string())?;
-    let answer = async {
-        let answer = sender.send_request(request).await.map_err(say)?;
-        let status = answer.status().as_u16();
-        let location = answer.headers().get(header::LOCATION);
-        let location = location.and_then(|location| location.to_str().ok()).map(str::to_owned);
-        let body = Limited::new(answer.into_body(), BODY_MAX).collect().await;
-        let bytes = body.map(|body| body.to_bytes()).unwrap_or_default();
-        let body = String::from_utf8_lossy(&bytes).into_owned();
-        Ok::<_, String>(Reply { status, body, location })
-    };
-    // Drive the connection while waiting for the response.
-    let mut answer = std::pin::pin!(answer);
-    let mut connection = std::pin::pin!(connection);
-    tokio::select! { biased;
-        answer = &mut answer => return answer,
-        ended = &mut connection => ended.map_err(say)?,
-    }
-    answer.await
+    let request = request.header(header::CONNECTION, "close").body(Empty::<Bytes>::new())?;
+    let response = send_once(stream, request).await?;
+    let status = response.status().as_u16();
+    let location = response.headers().get(header::LOCATION);
+    let location = location.and_then(|location| location.to_str().ok()).map(str::to_owned);
+    let body = Limited::new(response.into_body(), BODY_MAX).collect().await;
+    let bytes = body.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = String::from_utf8_lossy(&bytes).into_owned();
+    Ok(Reply { status, body, location })
 }
 
 async fn connect_tls(stream: TcpStream, address: &str) -> io::Result<TlsStream<TcpStream>> {
@@ -187,8 +168,8 @@ mod tests {
                 Err(_) if path == "/nowhere" => "302 Found".to_owned(),
                 Err(_) => "503 Service Unavailable".to_owned(),
             };
-            let answer = format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\n\r\n");
-            stream.get_mut().write_all(answer.as_bytes()).await.unwrap();
+            let response = format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\n\r\n");
+            stream.get_mut().write_all(response.as_bytes()).await.unwrap();
         }
     }
 

@@ -3,24 +3,19 @@
 /// How many equal results in a row change the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// `successThreshold`.
     pub success: u32,
-    /// `failureThreshold`.
     pub failure: u32,
 }
 
-/// The result of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeResult {
     /// The container responded as expected.
     Success,
-    /// The container failed.
     Failure,
     /// The probe could not be sent.
     Unknown,
 }
 
-/// The state of one probe.
 #[derive(Clone, Debug)]
 pub struct ProbeState {
     thresholds: Thresholds,
@@ -42,13 +37,13 @@ impl ProbeState {
 
     /// Records a result, and returns the new state if it changes. Unknown results are ignored and
     /// do not interrupt a streak.
-    pub fn record(&mut self, answer: ProbeResult) -> Option<bool> {
-        if answer == ProbeResult::Unknown {
+    pub fn record(&mut self, response: ProbeResult) -> Option<bool> {
+        if response == ProbeResult::Unknown {
             return None;
         }
-        self.streak = if self.last == Some(answer) { self.streak.saturating_add(1) } else { 1 };
-        self.last = Some(answer);
-        let (needed, passed) = match answer {
+        self.streak = if self.last == Some(response) { self.streak.saturating_add(1) } else { 1 };
+        self.last = Some(response);
+        let (needed, passed) = match response {
             ProbeResult::Success => (self.thresholds.success, true),
             ProbeResult::Failure | ProbeResult::Unknown => (self.thresholds.failure, false),
         };
@@ -74,7 +69,7 @@ mod tests {
                 '-' => ProbeResult::Failure,
                 _ => ProbeResult::Unknown,
             })
-            .map(|answer| match state.record(answer) {
+            .map(|response| match state.record(response) {
                 Some(true) => 'P',
                 Some(false) => 'F',
                 None => '.',

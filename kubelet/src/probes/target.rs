@@ -22,7 +22,6 @@ pub struct HttpTarget {
 }
 
 impl HttpTarget {
-    /// The URL for messages.
     pub fn url(&self) -> String {
         let scheme = if self.tls { "https" } else { "http" };
         format!("{scheme}://{}{}", self.address, self.path)
@@ -52,7 +51,6 @@ impl HttpTarget {
     }
 }
 
-/// The target of an `httpGet`.
 pub fn http(get: &HTTPGetAction, container: &Container, pod: IpAddr) -> Result<HttpTarget, String> {
     let port = port(&get.port, container)?;
     let path = get.path.clone().unwrap_or_default();
@@ -70,7 +68,6 @@ pub fn tcp(tcp: &TCPSocketAction, container: &Container, pod: IpAddr) -> Result<
     Ok(address(tcp.host.as_deref(), pod, port(&tcp.port, container)?))
 }
 
-/// The address of a `grpc` probe.
 pub fn grpc(action: &GRPCAction, pod: IpAddr) -> Result<String, String> {
     let port = u16::try_from(action.port).map_err(|_| format!("invalid port: {}", action.port))?;
     Ok(address(None, pod, port))

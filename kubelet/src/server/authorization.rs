@@ -117,7 +117,7 @@ pub(super) async fn authorize(
     for subresource in &subresources {
         let question = subject_access_review(caller, &context.options.node_name, verb, subresource);
         let body = Some(("application/json", question.to_string().into_bytes()));
-        let answer = context.client.call(Method::POST, REVIEWS, body).await.map_err(|error| {
+        let answer = context.node.client.call(Method::POST, REVIEWS, body).await.map_err(|error| {
             let problem = format!(
                 "Authorization error (user={}, verb={verb}, resource=nodes, subresource={subresource})",
                 caller.name

@@ -8,11 +8,11 @@ use crate::{
     node::{
         pinning::topology::format_list,
         pressure::{Threshold, ThresholdValue},
+        runtime_startup,
         shutdown::plan::Periods,
     },
     options::Options,
     resources::reserved::Reserved,
-    runtime::startup,
 };
 
 /// The body of the response.
@@ -52,7 +52,7 @@ fn containers(options: &Options) -> Value {
         _ => None,
     };
     json!({
-        "containerRuntimeEndpoint": format!("unix://{}", startup::socket(options).display()),
+        "containerRuntimeEndpoint": format!("unix://{}", runtime_startup::socket(options).display()),
         "serializeImagePulls": images.parallel_pulls_max.get() == 1,
         "maxParallelImagePulls": images.parallel_pulls_max,
         "imagePullCredentialsVerificationPolicy": images.verification.name(),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
+use kontiki_base::query::Query;
 
 /// The kubelet's periodic work has stopped if its last round is longer ago. That is more than the
 /// timeouts of the calls in a round.
@@ -34,10 +35,10 @@ pub(super) fn answer(
     if checks.is_empty() {
         return (StatusCode::NOT_FOUND, "404 page not found\n".to_owned());
     }
-    let query: Vec<_> = url::form_urlencoded::parse(query.as_bytes()).collect();
+    let query = Query::parse(query);
     let (mut text, mut is_healthy) = (String::new(), true);
     for (check, passes) in checks {
-        text += &if query.iter().any(|(key, value)| key == "exclude" && value == check) {
+        text += &if query.all("exclude").any(|excluded| excluded == check) {
             format!("[+]{check} excluded: ok\n")
         } else if passes {
             format!("[+]{check} ok\n")
@@ -48,7 +49,7 @@ pub(super) fn answer(
     }
     if !is_healthy {
         (StatusCode::INTERNAL_SERVER_ERROR, text + "healthz check failed\n")
-    } else if query.iter().any(|(key, _)| key == "verbose") {
+    } else if query.get("verbose").is_some() {
         (StatusCode::OK, text + "healthz check passed\n")
     } else {
         (StatusCode::OK, "ok".to_owned())

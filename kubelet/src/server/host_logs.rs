@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use kontiki_base::query::decode_path;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
 use tokio::{io::AsyncReadExt, task::spawn_blocking};
 
@@ -27,7 +28,7 @@ pub(super) async fn handle(root: &Path, path: &str, query: &str) -> Response<Bod
         return text(StatusCode::NOT_IMPLEMENTED, problem);
     }
     let root = root.to_owned();
-    let path = format!("./{}", percent_encoding::percent_decode_str(path).decode_utf8_lossy());
+    let path = format!("./{}", decode_path(path));
     match spawn_blocking(move || open(&root, &path)).await {
         Ok(Ok(Found::Directory(names))) => text(StatusCode::OK, names),
         Ok(Ok(Found::File(file))) => {

@@ -8,14 +8,11 @@ use jiff::Timestamp;
 use k8s_cri::v1 as cri;
 use kontiki_api::Object;
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_kubelet_core::{labels, spec::PodExt};
 use tokio::sync::mpsc;
 
 use super::{Body, query, stream_body, text};
-use crate::{
-    logs::read,
-    node::context::Context,
-    pod::{labels, spec::PodExt},
-};
+use crate::{logs::read, node::context::Context};
 
 /// Chunks of a log that are buffered for a slow client.
 const PENDING_CHUNKS_MAX: usize = 64;
@@ -63,7 +60,6 @@ pub(super) async fn handle(
     stream_body(receiver)
 }
 
-/// Finds the container of a request.
 async fn find(
     context: &Context,
     namespace: &str,
@@ -72,6 +68,7 @@ async fn find(
     previous: bool,
 ) -> Result<cri::ContainerStatus, HttpError> {
     let pod = context
+        .workers
         .newest_pod(namespace, name)
         .ok_or_else(|| (StatusCode::NOT_FOUND, format!("pod {name:?} does not exist")))?;
     if pod.container(container).is_none() {

@@ -12,12 +12,12 @@ use std::{sync::Arc, time::Duration};
 use http::{HeaderValue, Response, StatusCode, header};
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::telemetry;
+use kontiki_kubelet_core::PodWorkers;
 
 use self::exposition::{Exposition, Sample};
-use super::{Body, ServerState, text, usage::Usage};
-use crate::{metrics, node::context::Context, volumes::counts};
+use super::{Body, ServerState, text};
+use crate::{metrics, node::context::Context, stats::Usage};
 
-/// Prometheus' text format.
 const FORMAT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
 /// How long a scrape waits for the runtime: less than Prometheus' default timeout, so that it gets
@@ -26,7 +26,7 @@ const RUNTIME_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// The metrics of the kubelet itself. They do not depend on the runtime.
 pub(super) async fn own(context: &Context) -> Response<Body> {
-    let (pods, paths) = (context.known_pods(), context.options.paths());
+    let (pods, paths) = (context.workers.pods(), context.options.paths());
     metrics::node::refresh(&context.options);
     metrics::pods::set_counts(&pods);
     let volumes = volumes(context, &pods).text();
@@ -35,7 +35,7 @@ pub(super) async fn own(context: &Context) -> Response<Body> {
 }
 
 fn volumes(context: &Context, pods: &[Arc<Pod>]) -> Exposition {
-    let samples = counts::by_plugin(context, pods).into_iter().flat_map(|(plugin, count)| {
+    let samples = context.volumes.counts_by_plugin(pods).into_iter().flat_map(|(plugin, count)| {
         let states =
             [("actual_state_of_world", count.actual), ("desired_state_of_world", count.desired)];
         states.map(|(state, volumes)| {

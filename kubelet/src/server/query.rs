@@ -1,21 +1,20 @@
 //! Query strings of requests. Pure.
 
 use jiff::{SignedDuration, Timestamp};
+use kontiki_base::query::Query;
 
 use crate::logs::read::LogOptions;
 
 /// The options of a log request, and whether it is for the previous container.
 pub(super) fn log_options(query: &str, now: Timestamp) -> Result<(LogOptions, bool), String> {
-    let mut options = LogOptions::default();
-    let mut previous = false;
-    for (key, value) in pairs(query) {
+    let query = Query::parse(query);
+    let (follow, timestamps) = (query.flag("follow"), query.flag("timestamps"));
+    let mut options = LogOptions { follow, timestamps, ..LogOptions::default() };
+    for (key, value) in query.pairs() {
         let number = || -> Result<u64, String> {
             value.parse().map_err(|_| format!("{key} must be a non-negative number, not {value:?}"))
         };
         match key {
-            "follow" => options.follow = flag(&value),
-            "previous" => previous = flag(&value),
-            "timestamps" => options.timestamps = flag(&value),
             "tailLines" => options.tail_lines = Some(number()?),
             "limitBytes" => options.limit_bytes = Some(number()?),
             "sinceSeconds" => {
@@ -27,7 +26,7 @@ pub(super) fn log_options(query: &str, now: Timestamp) -> Result<(LogOptions, bo
                     value.parse().map_err(|_| format!("sinceTime {value:?} is not a timestamp"))?;
                 options.since = Some(time);
             }
-            "stream" => match value.as_str() {
+            "stream" => match value {
                 "Stdout" => options.stream = Some("stdout".to_owned()),
                 "Stderr" => options.stream = Some("stderr".to_owned()),
                 "All" | "" => {}
@@ -36,47 +35,25 @@ pub(super) fn log_options(query: &str, now: Timestamp) -> Result<(LogOptions, bo
             _ => {}
         }
     }
-    Ok((options, previous))
-}
-
-/// The parameters in order, their values decoded.
-pub(super) fn pairs(query: &str) -> impl Iterator<Item = (&str, String)> {
-    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (key, unescape(value))
-    })
-}
-
-fn flag(value: &str) -> bool {
-    !matches!(value, "false" | "0" | "")
-}
-
-fn unescape(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, tail)) = rest.split_first() {
-        let hex = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        match (first, hex.and_then(|hex| u8::from_str_radix(hex, 16).ok())) {
-            (b'%', Some(byte)) => {
-                bytes.push(byte);
-                rest = &tail[2..];
-            }
-            (b'+', _) => {
-                bytes.push(b' ');
-                rest = tail;
-            }
-            _ => {
-                bytes.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    Ok((options, query.flag("previous")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flag_without_a_value_is_set() {
+        for (query, follows) in
+            [("follow", true), ("follow=", true), ("follow=0", false), ("", false)]
+        {
+            assert_eq!(
+                log_options(query, Timestamp::UNIX_EPOCH).unwrap().0.follow,
+                follows,
+                "{query}"
+            );
+        }
+    }
 
     #[test]
     fn log_options_are_parsed_and_checked() {

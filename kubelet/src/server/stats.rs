@@ -3,15 +3,14 @@
 use http::{HeaderValue, Response, StatusCode};
 use jiff::Timestamp;
 use kontiki_api::{Object, duration, meta, resource_usage::CPU_WINDOW_HEADER};
+use kontiki_base::query::Query;
 use kontiki_json::{Map, Value, json};
+use kontiki_kubelet_core::disk_usage::DirectoryUsage;
 
-use super::{
-    Body, ServerState, json_text, query, text,
-    usage::{
-        DiskUsage, FileSystem, Interface, Measured, PodUsage, Pressure, Stall, Traffic, Usage,
-    },
+use super::{Body, ServerState, json_text, text};
+use crate::stats::{
+    DiskUsage, FileSystem, Interface, Measured, PodUsage, Pressure, Stall, Traffic, Usage,
 };
-use crate::{node::disk_usage::DirectoryUsage, volumes};
 
 /// The interface whose traffic upstream repeats outside the list.
 const DEFAULT_INTERFACE: &str = "eth0";
@@ -21,11 +20,10 @@ pub(super) async fn handle(state: &ServerState, query: &str) -> Response<Body> {
         let problem = "the container runtime does not respond";
         return text(StatusCode::INTERNAL_SERVER_ERROR, problem);
     };
-    let brief =
-        query::pairs(query).any(|(key, value)| key == "only_cpu_and_memory" && value == "true");
+    let brief = Query::parse(query).all("only_cpu_and_memory").any(|value| value == "true");
     let disks = if brief { None } else { Some(state.disks.get(&state.context, &usage).await) };
     let node = &state.context.options.node_name;
-    let volumes = |uid: &str| volumes::usage::summary(&state.context, uid);
+    let volumes = |uid: &str| state.context.volumes.summary(uid);
     let summary = summary(node, &usage, disks.as_deref(), &volumes);
     let mut response = json_text(summary.to_string());
     let window = usage.window.map(duration::format);
@@ -40,77 +38,77 @@ type Volumes<'a> = &'a dyn Fn(&str) -> Vec<Value>;
 
 /// The summary; only CPU and memory without the usage of disks. Pure.
 fn summary(node: &str, usage: &Usage, disks: Option<&DiskUsage>, volumes: Volumes<'_>) -> Value {
-    let mut figures = measured(&usage.node);
-    figures["nodeName"] = node.into();
+    let mut stats = measured(&usage.node);
+    stats["nodeName"] = node.into();
     let system = usage.system.iter().map(|(name, group)| named(name, group));
-    figures["systemContainers"] = system.collect();
+    stats["systemContainers"] = system.collect();
     if let Some(disks) = disks {
         let at = disks.at;
-        figures["network"] = network(usage.node.at, &usage.interfaces);
-        figures["fs"] = file_system(at, disks.node.as_ref(), None);
+        stats["network"] = network(usage.node.at, &usage.interfaces);
+        stats["fs"] = file_system(at, disks.node.as_ref(), None);
         let images = file_system(at, disks.images.as_ref(), None);
-        figures["runtime"] = json!({"imageFs": images, "containerFs": images});
+        stats["runtime"] = json!({"imageFs": images, "containerFs": images});
     }
     let pods = usage.pods.iter().map(|one| pod(one, disks, volumes));
-    json!({"node": figures, "pods": pods.collect::<Vec<_>>()})
+    json!({"node": stats, "pods": pods.collect::<Vec<_>>()})
 }
 
 fn pod(usage: &PodUsage, disks: Option<&DiskUsage>, volumes: Volumes<'_>) -> Value {
-    let mut figures = measured(&usage.total);
+    let mut stats = measured(&usage.total);
     let pod = &usage.pod;
-    figures["podRef"] = json!({"name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid()});
+    stats["podRef"] = json!({"name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid()});
     let mut containers: Vec<Value> =
         usage.containers.iter().map(|one| named(&one.name, &one.usage)).collect();
     if let Some(disks) = disks {
         let mut total = disks.empty_dirs.get(pod.uid()).copied().unwrap_or_default();
-        for (container, figures) in usage.containers.iter().zip(&mut containers) {
+        for (container, stats) in usage.containers.iter().zip(&mut containers) {
             let of = |of: &std::collections::BTreeMap<String, DirectoryUsage>| {
                 of.get(&container.id).copied().unwrap_or_default()
             };
             let (layer, logs) = (of(&disks.layers), of(&disks.logs));
-            figures["rootfs"] = file_system(disks.at, disks.images.as_ref(), Some(layer));
-            figures["logs"] = file_system(disks.at, disks.node.as_ref(), Some(logs));
+            stats["rootfs"] = file_system(disks.at, disks.images.as_ref(), Some(layer));
+            stats["logs"] = file_system(disks.at, disks.node.as_ref(), Some(logs));
             total += layer;
             total += logs;
         }
-        figures["ephemeral-storage"] = file_system(disks.at, disks.node.as_ref(), Some(total));
-        figures["network"] = network(usage.total.at, &usage.interfaces);
-        figures["volume"] = volumes(pod.uid()).into();
+        stats["ephemeral-storage"] = file_system(disks.at, disks.node.as_ref(), Some(total));
+        stats["network"] = network(usage.total.at, &usage.interfaces);
+        stats["volume"] = volumes(pod.uid()).into();
         // The sandbox has one process.
-        let processes = usage.containers.iter().filter_map(|one| one.usage.figures.processes);
-        figures["process_stats"] = json!({"process_count": processes.sum::<u64>() + 1});
+        let processes = usage.containers.iter().filter_map(|one| one.usage.stats.processes);
+        stats["process_stats"] = json!({"process_count": processes.sum::<u64>() + 1});
     }
-    figures["containers"] = containers.into();
-    figures
+    stats["containers"] = containers.into();
+    stats
 }
 
 fn named(name: &str, group: &Measured) -> Value {
-    let mut figures = measured(group);
-    figures["name"] = name.into();
-    figures
+    let mut stats = measured(group);
+    stats["name"] = name.into();
+    stats
 }
 
 /// Start time, CPU, memory and swap of a group of processes.
 fn measured(group: &Measured) -> Value {
-    let (at, figures) = (group.at, &group.figures);
-    let limit = figures.memory_limit.zip(figures.working_set);
+    let (at, stats) = (group.at, &group.stats);
+    let limit = stats.memory_limit.zip(stats.working_set);
     let mut all = json!({
         "startTime": group.started.map(meta::time),
         "cpu": fields(at, &[
             ("usageNanoCores", group.nanocores),
-            ("usageCoreNanoSeconds", figures.cpu),
+            ("usageCoreNanoSeconds", stats.cpu),
         ]),
         "memory": fields(at, &[
             ("availableBytes", limit.map(|(limit, used)| limit.saturating_sub(used))),
-            ("usageBytes", figures.memory),
-            ("workingSetBytes", figures.working_set),
-            ("rssBytes", figures.rss),
-            ("pageFaults", figures.page_faults),
-            ("majorPageFaults", figures.major_page_faults),
+            ("usageBytes", stats.memory),
+            ("workingSetBytes", stats.working_set),
+            ("rssBytes", stats.rss),
+            ("pageFaults", stats.page_faults),
+            ("majorPageFaults", stats.major_page_faults),
         ]),
-        "swap": fields(at, &[("swapUsageBytes", figures.swap)]),
+        "swap": fields(at, &[("swapUsageBytes", stats.swap)]),
     });
-    for (resource, pressure) in ["cpu", "memory", "io"].iter().zip(figures.pressure) {
+    for (resource, pressure) in ["cpu", "memory", "io"].iter().zip(stats.pressure) {
         if let Some(Pressure { some, full }) = pressure {
             all[resource]["time"] = meta::time(at).into();
             all[resource]["psi"] = json!({"full": stall(full), "some": stall(some)});
@@ -142,10 +140,10 @@ fn network(at: Timestamp, interfaces: &[Interface]) -> Value {
     });
     let all: Vec<Value> = all.collect();
     let default = all.iter().find(|interface| interface["name"] == DEFAULT_INTERFACE);
-    let mut figures = default.cloned().unwrap_or_else(|| json!({"name": ""}));
-    figures["time"] = meta::time(at).into();
-    figures["interfaces"] = all.into();
-    figures
+    let mut stats = default.cloned().unwrap_or_else(|| json!({"name": ""}));
+    stats["time"] = meta::time(at).into();
+    stats["interfaces"] = all.into();
+    stats
 }
 
 /// A file system, with what one user of it needs, or all together.
@@ -167,7 +165,8 @@ fn file_system(at: Timestamp, disk: Option<&FileSystem>, used: Option<DirectoryU
 
 #[cfg(test)]
 mod tests {
-    use super::{super::usage::samples, *};
+    use super::*;
+    use crate::stats::samples;
 
     #[test]
     fn summary_has_the_format_of_kubernetes() {

@@ -13,16 +13,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use kontiki_base::{https::RequestBody, splice, tasks::TaskKind};
+use kontiki_base::{
+    http1::{ResponseBody, send_once},
+    https::RequestBody,
+    query::Query,
+    splice,
+    tasks::TaskKind,
+};
+use kontiki_kubelet_core::labels;
 use tokio::{net::TcpStream, time::timeout};
 
-use super::{Body, ServerState, new_container, query, text};
-use crate::{node::context::Context, pod::labels, runtime};
+use super::{Body, ServerState, new_container, text};
+use crate::{node::context::Context, runtime};
 
 /// Most concurrent streams; more are refused.
 pub(super) const STREAMS_MAX: usize = 512;
@@ -36,11 +42,9 @@ const ERROR_BODY_MAX: usize = 64 << 10;
 const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 
 const STREAM: TaskKind = TaskKind::logged("container stream");
-const CONNECTION: TaskKind = TaskKind::logged("runtime connection");
 
 type HttpError = (StatusCode, String);
 
-/// What is requested for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Exec,
@@ -49,7 +53,6 @@ enum Action {
     Run,
 }
 
-/// The requested streams of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Streams {
     tty: bool,
@@ -58,7 +61,6 @@ struct Streams {
     stderr: bool,
 }
 
-/// A parsed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StreamRequest {
     action: Action,
@@ -107,9 +109,9 @@ impl StreamRequest {
     }
 
     fn read_query(&mut self, query: &str) {
-        for (key, value) in query::pairs(query) {
+        for (key, value) in Query::parse(query).pairs() {
             match key {
-                "command" => self.command.push(value),
+                "command" => self.command.push(value.to_owned()),
                 "cmd" if self.action == Action::Run => {
                     self.command.extend(value.split(' ').map(str::to_owned));
                 }
@@ -177,7 +179,6 @@ async fn run(context: &Context, target: &StreamRequest) -> Result<Response<Body>
     Err((StatusCode::INTERNAL_SERVER_ERROR, problem))
 }
 
-/// The runtime's URL for this request.
 async fn url(context: &Context, target: &StreamRequest) -> Result<String, HttpError> {
     let Streams { tty, stdin, stdout, stderr } = target.streams;
     let runtime = &context.runtime;
@@ -215,6 +216,7 @@ fn runtime_error(error: &runtime::Error) -> HttpError {
 
 fn find_pod(context: &Context, target: &StreamRequest) -> Result<std::sync::Arc<Pod>, HttpError> {
     context
+        .workers
         .newest_pod(&target.namespace, &target.pod)
         .filter(|pod| target.uid.is_empty() || pod.uid() == target.uid)
         .ok_or_else(|| (StatusCode::NOT_FOUND, "pod does not exist".to_owned()))
@@ -235,7 +237,6 @@ async fn container_id(context: &Context, target: &StreamRequest) -> Result<Strin
     })
 }
 
-/// The id of the sandbox of a request.
 async fn sandbox_id(context: &Context, target: &StreamRequest) -> Result<String, HttpError> {
     let pod = find_pod(context, target)?;
     let known = context.runtime.sandboxes(Some(pod.uid())).await.map_err(|e| runtime_error(&e))?;
@@ -262,7 +263,7 @@ async fn proxy(
         let problem = format!("error dialing the container runtime: {error}");
         (StatusCode::INTERNAL_SERVER_ERROR, problem)
     };
-    let asking = send_to_runtime(shared, &request, url);
+    let asking = send_to_runtime(&request, url);
     let mut response = match timeout(RESPONSE_TIMEOUT, asking).await {
         Ok(response) => response.map_err(|error| failed(&error))?,
         Err(_) => return Err(failed(&"no response in time")),
@@ -294,31 +295,20 @@ async fn proxy(
 }
 
 async fn send_to_runtime(
-    shared: &ServerState,
     request: &Request<RequestBody>,
     url: &str,
-) -> Result<Response<Incoming>, Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<Response<ResponseBody>, Box<dyn std::error::Error + Send + Sync>> {
     let url: Uri = url.parse()?;
     let authority = url.authority().ok_or("the runtime's URL has no host")?.clone();
     let stream = TcpStream::connect(authority.as_str()).await?;
     stream.set_nodelay(true)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let shutdown = shared.tasks.shutdown();
-    shared.tasks.spawn_infallible(CONNECTION, async move {
-        // Errors of the connection are returned by the request.
-        tokio::select! { biased;
-            () = shutdown.cancelled() => {}
-            _ = connection.with_upgrades() => {}
-        }
-    });
     let path = url.path_and_query().map_or("/", |path| path.as_str());
     let mut passed = Request::builder().method(request.method()).uri(path);
     if let Some(headers) = passed.headers_mut() {
         *headers = forwarded_headers(request.headers());
         headers.insert(header::HOST, authority.as_str().parse()?);
     }
-    Ok(sender.send_request(passed.body(Empty::<Bytes>::new())?).await?)
+    Ok(send_once(stream, passed.body(Empty::<Bytes>::new())?).await?)
 }
 
 /// The headers for the runtime, without credentials.
@@ -330,7 +320,7 @@ fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
     passed
 }
 
-async fn error_response(response: Response<Incoming>) -> Response<Body> {
+async fn error_response(response: Response<ResponseBody>) -> Response<Body> {
     let status = response.status();
     let status = if status.as_u16() < 400 { StatusCode::BAD_GATEWAY } else { status };
     let body = Limited::new(response.into_body(), ERROR_BODY_MAX);

@@ -4,9 +4,9 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use http::{HeaderMap, Method, header};
+use kontiki_base::digest::sha256;
 use kontiki_json::{Value, json};
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
 use super::authorization::Caller;
@@ -42,7 +42,7 @@ impl TokenReviewCache {
         headers: &HeaderMap,
     ) -> Option<Arc<Caller>> {
         let token = token(headers)?;
-        let hash: Hash = Sha256::digest(token).into();
+        let hash: Hash = sha256(token);
         let now = Instant::now();
         if let Some(known) = self.get(&hash, now) {
             return Some(known);
@@ -52,7 +52,7 @@ impl TokenReviewCache {
             "spec": {"token": token},
         });
         let body = Some(("application/json", review.to_string().into_bytes()));
-        let answer = match context.client.call(Method::POST, REVIEWS, body).await {
+        let answer = match context.node.client.call(Method::POST, REVIEWS, body).await {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::warn!("cannot review a bearer token: {error}");
@@ -106,7 +106,7 @@ mod tests {
         let caller = Arc::new(Caller::from_token_review(&caller).unwrap());
         let (bearers, now) = (TokenReviewCache::default(), Instant::now());
         for number in 0..2 * CACHE_SIZE_MAX {
-            let hash: Hash = Sha256::digest(number.to_be_bytes()).into();
+            let hash: Hash = sha256(number.to_be_bytes());
             bearers.insert(hash, caller.clone(), now);
             assert!(bearers.get(&hash, now).is_some());
             assert!(bearers.get(&hash, now + CACHE_TTL).is_none());

@@ -5,19 +5,17 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_client::Change;
+use kontiki_kubelet_core::{
+    labels,
+    spec::{PodExt, mirror_of},
+};
 
 use super::{remove, upsert};
-use crate::{
-    node::context::Context,
-    pod::{
-        labels,
-        spec::{PodExt, mirror_of},
-    },
-};
+use crate::node::context::Context;
 
 /// Watches the API's pods, and adds, updates and removes their workers.
 pub fn follow(context: &Arc<Context>) {
-    let (target, pods) = (context.clone(), context.pods.clone());
+    let (target, pods) = (context.clone(), context.cache.pods.clone());
     pods.on_change(move |change: &Change<Pod>| {
         let context = &target;
         let old = change.old.as_ref().filter(|old| !old.is_mirror());
@@ -36,7 +34,7 @@ pub fn follow(context: &Arc<Context>) {
         }
         // The worker of a static pod writes the status of its mirror pod.
         let mirror = change.new.as_ref().and_then(|new| mirror_of(new));
-        if let Some(inbox) = mirror.and_then(|uid| context.inbox(uid)) {
+        if let Some(inbox) = mirror.and_then(|uid| context.workers.inbox(uid)) {
             inbox.wake();
         }
     });

@@ -13,19 +13,18 @@ use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::errors::error_chain;
 use kontiki_client::{DeleteOptions, Error, ObjectKey};
+use kontiki_kubelet_core::{
+    directory_watch::DirectoryWatch,
+    spec::{PodExt, mirror_of},
+};
 use tokio::time::timeout;
 
 use super::{manifest, remove, upsert};
-use crate::{
-    directory_watch::DirectoryWatch,
-    node::context::Context,
-    pod::spec::{PodExt, mirror_of},
-};
+use crate::node::context::Context;
 
 /// How often manifests and mirror pods are checked (`fileCheckFrequency`).
 const FILE_CHECK_FREQUENCY: Duration = Duration::from_secs(20);
 
-/// The static pods of a directory.
 pub struct StaticPods {
     context: Arc<Context>,
     directory: PathBuf,
@@ -109,7 +108,7 @@ async fn read_manifests(
         if entry.file_name().to_string_lossy().starts_with('.') || path.is_dir() {
             continue;
         }
-        let text = tokio::fs::read_to_string(&path).await.map_err(|error| error.to_string());
+        let text = tokio::fs::read_to_string(&path).await.map_err(manifest::Error::Io);
         if text.as_ref().is_ok_and(|text| text.trim().is_empty()) {
             // It is being written.
             continue;
@@ -119,7 +118,8 @@ async fn read_manifests(
                 problems.remove(&path);
                 pods.insert(pod.uid().to_owned(), Arc::new(pod));
             }
-            Err(problem) => {
+            Err(error) => {
+                let problem = error_chain(&error);
                 if problems.get(&path) != Some(&problem) {
                     tracing::warn!("invalid static pod manifest {}: {problem}", path.display());
                     problems.insert(path, problem);
@@ -136,11 +136,11 @@ async fn sync_mirror_pods(
     context: &Context,
     running: &BTreeMap<String, Arc<Pod>>,
 ) -> Result<(), Error> {
-    if context.pods.revision() == 0 {
+    if context.cache.pods.revision() == 0 {
         return Ok(());
     }
     let mut outcome = Ok(());
-    for mirror in context.pods.list() {
+    for mirror in context.cache.pods.list() {
         let Some(uid) = mirror_of(&mirror) else { continue };
         if !running.contains_key(uid) || mirror.is_deleting() {
             let options = DeleteOptions {
@@ -148,7 +148,7 @@ async fn sync_mirror_pods(
                 uid: Some(mirror.uid().to_owned()),
                 ..DeleteOptions::default()
             };
-            match context.client.delete::<Pod>(&ObjectKey::of(&*mirror), &options).await {
+            match context.node.client.delete::<Pod>(&ObjectKey::of(&*mirror), &options).await {
                 Err(error) if error.is_transient() => return Err(error),
                 Err(error) if !error.is_not_found() && !error.is_conflict() => outcome = Err(error),
                 _ => {}
@@ -156,10 +156,10 @@ async fn sync_mirror_pods(
         }
     }
     for pod in running.values() {
-        if context.mirror(pod).is_some() {
+        if context.cache.mirror(pod).is_some() {
             continue;
         }
-        match context.client.create(&manifest::mirror(pod)).await {
+        match context.node.client.create(&manifest::mirror(pod)).await {
             Ok(_) => {
                 tracing::debug!(pod = pod.log_name(), "created a mirror pod");
             }

@@ -1,29 +1,41 @@
 //! Converts the manifest of a static pod into a pod, and the pod into its mirror pod. Pure.
 
+use std::io;
+
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use kontiki_api::{Object, yaml};
-use sha2::{Digest, Sha256};
-
-use crate::pod::labels;
+use kontiki_base::digest::sha256_hex;
+use kontiki_kubelet_core::labels;
 
 /// Length of a static pod's uid, as in Kubernetes.
 const UID_LENGTH: usize = 32;
 
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("not valid YAML")]
+    Yaml(#[source] yaml::Error),
+    #[error("not a Pod of apiVersion v1")]
+    NotPod,
+    #[error("a pod needs a name and a container")]
+    Incomplete,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Decode(#[from] kontiki_api::typed::DecodeError),
+}
+
 /// Parses a manifest in YAML or JSON. The pod's uid is a hash of node and contents: an unchanged
 /// file is the same pod after a restart, a changed file is a new pod.
-pub fn read(text: &str, node: &str) -> Result<Pod, String> {
-    let value = yaml::first(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("not valid YAML: {error}"))?
-        .value;
+pub fn read(text: &str, node: &str) -> Result<Pod, Error> {
+    let value = yaml::first(text.trim_start_matches('\u{feff}')).map_err(Error::Yaml)?.value;
     if value["apiVersion"] != "v1" || value["kind"] != "Pod" {
-        return Err("not a Pod of apiVersion v1".to_owned());
+        return Err(Error::NotPod);
     }
-    let mut pod = Pod::from_value(value).map_err(|error| error.to_string())?;
+    let mut pod = Pod::from_value(value)?;
     if pod.name().is_empty() || pod.spec.as_ref().is_none_or(|spec| spec.containers.is_empty()) {
-        return Err("a pod needs a name and a container".to_owned());
+        return Err(Error::Incomplete);
     }
-    let hash = Sha256::digest(format!("{node}\n{text}"));
-    let uid: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let uid = sha256_hex(format!("{node}\n{text}"));
     let uid = uid[..UID_LENGTH].to_owned();
     let name = format!("{}-{}", pod.name(), node.to_lowercase());
     let metadata = &mut pod.metadata;
@@ -56,8 +68,9 @@ pub fn mirror(pod: &Pod) -> Pod {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_kubelet_core::spec::{PodExt, mirror_of};
+
     use super::*;
-    use crate::pod::spec::{PodExt, mirror_of};
 
     const MANIFEST: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: c, image: i}]}\n";
 
@@ -79,7 +92,7 @@ mod tests {
             ("kind: Service\napiVersion: v1", "not a Pod of apiVersion v1"),
             ("kind: Pod\napiVersion: v1\nmetadata: {name: x}", "a pod needs a name"),
         ] {
-            let error = read(text, "n").unwrap_err();
+            let error = read(text, "n").unwrap_err().to_string();
             assert!(error.starts_with(problem), "{error}");
         }
     }

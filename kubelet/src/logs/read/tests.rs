@@ -1,3 +1,5 @@
+//! Reading and following log files.
+
 use super::*;
 
 const LOG: &str = "2026-11-20T10:00:00Z stdout F one\n\

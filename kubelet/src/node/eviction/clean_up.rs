@@ -7,15 +7,11 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::{labels, spec::PodExt};
 use tokio::time::{Instant, sleep};
 
 use super::{Evictions, usage};
-use crate::{
-    logs,
-    node::context::Context,
-    pod::{inbox::Stage, labels, spec::PodExt},
-    volumes::filesystem,
-};
+use crate::{logs, node::context::Context, pod::inbox::Stage, volumes::filesystem};
 
 /// How often evicted pods are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,7 +37,7 @@ pub(super) async fn follow(evictions: &Evictions) {
 }
 
 fn has_ended(context: &Context, uid: &str) -> bool {
-    context.inbox(uid).is_none_or(|inbox| inbox.stage() == Stage::Ended)
+    context.workers.inbox(uid).is_none_or(|inbox| inbox.stage() == Stage::Ended)
 }
 
 /// Removes the emptyDir volumes of a pod without processes, also those in memory.
@@ -64,7 +60,7 @@ pub(super) async fn remove_dead_containers(context: &Context, pod: Option<&str>)
         let Some(uid) = container.labels.get(labels::POD_UID) else { continue };
         let is_last = seen.insert((uid, usage::name(container)));
         let is_needed =
-            is_last && context.inbox(uid).is_none_or(|inbox| inbox.stage() != Stage::Ended);
+            is_last && context.workers.inbox(uid).is_none_or(|inbox| inbox.stage() != Stage::Ended);
         if is_needed || container.state() != cri::ContainerState::ContainerExited {
             continue;
         }

@@ -13,6 +13,10 @@ use std::{
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
+use kontiki_kubelet_core::{
+    disk_usage::{self, Availability},
+    spec::PodExt,
+};
 use rustix::fs::{FallocateFlags, FsWord, fallocate};
 use tokio::{
     task::spawn_blocking,
@@ -25,11 +29,11 @@ use super::{
 };
 use crate::{
     node::{
-        cgroups, disk_usage,
-        pressure::{Availability, Signal, Threshold, ThresholdValue},
+        cgroups,
+        pressure::{Signal, Threshold, ThresholdValue},
     },
     options::{Options, RESERVED_SPACE_FILE},
-    pod::{spec::PodExt, worker_state::Eviction},
+    pod::worker_state::Eviction,
     resources::cgroup::pod_cgroup,
 };
 
@@ -94,7 +98,7 @@ fn minimum(capacity: u64, has_store: bool, hard: Option<&Threshold>) -> u64 {
     if has_store {
         (capacity / 10).min(2 << 30)
     } else {
-        hard.map_or(0, |hard| hard.of(capacity) / 2).min(512 << 20)
+        hard.map_or(0, |hard| hard.amount(capacity) / 2).min(512 << 20)
     }
 }
 

@@ -12,10 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{
-    node::context::Context,
-    volumes::local::{plan, sync},
-};
+use crate::node::context::Context;
 
 /// Growth counts for one to two such periods.
 const PERIOD: Duration = Duration::from_mins(5);
@@ -44,17 +41,11 @@ impl Growth {
     }
 
     /// The growth of the images that a pod can write to.
-    pub(super) fn of_pod(&self, context: &Context, uid: &str) -> u64 {
-        let uses = context.storage.of_pod(uid);
-        let volumes = uses.iter().map(|one| &one.record.volume).filter(|one| !one.read_only);
-        volumes
-            .filter_map(|one| one.persistent_volume())
-            .filter(|one| plan::is_made_here(one, &context.options.node_name))
-            .map(|one| self.of_image(&sync::image_of(one).file))
-            .sum()
+    pub(super) fn for_pod(&self, context: &Context, uid: &str) -> u64 {
+        context.volumes.writable_local_files(uid).iter().map(|file| self.for_image(file)).sum()
     }
 
-    fn of_image(&self, file: &Path) -> u64 {
+    fn for_image(&self, file: &Path) -> u64 {
         let before = self.0.lock().as_ref().map(|[older, _]| older.get(file).copied().unwrap_or(0));
         before.map_or(0, |before| allocated(file).saturating_sub(before))
     }
@@ -78,7 +69,7 @@ mod tests {
     fn only_recent_growth_counts() {
         let (directory, growth) = (tempfile::tempdir().unwrap(), Growth::default());
         let [quiet, new] = ["quiet.img", "new.img"].map(|name| directory.path().join(name));
-        let mebibytes = || [&quiet, &new].map(|file| growth.of_image(file) >> 20);
+        let mebibytes = || [&quiet, &new].map(|file| growth.for_image(file) >> 20);
         fs::write(&quiet, vec![1; 3 << 20]).unwrap();
         growth.record(sizes(directory.path()));
         fs::write(&new, vec![1; 1 << 20]).unwrap();

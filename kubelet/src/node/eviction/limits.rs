@@ -1,6 +1,7 @@
 //! Evicts pods that exceed their own limits of ephemeral storage.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kontiki_kubelet_core::spec::{PodExt, is_sidecar};
 use tokio::time::sleep;
 
 use super::{
@@ -9,10 +10,7 @@ use super::{
 };
 use crate::{
     node::pressure::Signal,
-    pod::{
-        spec::{PodExt, is_sidecar},
-        worker_state::Eviction,
-    },
+    pod::worker_state::Eviction,
     resources::{limits, quantity},
 };
 

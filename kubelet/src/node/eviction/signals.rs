@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use kontiki_kubelet_core::disk_usage::{self, Availability};
+
 use crate::node::{
     cgroups,
     context::Context,
-    disk_usage,
     machine::pid_capacity,
-    pressure::{Availability, Observations, Signal},
+    pressure::{Observations, Signal},
 };
 
 /// All signals now. `images` is a directory on the disk with the images.

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use kontiki_kubelet_core::disk_usage::Availability;
 use tokio::time::Instant;
 
-use crate::node::pressure::{Availability, Condition, Observations, Signal, Threshold};
+use crate::node::pressure::{Condition, Observations, Signal, Threshold};
 
 /// The shortest time between two checks.
 const CHECK_MIN: Duration = Duration::from_millis(100);
@@ -12,13 +13,10 @@ const CHECK_MIN: Duration = Duration::from_millis(100);
 /// A threshold that leads to evictions only after it has been met for some time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SoftThreshold {
-    /// The threshold.
     pub threshold: Threshold,
-    /// The time.
     pub grace_period: Duration,
 }
 
-/// A threshold that is met.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Met {
     pub(super) threshold: Threshold,
@@ -37,7 +35,6 @@ struct Rule {
     is_due: bool,
 }
 
-/// The thresholds of a node.
 pub(super) struct Thresholds(Vec<Rule>);
 
 impl Thresholds {
@@ -73,8 +70,9 @@ impl Thresholds {
             let more = rule
                 .minimum_reclaim
                 .filter(|_| rule.is_due)
-                .map_or(0, |more| more.of(observed.capacity));
-            let is_met = observed.available < threshold.of(observed.capacity).saturating_add(more);
+                .map_or(0, |more| more.amount(observed.capacity));
+            let is_met =
+                observed.available < threshold.amount(observed.capacity).saturating_add(more);
             rule.met_since = is_met.then(|| rule.met_since.unwrap_or(now));
             rule.is_due = rule
                 .met_since
@@ -95,7 +93,7 @@ impl Thresholds {
             // Some file systems count no inodes.
             let observed =
                 observed.get(&threshold.signal).filter(|observed| observed.capacity > 0)?;
-            let room = observed.available.saturating_sub(threshold.of(observed.capacity));
+            let room = observed.available.saturating_sub(threshold.amount(observed.capacity));
             Some(time_to_use(threshold.signal, room))
         };
         self.0.iter().filter_map(time).min().unwrap_or(Duration::MAX).max(CHECK_MIN)

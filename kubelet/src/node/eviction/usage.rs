@@ -11,6 +11,11 @@ use containerd_client::services::v1::{
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
+use kontiki_kubelet_core::{
+    disk_usage::{self, DirectoryUsage},
+    labels,
+    spec::PodExt,
+};
 use tokio::time::timeout;
 use tonic::{Request, metadata::MetadataValue};
 
@@ -18,10 +23,8 @@ use crate::{
     node::{
         cgroups,
         context::Context,
-        disk_usage::{self, DirectoryUsage},
         pressure::{Condition, Signal},
     },
-    pod::{labels, spec::PodExt},
     resources::{cgroup::pod_cgroup, quantity},
     runtime::{NAMESPACE, Runtime},
 };
@@ -29,7 +32,6 @@ use crate::{
 /// How long containerd may take to measure a writable layer.
 const LAYER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A pod's usage of one resource.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Usage {
     pub(super) total: u64,
@@ -71,7 +73,6 @@ pub(super) async fn measure(
     Usage { total: cgroups::working_set(&cgroup).unwrap_or(0), containers, ..Usage::default() }
 }
 
-/// The name of a container in its pod.
 pub(super) fn name(container: &cri::Container) -> String {
     container.labels.get(labels::CONTAINER_NAME).cloned().unwrap_or_default()
 }
@@ -86,7 +87,8 @@ async fn on_disk(
         |used: DirectoryUsage| if signal.resource() == "inodes" { used.inodes } else { used.bytes };
     let (paths, mut usage) = (context.options.paths(), Usage::default());
     for (name, _) in empty_dirs_on_disk(pod) {
-        let used = disk_usage::of_directories(vec![paths.volume(pod.uid(), "empty-dir", name)]);
+        let used =
+            disk_usage::measure_directories(vec![paths.volume(pod.uid(), "empty-dir", name)]);
         usage.volumes.insert(name.to_owned(), amount(used.await));
     }
     for container in containers {
@@ -96,7 +98,7 @@ async fn on_disk(
     }
     let logs = paths.pod_logs(pod.namespace(), pod.name(), pod.uid());
     for (name, used) in &mut usage.containers {
-        *used += amount(disk_usage::of_directories(vec![logs.join(name)]).await);
+        *used += amount(disk_usage::measure_directories(vec![logs.join(name)]).await);
     }
     usage.total = usage.containers.values().chain(usage.volumes.values()).sum();
     usage

@@ -22,11 +22,9 @@ use crate::{
 /// All sets of nodes are tried.
 const NODES_MAX: usize = 16;
 
-/// The memory of one container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Block {
-    /// Its NUMA nodes.
     pub nodes: Ids,
     /// Bytes by resource.
     pub sizes: Amounts,

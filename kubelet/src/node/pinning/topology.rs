@@ -48,7 +48,6 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The topology of this machine.
     pub fn of_this_machine() -> Topology {
         let root = Path::new("/sys/devices/system");
         let text = |file: &str| std::fs::read_to_string(root.join(file)).unwrap_or_default();
@@ -73,7 +72,6 @@ impl Topology {
         topology
     }
 
-    /// All CPUs.
     pub fn cpus(&self) -> Ids {
         self.cores.iter().flatten().copied().collect()
     }

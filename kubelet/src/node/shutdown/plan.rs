@@ -3,8 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::pod::spec::PodExt;
+use kontiki_kubelet_core::spec::PodExt;
 
 /// The priority of `system-cluster-critical`.
 const CRITICAL: i32 = 2_000_000_000;

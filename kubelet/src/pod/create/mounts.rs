@@ -7,12 +7,10 @@ use std::{
 
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, VolumeDevice, VolumeMount};
+use kontiki_kubelet_core::environment::expand::{expand, unknown};
 
 use super::DEFAULT_TERMINATION_PATH;
-use crate::{
-    environment::expand::{expand, unknown},
-    volumes::MountedVolume,
-};
+use crate::volumes::MountedVolume;
 
 /// A mount, and the subPath of the volume, if only a part is mounted.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,7 +24,6 @@ pub struct PlannedMount {
 /// A part of a volume. Its path must be resolved without leaving the volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubPath {
-    /// The volume's name.
     pub volume: String,
     /// The path below its root.
     pub path: String,

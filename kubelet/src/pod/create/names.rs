@@ -5,8 +5,9 @@ use std::{collections::BTreeSet, net::IpAddr};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
+use kontiki_kubelet_core::spec::PodExt;
 
-use crate::{options::Options, pod::spec::PodExt};
+use crate::options::Options;
 
 /// Longest hostname of the kernel.
 const HOSTNAME_LENGTH_MAX: usize = 63;
@@ -57,7 +58,6 @@ pub(super) fn kernel_hostname(pod: &Pod, cluster_domain: &str) -> Result<String,
     Ok(full)
 }
 
-/// The pod's `/etc/hosts`.
 pub fn hosts_file(
     pod: &Pod,
     addresses: &[IpAddr],
@@ -190,9 +190,10 @@ fn read_resolv_conf(text: &str) -> cri::DnsConfig {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use expect_test::expect;
     use kontiki_base::tls::{Identity, Roots};
+
+    use super::*;
 
     #[test]
     fn loopback_name_servers_are_replaced() {

@@ -6,16 +6,10 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, Pod, PodSecurityContext, SELinuxOptions, SeccompProfile,
     SecurityContext,
 };
+use kontiki_kubelet_core::spec::{PodExt, annotation};
 
 use super::{ContainerInputs, ImageUser, Isolation};
-use crate::{
-    options::Options,
-    pod::{
-        spec::{PodExt, annotation},
-        user_namespaces,
-    },
-    volumes::image,
-};
+use crate::{options::Options, pod::user_namespaces, volumes::image};
 
 const MASKED_PATHS: &[&str] = &[
     "/proc/asound",
@@ -78,7 +72,6 @@ pub(super) fn with_id_mappings(
     mounts
 }
 
-/// The security context of the sandbox, from that of the pod.
 pub(super) fn sandbox(pod: &Pod, isolation: &Isolation) -> cri::LinuxSandboxSecurityContext {
     let of_pod = pod.pod_spec().security_context.clone().unwrap_or_default();
     let run_as_user = of_pod.run_as_user.map(number);
@@ -210,7 +203,6 @@ pub(super) fn verify_run_as_non_root(
     }
 }
 
-/// The security context of a container.
 pub(super) fn container(
     pod: &Pod,
     container: &Container,

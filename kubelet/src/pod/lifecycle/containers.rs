@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Container;
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind, seconds_or_zero};
 
 use super::{KillReason, PlanInput, PodAction, PodPlan, Start, restart_all, should_restart};
 use crate::pod::{
     observed::{ContainerState, ContainerStatus, SandboxStatus},
-    spec::{PodExt, ProbeKind, seconds_or_zero},
     worker_state::{Failure, Operation},
 };
 
@@ -76,7 +76,7 @@ fn kill_if_unhealthy(
     } else {
         return;
     };
-    let own = kind.of(container).and_then(|probe| probe.termination_grace_period_seconds);
+    let own = kind.probe(container).and_then(|probe| probe.termination_grace_period_seconds);
     let grace: Duration = own.map_or_else(|| input.pod.grace_period(), seconds_or_zero);
     let kill =
         PodAction::Kill { id: latest.id.clone(), name: container.name.clone(), grace, reason };

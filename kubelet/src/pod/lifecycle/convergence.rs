@@ -6,12 +6,10 @@ use k8s_openapi::{
     api::core::v1::{Container, Pod, PodSpec},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use kontiki_kubelet_core::spec::PodExt;
 
 use super::*;
-use crate::pod::{
-    observed::{ContainerState, ContainerStatus, SandboxStatus},
-    spec::PodExt,
-};
+use crate::pod::observed::{ContainerState, ContainerStatus, SandboxStatus};
 
 /// Steps with faults, and steps within which the pod must recover.
 const TROUBLE: usize = 60;

@@ -1,11 +1,10 @@
 //! Ephemeral containers. Each starts once, independently of the init containers. It does not
 //! restart, and its exit does not affect the pod's phase.
 
+use kontiki_kubelet_core::spec::{PodExt, as_container};
+
 use super::{PlanInput, PodAction, PodPlan, containers};
-use crate::pod::{
-    observed::ContainerState,
-    spec::{PodExt, as_container},
-};
+use crate::pod::observed::ContainerState;
 
 pub(super) fn plan(input: PlanInput<'_>, plan: &mut PodPlan) {
     for ephemeral in input.pod.ephemeral_containers() {

@@ -2,12 +2,10 @@
 //! order and run as long as the pod.
 
 use k8s_openapi::api::core::v1::Container;
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind, is_sidecar};
 
 use super::{PlanInput, PodPlan, containers, restart_all};
-use crate::pod::{
-    observed::{ContainerStatus, SandboxStatus},
-    spec::{PodExt, ProbeKind, is_sidecar},
-};
+use crate::pod::observed::{ContainerStatus, SandboxStatus};
 
 /// Plans the init containers. Returns whether the pod's containers can start.
 pub(super) fn plan(input: PlanInput<'_>, sandbox: &SandboxStatus, plan: &mut PodPlan) -> bool {

@@ -1,11 +1,12 @@
 //! Gives running containers their newly allocated resources. Containers whose resize policy says so
 //! restart for that, once the pod's cgroup has room.
 
+use kontiki_kubelet_core::spec::PodExt;
+
 use super::{KillReason, PlanInput, PodAction, PodPlan, Update};
 use crate::pod::{
     observed::{ContainerStatus, SandboxStatus},
     resize::Change,
-    spec::PodExt,
     worker_state::Operation,
 };
 

@@ -5,12 +5,10 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kontiki_kubelet_core::spec::{PodExt, restarts_all_containers};
 
 use super::{KillReason, PlanInput, PodAction, PodPlan};
-use crate::pod::{
-    observed::{ContainerStatus, PodRuntimeStatus},
-    spec::{PodExt, restarts_all_containers},
-};
+use crate::pod::observed::{ContainerStatus, PodRuntimeStatus};
 
 /// When all containers were last restarted, if they were.
 fn restarted_at(pod: &Pod, runtime: &PodRuntimeStatus) -> Option<Timestamp> {

@@ -1,7 +1,8 @@
 //! Without a ready sandbox: stops the containers of the old one, then creates a new one.
 
+use kontiki_kubelet_core::spec::PodExt;
+
 use super::{KillReason, PlanInput, PodAction, PodPlan};
-use crate::pod::spec::PodExt;
 
 pub(super) fn plan(input: PlanInput<'_>, plan: &mut PodPlan) {
     let PlanInput { pod, runtime, state, now } = input;

@@ -9,12 +9,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kontiki_api::{Object, time::elapsed};
+use kontiki_kubelet_core::spec::{PodExt, is_sidecar, is_terminal};
 
 use super::{KillReason, PlanInput, PodAction, PodPlan, should_restart};
-use crate::pod::{
-    observed::{ContainerStatus, PodRuntimeStatus},
-    spec::{PodExt, is_sidecar, is_terminal},
-};
+use crate::pod::observed::{ContainerStatus, PodRuntimeStatus};
 
 /// The grace period of sidecars after the containers have used all of it.
 const MINIMUM_GRACE_PERIOD: Duration = Duration::from_secs(2);

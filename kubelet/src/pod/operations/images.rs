@@ -3,10 +3,11 @@
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Container;
 use kontiki_api::Object;
+use kontiki_base::errors::error_chain;
 
 use super::{OperationContext, start::Failure};
 use crate::{
-    images::{self, Error, Request},
+    images::{Error, Request},
     metrics, volumes,
 };
 
@@ -25,16 +26,20 @@ pub(super) async fn ensure_all(
     for mount in container.volume_mounts.iter().flatten() {
         let name = &mount.name;
         let Some(source) = volumes::image::source(pod, name) else { continue };
-        let failed =
-            |problem| Failure::config(format!("failed to mount image volume {name:?}: {problem}"));
-        if volumes::image::is_mounted(context, pod.uid(), name).await.map_err(failed)? {
+        let failed = |problem: volumes::Error| {
+            Failure::config(format!(
+                "failed to mount image volume {name:?}: {}",
+                error_chain(&problem)
+            ))
+        };
+        if context.volumes.is_image_mounted(pod.uid(), name).await.map_err(failed)? {
             continue;
         }
         let image = source.reference.as_deref().unwrap_or_default();
         let request = Request { image, policy: source.pull_policy.as_deref(), ..own };
         let mounting = async {
             let image = ensure(pod_context, request).await?;
-            volumes::image::mount(context, pod.uid(), name, &image.id).await.map_err(failed)
+            context.volumes.mount_image(pod.uid(), name, &image.id).await.map_err(failed)
         };
         let mounted = Box::pin(mounting).await;
         metrics::pods::count_image_volume(mounted.is_ok());
@@ -50,22 +55,27 @@ async fn ensure(
 ) -> Result<cri::Image, Failure> {
     let OperationContext { context, pod, cancellable, .. } = pod_context;
     cancellable.set(true);
-    let outcome = images::ensure(context, request).await;
+    let outcome = context.images.ensure(request).await;
     cancellable.set(false);
     outcome.map_err(|error| {
         let (image, name, reason) = (request.image, Some(request.container), error.reason());
         let (event, message) = match error {
-            Error::Pull { .. } => ("Failed", format!("Failed to pull image {image:?}: {error}")),
+            Error::Pull { .. }
+            | Error::Stalled(_)
+            | Error::Disappeared { .. }
+            | Error::Records(_) => {
+                ("Failed", format!("Failed to pull image {image:?}: {}", error_chain(&error)))
+            }
             Error::NeverPull { .. } => (reason, error.to_string()),
             Error::InvalidName { .. } => ("InspectFailed", error.to_string()),
             Error::Runtime(_) => {
                 ("InspectFailed", format!("Failed to inspect image {image:?}: {error}"))
             }
         };
-        context.warning(pod, name, event, &message);
+        context.node.warning(pod, name, event, &message);
         if !matches!(error, Error::InvalidName { .. }) {
-            context.warning(pod, name, "Failed", &format!("Error: {reason}"));
+            context.node.warning(pod, name, "Failed", &format!("Error: {reason}"));
         }
-        Failure { reason, event: None, message: error.to_string() }
+        Failure { reason, event: None, message: error_chain(&error) }
     })
 }

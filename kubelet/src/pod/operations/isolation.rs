@@ -2,11 +2,12 @@
 
 use k8s_openapi::api::core::v1::{Pod, SELinuxOptions};
 use kontiki_api::Object;
-use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::spec::PodExt;
 
+use super::error::Error;
 use crate::{
     node::context::Context,
-    pod::{create::Isolation, spec::PodExt, user_namespaces},
+    pod::{create::Isolation, user_namespaces},
     runtime::features::selinux_is_enabled,
 };
 
@@ -16,7 +17,7 @@ pub(super) async fn isolation(
     context: &Context,
     pod: &Pod,
     recursive_read_only: bool,
-) -> Result<Isolation, String> {
+) -> Result<Isolation, Error> {
     let spec = pod.pod_spec();
     let options = &context.options;
     if options.containerd_endpoint.is_none() && !options.containerd.selinux && selinux_is_enabled()
@@ -25,22 +26,22 @@ pub(super) async fn isolation(
     }
     let mut isolation = Isolation::default();
     if let Some(class) = spec.runtime_class_name.as_deref().filter(|class| !class.is_empty()) {
-        isolation.handler = context.references.runtime_handler(class).await?;
+        isolation.handler = context.cache.references.runtime_handler(class).await?;
     }
     let has_user_namespace = spec.host_users == Some(false);
     if !has_user_namespace && !recursive_read_only {
         return Ok(isolation);
     }
-    let features = context.runtime.features().await.map_err(|e| e.message().to_owned())?;
+    let features = context.runtime.features().await?;
     isolation.recursive_read_only = features.recursive_read_only(&isolation.handler);
     if has_user_namespace {
-        features.check_user_namespaces(&isolation.handler)?;
+        features.check_user_namespaces(&isolation.handler).map_err(Error::Invalid)?;
         let (pods, uid) = (context.options.paths().pods(), pod.uid().to_owned());
         let range = move || {
-            user_namespaces::range_of(&pods, &uid, &user_namespaces::Subordinate::of_host())
+            user_namespaces::range_of(&pods, &uid, &user_namespaces::Subordinate::read_host())
         };
-        let first = tokio::task::spawn_blocking(range).await.map_err(|error| error.to_string())?;
-        isolation.first_user_id = Some(first.map_err(|error| error_chain(&error))?);
+        let first = tokio::task::spawn_blocking(range).await?;
+        isolation.first_user_id = Some(first?);
     }
     Ok(isolation)
 }
@@ -50,13 +51,13 @@ pub(super) async fn isolation(
 pub(super) fn warn_without_selinux(context: &Context, pod: &Pod) {
     if reject_selinux_options(pod).is_err() && !selinux_is_enabled() {
         let message = "seLinuxOptions have no effect: SELinux is not enabled on the host";
-        context.warning(pod, None, "SELinuxNotEnabled", message);
+        context.node.warning(pod, None, "SELinuxNotEnabled", message);
     }
 }
 
 /// Unless the private containerd labels its containers, SELinux treats them like containerd
 /// itself. That is what `spc_t` asks for; other options are rejected.
-fn reject_selinux_options(pod: &Pod) -> Result<(), String> {
+fn reject_selinux_options(pod: &Pod) -> Result<(), Error> {
     let spec = pod.pod_spec();
     let of_pod = spec.security_context.as_ref().and_then(|own| own.se_linux_options.as_ref());
     let declared = pod.init_containers().iter().chain(&spec.containers);
@@ -69,9 +70,7 @@ fn reject_selinux_options(pod: &Pod) -> Result<(), String> {
     };
     match of_pod.into_iter().chain(of_containers).find(|options| !is_supported(options)) {
         None => Ok(()),
-        Some(_) => Err("can't set `seLinuxOptions`, the containerd of this node does not label \
-                        containers: start the node with --selinux"
-            .to_owned()),
+        Some(_) => Err(Error::SelinuxDisabled),
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::spec::PodExt;
 use tokio::time::{Instant, timeout};
 
 use super::{OperationContext, OperationResult, hooks, kill_message};
-use crate::pod::{lifecycle::KillReason, spec::PodExt};
+use crate::pod::lifecycle::KillReason;
 
 /// The grace period that is left for a container after a hook that used all of it.
 const MINIMUM_GRACE: Duration = Duration::from_secs(2);
@@ -18,7 +20,7 @@ pub(super) async fn kill(
     reason: KillReason,
 ) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
-    context.event(pod, Some(name), "Killing", &kill_message(name, reason));
+    context.node.event(pod, Some(name), "Killing", &kill_message(name, reason));
     let started = Instant::now();
     let container = pod.container(name);
     let container = container.as_deref();
@@ -30,12 +32,12 @@ pub(super) async fn kill(
     {
         let problem = match timeout(grace, hooks::run(pod_context, container, id, hook)).await {
             Ok(Ok(())) => None,
-            Ok(Err(problem)) => Some(problem),
+            Ok(Err(problem)) => Some(error_chain(&problem)),
             Err(_) => Some("it did not end within the grace period".to_owned()),
         };
         if let Some(problem) = problem {
             let message = format!("PreStopHook failed: {problem}");
-            context.warning(pod, Some(name), "FailedPreStopHook", &message);
+            context.node.warning(pod, Some(name), "FailedPreStopHook", &message);
         }
     }
     let left = grace.saturating_sub(started.elapsed()).max(MINIMUM_GRACE.min(grace));

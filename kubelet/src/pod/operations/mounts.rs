@@ -8,13 +8,11 @@ use std::{
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Container;
 use kontiki_api::Object;
+use kontiki_kubelet_core::spec::PodExt;
 
-use super::OperationContext;
+use super::{OperationContext, error::Error};
 use crate::{
-    pod::{
-        create::{self, PlannedMount},
-        spec::PodExt,
-    },
+    pod::create::{self, PlannedMount},
     volumes::{
         file_access,
         sub_path::{Volume, kind_of},
@@ -30,7 +28,7 @@ pub(super) async fn set_up(
     pod_context: &OperationContext,
     container: &Container,
     planned: Vec<PlannedMount>,
-) -> Result<Vec<cri::Mount>, String> {
+) -> Result<Vec<cri::Mount>, Error> {
     let OperationContext { context, pod, mounted, .. } = pod_context;
     let below = context.options.paths().sub_paths(pod.uid());
     let mut mounts = Vec::new();
@@ -53,10 +51,7 @@ pub(super) async fn set_up(
                     "cannot mount a subPath: {error}"
                 );
                 // The pod's status must not reveal what exists outside of the volume.
-                format!(
-                    "failed to prepare subPath for volumeMount {name:?} of container {:?}",
-                    container.name
-                )
+                Error::SubPath { volume: name.to_owned(), container: container.name.to_owned() }
             })?;
         }
         mounts.push(mount);
@@ -66,9 +61,7 @@ pub(super) async fn set_up(
     for (root, place, what) in create::mount_points(&mounts, &shown) {
         let (root, place, mounted) = (root.to_owned(), place.to_owned(), what.to_owned());
         let work = move || Volume::open(&root)?.make_mount_point(&place, kind_of(&mounted)?);
-        file_access::run(what, VOLUME_LIMIT, work)
-            .await
-            .map_err(|error| format!("unable to create nested volume mountpoints: {error}"))?;
+        file_access::run(what, VOLUME_LIMIT, work).await.map_err(Error::NestedMountPoint)?;
     }
     Ok(mounts)
 }

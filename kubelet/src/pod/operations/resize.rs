@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 
 use k8s_cri::v1 as cri;
 use kontiki_api::Object;
+use kontiki_kubelet_core::{labels, spec::PodExt};
 
 use super::{OperationContext, OperationResult};
 use crate::{
     node::{
+        cgroup_settings,
         cgroups::{self, Limits},
         container_resources,
     },
     pod::{
         lifecycle::Update,
         resize::{Allocation, POD_LEVEL},
-        spec::PodExt,
     },
-    resources::{cgroup, cgroup_settings, pod_level},
+    resources::{cgroup, pod_level},
     runtime::Error,
 };
 
@@ -64,7 +65,8 @@ pub(super) async fn resize(
         applied.insert(name.clone(), container.resources.clone().unwrap_or_default());
     }
     if is_last {
-        let limit = cgroup_settings::of_pod(pod).memory.and_then(|limit| u64::try_from(limit).ok());
+        let limit =
+            cgroup_settings::for_pod(pod).memory.and_then(|limit| u64::try_from(limit).ok());
         let used = cgroups::working_set(&cgroup::pod_cgroup(&context.options.cgroup_root, pod));
         if let Some((limit, used)) = limit.zip(used).filter(|(limit, used)| used > limit) {
             return failed(format!(
@@ -80,7 +82,7 @@ pub(super) async fn resize(
 /// The memory that the pod's containers use, by id.
 async fn memory_usage(pod_context: &OperationContext) -> Result<BTreeMap<String, u64>, Error> {
     let OperationContext { context, pod, .. } = pod_context;
-    let uid = (crate::pod::labels::POD_UID.to_owned(), pod.uid().to_owned());
+    let uid = (labels::POD_UID.to_owned(), pod.uid().to_owned());
     let filter = cri::ContainerStatsFilter {
         label_selector: [uid].into(),
         ..cri::ContainerStatsFilter::default()

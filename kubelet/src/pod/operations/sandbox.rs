@@ -2,24 +2,20 @@
 
 use k8s_cri::v1 as cri;
 use kontiki_api::Object;
+use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::spec::PodExt;
 
 use super::{
     OperationContext, OperationResult,
+    error::Error,
     isolation::{isolation, warn_without_selinux},
 };
 use crate::{
-    dra, logs, metrics,
-    node::{
-        cgroups,
-        context::{ContainerOwner, Context},
-    },
-    pod::{
-        create::{self, Isolation},
-        spec::PodExt,
-    },
+    logs, metrics,
+    node::{cgroups, context::Context},
+    pod::create::{self, Isolation},
     resources::cgroup,
-    runtime::{Error, reservations},
-    volumes,
+    runtime::reservations,
 };
 
 /// The node's resolver configuration, and the one of systemd-resolved if the node uses that.
@@ -28,12 +24,12 @@ const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 pub(super) async fn create(pod_context: &OperationContext, attempt: u32) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
-    if let Err(problem) = dra::prepare(context, pod).await {
+    if let Err(problem) = context.claims.prepare(pod).await {
         let (reason, message) = (
             "FailedPrepareDynamicResources",
-            format!("Failed to prepare dynamic resources: {problem}"),
+            format!("Failed to prepare dynamic resources: {}", error_chain(&problem)),
         );
-        context.warning(pod, None, reason, &message);
+        context.node.warning(pod, None, reason, &message);
         return OperationResult::Failed { reason, message };
     }
     let outcome = Box::pin(try_create(pod_context, attempt)).await;
@@ -41,49 +37,52 @@ pub(super) async fn create(pod_context: &OperationContext, attempt: u32) -> Oper
     match outcome {
         Ok(id) => {
             warn_without_selinux(context, pod);
-            context.owners.lock().insert(id, ContainerOwner::new(pod.uid()));
+            context.containers.add(&id, pod.uid());
             OperationResult::Done
         }
-        Err(message) => {
+        Err(error) => {
+            let message = error_chain(&error);
             let message = format!("Failed to create pod sandbox: {message}");
-            context.warning(pod, None, "FailedCreatePodSandBox", &message);
+            context.node.warning(pod, None, "FailedCreatePodSandBox", &message);
             OperationResult::Failed { reason: "FailedCreatePodSandBox", message }
         }
     }
 }
 
-async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<String, String> {
+async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<String, Error> {
     let OperationContext { context, pod, .. } = pod_context;
     let runtime = &context.runtime;
-    let message = |error: Error| error.message().to_owned();
+
     let isolation = isolation(context, pod, false).await?;
     let config = sandbox_config(context, pod, attempt, &isolation).await?;
-    let old = runtime.sandboxes(Some(pod.uid())).await.map_err(message)?;
+    let old = runtime.sandboxes(Some(pod.uid())).await?;
     if !old.is_empty() {
         let message = "Pod sandbox changed, it will be killed and re-created.";
-        context.event(pod, None, "SandboxChanged", message);
+        context.node.event(pod, None, "SandboxChanged", message);
     }
     for sandbox in &old {
         // Releases the address and the network namespace of a broken sandbox.
-        runtime.stop_pod_sandbox(&sandbox.id).await.map_err(message)?;
+        runtime.stop_pod_sandbox(&sandbox.id).await?;
     }
     if context.options.containerd_endpoint.is_none() {
         let folder = context.options.paths().cni_data();
         let restored = reservations::restore_if_lost(runtime, &folder).await;
         restored
-            .map_err(|e| format!("cannot restore the addresses in {}: {e}", folder.display()))?;
+            .map_err(|e| Error::RestoreAddresses { directory: folder.to_owned(), source: e })?;
     }
     metrics::pods::observe_cgroup("create", cgroups::prepare(context, pod)).await;
     let logs = create::log_directory(&context.options, pod);
-    tokio::fs::create_dir_all(&logs).await.map_err(|e| format!("{}: {e}", logs.display()))?;
+    tokio::fs::create_dir_all(&logs)
+        .await
+        .map_err(|e| Error::LogDirectory { path: logs.to_owned(), source: e })?;
     let request = cri::RunPodSandboxRequest {
         config: Some(config),
         runtime_handler: isolation.handler.clone(),
     };
     let started = tokio::time::Instant::now();
     let reply = runtime.run_pod_sandbox(request).await;
-    metrics::runtime::observe_sandbox(&isolation.handler, reply.is_ok(), started.elapsed());
-    Ok(reply.map_err(message)?.pod_sandbox_id)
+    crate::runtime::metrics::observe_sandbox(&isolation.handler, reply.is_ok(), started.elapsed());
+    Ok(reply?.pod_sandbox_id)
 }
 
 /// The sandbox configuration of a pod, with the node's resolver.
@@ -92,11 +91,11 @@ pub(super) async fn sandbox_config(
     pod: &k8s_openapi::api::core::v1::Pod,
     attempt: u32,
     isolation: &Isolation,
-) -> Result<cri::PodSandboxConfig, String> {
+) -> Result<cri::PodSandboxConfig, Error> {
     let read = async |path: &str| tokio::fs::read_to_string(path).await.unwrap_or_default();
     let node = create::node_dns(&read(RESOLV_CONF).await, &read(SYSTEMD_RESOLV_CONF).await);
     let dns = create::dns_config(&context.options, pod, &node);
-    create::sandbox_config(&context.options, pod, attempt, dns, isolation)
+    create::sandbox_config(&context.options, pod, attempt, dns, isolation).map_err(Error::Invalid)
 }
 
 pub(super) async fn stop(pod_context: &OperationContext, id: &str) -> OperationResult {
@@ -116,11 +115,17 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
             let cgroup = cgroup::pod_cgroup(&context.options.cgroup_root, pod);
             metrics::pods::observe_cgroup("destroy", cgroups::remove_cgroup(&cgroup)).await;
             let (namespace, name) = (pod.namespace(), pod.name());
-            logs::remove_of_pod(&context.options, namespace, name, pod.uid()).await;
+            logs::remove_for_pod(&context.options, namespace, name, pod.uid()).await;
             OperationResult::Done
         }
-        Err(message) => {
-            context.warning(pod, None, "FailedKillPod", &format!("error killing pod: {message}"));
+        Err(error) => {
+            let message = error_chain(&error);
+            context.node.warning(
+                pod,
+                None,
+                "FailedKillPod",
+                &format!("error killing pod: {message}"),
+            );
             tracing::warn!(pod = pod.log_name(), "cannot remove terminated pod: {message}");
             OperationResult::Failed { reason: "FailedKillPod", message }
         }
@@ -128,16 +133,15 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
 }
 
 /// Removes all sandboxes, containers and volumes of a pod whose containers have exited.
-pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), String> {
-    let message = |error: Error| error.message().to_owned();
-    for sandbox in context.runtime.sandboxes(Some(uid)).await.map_err(message)? {
-        context.runtime.stop_pod_sandbox(&sandbox.id).await.map_err(message)?;
-        context.runtime.remove_pod_sandbox(&sandbox.id).await.map_err(message)?;
+pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error> {
+    for sandbox in context.runtime.sandboxes(Some(uid)).await? {
+        context.runtime.stop_pod_sandbox(&sandbox.id).await?;
+        context.runtime.remove_pod_sandbox(&sandbox.id).await?;
     }
-    dra::unprepare(context, uid).await?;
+    context.claims.unprepare(uid).await?;
     context.devices.release(|ended| ended == uid).await;
-    context.references.release(uid);
-    context.tokens.forget(uid);
-    context.owners.lock().retain(|_, owned| owned.pod != uid);
-    volumes::tear_down(context, uid).await
+    context.cache.references.release(uid);
+    context.cache.tokens.forget(uid);
+    context.containers.remove_pod(uid);
+    Ok(context.volumes.tear_down(uid).await?)
 }

@@ -6,29 +6,25 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Container;
 use kontiki_api::{Object, PodReferences};
 use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::{
+    environment::{self, Objects, services},
+    spec::PodExt,
+};
+use kontiki_kubelet_devices::cdi;
 
 use super::{
     OperationContext, OperationResult, Sandbox, hooks, images,
     isolation::isolation,
-    mounts::{
-        VOLUME_LIMIT, {self},
-    },
+    mounts::{self, VOLUME_LIMIT},
     sandbox::sandbox_config,
 };
 use crate::{
-    devices,
-    environment::{
-        Objects, services, {self},
-    },
     logs::links,
     metrics,
-    node::{container_resources, context::ContainerOwner},
+    node::container_resources,
     pod::{
-        create::{
-            ImageUser, Isolation, {self},
-        },
+        create::{self, ImageUser, Isolation},
         lifecycle::Start,
-        spec::PodExt,
     },
     runtime::Error,
     volumes::{file_access, sub_path::Volume},
@@ -46,11 +42,11 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn config(message: impl Into<String>) -> Failure {
+    pub(super) fn config(error: impl Into<Box<dyn std::error::Error>>) -> Failure {
         Failure {
             reason: "CreateContainerConfigError",
             event: Some("Failed"),
-            message: message.into(),
+            message: error_chain(&*error.into()),
         }
     }
 }
@@ -70,7 +66,12 @@ pub(super) async fn start(pod_context: &OperationContext, start: Start) -> Opera
         }
         Err(failure) => {
             if let Some(event) = failure.event {
-                context.warning(pod, Some(name), event, &format!("Error: {}", failure.message));
+                context.node.warning(
+                    pod,
+                    Some(name),
+                    event,
+                    &format!("Error: {}", failure.message),
+                );
             }
             OperationResult::Failed { reason: failure.reason, message: failure.message }
         }
@@ -107,8 +108,8 @@ async fn try_start(
         sandbox_config: Some(sandbox_config.map_err(Failure::config)?),
     };
     let id = context.runtime.create_container(request).await.map_err(created)?.container_id;
-    context.owners.lock().insert(id.clone(), ContainerOwner::new(pod.uid()));
-    context.event(pod, Some(name), "Created", "Container created");
+    context.containers.add(&id, pod.uid());
+    context.node.event(pod, Some(name), "Created", "Container created");
     network.await.map_err(|reason| Failure {
         reason: "NetworkNotReady",
         event: Some("NetworkNotReady"),
@@ -119,7 +120,7 @@ async fn try_start(
         event: Some("Failed"),
         message: error.message().to_owned(),
     })?;
-    context.event(pod, Some(name), "Started", "Container started");
+    context.node.event(pod, Some(name), "Started", "Container started");
     let log = create::log_directory(&context.options, pod).join(name);
     let log = log.join(format!("{}.log", start.attempt));
     let link = links::name(pod.name(), pod.namespace(), name, &id);
@@ -132,11 +133,12 @@ async fn try_start(
         None => Ok(()),
     };
     pod_context.cancellable.set(false);
-    if let Err(reason) = outcome {
+    if let Err(error) = outcome {
+        let reason = error_chain(&error);
         let message = format!("PostStartHook failed: {reason}");
-        context.warning(pod, Some(name), "FailedPostStartHook", &message);
-        let message_of_kill = format!("FailedPostStartHook: {reason}");
-        context.event(pod, Some(name), "Killing", &message_of_kill);
+        context.node.warning(pod, Some(name), "FailedPostStartHook", &message);
+        let kill_message = format!("FailedPostStartHook: {reason}");
+        context.node.event(pod, Some(name), "Killing", &kill_message);
         let _ = context.runtime.stop_container(&id, pod.grace_period()).await;
         return Err(Failure { reason: "PostStartHookError", event: None, message });
     }
@@ -152,10 +154,10 @@ async fn container_config(
     isolation: &Isolation,
 ) -> Result<cri::ContainerConfig, Failure> {
     let OperationContext { context, pod, .. } = pod_context;
-    let mut given = devices::settings(context, pod, container).await.map_err(Failure::config)?;
+    let mut given = context.devices.settings(pod, container).await.map_err(Failure::config)?;
     let claimed = context.claims.cdi_devices(pod, container).map_err(Failure::config)?;
     given.cdi_devices.extend(claimed);
-    devices::cdi::apply(&context.runtime, &mut given).await.map_err(Failure::config)?;
+    cdi::apply(&context.runtime, &mut given).await.map_err(Failure::config)?;
     let mut environment = environment(pod_context, container, sandbox).await?;
     // The pod's own variables take precedence.
     environment.splice(..0, given.environment);
@@ -183,7 +185,7 @@ async fn container_config(
     let own = create::devices(container, &pod_context.mounted.volumes);
     devices.extend(own.map_err(Failure::config)?);
     let logs = create::log_directory(&context.options, pod).join(&container.name);
-    tokio::fs::create_dir_all(&logs).await.map_err(|error| Failure::config(error.to_string()))?;
+    tokio::fs::create_dir_all(&logs).await.map_err(Failure::config)?;
     let inputs = create::ContainerInputs {
         attempt: start.attempt,
         target: start.target.clone(),
@@ -213,13 +215,14 @@ async fn environment(
 ) -> Result<Vec<(String, String)>, Failure> {
     let OperationContext { context, pod, .. } = pod_context;
     let mut objects = context
+        .cache
         .references
         .fetch(pod, &PodReferences::of_container(container))
         .await
-        .map_err(|error| Failure::config(error_chain(&error)))?;
+        .map_err(Failure::config)?;
     read_env_files(pod_context, container, &mut objects).await;
     let links = pod.pod_spec().enable_service_links != Some(false);
-    let services = services::variables(&context.services.list(), pod.namespace(), links);
+    let services = services::variables(&context.cache.services.list(), pod.namespace(), links);
     let node_addresses = &context.options.node_addresses;
     let environment_context = environment::Context {
         pod,
@@ -229,8 +232,7 @@ async fn environment(
         objects: &objects,
         services: &services,
     };
-    environment::environment(&environment_context, container)
-        .map_err(|error| Failure::config(error.to_string()))
+    environment::environment(&environment_context, container).map_err(Failure::config)
 }
 
 /// Reads the files of `fileKeyRef` variables, which other containers of the pod write.

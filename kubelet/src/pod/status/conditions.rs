@@ -4,12 +4,10 @@ use k8s_openapi::{
     api::core::v1::{ContainerStatus, PodCondition},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use kontiki_kubelet_core::spec::{PodExt, is_sidecar, is_terminal};
 
 use super::StatusInput;
-use crate::pod::{
-    lifecycle::{PodPlan, all_containers_restart},
-    spec::{PodExt, is_sidecar, is_terminal},
-};
+use crate::pod::lifecycle::{PodPlan, all_containers_restart};
 
 /// Conditions that the kubelet owns; it writes no others.
 pub(super) const OWNED: [&str; 8] = [

@@ -7,6 +7,7 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind, is_sidecar};
 
 use super::{StatusInput, unstarted};
 use crate::pod::{
@@ -14,20 +15,16 @@ use crate::pod::{
     observed::{
         ContainerState, ContainerStatus, SIGKILL_EXIT_CODE, UNKNOWN_MESSAGE, UNKNOWN_REASON,
     },
-    spec::{PodExt, ProbeKind, is_sidecar},
 };
 
 /// The prefix of container ids in the API.
 const ID_PREFIX: &str = "containerd://";
 
-/// The type of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ContainerType {
     /// An init container or sidecar.
     Init,
-    /// A regular container.
     Main,
-    /// An ephemeral container.
     Ephemeral,
 }
 

@@ -1,14 +1,11 @@
 //! The phase of a pod, from its containers.
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus};
+use kontiki_kubelet_core::spec::{PodExt, is_sidecar};
 
 use super::{StatusInput, unstarted};
-use crate::pod::{
-    lifecycle::should_restart,
-    spec::{PodExt, is_sidecar},
-};
+use crate::pod::lifecycle::should_restart;
 
-/// The progress of a container.
 enum Progress {
     /// It has not run.
     Waiting,

@@ -5,12 +5,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Container, ContainerState as ApiState, EphemeralContainer, Pod, PodSpec, PodStatus, Probe,
 };
+use kontiki_kubelet_core::spec::ProbeKind;
 
 use super::*;
 use crate::pod::{
     lifecycle::Waiting,
     observed::{ContainerState, ContainerStatus, SandboxStatus},
-    spec::ProbeKind,
     worker_state::Eviction,
 };
 

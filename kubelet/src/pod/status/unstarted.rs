@@ -2,12 +2,12 @@
 //! due to start are reported as failed, and the pod with them.
 
 use k8s_openapi::api::core::v1::{Container, ContainerState, ContainerStateTerminated};
+use kontiki_kubelet_core::spec::{PodExt, is_sidecar};
 
 use super::{StatusInput, containers::ContainerType};
 use crate::pod::{
     lifecycle::TerminationReason,
     observed::{ContainerStatus, SIGKILL_EXIT_CODE, UNKNOWN_MESSAGE, UNKNOWN_REASON},
-    spec::{PodExt, is_sidecar},
 };
 
 /// Whether the pod was deleted and all its containers have stopped.

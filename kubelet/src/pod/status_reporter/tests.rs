@@ -1,3 +1,5 @@
+//! When a pod's status is written, and with which patch.
+
 use super::*;
 
 fn with_status(revision: u64, status: &Value) -> Pod {

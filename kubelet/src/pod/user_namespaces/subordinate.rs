@@ -15,7 +15,7 @@ pub struct Subordinate {
 
 impl Subordinate {
     /// Reads both files. One that is missing has no ranges.
-    pub fn of_host() -> Subordinate {
+    pub fn read_host() -> Subordinate {
         let files = ["/etc/subuid", "/etc/subgid"].map(|file| fs::read(file).unwrap_or_default());
         Subordinate::parse(&String::from_utf8_lossy(&files.join(&b'\n')))
     }

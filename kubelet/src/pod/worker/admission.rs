@@ -2,12 +2,13 @@
 
 use k8s_openapi::api::core::v1::PodStatus;
 use kontiki_api::Object;
+use kontiki_kubelet_core::spec::is_terminal;
 
 use super::Worker;
 use crate::{
     metrics,
     node::allocation::{self, Admission},
-    pod::{admission::Rejection, inbox::Stage, observed::PodRuntimeStatus, spec::is_terminal},
+    pod::{admission::Rejection, inbox::Stage, observed::PodRuntimeStatus},
 };
 
 impl Worker {
@@ -23,7 +24,7 @@ impl Worker {
             Admission::Admitted => {}
             Admission::Waiting => return false,
             Admission::Rejected { reason, message } => {
-                self.context.warning(&self.pod, None, &reason, &message);
+                self.context.node.warning(&self.pod, None, &reason, &message);
                 metrics::resources::count_rejection(&reason);
                 let status =
                     Rejection { reason: "", message }.status(&self.pod, self.reporter.reported());

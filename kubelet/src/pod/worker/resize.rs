@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use kontiki_api::Object;
+use kontiki_kubelet_core::spec::{PodExt, is_terminal};
 
 use super::{PULL_RETRY, Worker};
 use crate::{
@@ -11,7 +12,6 @@ use crate::{
     pod::{
         operations::OperationResult,
         resize::{DEFERRED, Progress, details, with_allocation},
-        spec::{PodExt, is_terminal},
         worker_state::Failure,
     },
 };
@@ -36,7 +36,7 @@ impl Worker {
                 self.pod = self.desired.clone();
                 let message = details(&self.pod, generation, None);
                 let message = format!("Pod resize started: {message}");
-                self.context.event(&self.pod, None, "ResizeStarted", &message);
+                self.context.node.event(&self.pod, None, "ResizeStarted", &message);
             }
             Err(refusal) => {
                 let before = resize.pending.replace(refusal.clone());
@@ -50,7 +50,7 @@ impl Worker {
                 let message = format!("Pod resize {}: {message}", refusal.reason);
                 let event =
                     if refusal.reason == DEFERRED { "ResizeDeferred" } else { "ResizeInfeasible" };
-                self.context.warning(&self.pod, None, event, &message);
+                self.context.node.warning(&self.pod, None, event, &message);
             }
         }
     }
@@ -70,7 +70,7 @@ impl Worker {
                     resize.progress = None;
                     let message = details(&self.pod, generation, None);
                     let message = format!("Pod resize completed: {message}");
-                    self.context.event(&self.pod, None, "ResizeCompleted", &message);
+                    self.context.node.event(&self.pod, None, "ResizeCompleted", &message);
                     allocation::retry_deferred(&self.context);
                 }
             }
@@ -79,7 +79,7 @@ impl Worker {
                 if before.as_ref().is_none_or(|before| before.message != message) {
                     let details = details(&self.pod, generation, Some(&message));
                     let text = format!("Pod resize error: {details}");
-                    self.context.warning(&self.pod, None, reason, &text);
+                    self.context.node.warning(&self.pod, None, reason, &text);
                 }
                 let failure = Failure::after(before.as_ref(), reason, message, now, PULL_RETRY);
                 progress.failure = Some(failure);

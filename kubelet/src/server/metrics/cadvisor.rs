@@ -6,10 +6,10 @@ use super::{
 };
 use crate::{
     node::machine::Machine,
-    server::usage::{DeviceIo, Figures, Interface, Measured},
+    stats::{CgroupStats, DeviceIo, Interface, Measured},
 };
 
-type Figure = fn(&Figures) -> Option<f64>;
+type Reading = fn(&CgroupStats) -> Option<f64>;
 
 /// All metric families. `failed` says that the groups are not known.
 pub(super) fn families(groups: &[Group<'_>], machine: &Machine, failed: bool) -> Exposition {
@@ -49,78 +49,78 @@ fn number(number: Option<u64>) -> Option<f64> {
 }
 
 /// A count that only exists under a CPU quota.
-fn with_quota(figures: &Figures, count: Option<u64>) -> Option<f64> {
-    figures.periods.filter(|periods| *periods > 0).and(number(count))
+fn with_quota(stats: &CgroupStats, count: Option<u64>) -> Option<f64> {
+    stats.periods.filter(|periods| *periods > 0).and(number(count))
 }
 
 fn add_cpu(all: &mut Exposition, groups: &[Group<'_>]) {
     all.counters(
         "container_cpu_usage_seconds_total",
         "Cumulative cpu time consumed in seconds.",
-        samples(groups, &[("cpu", "total")], |usage| usage.figures.cpu.map(seconds)),
+        samples(groups, &[("cpu", "total")], |usage| usage.stats.cpu.map(seconds)),
     );
-    let counters: [(&str, &str, Figure); 5] = [
+    let counters: [(&str, &str, Reading); 5] = [
         (
             "container_cpu_user_seconds_total",
             "Cumulative user cpu time consumed in seconds.",
-            |figures| figures.user.map(seconds),
+            |stats| stats.user.map(seconds),
         ),
         (
             "container_cpu_system_seconds_total",
             "Cumulative system cpu time consumed in seconds.",
-            |figures| figures.system.map(seconds),
+            |stats| stats.system.map(seconds),
         ),
         (
             "container_cpu_cfs_periods_total",
             "Number of elapsed enforcement period intervals.",
-            |figures| with_quota(figures, figures.periods),
+            |stats| with_quota(stats, stats.periods),
         ),
         (
             "container_cpu_cfs_throttled_periods_total",
             "Number of throttled period intervals.",
-            |figures| with_quota(figures, figures.throttled_periods),
+            |stats| with_quota(stats, stats.throttled_periods),
         ),
         (
             "container_cpu_cfs_throttled_seconds_total",
             "Total time duration the container has been throttled.",
-            |figures| with_quota(figures, figures.throttled).map(|nanoseconds| nanoseconds / 1e9),
+            |stats| with_quota(stats, stats.throttled).map(|nanoseconds| nanoseconds / 1e9),
         ),
     ];
     for (name, help, figure) in counters {
-        all.counters(name, help, samples(groups, &[], move |usage| figure(&usage.figures)));
+        all.counters(name, help, samples(groups, &[], move |usage| figure(&usage.stats)));
     }
 }
 
 fn add_memory(all: &mut Exposition, groups: &[Group<'_>]) {
-    let gauges: [(&str, &str, Figure); 6] = [
-        ("container_memory_working_set_bytes", "Current working set in bytes.", |figures| {
-            number(figures.working_set)
+    let gauges: [(&str, &str, Reading); 6] = [
+        ("container_memory_working_set_bytes", "Current working set in bytes.", |stats| {
+            number(stats.working_set)
         }),
         (
             "container_memory_usage_bytes",
             "Current memory usage in bytes, including all memory regardless of when it was accessed",
-            |figures| number(figures.memory),
+            |stats| number(stats.memory),
         ),
-        ("container_memory_rss", "Size of RSS in bytes.", |figures| number(figures.rss)),
-        ("container_memory_cache", "Number of bytes of page cache memory.", |figures| {
-            number(figures.cache)
+        ("container_memory_rss", "Size of RSS in bytes.", |stats| number(stats.rss)),
+        ("container_memory_cache", "Number of bytes of page cache memory.", |stats| {
+            number(stats.cache)
         }),
-        ("container_memory_mapped_file", "Size of memory mapped files in bytes.", |figures| {
-            number(figures.mapped_files)
+        ("container_memory_mapped_file", "Size of memory mapped files in bytes.", |stats| {
+            number(stats.mapped_files)
         }),
-        ("container_memory_swap", "Container swap usage in bytes.", |figures| number(figures.swap)),
+        ("container_memory_swap", "Container swap usage in bytes.", |stats| number(stats.swap)),
     ];
     for (name, help, figure) in gauges {
-        all.gauges(name, help, samples(groups, &[], move |usage| figure(&usage.figures)));
+        all.gauges(name, help, samples(groups, &[], move |usage| figure(&usage.stats)));
     }
-    let faults = |kind: &'static [(&str, &str)], figure: Figure| {
-        samples(groups, kind, move |usage| figure(&usage.figures))
+    let faults = |kind: &'static [(&str, &str)], figure: Reading| {
+        samples(groups, kind, move |usage| figure(&usage.stats))
     };
-    let minor = faults(&[("failure_type", "pgfault"), ("scope", "hierarchy")], |figures| {
-        number(figures.page_faults)
+    let minor = faults(&[("failure_type", "pgfault"), ("scope", "hierarchy")], |stats| {
+        number(stats.page_faults)
     });
-    let major = faults(&[("failure_type", "pgmajfault"), ("scope", "hierarchy")], |figures| {
-        number(figures.major_page_faults)
+    let major = faults(&[("failure_type", "pgmajfault"), ("scope", "hierarchy")], |stats| {
+        number(stats.major_page_faults)
     });
     all.counters(
         "container_memory_failures_total",
@@ -147,12 +147,12 @@ fn add_containers(all: &mut Exposition, groups: &[Group<'_>]) {
     all.gauges(
         "container_processes",
         "Number of processes running inside the container.",
-        samples(groups, &[], |usage| number(usage.figures.processes)),
+        samples(groups, &[], |usage| number(usage.stats.processes)),
     );
     all.gauges(
         "container_threads",
         "Number of threads running inside the container",
-        samples(groups, &[], |usage| number(usage.figures.threads)),
+        samples(groups, &[], |usage| number(usage.stats.threads)),
     );
     let layers = groups.iter().filter_map(|group| {
         let mut labels = group.labels.clone();
@@ -226,10 +226,10 @@ fn add_pressure(all: &mut Exposition, groups: &[Group<'_>]) {
         [("cpu", "CPU"), ("memory", "memory"), ("io", "IO")].into_iter().enumerate()
     {
         let stalled = move |usage: &Measured| {
-            usage.figures.pressure[resource].map(|pressure| seconds(pressure.full.total))
+            usage.stats.pressure[resource].map(|pressure| seconds(pressure.full.total))
         };
         let waiting = move |usage: &Measured| {
-            usage.figures.pressure[resource].map(|pressure| seconds(pressure.some.total))
+            usage.stats.pressure[resource].map(|pressure| seconds(pressure.some.total))
         };
         all.counters(
             &format!("container_pressure_{name}_stalled_seconds_total"),
@@ -325,7 +325,7 @@ mod tests {
     use expect_test::expect;
 
     use super::{super::groups::groups, *};
-    use crate::server::usage::samples;
+    use crate::stats::samples;
 
     #[test]
     fn cadvisor_metrics_have_container_labels() {

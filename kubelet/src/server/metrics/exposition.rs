@@ -5,12 +5,10 @@ use prometheus::{
     proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType},
 };
 
-/// A sample of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Sample {
     /// Names and values.
     pub(super) labels: Vec<(&'static str, String)>,
-    /// The value.
     pub(super) value: f64,
     /// Its timestamp in milliseconds since 1970; 0 is the time of the scrape.
     pub(super) at: i64,
@@ -21,12 +19,10 @@ pub(super) fn seconds(nanoseconds: u64) -> f64 {
     nanoseconds as f64 / 1e9
 }
 
-/// Families of metrics.
 #[derive(Default)]
 pub(super) struct Exposition(Vec<MetricFamily>);
 
 impl Exposition {
-    /// Adds counters.
     pub(super) fn counters(
         &mut self,
         name: &str,
@@ -36,7 +32,6 @@ impl Exposition {
         self.add(name, help, MetricType::COUNTER, samples);
     }
 
-    /// Adds gauges.
     pub(super) fn gauges(
         &mut self,
         name: &str,

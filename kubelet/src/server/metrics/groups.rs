@@ -2,13 +2,12 @@
 
 use k8s_cri::v1::LinuxContainerResources;
 use kontiki_api::Object;
+use kontiki_kubelet_core::{disk_usage::DirectoryUsage, spec::PodExt};
 
 use crate::{
-    node::disk_usage::DirectoryUsage,
-    pod::spec::PodExt,
     resources::cgroup::container_resources,
     runtime::builtin::PAUSE_IMAGE,
-    server::usage::{ContainerUsage, DiskUsage, Interface, Measured, PodUsage, Usage},
+    stats::{ContainerUsage, DiskUsage, Interface, Measured, PodUsage, Usage},
 };
 
 /// A cgroup: the machine, a system service, a pod, a container or a sandbox.
@@ -18,7 +17,6 @@ pub(super) struct Group<'a> {
     /// CPU and memory; not of sandboxes.
     pub(super) usage: Option<&'a Measured>,
     pub(super) interfaces: &'a [Interface],
-    /// Settings of a container.
     pub(super) limits: Option<LinuxContainerResources>,
     pub(super) layer: Option<DirectoryUsage>,
 }

@@ -4,9 +4,9 @@ use std::{fs, os::unix::fs::MetadataExt, sync::Arc};
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
+use kontiki_kubelet_core::paths::Paths;
 
 use super::exposition::{Exposition, Sample};
-use crate::options::Paths;
 
 /// Reads the directories of the pods' logs.
 pub(super) fn families(pods: &[Arc<Pod>], paths: &Paths) -> Exposition {

@@ -3,7 +3,7 @@
 use kontiki_api::Object;
 
 use super::exposition::{Exposition, Sample, seconds};
-use crate::server::usage::{ContainerUsage, Figures, Measured, PodUsage, Usage};
+use crate::stats::{CgroupStats, ContainerUsage, Measured, PodUsage, Usage};
 
 /// All metric families. Without figures, only the error metric.
 pub(super) fn families(usage: Option<&Usage>) -> Exposition {
@@ -26,21 +26,21 @@ pub(super) fn families(usage: Option<&Usage>) -> Exposition {
 fn sample(
     group: &Measured,
     labels: Vec<(&'static str, String)>,
-    figure: fn(&Figures) -> Option<f64>,
+    figure: fn(&CgroupStats) -> Option<f64>,
 ) -> Option<Sample> {
-    Some(Sample { labels, value: figure(&group.figures)?, at: group.at.as_millisecond() })
+    Some(Sample { labels, value: figure(&group.stats)?, at: group.at.as_millisecond() })
 }
 
-fn cpu(figures: &Figures) -> Option<f64> {
-    figures.cpu.map(seconds)
+fn cpu(stats: &CgroupStats) -> Option<f64> {
+    stats.cpu.map(seconds)
 }
 
-fn working_set(figures: &Figures) -> Option<f64> {
-    figures.working_set.map(|bytes| bytes as f64)
+fn working_set(stats: &CgroupStats) -> Option<f64> {
+    stats.working_set.map(|bytes| bytes as f64)
 }
 
-fn swap(figures: &Figures) -> Option<f64> {
-    figures.swap.map(|bytes| bytes as f64)
+fn swap(stats: &CgroupStats) -> Option<f64> {
+    stats.swap.map(|bytes| bytes as f64)
 }
 
 fn add_node(all: &mut Exposition, node: &Measured) {
@@ -75,7 +75,7 @@ fn labels(pod: &PodUsage, container: &ContainerUsage) -> Vec<(&'static str, Stri
 fn add_containers(all: &mut Exposition, pods: &[PodUsage]) {
     let containers =
         || pods.iter().flat_map(|pod| pod.containers.iter().map(move |one| (pod, one)));
-    let samples = |figure: fn(&Figures) -> Option<f64>| {
+    let samples = |figure: fn(&CgroupStats) -> Option<f64>| {
         containers().filter_map(move |(pod, one)| sample(&one.usage, labels(pod, one), figure))
     };
     let starts = containers().filter_map(|(pod, container)| {
@@ -105,7 +105,7 @@ fn add_containers(all: &mut Exposition, pods: &[PodUsage]) {
 }
 
 fn add_pods(all: &mut Exposition, pods: &[PodUsage]) {
-    let samples = |figure: fn(&Figures) -> Option<f64>| {
+    let samples = |figure: fn(&CgroupStats) -> Option<f64>| {
         pods.iter().filter_map(move |pod| sample(&pod.total, labels_of_pod(pod), figure))
     };
     all.counters(
@@ -130,7 +130,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::server::usage::samples;
+    use crate::stats::samples;
 
     #[test]
     fn resource_metrics_match_metrics_server() {

@@ -113,3 +113,92 @@ fn evicted_pod_has_one_second_and_releases_volumes() {
         "#]],
     );
 }
+
+#[test]
+fn first_restart_is_immediate_then_backs_off() {
+    check(
+        "
+        pod restart=Always
+        main web
+        sandbox s0 ready
+        container web/0 s0 exited code=1 ago=1
+        ",
+        expect![[r#"
+            start web/1
+        "#]],
+    );
+    check(
+        "
+        pod restart=Always
+        main web
+        sandbox s0 ready
+        container web/1 s0 exited code=1 ago=4
+        container web/0 s0 exited code=1 ago=9
+        backoff web delay=10 started=8
+        ",
+        expect![[r#"
+            web waits: CrashLoopBackOff back-off 10s restarting failed container=web pod=web_default(u1)
+            look again in 6 s
+        "#]],
+    );
+}
+
+#[test]
+fn failed_probes_stop_the_container() {
+    let pod = "
+        pod restart=Always
+        main web liveness startup
+        sandbox s0 ready
+        container web/0 s0 running
+        ";
+    check(
+        &format!("{pod}\nfailed-probe web/0 liveness"),
+        expect![[r#"
+            kill web/0 within 30 s: Liveness
+        "#]],
+    );
+    check(
+        &format!("{pod}\nfailed-probe web/0 startup"),
+        expect![[r#"
+            kill web/0 within 30 s: Startup
+        "#]],
+    );
+}
+
+#[test]
+fn lost_sandbox_is_replaced_and_counts_as_restart() {
+    check(
+        "
+        pod restart=Always
+        main web
+        sandbox s0 notready
+        container web/0 s0 exited code=255 ago=3
+        ",
+        expect![[r#"
+            create sandbox 1
+        "#]],
+    );
+    check(
+        "
+        pod restart=Always
+        main web
+        sandbox s0 notready
+        sandbox s1 ready
+        container web/0 s0 exited code=255 ago=3
+        ",
+        expect![[r#"
+            start web/1
+        "#]],
+    );
+    check(
+        "
+        pod restart=Always
+        main web
+        sandbox s0 notready
+        container web/0 s0 running
+        ",
+        expect![[r#"
+            kill web/0 within 30 s: SandboxChanged
+        "#]],
+    );
+}

@@ -1,0 +1,22 @@
+//! Tells a pod's worker when it may drop an operation.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+/// Whether an operation can be dropped now without leaving anything behind.
+#[derive(Clone, Debug, Default)]
+pub struct Cancellable(Arc<AtomicBool>);
+
+impl Cancellable {
+    /// Whether it can be cancelled now.
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+
+    /// Allows or forbids it.
+    pub fn set(&self, on: bool) {
+        self.0.store(on, Ordering::SeqCst);
+    }
+}

@@ -1,0 +1,25 @@
+//! What the parts of the kubelet share: readers of a pod's spec and resources, the objects and
+//! tokens that pods refer to, files, sockets of plugins, and the [`NodeHandle`].
+//!
+//! Nothing here knows containerd, volumes, devices or images.
+
+pub mod async_fd;
+pub mod cancellable;
+pub mod directory_watch;
+pub mod disk_usage;
+pub mod environment;
+pub mod grpc;
+pub mod labels;
+pub mod locks;
+pub mod metrics;
+mod node;
+pub mod paths;
+pub mod plugin_registration;
+pub mod references;
+pub mod resources;
+pub mod spec;
+pub mod state_file;
+pub mod tokens;
+pub mod yaml;
+
+pub use node::{NodeHandle, PodWorkers, StatusTrigger};

@@ -1,0 +1,112 @@
+//! Where the kubelet keeps its files.
+
+use std::path::PathBuf;
+
+/// Paths of files and directories under the data directory.
+#[derive(Clone, Debug)]
+pub struct Paths {
+    data_dir: PathBuf,
+    pod_log_dir: PathBuf,
+}
+
+impl Paths {
+    pub fn new(data_dir: PathBuf, pod_log_dir: PathBuf) -> Paths {
+        Paths { data_dir, pod_log_dir }
+    }
+
+    pub fn data_dir(&self) -> &std::path::Path {
+        &self.data_dir
+    }
+
+    /// A private containerd's directory: configuration, images, state, socket, log.
+    pub fn containerd(&self) -> PathBuf {
+        self.data_dir.join("containerd")
+    }
+
+    pub fn cni_conf(&self) -> PathBuf {
+        self.data_dir.join("cni/net.d")
+    }
+
+    /// CNI plugins for pods with IPv6.
+    pub fn cni_plugins(&self) -> PathBuf {
+        self.data_dir.join("cni/bin")
+    }
+
+    /// Addresses allocated by the host-local plugin.
+    pub fn cni_data(&self) -> PathBuf {
+        self.data_dir.join("cni/data")
+    }
+
+    pub fn pods(&self) -> PathBuf {
+        self.data_dir.join("pods")
+    }
+
+    pub fn pod(&self, uid: &str) -> PathBuf {
+        self.pods().join(uid)
+    }
+
+    pub fn hosts(&self, uid: &str) -> PathBuf {
+        self.pod(uid).join("etc-hosts")
+    }
+
+    /// The directory of a pod's volume, laid out as in Kubernetes.
+    pub fn volume(&self, uid: &str, plugin: &str, name: &str) -> PathBuf {
+        self.pod(uid).join("volumes").join(format!("kubernetes.io~{plugin}")).join(name)
+    }
+
+    /// The device of a pod's volume with volumeMode `Block`, laid out as in Kubernetes.
+    pub fn volume_device(&self, uid: &str, plugin: &str, name: &str) -> PathBuf {
+        self.pod(uid).join("volumeDevices").join(format!("kubernetes.io~{plugin}")).join(name)
+    }
+
+    /// The ResourceClaims that drivers have prepared on this node.
+    pub fn resource_claims(&self) -> PathBuf {
+        self.data_dir.join("resource-claims.json")
+    }
+
+    /// Where the node keeps the volumes that it makes for claims.
+    pub fn local_volumes(&self) -> PathBuf {
+        let directory = self.data_dir.join("local-volumes");
+        std::path::absolute(&directory).unwrap_or(directory)
+    }
+
+    /// The records of a pod's volumes that have storage outside of its directory.
+    pub fn storage_records(&self, uid: &str) -> PathBuf {
+        self.pod(uid).join("storage")
+    }
+
+    /// The record of one volume, by its name in the pod.
+    pub fn storage_record(&self, uid: &str, name: &str) -> PathBuf {
+        self.storage_records(uid).join(format!("{name}.json"))
+    }
+
+    /// Where a volume plugin keeps what all pods share, laid out as in Kubernetes.
+    pub fn plugin(&self, plugin: &str) -> PathBuf {
+        self.data_dir.join("plugins/kubernetes.io").join(plugin)
+    }
+
+    /// The subPath mounts of a pod's volumes.
+    pub fn sub_paths(&self, uid: &str) -> PathBuf {
+        self.pod(uid).join("volume-subpaths")
+    }
+
+    /// A `Localhost` seccomp profile, by the path that pods name.
+    pub fn seccomp_profile(&self, name: &str) -> PathBuf {
+        self.data_dir.join("seccomp").join(name)
+    }
+
+    pub fn termination_log(&self, uid: &str, container: &str, attempt: u32) -> PathBuf {
+        self.pod(uid).join("containers").join(container).join(format!("{attempt}.log"))
+    }
+
+    pub fn pod_logs(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
+        self.pod_log_dir.join(format!("{namespace}_{name}_{uid}"))
+    }
+
+    /// The directories that may hold a pod's logs: older releases wrote them under the data
+    /// directory.
+    pub fn all_pod_logs(&self, namespace: &str, name: &str, uid: &str) -> [PathBuf; 2] {
+        let old = self.data_dir.join("pod-logs").join(format!("{namespace}_{name}_{uid}"));
+        [self.pod_logs(namespace, name, uid), old]
+    }
+}

@@ -1,0 +1,156 @@
+//! Garbage collection of images: removes unused images when the disk fills up, least recently used
+//! first.
+
+mod records;
+
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
+
+use jiff::Timestamp;
+use k8s_cri::v1 as cri;
+use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::disk_usage::{self, Availability};
+use kontiki_kubelet_runtime::{Error, builtin::BUILTIN_IMAGES};
+use parking_lot::Mutex;
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::records::ImageRecords;
+use crate::{ImageManager, metrics};
+
+/// `ImageGCPeriod` of the kubelet.
+const PERIOD: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, Debug)]
+pub struct GcPolicy {
+    /// Collection starts when the disk is this full.
+    pub high_threshold_percent: u32,
+    /// Collection stops when the disk is this full.
+    pub low_threshold_percent: u32,
+    /// Younger images stay, because a container may be about to use them.
+    pub minimum_age: Duration,
+}
+
+pub(crate) struct Collector {
+    policy: GcPolicy,
+    records: Mutex<ImageRecords>,
+}
+
+impl Collector {
+    pub(crate) fn new(policy: GcPolicy) -> Collector {
+        Collector { policy, records: Mutex::default() }
+    }
+}
+
+/// How many bytes to free: if usage exceeds the high threshold, enough to reach the low one.
+pub(crate) fn bytes_to_free(disk: Availability, high: u32, low: u32) -> u64 {
+    let used = disk.capacity.saturating_sub(disk.available);
+    let percent = |percent: u32| disk.capacity / 100 * u64::from(percent);
+    if disk.capacity == 0 || used < percent(high) { 0 } else { used - percent(low).min(used) }
+}
+
+impl ImageManager {
+    /// Collects unused images periodically until the task is stopped.
+    pub async fn collect_periodically(self: Arc<Self>) {
+        let mut ticks = interval(PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            if let Err(error) = collect(&self).await {
+                tracing::warn!("image garbage collection failed: {}", error_chain(&error));
+            }
+        }
+    }
+
+    /// A directory on the images' file system.
+    pub async fn directory(&self) -> Option<PathBuf> {
+        let reply = self.runtime.image_fs_info(cri::ImageFsInfoRequest::default()).await.ok()?;
+        let id = reply.image_filesystems.into_iter().next()?.fs_id?;
+        Some(PathBuf::from(id.mountpoint))
+    }
+
+    /// Removes unused images until `wanted` bytes are freed. Returns the number of freed bytes.
+    pub async fn remove_unused(&self, wanted: u64) -> Result<u64, Error> {
+        let runtime = &self.runtime;
+        let images = runtime.list_images(cri::ListImagesRequest::default()).await?.images;
+        let containers = runtime.containers(None).await?;
+        let used = containers.into_iter().flat_map(|container| {
+            let image = container.image.unwrap_or_default().image;
+            [image, container.image_ref, container.image_id]
+        });
+        let used: BTreeSet<String> = used.filter(|name| !name.is_empty()).collect();
+        // containerd 1.6 does not report its sandbox image as pinned.
+        let mut kept: BTreeSet<String> =
+            BUILTIN_IMAGES.iter().map(|image| image.name.to_owned()).collect();
+        kept.extend(sandbox_image(self).await);
+        let now = Timestamp::now();
+        let removable = {
+            let mut records = self.gc.records.lock();
+            records.update(&images, &used, &kept, now);
+            records.removable(self.gc.policy.minimum_age, now)
+        };
+        let mut freed = 0;
+        for (id, size) in removable {
+            if freed >= wanted {
+                break;
+            }
+            let image = cri::ImageSpec { image: id.clone(), ..cri::ImageSpec::default() };
+            match runtime.remove_image(cri::RemoveImageRequest { image: Some(image) }).await {
+                Ok(_) => {
+                    tracing::info!(image = id, size, "removed unused image");
+                    metrics::count_removed_image();
+                    freed += size;
+                }
+                Err(error) => {
+                    tracing::warn!(image = id, "cannot remove image: {}", error_chain(&error))
+                }
+            }
+        }
+        Ok(freed)
+    }
+}
+
+async fn collect(manager: &ImageManager) -> Result<(), Error> {
+    let wanted = match file_system(manager).await {
+        Some((disk, _)) => {
+            let policy = manager.gc.policy;
+            bytes_to_free(disk, policy.high_threshold_percent, policy.low_threshold_percent)
+        }
+        None => 0,
+    };
+    // Also with nothing to free, to record which images are in use.
+    let freed = manager.remove_unused(wanted).await?;
+    if freed < wanted {
+        let message = format!(
+            "Insufficient free disk space on the node's image filesystem. Failed to free sufficient \
+             space by deleting unused images (freed {freed} bytes of {wanted}). Investigate disk \
+             usage, as it could be used by active images, logs, volumes, or other data."
+        );
+        manager.node.node_warning("FreeDiskSpaceFailed", &message);
+    }
+    Ok(())
+}
+
+/// Available bytes and inodes of the images' file system.
+pub(crate) async fn file_system(manager: &ImageManager) -> Option<(Availability, Availability)> {
+    disk_usage::file_system(&manager.directory().await?).ok()
+}
+
+/// The sandbox image of the runtime, from its configuration.
+async fn sandbox_image(manager: &ImageManager) -> Option<String> {
+    let reply = manager.runtime.status(cri::StatusRequest { verbose: true }).await.ok()?;
+    let config: kontiki_json::Value = serde_json::from_str(reply.info.get("config")?).ok()?;
+    config["sandboxImage"].as_str().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn images_are_freed_down_to_low_threshold() {
+        for (used, expected) in [(0, 0), (849, 0), (850, 50), (1000, 200)] {
+            let disk = Availability { available: 1000 - used, capacity: 1000 };
+            assert_eq!(bytes_to_free(disk, 85, 80), expected, "{used} of 1000");
+        }
+        assert_eq!(bytes_to_free(Availability::default(), 85, 80), 0);
+    }
+}

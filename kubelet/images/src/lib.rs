@@ -1,0 +1,224 @@
+//! Makes the images of pods available on the node.
+//!
+//! ```text
+//! policy -> present, and the pod may use it (records)? -> done
+//!            '-> credentials (secrets, node, providers) -> a free slot -> pull, with progress
+//! ```
+//!
+//! The pull policy (`policy`), `keyring` and [`records`] are pure.
+
+mod credentials;
+mod gc;
+mod keyring;
+mod metrics;
+mod policy;
+mod progress;
+pub mod providers;
+mod pull;
+pub mod records;
+
+use std::{
+    num::NonZeroU16,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+pub use gc::GcPolicy;
+use k8s_cri::v1 as cri;
+use k8s_openapi::api::core::v1::Pod;
+use kontiki_kubelet_core::{
+    NodeHandle,
+    locks::Locks,
+    state_file::{StateFile, WriteError},
+    tokens::Tokens,
+};
+use kontiki_kubelet_runtime::{Error as RuntimeError, Runtime};
+use policy::{PullPolicy, is_valid, policy};
+use providers::{Providers, config::ProviderConfig};
+use records::{Records, Verification};
+use tokio::sync::Semaphore;
+
+/// How images are pulled.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Pulls at once (`maxParallelImagePulls`).
+    pub parallel_pulls_max: NonZeroU16,
+    /// Credential provider plugins.
+    pub providers: Vec<ProviderConfig>,
+    /// Which images on the node a pod needs credentials for.
+    pub verification: Verification,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            parallel_pulls_max: NonZeroU16::new(5).expect("it is not zero"),
+            providers: Vec::new(),
+            verification: Verification::default(),
+        }
+    }
+}
+
+/// Why an image is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: invalid reference format"
+    )]
+    InvalidName { image: String },
+    /// It is missing and must not be pulled.
+    #[error("Container image {image:?} is not present with pull policy of Never")]
+    NeverPull { image: String },
+    /// The pull failed with all credentials.
+    #[error("{message}")]
+    Pull { message: String },
+    /// A call of the runtime failed.
+    #[error(transparent)]
+    Runtime(RuntimeError),
+    #[error("the pull made no progress for {}", kontiki_api::duration::format(*.0))]
+    Stalled(std::time::Duration),
+    #[error("image {image:?} disappeared after its pull")]
+    Disappeared { image: String },
+    #[error(transparent)]
+    Records(#[from] WriteError),
+}
+
+impl Error {
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Error::InvalidName { .. } => "InvalidImageName",
+            Error::NeverPull { .. } => "ErrImageNeverPull",
+            Error::Pull { .. }
+            | Error::Stalled(_)
+            | Error::Disappeared { .. }
+            | Error::Records(_) => "ErrImagePull",
+            Error::Runtime(_) => "ImageInspectError",
+        }
+    }
+}
+
+/// An image that a container or a volume needs.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub pod: &'a Pod,
+    /// The container that events are about.
+    pub container: &'a str,
+    /// The image, as the pod names it.
+    pub image: &'a str,
+    pub policy: Option<&'a str>,
+}
+
+impl Request<'_> {
+    fn event(&self, manager: &ImageManager, reason: &str, message: &str) {
+        manager.node.event(self.pod, Some(self.container), reason, message);
+    }
+}
+
+/// The state of all pulls.
+pub struct ImageManager {
+    /// Each image is pulled once at a time.
+    pulls: Locks,
+    slots: Semaphore,
+    providers: Providers,
+    records: tokio::sync::Mutex<Records>,
+    records_file: StateFile,
+    verification: Verification,
+    /// The node's own credentials.
+    docker_config: PathBuf,
+    gc: gc::Collector,
+    node: NodeHandle,
+    runtime: Runtime,
+    tokens: Arc<Tokens>,
+}
+
+impl ImageManager {
+    /// Continues with the records in a data directory.
+    pub fn open(
+        options: &Options,
+        gc: GcPolicy,
+        data_dir: &Path,
+        node: NodeHandle,
+        runtime: Runtime,
+        tokens: Arc<Tokens>,
+    ) -> ImageManager {
+        let records_file = StateFile::new(data_dir.join("image-pulls.json"));
+        let records = std::fs::read(records_file.path()).map(|bytes| Records::decode(&bytes));
+        ImageManager {
+            pulls: Locks::default(),
+
+            slots: Semaphore::new(options.parallel_pulls_max.get().into()),
+            providers: Providers::new(&options.providers),
+            records: records.unwrap_or_default().into(),
+            records_file,
+            verification: options.verification.clone(),
+            docker_config: data_dir.join("config.json"),
+            gc: gc::Collector::new(gc),
+            node,
+            runtime,
+            tokens,
+        }
+    }
+}
+
+impl ImageManager {
+    /// Makes sure that an image is on this node and that the pod may use it.
+    pub async fn ensure(&self, request: Request<'_>) -> Result<cri::Image, Error> {
+        let image = request.image;
+        if !is_valid(image) {
+            return Err(Error::InvalidName { image: image.to_owned() });
+        }
+        let policy = policy(request.policy, image);
+        if let Some(present) = usable(self, request, policy).await? {
+            return Ok(present);
+        }
+        if policy == PullPolicy::Never {
+            return Err(Error::NeverPull { image: image.to_owned() });
+        }
+        request.event(self, "Pulling", &format!("Pulling image {image:?}"));
+        let asked_at = tokio::time::Instant::now();
+        let _guard = self.pulls.lock(&policy::reference(image)).await;
+        // Another pod may have pulled it meanwhile.
+        if let Some(present) = usable(self, request, policy).await? {
+            return Ok(present);
+        }
+        let pulled = Box::pin(pull::pull(self, request, asked_at)).await?;
+        metrics::observe_pull(pulled.size, asked_at.elapsed());
+        Ok(pulled)
+    }
+}
+
+/// The image, if the pod needs no pull for it.
+async fn usable(
+    manager: &ImageManager,
+    request: Request<'_>,
+    policy: PullPolicy,
+) -> Result<Option<cri::Image>, Error> {
+    if policy == PullPolicy::Always {
+        return Ok(None);
+    }
+    let Some(present) = status(&manager.runtime, request.image).await? else { return Ok(None) };
+    let verification = &manager.verification;
+    let required = manager.records.lock().await.required(verification, &present);
+    // A restart needs no credentials, which cannot be read without the API.
+    if let Some(required) = required.filter(|_| !records::has_run(request.pod, &present)) {
+        let all = Box::pin(credentials::collect(manager, request)).await;
+        if all.iter().all(|credential| credential.owners.is_disjoint(&required)) {
+            return Ok(None);
+        }
+    }
+    let message = format!(
+        "Container image {:?} already present on machine and can be accessed by the pod",
+        request.image
+    );
+    request.event(manager, "Pulled", &message);
+    Ok(Some(present))
+}
+
+async fn status(runtime: &Runtime, image: &str) -> Result<Option<cri::Image>, Error> {
+    let request = cri::ImageStatusRequest { image: Some(spec(image)), verbose: false };
+    Ok(runtime.image_status(request).await.map_err(Error::Runtime)?.image)
+}
+
+fn spec(image: &str) -> cri::ImageSpec {
+    cri::ImageSpec { image: image.to_owned(), ..cri::ImageSpec::default() }
+}

@@ -1,0 +1,385 @@
+//! Starts, supervises and adopts a private containerd.
+//!
+//! containerd runs in its own process group and cgroup, so it outlives a kubelet that stops or
+//! crashes. The next kubelet finds it by its socket, or by its pid file while it starts. Containers
+//! belong to their shims and outlive both. A running containerd is replaced when its configuration
+//! or its program has changed, or when it hangs.
+
+mod supervisor;
+
+use std::{
+    fs::{self, File},
+    io,
+    os::{fd::OwnedFd, unix::fs::PermissionsExt},
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
+
+use k8s_cri::v1::VersionRequest;
+use kontiki_kubelet_core::{async_fd, resources::huge_pages, state_file::write_durably};
+use rustix::{
+    io::Errno,
+    process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
+};
+use tokio::{
+    io::unix::AsyncFd,
+    net::UnixStream,
+    process::Command,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    Runtime,
+    config::ContainerdConfig,
+    features::apparmor_is_enabled,
+    handlers::{self, Handlers},
+    protect,
+    registries::Registries,
+    state,
+};
+
+/// How long containerd may take to start. Before it listens, it checks every existing container one
+/// by one. One that takes longer hangs, and is killed.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often a slow start is logged.
+const START_NOTICE: Duration = Duration::from_secs(60);
+/// How long containerd may take to exit after SIGTERM.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The log is rotated at this size.
+const LOG_SIZE_MAX: u64 = 10 << 20;
+
+/// What an administrator sets for a private containerd.
+#[derive(Clone, Debug)]
+pub struct ContainerdOptions {
+    /// Mirrors and credentials of registries.
+    pub registries: Registries,
+    /// Runtime handlers in addition to the well-known ones.
+    pub handlers: Handlers,
+    /// Whether containers get an SELinux label.
+    pub selinux: bool,
+    /// How often it is checked whether it responds and is up to date.
+    pub check_interval: Duration,
+}
+
+impl Default for ContainerdOptions {
+    fn default() -> ContainerdOptions {
+        ContainerdOptions {
+            registries: Registries::default(),
+            handlers: Handlers::new(),
+            selinux: false,
+            check_interval: Duration::from_secs(10),
+        }
+    }
+}
+
+/// Why containerd does not run.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The binary could not be started.
+    #[error("cannot start {} (is the package containerd installed?)", program.display())]
+    Start { program: PathBuf, source: io::Error },
+    /// It exited during its start, or never responded.
+    #[error("containerd {problem}; its log is {}", log.display())]
+    NotReady { problem: String, log: PathBuf },
+    /// A file or process operation failed.
+    #[error("cannot {action}")]
+    Io {
+        /// What was tried.
+        action: String,
+        source: io::Error,
+    },
+}
+
+fn failed(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
+    let action = action.into();
+    move |source| Error::Io { action, source }
+}
+
+/// Supervises one private containerd.
+pub struct Containerd {
+    program: PathBuf,
+    dir: PathBuf,
+    cni_bin_dir: PathBuf,
+    cni_conf_dir: PathBuf,
+    run_dir: Option<PathBuf>,
+    cgroup: Option<String>,
+    lowers_oom_scores: bool,
+    options: ContainerdOptions,
+}
+
+impl Containerd {
+    /// A containerd with this binary and the root directory `dir`.
+    pub fn new(
+        program: &Path,
+        dir: PathBuf,
+        cni_bin_dir: &Path,
+        cni_conf_dir: PathBuf,
+    ) -> Containerd {
+        Containerd {
+            program: program.to_owned(),
+            dir,
+            cni_bin_dir: cni_bin_dir.to_owned(),
+            cni_conf_dir,
+            run_dir: None,
+            cgroup: None,
+            lowers_oom_scores: false,
+            options: ContainerdOptions::default(),
+        }
+    }
+
+    /// Keeps state that does not outlive a reboot below this directory.
+    pub fn with_run_dir(mut self, run_dir: &Path) -> Containerd {
+        self.run_dir = Some(run_dir.to_owned());
+        self
+    }
+
+    /// Uses the CNI plugins that this node's pods need, and the administrator's settings.
+    pub fn with_options(mut self, options: ContainerdOptions, cni_bin_dir: PathBuf) -> Containerd {
+        self.cni_bin_dir = cni_bin_dir;
+        self.options = options;
+        self
+    }
+
+    /// Runs in a cgroup of its own, absolute from the root of the hierarchy.
+    pub fn in_cgroup(mut self, cgroup: String) -> Containerd {
+        self.cgroup = Some(cgroup);
+        self
+    }
+
+    /// Lowers the OOM scores of containerd and its shims, if `allowed`.
+    pub fn with_low_oom_score(mut self, allowed: bool) -> Containerd {
+        self.lowers_oom_scores = allowed;
+        self
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.dir.join("containerd.sock")
+    }
+
+    fn log(&self) -> PathBuf {
+        self.dir.join("containerd.log")
+    }
+
+    /// Adopts a running containerd or starts one. Returns once it responds.
+    pub async fn ensure(&self) -> Result<RunningContainerd, Error> {
+        let changed = self.write_config()?;
+        if let Some(running) = self.running().await? {
+            self.wait_until_started(&running).await?;
+            if !changed {
+                tracing::info!(pid = running.pid, "adopted the running containerd");
+                return Ok(running);
+            }
+            tracing::info!(pid = running.pid, "replacing containerd: its configuration changed");
+            running.stop().await?;
+        }
+        self.start().await
+    }
+
+    fn handlers(&self) -> Handlers {
+        handlers::with_installed(&self.options.handlers)
+    }
+
+    fn config_file(&self) -> PathBuf {
+        self.dir.join("config.toml")
+    }
+
+    /// Writes `config.toml`. Returns whether it has changed.
+    fn write_config(&self) -> Result<bool, Error> {
+        for dir in [&self.dir.join("certs.d"), &self.cni_conf_dir] {
+            fs::create_dir_all(dir).map_err(failed(format!("create {}", dir.display())))?;
+        }
+        let hosts = self.dir.join("certs.d");
+        let written = self.options.registries.write_hosts(&hosts);
+        written.map_err(failed(format!("write {}", hosts.display())))?;
+        let state = match &self.run_dir {
+            Some(run_dir) => state::directory(&self.dir, run_dir),
+            None => self.dir.join("state"),
+        };
+        let text = ContainerdConfig {
+            dir: &self.dir,
+            state: &state,
+            lowers_oom_scores: self.lowers_oom_scores,
+            cni_bin_dir: &self.cni_bin_dir,
+            cni_conf_dir: &self.cni_conf_dir,
+            apparmor: apparmor_is_enabled(),
+            selinux: self.options.selinux,
+            huge_pages: huge_pages::can_be_limited(),
+            handlers: &self.handlers(),
+            registries: &self.options.registries,
+        }
+        .render();
+        let path = self.config_file();
+        if fs::read_to_string(&path).is_ok_and(|old| old == text) {
+            return Ok(false);
+        }
+        // A containerd that starts meanwhile reads one of the two.
+        write_durably(&path, text.as_bytes())
+            .map_err(failed(format!("write {}", path.display())))?;
+        Ok(true)
+    }
+
+    /// The running containerd, if any: the process that listens on the socket, or one that is
+    /// starting.
+    pub async fn running(&self) -> Result<Option<RunningContainerd>, Error> {
+        let Ok(stream) = UnixStream::connect(self.socket()).await else {
+            return Ok(self.starting());
+        };
+        let peer = stream
+            .peer_cred()
+            .map_err(failed("get the pid of the process that listens on containerd's socket"))?;
+        let Some(pid) = peer.pid() else { return Ok(None) };
+        Ok(RunningContainerd::watch(pid).ok())
+    }
+
+    fn pid_file(&self) -> PathBuf {
+        self.dir.join("containerd.pid")
+    }
+
+    /// A containerd that was started and does not listen yet. A second one would block on the lock
+    /// of its database.
+    fn starting(&self) -> Option<RunningContainerd> {
+        let pid: i32 = fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
+        let running = RunningContainerd::watch(pid).ok()?;
+        let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+        let config = self.config_file();
+        let mut words = command.split(|byte| *byte == 0);
+        words.any(|word| word == config.as_os_str().as_encoded_bytes()).then_some(running)
+    }
+
+    async fn start(&self) -> Result<RunningContainerd, Error> {
+        // containerd has to start on a full disk too, and needs neither of these.
+        let _ = self.rotate_log().await;
+        if fs::write(self.fingerprint_file(), self.fingerprint().unwrap_or_default()).is_err() {
+            let _ = fs::remove_file(self.fingerprint_file());
+        }
+        let log = self.open_log().map_err(failed("open containerd's log"))?;
+        let errors = log.try_clone().map_err(failed("open containerd's log"))?;
+        let mut command = Command::new(&self.program);
+        command
+            .arg("--config")
+            .arg(self.config_file())
+            .stdin(Stdio::null())
+            .stdout(log)
+            .stderr(errors)
+            .process_group(0)
+            .kill_on_drop(false);
+        restore_open_files(&mut command);
+        let child = command
+            .spawn()
+            .map_err(|source| Error::Start { program: self.program.clone(), source })?;
+        let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
+        let pid = pid.ok_or_else(|| self.start_failed("exited immediately"))?;
+        let running = RunningContainerd::watch(pid).map_err(failed("watch containerd"))?;
+        if let Some(cgroup) = &self.cgroup {
+            protect::move_to_cgroup(pid, cgroup);
+        }
+        let pid_file = self.pid_file();
+        fs::write(&pid_file, pid.to_string())
+            .map_err(failed(format!("write {}", pid_file.display())))?;
+        // tokio reaps the child by itself after `child` is dropped.
+        self.wait_until_started(&running).await?;
+        tracing::info!(pid, "started containerd");
+        Ok(running)
+    }
+
+    /// Only root can read the log: containerd writes its configuration to it.
+    fn open_log(&self) -> io::Result<File> {
+        let log = File::options().create(true).append(true).open(self.log())?;
+        log.set_permissions(PermissionsExt::from_mode(0o600))?;
+        Ok(log)
+    }
+
+    /// Copies and truncates a long log, because containerd keeps it open.
+    async fn rotate_log(&self) -> io::Result<()> {
+        if fs::metadata(self.log())?.len() <= LOG_SIZE_MAX {
+            return Ok(());
+        }
+        let copied = tokio::fs::copy(self.log(), self.dir.join("containerd.log.1")).await;
+        self.open_log()?.set_len(0).and(copied.map(drop))
+    }
+
+    fn start_failed(&self, problem: &str) -> Error {
+        Error::NotReady { problem: problem.to_owned(), log: self.log() }
+    }
+
+    async fn wait_until_started(&self, running: &RunningContainerd) -> Result<(), Error> {
+        let socket = self.socket();
+        let answering = timeout(START_TIMEOUT, wait_until_ready(&socket));
+        tokio::select! { biased;
+            () = running.ended() => return Err(self.start_failed("exited during its start")),
+            outcome = answering => if outcome.is_ok() { return Ok(()) }
+        }
+        running.stop().await?;
+        Err(self.start_failed("did not respond in time and was killed"))
+    }
+}
+
+/// Waits until containerd responds on a socket. There is no event for that, so it polls: often
+/// during the time that a start usually takes, then less often.
+pub async fn wait_until_ready(socket: &Path) {
+    let started = Instant::now();
+    let mut notice_at = started + START_NOTICE;
+    loop {
+        let runtime = Runtime::new(socket);
+        if runtime.version(VersionRequest::default()).await.is_ok() {
+            return;
+        }
+        if Instant::now() >= notice_at {
+            notice_at += START_NOTICE;
+            tracing::warn!("containerd at {} does not respond yet", socket.display());
+        }
+        let is_slow = started.elapsed() > Duration::from_secs(5);
+        sleep(Duration::from_millis(if is_slow { 500 } else { 20 })).await;
+    }
+}
+
+/// Containers inherit the limit of open files from containerd, and some programs are slow with a
+/// high limit. So containerd gets the original limit, not the raised one of this process.
+#[expect(unsafe_code, reason = "what runs between fork and exec has no safe interface")]
+fn restore_open_files(command: &mut Command) {
+    // SAFETY: the function makes one system call and allocates nothing.
+    unsafe { command.pre_exec(kontiki_base::open_files::restore) };
+}
+
+pub struct RunningContainerd {
+    pid: i32,
+    process: AsyncFd<OwnedFd>,
+}
+
+impl RunningContainerd {
+    /// Its process id.
+    pub fn pid(&self) -> i32 {
+        self.pid
+    }
+
+    fn watch(pid: i32) -> io::Result<RunningContainerd> {
+        let process = Pid::from_raw(pid).ok_or(Errno::SRCH)?;
+        let process = async_fd::readable(pidfd_open(process, PidfdFlags::empty())?)?;
+        Ok(RunningContainerd { pid, process })
+    }
+
+    /// Waits until it exits.
+    pub async fn ended(&self) {
+        // The descriptor becomes readable when the process exits. An error can only mean the same.
+        let _ = self.process.readable().await;
+    }
+
+    fn signal(&self, signal: Signal) -> io::Result<()> {
+        Ok(pidfd_send_signal(self.process.get_ref(), signal)?)
+    }
+
+    /// Stops it with SIGTERM, then SIGKILL. Its containers keep running.
+    pub async fn stop(&self) -> Result<(), Error> {
+        self.stop_with(Signal::TERM).await
+    }
+
+    async fn stop_with(&self, signal: Signal) -> Result<(), Error> {
+        self.signal(signal).map_err(failed("stop containerd"))?;
+        if timeout(STOP_TIMEOUT, self.ended()).await.is_err() {
+            self.signal(Signal::KILL).map_err(failed("kill containerd"))?;
+            self.ended().await;
+        }
+        Ok(())
+    }
+}

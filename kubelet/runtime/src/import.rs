@@ -1,0 +1,219 @@
+//! Imports built-in images into containerd, without a registry.
+//!
+//! A lease protects the blobs from garbage collection until the image refers to them. Importing an
+//! existing image again changes nothing.
+
+use std::collections::HashMap;
+
+use containerd_client::{
+    services::v1::{
+        content_client::ContentClient,
+        images_client::ImagesClient,
+        leases_client::LeasesClient,
+        {self as services},
+    },
+    types::Descriptor,
+};
+use kontiki_base::digest::sha256_hex;
+use tonic::{Code, Status, transport::Channel};
+
+use crate::{
+    builtin::BuiltinImage,
+    requests::{ignore, request},
+};
+
+/// containerd refuses larger messages than 16 MiB; this is what its own client uses.
+const CHUNK_SIZE: usize = 1 << 20;
+const LEASE: &str = "kontiki-import";
+pub(crate) const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
+const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+
+/// The blobs of an image: layer, configuration, manifest. Pure.
+struct Blobs {
+    layer: Vec<u8>,
+    config: Vec<u8>,
+    manifest: Vec<u8>,
+}
+
+pub fn digest(bytes: &[u8]) -> String {
+    format!("sha256:{}", sha256_hex(bytes))
+}
+
+/// This machine's architecture, as in images and nodes.
+pub fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+fn layer(image: &BuiltinImage) -> std::io::Result<Vec<u8>> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (path, mode) in [("bin/", 0o755), ("etc/", 0o755), ("tmp/", 0o1777)] {
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(tar::EntryType::Directory);
+        header.set_size(0);
+        header.set_mode(mode);
+        archive.append_data(&mut header, path, &[][..])?;
+    }
+    let mut header = tar::Header::new_gnu();
+    header.set_size(image.program.len() as u64);
+    header.set_mode(0o755);
+    archive.append_data(&mut header, image.program_path, image.program)?;
+    archive.into_inner()
+}
+
+fn blobs(image: &BuiltinImage) -> std::io::Result<Blobs> {
+    let layer = layer(image)?;
+    let config = kontiki_json::json!({
+        "architecture": architecture(),
+        "os": "linux",
+        "config": {
+            "Entrypoint": [format!("/{}", image.program_path)],
+            "Env": image.environment,
+        },
+        "rootfs": { "type": "layers", "diff_ids": [digest(&layer)] },
+    })
+    .to_string()
+    .into_bytes();
+    let manifest = kontiki_json::json!({
+        "schemaVersion": 2,
+        "mediaType": MANIFEST_TYPE,
+        "config": {
+            "mediaType": "application/vnd.oci.image.config.v1+json",
+            "digest": digest(&config),
+            "size": config.len(),
+        },
+        "layers": [{
+            "mediaType": LAYER_TYPE,
+            "digest": digest(&layer),
+            "size": layer.len(),
+        }],
+    })
+    .to_string()
+    .into_bytes();
+    Ok(Blobs { layer, config, manifest })
+}
+
+/// Imports images that do not exist with the same contents. Returns the names of the imported
+/// images.
+pub async fn import(
+    channel: &Channel,
+    images: &'static [BuiltinImage],
+) -> Result<Vec<&'static str>, Status> {
+    let mut imported = Vec::new();
+    let mut leases = LeasesClient::new(channel.clone());
+    for image in images {
+        let blobs = blobs(image)
+            .map_err(|error| Status::internal(format!("cannot pack {}: {error}", image.name)))?;
+        if is_imported(channel, image.name, &digest(&blobs.manifest)).await? {
+            continue;
+        }
+        let labels = HashMap::from([(
+            "containerd.io/gc.expire".to_owned(),
+            "2099-01-01T00:00:00Z".to_owned(),
+        )]);
+        let lease = services::CreateRequest { id: LEASE.to_owned(), labels };
+        ignore(Code::AlreadyExists, leases.create(request(lease, None)).await)?;
+        let outcome = store(channel, image.name, &blobs).await;
+        let release = services::DeleteRequest { id: LEASE.to_owned(), sync: false };
+        leases.delete(request(release, None)).await?;
+        outcome?;
+        imported.push(image.name);
+    }
+    Ok(imported)
+}
+
+async fn is_imported(channel: &Channel, name: &str, manifest: &str) -> Result<bool, Status> {
+    let get = services::GetImageRequest { name: name.to_owned() };
+    match ImagesClient::new(channel.clone()).get(request(get, None)).await {
+        Ok(reply) => Ok(reply
+            .into_inner()
+            .image
+            .and_then(|image| image.target)
+            .is_some_and(|target| target.digest == manifest)),
+        Err(status) if status.code() == Code::NotFound => Ok(false),
+        Err(status) => Err(status),
+    }
+}
+
+async fn store(channel: &Channel, name: &str, blobs: &Blobs) -> Result<(), Status> {
+    let layer = write(channel, &blobs.layer, HashMap::new()).await?;
+    let config = write(channel, &blobs.config, HashMap::new()).await?;
+    let references = HashMap::from([
+        ("containerd.io/gc.ref.content.config".to_owned(), config),
+        ("containerd.io/gc.ref.content.l.0".to_owned(), layer),
+    ]);
+    let manifest = write(channel, &blobs.manifest, references).await?;
+    let image = services::Image {
+        name: name.to_owned(),
+        labels: HashMap::from([
+            ("io.cri-containerd.image".to_owned(), "managed".to_owned()),
+            ("io.cri-containerd.pinned".to_owned(), "pinned".to_owned()),
+        ]),
+        target: Some(Descriptor {
+            media_type: MANIFEST_TYPE.to_owned(),
+            digest: manifest,
+            size: i64::try_from(blobs.manifest.len()).expect("a manifest is small"),
+            annotations: HashMap::new(),
+        }),
+        created_at: None,
+        updated_at: None,
+    };
+    let mut images = ImagesClient::new(channel.clone());
+    let create =
+        services::CreateImageRequest { image: Some(image.clone()), source_date_epoch: None };
+    match images.create(request(create, None)).await {
+        Err(status) if status.code() == Code::AlreadyExists => {
+            let update = services::UpdateImageRequest {
+                image: Some(image),
+                update_mask: None,
+                source_date_epoch: None,
+            };
+            images.update(request(update, None)).await.map(|_| ())
+        }
+        outcome => outcome.map(|_| ()),
+    }
+}
+
+/// Writes a blob under the lease and returns its digest.
+async fn write(
+    channel: &Channel,
+    data: &[u8],
+    labels: HashMap<String, String>,
+) -> Result<String, Status> {
+    let expected = digest(data);
+    let total = i64::try_from(data.len()).expect("an image's blob is smaller than 2^63 bytes");
+    let message = |action, offset: usize, data: &[u8], labels| services::WriteContentRequest {
+        action: action as i32,
+        r#ref: format!("kontiki-{expected}"),
+        total,
+        expected: expected.clone(),
+        offset: i64::try_from(offset).expect("an offset is within the blob"),
+        data: data.to_vec(),
+        labels,
+    };
+    let mut messages: Vec<services::WriteContentRequest> = data
+        .chunks(CHUNK_SIZE)
+        .enumerate()
+        .map(|(i, part)| {
+            message(services::WriteAction::Write, i * CHUNK_SIZE, part, HashMap::new())
+        })
+        .collect();
+    messages.push(message(services::WriteAction::Commit, data.len(), &[], labels));
+    let stream = request(tokio_stream::iter(messages), Some(LEASE));
+    let mut replies = match ContentClient::new(channel.clone()).write(stream).await {
+        Ok(replies) => replies.into_inner(),
+        Err(status) => return ignore::<()>(Code::AlreadyExists, Err(status)).map(|()| expected),
+    };
+    loop {
+        match replies.message().await {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(expected),
+            Err(status) => {
+                return ignore::<()>(Code::AlreadyExists, Err(status)).map(|()| expected);
+            }
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Protects containerd, and thereby all containers: its own cgroup lets it outlive the kubelet's
+//! service, and a low OOM score protects it from the OOM killer.
+
+use std::{fs, io, path::Path};
+
+use crate::config::OWN_OOM_SCORE;
+
+/// The hierarchies in which systemd tracks the processes of a unit: the only one of cgroup v2, or
+/// `systemd` and `unified` with cgroup v1.
+const SYSTEMD_HIERARCHIES: [&str; 3] = ["", "systemd", "unified"];
+
+/// Lowers the OOM score of this process. Returns whether that is allowed.
+pub fn lower_own_oom_score() -> bool {
+    let lowered = fs::write("/proc/self/oom_score_adj", OWN_OOM_SCORE.to_string());
+    if let Err(error) = &lowered {
+        tracing::debug!("cannot lower the OOM score of this process: {error}");
+    }
+    lowered.is_ok()
+}
+
+/// Moves a process into a cgroup, which is created if it is missing, in every hierarchy of systemd.
+/// When a unit stops, systemd kills all processes in the unit's cgroup.
+pub fn move_to_cgroup(pid: i32, cgroup: &str) {
+    let root = Path::new("/sys/fs/cgroup");
+    for hierarchy in SYSTEMD_HIERARCHIES {
+        let root = root.join(hierarchy);
+        if !root.join("cgroup.procs").exists() {
+            continue;
+        }
+        if let Err(error) = join(&root.join(cgroup.trim_start_matches('/')), pid) {
+            tracing::info!(
+                "containerd stays in the cgroup of this process: {} cannot be used: {error}; under \
+                 systemd the unit needs KillMode=process, or containers end with it",
+                root.display()
+            );
+        }
+    }
+}
+
+fn join(directory: &Path, pid: i32) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    fs::write(directory.join("cgroup.procs"), pid.to_string())
+}

@@ -1,0 +1,48 @@
+//! Restores the files in which the CNI plugin `host-local` reserves the addresses of pods.
+//!
+//! The plugin knows nothing else. Without them it gives the addresses of running pods to new ones.
+
+use std::{io, path::Path};
+
+use k8s_cri::v1 as cri;
+use tokio::fs;
+
+use crate::Runtime;
+
+/// The plugin's folder for the network of [`super::config::cni_conflist`].
+const NETWORK: &str = "kontiki";
+/// Written with every allocation.
+const LAST_RESERVED: &str = "last_reserved_ip.0";
+
+/// Reserves the addresses of running sandboxes if the plugin's folder is empty or gone.
+pub async fn restore_if_lost(runtime: &Runtime, data_dir: &Path) -> io::Result<()> {
+    let folder = data_dir.join(NETWORK);
+    if fs::try_exists(folder.join(LAST_RESERVED)).await? {
+        return Ok(());
+    }
+    fs::create_dir_all(&folder).await?;
+    for sandbox in runtime.sandboxes(None).await.map_err(io::Error::other)? {
+        for address in addresses(runtime, &sandbox.id).await? {
+            let file = folder.join(&address);
+            if fs::try_exists(&file).await? {
+                continue;
+            }
+            fs::write(&file, format!("{}\r\neth0", sandbox.id)).await?;
+            tracing::warn!(address, "restored the lost reservation of a pod's address");
+            // It may have stopped meanwhile; then nothing else releases the address.
+            if addresses(runtime, &sandbox.id).await?.is_empty() {
+                let _ = fs::remove_file(file).await;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// None if the sandbox does not run, or uses the node's network.
+async fn addresses(runtime: &Runtime, id: &str) -> io::Result<Vec<String>> {
+    let status = runtime.sandbox_status(id).await.map_err(io::Error::other)?;
+    let ready = status.filter(|status| status.state() == cri::PodSandboxState::SandboxReady);
+    let network = ready.and_then(|status| status.network).unwrap_or_default();
+    let more = network.additional_ips.into_iter().map(|address| address.ip);
+    Ok(std::iter::once(network.ip).chain(more).filter(|address| !address.is_empty()).collect())
+}

@@ -1,0 +1,100 @@
+//! Read-only views of the files of images, from containerd's snapshotter.
+
+use containerd_client::{
+    services::v1::{
+        ApplyRequest, InfoRequest,
+        content_client::ContentClient,
+        diff_client::DiffClient,
+        snapshots::{
+            snapshots_client::SnapshotsClient,
+            {self as api},
+        },
+    },
+    types::{Descriptor, Mount},
+};
+use k8s_cri::v1 as cri;
+use kontiki_json::Value;
+use tonic::{Code, Status};
+
+use crate::{
+    Runtime,
+    import::LAYER_TYPE,
+    leases,
+    requests::{ignore, request},
+};
+
+/// The mounts that show an image's files. They stay valid until the lease is deleted, also if the
+/// image is removed. `name` tells the views of one lease apart.
+pub async fn view(
+    runtime: &Runtime,
+    image: &str,
+    lease: &str,
+    name: &str,
+) -> Result<Vec<Mount>, Status> {
+    let (snapshotter, parent) = (snapshotter(runtime).await?, chain_id(runtime, image).await?);
+    leases::create(runtime, lease, None).await?;
+    let key = format!("{lease}/{name}/{parent}");
+    let view = api::ViewSnapshotRequest { snapshotter, key, parent, ..Default::default() };
+    let mut snapshots = SnapshotsClient::new(runtime.channel().clone());
+    match snapshots.view(request(view.clone(), Some(lease))).await {
+        Err(status) if status.code() == Code::NotFound => {
+            Box::pin(unpack(runtime, &view, lease)).await?;
+            snapshots.view(request(view.clone(), Some(lease))).await?;
+        }
+        outcome => ignore(Code::AlreadyExists, outcome)?,
+    }
+    let mounts = api::MountsRequest { snapshotter: view.snapshotter, key: view.key };
+    Ok(snapshots.mounts(request(mounts, None)).await?.into_inner().mounts)
+}
+
+/// The snapshotter of CRI, whose name ends that of its directory.
+async fn snapshotter(runtime: &Runtime) -> Result<String, Status> {
+    let reply = runtime.image_fs_info(cri::ImageFsInfoRequest::default()).await;
+    let first = reply.map_err(|error| error.status)?.image_filesystems.into_iter().next();
+    let directory = first.and_then(|one| one.fs_id).unwrap_or_default().mountpoint;
+    let name = directory.rsplit_once("io.containerd.snapshotter.v1.");
+    Ok(name.map_or("overlayfs", |(_, name)| name).to_owned())
+}
+
+/// The name of the snapshot with all layers of an image.
+async fn chain_id(runtime: &Runtime, image: &str) -> Result<String, Status> {
+    let spec = cri::ImageSpec { image: image.to_owned(), ..Default::default() };
+    let reply = runtime.image_status(cri::ImageStatusRequest { image: Some(spec), verbose: true });
+    let info = reply.await.map_err(|error| error.status)?.info.remove("info").unwrap_or_default();
+    let info: Value = serde_json::from_str(&info).unwrap_or_default();
+    let id = info["chainID"].as_str().filter(|id| !id.is_empty());
+    id.map(str::to_owned).ok_or_else(|| Status::not_found("the image has no layers"))
+}
+
+/// Unpacks a built-in image that no container has used yet. It has one layer without compression,
+/// so the snapshot has the name of that blob.
+async fn unpack(
+    runtime: &Runtime,
+    view: &api::ViewSnapshotRequest,
+    lease: &str,
+) -> Result<(), Status> {
+    let (channel, lease) = (runtime.channel(), Some(lease));
+    let (snapshotter, name) = (view.snapshotter.clone(), view.parent.clone());
+    let info = request(InfoRequest { digest: name.clone() }, None);
+    let blob = ContentClient::new(channel.clone()).info(info).await.map_err(|_| {
+        Status::not_found("the image is not unpacked: import it without --no-unpack")
+    })?;
+    let layer = Descriptor {
+        media_type: LAYER_TYPE.to_owned(),
+        digest: name.clone(),
+        size: blob.into_inner().info.unwrap_or_default().size,
+        ..Default::default()
+    };
+    let key = format!("{}/{}", view.key, jiff::Timestamp::now());
+    let mut snapshots = SnapshotsClient::new(channel.clone());
+    let prepare = api::PrepareSnapshotRequest {
+        snapshotter: snapshotter.clone(),
+        key: key.clone(),
+        ..Default::default()
+    };
+    let mounts = snapshots.prepare(request(prepare, lease)).await?.into_inner().mounts;
+    let apply = ApplyRequest { diff: Some(layer), mounts, ..Default::default() };
+    DiffClient::new(channel.clone()).apply(request(apply, lease)).await?;
+    let commit = api::CommitSnapshotRequest { snapshotter, name, key, ..Default::default() };
+    ignore(Code::AlreadyExists, snapshots.commit(request(commit, lease)).await)
+}

@@ -1,0 +1,95 @@
+//! Starts containerd and retries until it runs. Meanwhile the kubelet reports its node as not
+//! ready, and other components of the process are not affected.
+
+use std::{path::PathBuf, time::Duration};
+
+use kontiki_base::{
+    backoff::Backoff,
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
+
+use crate::{
+    options::Options,
+    runtime::{
+        Runtime,
+        builtin::BUILTIN_IMAGES,
+        cni_plugins,
+        containerd::{self, Containerd},
+        import, protect,
+    },
+};
+
+/// First and longest delay between attempts to start containerd or to import images.
+const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// Its name, next to the cgroup of the pods.
+const CGROUP: &str = "kontiki-runtime";
+
+/// The socket of the containerd that these options name.
+pub fn socket(options: &Options) -> PathBuf {
+    let own = || private_containerd(options).socket();
+    options.containerd_endpoint.clone().unwrap_or_else(own)
+}
+
+pub fn private_containerd(options: &Options) -> Containerd {
+    let paths = options.paths();
+    let programs = (&options.containerd_program, &options.cni_bin_dir);
+    Containerd::new(programs.0, paths.containerd(), programs.1, paths.cni_conf())
+        .with_run_dir(&options.run_dir)
+        .in_cgroup(cgroup(options))
+}
+
+/// The cgroup of a private containerd.
+pub fn cgroup(options: &Options) -> String {
+    let root = options.cgroup_root.trim_end_matches('/');
+    let (parent, _) = root.rsplit_once('/').unwrap_or_default();
+    format!("{parent}/{CGROUP}")
+}
+
+/// Returns once containerd responds and has the built-in images.
+pub async fn start_runtime(options: &Options, runtime: &Runtime, tasks: &Tasks) {
+    let lowers_oom_scores = protect::lower_own_oom_score();
+    match &options.containerd_endpoint {
+        Some(endpoint) => containerd::wait_until_ready(endpoint).await,
+        None => {
+            let own = options.paths().cni_plugins();
+            let plugins =
+                cni_plugins::directory(&options.cni_bin_dir, own, &options.node_addresses);
+            let containerd =
+                private_containerd(options).with_options(options.containerd.clone(), plugins);
+            start(containerd.with_low_oom_score(lowers_oom_scores), tasks).await;
+        }
+    }
+    let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+    loop {
+        match import::import(runtime.channel(), BUILTIN_IMAGES).await {
+            Ok(imported) if imported.is_empty() => return,
+            Ok(imported) => return tracing::info!("imported {}", imported.join(", ")),
+            Err(status) => {
+                let socket = socket(options);
+                let action =
+                    format!("import built-in images into containerd at {}", socket.display());
+                backoff.failed(action, status.message()).await;
+            }
+        }
+    }
+}
+
+/// Adopts or starts the private containerd, and keeps it running from then on.
+async fn start(containerd: Containerd, tasks: &Tasks) {
+    let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+    let running = loop {
+        match containerd.ensure().await {
+            Ok(running) => break running,
+            Err(error) => {
+                tracing::warn!("cannot start containerd, retrying: {}", error_chain(&error))
+            }
+        }
+        backoff.wait().await;
+    };
+    let shutdown = tasks.shutdown();
+    tasks.spawn_infallible(
+        TaskKind::logged("containerd supervisor"),
+        containerd.supervise(running, shutdown),
+    );
+}

@@ -1,0 +1,55 @@
+//! The Node's labels, annotations and taints at its registration.
+
+use std::{collections::BTreeMap, path::Path};
+
+use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
+use kontiki_api::local_volumes::DIRECTORY_ANNOTATION;
+
+use crate::{options::Options, runtime::import::architecture};
+
+/// The labels that the kubelet sets on its node.
+pub fn default_labels(options: &Options) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::from([
+        ("kubernetes.io/hostname".to_owned(), options.node_name.clone()),
+        ("kubernetes.io/os".to_owned(), "linux".to_owned()),
+        ("kubernetes.io/arch".to_owned(), architecture().to_owned()),
+        ("beta.kubernetes.io/os".to_owned(), "linux".to_owned()),
+        ("beta.kubernetes.io/arch".to_owned(), architecture().to_owned()),
+    ]);
+    labels.extend(options.node_labels.clone());
+    labels
+}
+
+/// The annotations that the kubelet sets on its node. Those without a value are removed.
+pub fn annotations(local_volumes: Option<&Path>) -> BTreeMap<String, Option<String>> {
+    let directory = local_volumes.map(|directory| directory.display().to_string());
+    [(DIRECTORY_ANNOTATION.to_owned(), directory)].into()
+}
+
+/// Whether a node lacks an annotation that the kubelet sets, or has another value.
+pub fn needs_annotations(node: &Node, wanted: &BTreeMap<String, Option<String>>) -> bool {
+    let known = node.metadata.annotations.as_ref();
+    wanted.iter().any(|(key, value)| known.and_then(|known| known.get(key)) != value.as_ref())
+}
+
+/// The Node object to register.
+pub fn registration(
+    options: &Options,
+    annotations: BTreeMap<String, Option<String>>,
+    status: NodeStatus,
+) -> Node {
+    let mut node = Node {
+        spec: Some(NodeSpec {
+            taints: Some(options.node_taints.clone()).filter(|taints| !taints.is_empty()),
+            ..NodeSpec::default()
+        }),
+        status: Some(status),
+        ..Node::default()
+    };
+    node.metadata.name = Some(options.node_name.clone());
+    node.metadata.labels = Some(default_labels(options));
+    let annotations = annotations.into_iter().filter_map(|(key, value)| Some((key, value?)));
+    node.metadata.annotations =
+        Some(annotations.collect()).filter(|all: &BTreeMap<_, _>| !all.is_empty());
+    node
+}

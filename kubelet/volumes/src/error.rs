@@ -1,0 +1,75 @@
+//! Why an operation on a volume failed. Events show the text with its sources.
+
+use std::{io, path::PathBuf};
+
+use crate::program;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("unknown storage medium {medium:?}")]
+    UnknownMedium { medium: String },
+    #[error("it has no hostPath")]
+    NoHostPath,
+    #[error("hostPath {path}")]
+    CreateHostPath { path: PathBuf, source: io::Error },
+    #[error("{kind} is an invalid volume type")]
+    UnknownHostPathType { kind: String },
+    #[error("hostPath type check failed: {path} is not {title}")]
+    WrongHostPathType { path: PathBuf, title: &'static str },
+    #[error("it has no server")]
+    NoServer,
+    #[error("the pod is being deleted")]
+    PodDeleted,
+    #[error("it is no local volume")]
+    NotLocal,
+    #[error("path {path:?} does not exist")]
+    MissingPath { path: PathBuf, source: io::Error },
+    #[error("{path} is not a block device")]
+    NotBlockDevice { path: PathBuf },
+    #[error("{path} is not a directory")]
+    NotDirectory { path: PathBuf },
+    #[error("{device} has no file system, and a claim that only reads makes none")]
+    Unformatted { device: PathBuf },
+    #[error("{device} has partitions: name one of them")]
+    Partitioned { device: PathBuf },
+    #[error("{mount_point} is mounted, but not from {file}")]
+    ForeignMount { mount_point: PathBuf, file: PathBuf },
+    #[error(
+        "the data of local volume {name:?} is missing on this node: {file} does not exist; restore the file, or delete claim and volume"
+    )]
+    DataMissing { name: String, file: String },
+    #[error(
+        "local volume {name:?} is at {path:?}, but this node keeps it at {wanted:?}: move the data directory back, or delete the volume"
+    )]
+    Moved { name: String, path: String, wanted: String },
+    #[error("volume {name:?} has no valid capacity")]
+    InvalidCapacity { name: String },
+    #[error("local volume {name:?} is not ready on this node yet")]
+    NotReady { name: String },
+    #[error("cannot update the status of claim {namespace}/{name}")]
+    ClaimStatus { namespace: String, name: String, source: Box<kontiki_client::Error> },
+    #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
+    UsedByAnotherPod,
+    /// Kubernetes has a space before the colon.
+    #[error("UnmountVolume.TearDown failed for volume {name:?} ")]
+    TearDown { name: String, source: Box<Error> },
+    /// A check of the volume's spec, or of the objects that it names, failed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The text of the last failure to make a local volume.
+    #[error("{0}")]
+    LastSync(String),
+    #[error("{}", .0.message())]
+    Runtime(tonic::Status),
+    /// The error of a plugin that has its own type.
+    #[error(transparent)]
+    Plugin(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Aborted(#[from] tokio::task::JoinError),
+    #[error(transparent)]
+    Api(#[from] kontiki_client::Error),
+    #[error(transparent)]
+    Program(#[from] program::Error),
+}

@@ -1,0 +1,227 @@
+//! The volumes of a pod. Volumes that end with the pod are `Plugin`s, rows of `PLUGINS`. Those
+//! whose storage is elsewhere, such as PersistentVolumes, are in `storage`.
+//!
+//! The files of a volume are computed in `payload` (pure) and written in one atomic step by
+//! `atomic_writer`; [`filesystem`] mounts and creates directories, and [`sub_path`] mounts a part
+//! of a volume.
+//!
+//! ```text
+//! DATA/pods/UID/volumes/kubernetes.io~KIND/NAME/
+//!     ..data -> ..1763633000.123        replaced by one rename
+//!     message -> ..data/message         the path that containers open
+//! DATA/pods/UID/volume-subpaths/NAME/CONTAINER/INDEX    a subPath mount
+//! ```
+
+mod atomic_writer;
+mod counts;
+mod csi;
+mod empty_dir;
+mod error;
+pub mod file_access;
+mod files;
+pub mod filesystem;
+mod host_path;
+pub mod image;
+mod local;
+mod metrics;
+mod mount_error;
+mod nfs;
+mod ownership;
+mod payload;
+mod pod_volumes;
+mod program;
+mod storage;
+pub mod sub_path;
+mod usage;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+pub use counts::Count;
+pub use csi::{CsiHandler, root::link as link_plugin_root};
+pub use error::Error;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Volume};
+use kontiki_client::{Informer, ListOptions, Store};
+use kontiki_kubelet_core::{
+    NodeHandle,
+    environment::{self, fields::Allocatable},
+    locks::Locks,
+    paths::Paths,
+    references::ReferencedObjects,
+    tokens,
+};
+use kontiki_kubelet_runtime::Runtime;
+use local::sync::LocalVolumes;
+pub use mount_error::MountError;
+use payload::Tokens;
+pub use storage::Usage;
+use storage::{StoragePlugin, in_use::VolumesInUse};
+
+pub struct Options {
+    pub paths: Paths,
+    /// The data directory under the path that drivers know, from [`link_plugin_root`].
+    pub plugin_root: PathBuf,
+    /// Mounts that were recorded with another one are gone.
+    pub boot_id: String,
+    pub node_addresses: Vec<IpAddr>,
+    pub allocatable: Allocatable,
+    pub stats_period: Duration,
+}
+
+/// Owns the volumes and the CSI drivers of a node.
+pub struct VolumeManager {
+    options: Options,
+    node: NodeHandle,
+    /// Has only this node's object.
+    nodes: Store<Node>,
+    runtime: Runtime,
+    references: Arc<ReferencedObjects>,
+    tokens: Arc<tokens::Tokens>,
+    csi: csi::Drivers,
+    storage: VolumesInUse,
+    local_volumes: LocalVolumes,
+    prepared: counts::PreparedPods,
+    stats: usage::StatsCache,
+    /// By pod uid: containers that start together may mount the same image volume.
+    image_locks: Locks,
+}
+
+impl VolumeManager {
+    /// Restores which volumes are in use from the pods' directories.
+    pub fn open(
+        options: Options,
+        node: NodeHandle,
+        nodes: Store<Node>,
+        runtime: Runtime,
+        references: Arc<ReferencedObjects>,
+        tokens: Arc<tokens::Tokens>,
+    ) -> VolumeManager {
+        let drivers = Informer::start(node.client.clone(), ListOptions::default(), &node.tasks);
+        let storage = VolumesInUse::restore(&options.paths);
+        storage.watch_node(&nodes);
+        VolumeManager {
+            csi: csi::Drivers::new(drivers, options.plugin_root.clone()),
+            local_volumes: LocalVolumes::new(&options.paths),
+            prepared: counts::PreparedPods::default(),
+            stats: usage::StatsCache::default(),
+            image_locks: Locks::default(),
+            storage,
+            options,
+            node,
+            nodes,
+            runtime,
+            references,
+            tokens,
+        }
+    }
+
+    pub fn plugin_root(&self) -> &Path {
+        self.csi.root()
+    }
+
+    /// The Node's `status.volumesInUse`.
+    pub fn attachable_in_use(&self) -> Vec<String> {
+        self.storage.attachable()
+    }
+}
+
+/// The volumes of a pod that are set up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MountedVolumes {
+    /// By volume name.
+    pub volumes: BTreeMap<String, MountedVolume>,
+    /// When a service account token has to be refreshed.
+    pub refresh_at: Option<Timestamp>,
+}
+
+/// A volume that is set up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MountedVolume {
+    pub path: PathBuf,
+    pub read_only: bool,
+    /// Whether the kubelet writes its contents, and creates mount points in it for other volumes.
+    pub is_kubelet_written: bool,
+    /// Whether no one else uses its files, so that they may get the pod's SELinux label.
+    pub belongs_to_pod: bool,
+    pub is_device: bool,
+    /// The group that owns its files, if an administrator has named one.
+    pub group: Option<i64>,
+    /// When it has to be set up again.
+    pub refresh_at: Option<Timestamp>,
+}
+
+pub(crate) trait Plugin: Sync {
+    /// Its name in the directories of pods, as in Kubernetes.
+    fn name(&self) -> &'static str;
+
+    /// Whether a volume is of this type.
+    fn supports(&self, volume: &Volume) -> bool;
+
+    /// Whether the kubelet writes its contents: it is set up again when they change, and containers
+    /// can only read it.
+    fn requires_remount(&self) -> bool {
+        false
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.requires_remount()
+    }
+
+    /// Whether no one but the pod uses its files.
+    fn belongs_to_pod(&self) -> bool {
+        true
+    }
+
+    /// Sets up or updates a volume and returns its path. Must be idempotent: it is called again
+    /// after a failure or a restart of the kubelet, while containers use the volume.
+    fn set_up(&self, volume: &Volume, context: &SetUpContext<'_>) -> Result<PathBuf, Error>;
+}
+
+pub(crate) static PLUGINS: &[&dyn Plugin] = &[
+    &files::CONFIG_MAP,
+    &files::DOWNWARD_API,
+    &empty_dir::EmptyDir,
+    &host_path::HostPath,
+    &image::Image,
+    &files::PROJECTED,
+    &files::SECRET,
+];
+
+/// All types of volumes with storage outside of the pod's directory.
+static STORAGE_PLUGINS: &[&dyn StoragePlugin] =
+    &[&csi::Csi, &host_path::PersistentHostPath, &local::Local, &nfs::Nfs];
+
+/// What a plugin needs to set up a volume.
+pub(crate) struct SetUpContext<'a> {
+    /// The volume's directory. A hostPath volume does not use it.
+    pub path: PathBuf,
+    /// The pod, its node, and the objects that it refers to.
+    pub environment: &'a environment::Context<'a>,
+    /// Tokens of the pod's service account.
+    pub tokens: &'a Tokens,
+}
+
+impl SetUpContext<'_> {
+    /// The pod's `fsGroup`, which owns its volumes.
+    fn group(&self) -> Option<u32> {
+        ownership::group(self.environment.pod)
+    }
+}
+
+fn find_plugin(volume: &Volume) -> Option<&'static dyn Plugin> {
+    PLUGINS.iter().copied().find(|plugin| plugin.supports(volume))
+}
+
+/// Runs blocking file operations.
+pub(crate) async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}

@@ -1,0 +1,364 @@
+//! Makes, grows and removes the local volumes of this node, as their PersistentVolumes say.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kontiki_api::{
+    Object,
+    local_volumes::{FINALIZER, NODE_LABEL, READY, READY_ANNOTATION, image_path},
+};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
+use kontiki_client::{Informer, ListOptions, ObjectKey, Patch, Store};
+use kontiki_json::json;
+use kontiki_kubelet_core::paths::Paths;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::{
+    image::Image,
+    plan::{self, Observed, Step},
+};
+use crate::{
+    Error, VolumeManager, in_background,
+    storage::{StorageVolume, expansion},
+};
+
+/// How many volumes are worked on at a time.
+const CONCURRENT_MAX: usize = 4;
+/// How long a pod waits for its volume before it reports that.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a step waits to see its own write. Without it the next plan repeats the write.
+const OBSERVED_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a node asks whether its servers know local volumes. Those of older releases do not.
+const SUPPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(crate) struct LocalVolumes {
+    /// Where they are; `None` if the node cannot make any.
+    directory: Option<PathBuf>,
+    store: OnceLock<Store<PersistentVolume>>,
+    state: Mutex<State>,
+    /// Notified when there may be work.
+    changed: Notify,
+    /// Notified when a volume is ready or has a problem.
+    progressed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// Why the last steps failed, by volume.
+    problems: BTreeMap<String, String>,
+    /// The size that image, file system and claim are known to have, by volume.
+    sizes: BTreeMap<String, u64>,
+    /// Held while a volume is worked on.
+    locks: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
+}
+
+impl LocalVolumes {
+    /// The volumes below a data directory. None is known yet.
+    pub(crate) fn new(paths: &Paths) -> LocalVolumes {
+        let directory = super::is_supported().then(|| paths.local_volumes());
+        LocalVolumes { directory, ..LocalVolumes::default() }
+    }
+
+    /// Looks at all volumes again, for example because a pod has ended.
+    pub(crate) fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    fn lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.state.lock().locks.entry(name.to_owned()).or_default().clone()
+    }
+
+    /// Waits until a volume is ready. Fails early if the volume has a problem.
+    pub(crate) async fn wait_until_ready(&self, name: &str) -> Result<(), Error> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            let mut progressed = std::pin::pin!(self.progressed.notified());
+            progressed.as_mut().enable();
+            let found = self.store.get().and_then(|store| store.get(&ObjectKey::new("", name)));
+            if found.is_some_and(|found| plan::is_ready(&found)) {
+                return Ok(());
+            }
+            if let Some(problem) = self.state.lock().problems.get(name) {
+                return Err(Error::LastSync(problem.clone()));
+            }
+            if timeout_at(deadline, progressed).await.is_err() {
+                return Err(Error::NotReady { name: name.to_owned() });
+            }
+        }
+    }
+}
+
+/// The image of a volume that kubelets make.
+pub(crate) fn image_of(volume: &PersistentVolume) -> Image {
+    let path = plan::path(volume);
+    let spec = volume.spec.as_ref();
+    let is_block = spec.and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
+    Image {
+        file: image_path(path).into(),
+        mount_point: (!is_block).then(|| path.into()),
+        options: spec.and_then(|spec| spec.mount_options.clone()).unwrap_or_default(),
+    }
+}
+
+/// Attaches a volume that is ready, also while no server can be reached. Returns its device.
+pub(crate) async fn attach(
+    manager: &VolumeManager,
+    volume: &PersistentVolume,
+) -> Result<PathBuf, Error> {
+    let lock = manager.local_volumes.lock(volume.name());
+    let _lock = lock.lock().await;
+    let image = image_of(volume);
+    let file = image.file.clone();
+    if !in_background(move || file.try_exists()).await? {
+        let observed = Observed { has_image: false, is_used: true };
+        plan::plan(volume, &manager.options.paths.local_volumes(), observed)?;
+    }
+    image.attach().await
+}
+
+/// Detaches a volume before its last pod is gone. If that fails, [`keep`] tries again and reports why.
+pub(crate) async fn detach(
+    manager: &VolumeManager,
+    last: &StorageVolume,
+    volume: &PersistentVolume,
+) {
+    let lock = manager.local_volumes.lock(volume.name());
+    let _lock = lock.lock().await;
+    // A new pod may have attached it while the lock was awaited.
+    if !manager.storage.is_used_by_others(last)
+        && let Err(problem) = image_of(volume).detach().await
+    {
+        tracing::debug!(
+            volume = volume.name(),
+            "cannot detach a local volume: {}",
+            error_chain(&problem)
+        );
+    }
+}
+
+impl VolumeManager {
+    /// Keeps the node's volumes as their PersistentVolumes say, from events.
+    pub async fn sync_local_volumes(self: Arc<Self>) {
+        let label = format!("{NODE_LABEL}={}", self.node.name);
+        let options = ListOptions::default().labels(&label);
+        while let Err(error) = self.node.client.list::<PersistentVolume>(&options).await {
+            tracing::debug!("cannot list local volumes: {}", error_chain(&error));
+            sleep(if error.is_transient() { Duration::from_secs(1) } else { SUPPORT_INTERVAL })
+                .await;
+        }
+        let store = Informer::start::<PersistentVolume>(
+            self.node.client.clone(),
+            options,
+            &self.node.tasks,
+        );
+        let weak = Arc::downgrade(&self);
+        store.on_change(move |_| {
+            if let Some(manager) = weak.upgrade() {
+                manager.local_volumes.changed.notify_one();
+                manager.local_volumes.progressed.notify_waiters();
+            }
+        });
+        store.synced().await;
+        let own = &self.local_volumes;
+        let store = own.store.get_or_init(|| store);
+        let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+        loop {
+            let volumes = store.list();
+            own.forget_all_but(&volumes);
+            let outcomes = stream::iter(volumes)
+                .map(|volume| {
+                    let manager = self.clone();
+                    async move { sync(&manager, &volume).await }
+                })
+                .buffer_unordered(CONCURRENT_MAX);
+            if outcomes.collect::<Vec<bool>>().await.into_iter().all(|succeeded| succeeded) {
+                backoff.reset();
+                own.changed.notified().await;
+            } else {
+                let _ = timeout(backoff.next_delay(), own.changed.notified()).await;
+            }
+        }
+    }
+
+    /// Where this node makes local volumes; `None` if it cannot.
+    pub fn local_directory(&self) -> Option<&std::path::Path> {
+        self.local_volumes.directory.as_deref()
+    }
+
+    /// The files behind the local volumes that a pod can write to.
+    pub fn writable_local_files(&self, uid: &str) -> Vec<PathBuf> {
+        let uses = self.storage.for_pod(uid);
+        let volumes = uses.iter().map(|one| &one.record.volume).filter(|one| !one.read_only);
+        volumes
+            .filter_map(|one| one.persistent_volume())
+            .filter(|one| plan::is_made_here(one, &self.node.name))
+            .map(|one| image_of(one).file)
+            .collect()
+    }
+}
+
+impl LocalVolumes {
+    fn forget_all_but(&self, volumes: &[Arc<PersistentVolume>]) {
+        let names: BTreeSet<&str> = volumes.iter().map(|volume| volume.name()).collect();
+        let mut state = self.state.lock();
+        state.problems.retain(|name, _| names.contains(name.as_str()));
+        state.sizes.retain(|name, _| names.contains(name.as_str()));
+        state
+            .locks
+            .retain(|name, lock| names.contains(name.as_str()) || Arc::strong_count(lock) > 1);
+    }
+}
+
+/// Executes the next steps for a volume. Returns whether they succeeded.
+async fn sync(manager: &VolumeManager, volume: &PersistentVolume) -> bool {
+    let own = &manager.local_volumes;
+    if !plan::is_made_here(volume, &manager.node.name) {
+        return true;
+    }
+    let outcome = {
+        let lock = own.lock(volume.name());
+        let _lock = lock.lock().await;
+        try_sync(manager, volume).await
+    };
+    let mut state = own.state.lock();
+    let succeeded = outcome.is_ok();
+    match outcome {
+        Ok(()) => {
+            state.problems.remove(volume.name());
+        }
+        Err(error) => {
+            let problem = error_chain(&error);
+            if state.problems.get(volume.name()) != Some(&problem) {
+                tracing::warn!(volume = volume.name(), "local volume: {problem}");
+            }
+            state.problems.insert(volume.name().to_owned(), problem);
+        }
+    }
+    drop(state);
+    own.progressed.notify_waiters();
+    succeeded
+}
+
+async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<(), Error> {
+    let image = image_of(volume);
+    let file = image.file.clone();
+    let observed = Observed {
+        has_image: in_background(move || file.try_exists()).await?,
+        is_used: manager.storage.uses_persistent_volume(volume.name()),
+    };
+    for step in plan::plan(volume, &manager.options.paths.local_volumes(), observed)? {
+        match step {
+            Step::Create => image.create(plan::image_size(volume)?).await?,
+            Step::Attach => drop(image.attach().await?),
+            Step::Grow => grow(manager, volume, &image).await?,
+            Step::Detach => image.detach().await?,
+            Step::Announce => {
+                image.open_to_all().await?;
+                announce(manager, volume).await?;
+            }
+            Step::Remove => {
+                image.detach().await?;
+                image.remove().await?;
+                remove_finalizer(manager, volume).await?;
+            }
+            Step::Release => {
+                image.detach().await?;
+                remove_finalizer(manager, volume).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn announce(manager: &VolumeManager, volume: &PersistentVolume) -> Result<(), Error> {
+    let patch = json!({"metadata": {
+        "uid": volume.uid(),
+        "annotations": {READY_ANNOTATION: READY},
+    }});
+    let key = ObjectKey::of(volume);
+    match manager.node.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await {
+        Ok(written) => wait_until_observed(manager, written.revision).await,
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// Waits until the informer has passed a write of this node, so that the next plan knows of it.
+async fn wait_until_observed(manager: &VolumeManager, revision: u64) {
+    if let Some(store) = manager.local_volumes.store.get() {
+        let _ = timeout(OBSERVED_TIMEOUT, store.passed(revision)).await;
+    }
+}
+
+async fn remove_finalizer(manager: &VolumeManager, volume: &PersistentVolume) -> Result<(), Error> {
+    let finalizers = volume.metadata.finalizers.iter().flatten();
+    let left: Vec<&String> = finalizers.filter(|one| *one != FINALIZER).collect();
+    // With its revision, so that a finalizer that was added meanwhile stays.
+    let patch = json!({"metadata": {
+        "uid": volume.uid(),
+        "resourceVersion": volume.metadata.resource_version,
+        "finalizers": left,
+    }});
+    let key = ObjectKey::of(volume);
+    match manager.node.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await {
+        Ok(written) => wait_until_observed(manager, written.revision).await,
+        Err(error) if error.is_not_found() => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// Grows a volume whose capacity was raised, then its claim. After a restart of the kubelet the
+/// claim tells whether both were done.
+async fn grow(
+    manager: &VolumeManager,
+    volume: &PersistentVolume,
+    image: &Image,
+) -> Result<(), Error> {
+    let size = plan::image_size(volume)?;
+    let own = &manager.local_volumes;
+    if own.state.lock().sizes.get(volume.name()) == Some(&size) {
+        return Ok(());
+    }
+    let claim = claim_of(manager, volume).await?;
+    let is_behind = claim.as_ref().is_some_and(|claim| expansion::is_behind(claim, volume));
+    let file = image.file.clone();
+    let length = in_background(move || Ok(std::fs::metadata(file)?.len())).await?;
+    let needs_growth = is_behind || length < size;
+    let is_used = manager.storage.uses_persistent_volume(volume.name());
+    if needs_growth && let Err(problem) = image.grow(size, is_used).await {
+        if let Some(claim) = &claim {
+            expansion::record_failure(manager, claim, volume.name(), &problem);
+        }
+        return Err(problem);
+    }
+    if let Some(claim) = claim.filter(|_| is_behind) {
+        expansion::finish(manager, &claim, volume).await?;
+    }
+    own.state.lock().sizes.insert(volume.name().to_owned(), size);
+    Ok(())
+}
+
+async fn claim_of(
+    manager: &VolumeManager,
+    volume: &PersistentVolume,
+) -> Result<Option<PersistentVolumeClaim>, Error> {
+    let bound = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+    let Some(bound) = bound else { return Ok(None) };
+    let namespace = bound.namespace.as_deref().unwrap_or_default();
+    let name = bound.name.as_deref().unwrap_or_default();
+    let found = manager.node.client.find::<PersistentVolumeClaim>(namespace, name).await;
+    let found = found?;
+    Ok(found.filter(|claim| bound.uid.as_deref() == Some(claim.uid())))
+}

@@ -1,0 +1,146 @@
+//! Sets up and removes all volumes of one pod.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use kontiki_api::{Object, PodReferences};
+use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::{
+    cancellable::Cancellable, environment, paths::Paths, spec::PodExt, tokens::PodTokenRequest,
+};
+
+use crate::{
+    Error, MountError, MountedVolume, MountedVolumes, SetUpContext, VolumeManager, counts,
+    filesystem, find_plugin, image, in_background, metrics, payload::Tokens, storage, sub_path,
+};
+
+impl VolumeManager {
+    /// Sets up a pod's volumes. Volumes in `current` are updated if their plugin requires it, and kept
+    /// otherwise. While it waits for storage, it can be cancelled.
+    pub async fn prepare(
+        self: &Arc<Self>,
+        pod: &Pod,
+        current: &BTreeMap<String, MountedVolume>,
+        cancellable: &Cancellable,
+    ) -> Result<MountedVolumes, Vec<MountError>> {
+        cancellable.set(true);
+        let storage = storage::set_up::set_up_all(self, pod, current).await?;
+        cancellable.set(false);
+        let mut current = current.clone();
+        current.extend(storage);
+        let mounted = prepare_contents(self, pod, current).await.map_err(|error| vec![error])?;
+        self.prepared.insert(pod.uid());
+        Ok(mounted)
+    }
+
+    /// Removes all volumes of a pod whose containers have exited, but not its other files.
+    pub async fn release(&self, uid: &str) -> Result<(), Error> {
+        let paths = &self.options.paths;
+        let sub_paths = paths.sub_paths(uid);
+        // They are mounted from the volumes.
+        in_background(move || sub_path::remove_all(&sub_paths)).await?;
+        storage::tear_down::tear_down_all(self, uid).await?;
+        image::release(self, uid).await?;
+        self.prepared.remove(uid);
+        let volumes = paths.pod(uid).join("volumes");
+        Ok(in_background(move || filesystem::unmount_and_remove(&volumes)).await?)
+    }
+
+    /// Removes all volumes of a pod whose containers have exited, and its directory.
+    pub async fn tear_down(&self, uid: &str) -> Result<(), Error> {
+        self.release(uid).await?;
+        let directory = self.options.paths.pod(uid);
+        Ok(in_background(move || filesystem::unmount_and_remove(&directory)).await?)
+    }
+}
+
+/// The service account tokens in a pod's projected volumes.
+fn token_projections(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjection)> {
+    pod.pod_spec().volumes.iter().flatten().flat_map(|volume| {
+        let sources = volume.projected.iter().flat_map(|projected| &projected.sources).flatten();
+        sources.filter_map(|source| {
+            Some((volume.name.as_str(), source.service_account_token.as_ref()?))
+        })
+    })
+}
+
+/// Sets up the volumes that end with the pod.
+async fn prepare_contents(
+    manager: &VolumeManager,
+    pod: &Pod,
+    current: BTreeMap<String, MountedVolume>,
+) -> Result<MountedVolumes, MountError> {
+    let pod_error = |reason: String| MountError::for_volume("", &reason);
+    let objects = manager
+        .references
+        .fetch(pod, &PodReferences::of_volumes(pod))
+        .await
+        .map_err(|error| pod_error(error_chain(&error)))?;
+    let mut refresh_at = current.values().filter_map(|volume| volume.refresh_at).min();
+    let mut tokens = Tokens::new();
+    for (volume, projection) in token_projections(pod) {
+        let wanted = PodTokenRequest::projection(pod, projection);
+        let token = manager.tokens.get(&wanted).await.map_err(|error| {
+            MountError::for_volume(
+                volume,
+                &format!("failed to fetch token: {}", error_chain(&error)),
+            )
+        })?;
+        refresh_at = Some(refresh_at.map_or(token.refresh_at, |time| time.min(token.refresh_at)));
+        tokens.insert(wanted.key(), token.token);
+    }
+    let paths = manager.options.paths.clone();
+    let allocatable = manager.options.allocatable;
+    let node_addresses = manager.options.node_addresses.clone();
+    let pod = pod.clone();
+    let work = move || {
+        let environment = environment::Context {
+            pod: &pod,
+            pod_addresses: &[],
+            node_addresses: &node_addresses,
+            allocatable,
+            objects: &objects,
+            services: &BTreeMap::new(),
+        };
+        set_up(&paths, &environment, &tokens, current)
+    };
+    let volumes = tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| pod_error(format!("volume set-up was aborted: {error}")))??;
+    Ok(MountedVolumes { volumes, refresh_at })
+}
+
+fn set_up(
+    paths: &Paths,
+    environment: &environment::Context<'_>,
+    tokens: &Tokens,
+    mut mounted: BTreeMap<String, MountedVolume>,
+) -> Result<BTreeMap<String, MountedVolume>, MountError> {
+    let pod = environment.pod;
+    for volume in pod.pod_spec().volumes.iter().flatten() {
+        if storage::has_storage(volume) {
+            continue;
+        }
+        let failed = |reason: String| MountError::for_volume(&volume.name, &reason);
+        let plugin = find_plugin(volume)
+            .ok_or_else(|| failed("this node does not support this volume type".to_owned()))?;
+        let is_kubelet_written = plugin.requires_remount();
+        if mounted.contains_key(&volume.name) && !is_kubelet_written {
+            continue;
+        }
+        let path = paths.volume(pod.uid(), plugin.name(), &volume.name);
+        let context = SetUpContext { path, environment, tokens };
+        let start = tokio::time::Instant::now();
+        let path = plugin.set_up(volume, &context);
+        metrics::record_storage_operation(&counts::label(plugin), "volume_mount", start, &path);
+        let set_up = MountedVolume {
+            path: path.map_err(|error| failed(error_chain(&error)))?,
+            read_only: plugin.is_read_only(),
+            is_kubelet_written,
+            belongs_to_pod: plugin.belongs_to_pod(),
+            ..MountedVolume::default()
+        };
+        mounted.insert(volume.name.clone(), set_up);
+    }
+    Ok(mounted)
+}

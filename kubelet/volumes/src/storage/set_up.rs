@@ -1,0 +1,248 @@
+//! Sets up the volumes of a pod that have storage.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use kontiki_api::Object;
+use kontiki_base::{errors::error_chain, tasks::TaskKind};
+use kontiki_client::ObjectKey;
+use kontiki_kubelet_core::spec::PodExt;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
+
+use super::{
+    Ready, StoragePlugin, StorageVolume,
+    claims::{self, VolumeUses},
+    expansion, has_storage,
+    in_use::{Use, is_attached},
+    records::Record,
+};
+use crate::{
+    Error, MountError, MountedVolume, VolumeManager, filesystem, metrics::observe_storage_operation,
+};
+
+/// How long a pod waits for the attach-detach controller before it reports that, as in Kubernetes.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(123);
+
+/// Sets up all volumes of a pod that have storage and that its containers use. Those in `current`
+/// are kept until they have to be refreshed.
+pub(crate) async fn set_up_all(
+    manager: &Arc<VolumeManager>,
+    pod: &Pod,
+    current: &BTreeMap<String, MountedVolume>,
+) -> Result<BTreeMap<String, MountedVolume>, Vec<MountError>> {
+    let uses = VolumeUses::new(pod);
+    let now = Timestamp::now();
+    let is_current = |volume: &Volume| {
+        let mounted = current.get(&volume.name);
+        mounted.is_some_and(|mounted| mounted.refresh_at.is_none_or(|time| time > now))
+    };
+    let wanted = pod.pod_spec().volumes.iter().flatten();
+    let wanted = wanted
+        .filter(|volume| has_storage(volume) && uses.contains(&volume.name) && !is_current(volume));
+    let uses = &uses;
+    let outcomes = join_all(wanted.map(|volume| async move {
+        set_up(manager, pod, volume, uses).await.map(|mounted| (volume.name.clone(), mounted))
+    }));
+    let (mut mounted, mut errors) = (BTreeMap::new(), Vec::new());
+    for outcome in outcomes.await {
+        match outcome {
+            Ok((name, volume)) => {
+                mounted.insert(name, volume);
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    if errors.is_empty() { Ok(mounted) } else { Err(errors) }
+}
+
+async fn set_up(
+    manager: &Arc<VolumeManager>,
+    pod: &Pod,
+    volume: &Volume,
+    uses: &VolumeUses,
+) -> Result<MountedVolume, MountError> {
+    let name = &volume.name;
+    let known = manager.storage.get(pod.uid(), name);
+    let found = match (claims::resolve(&manager.node.client, pod, volume).await, &known) {
+        (Ok(found), _) => found,
+        // Without an API server, containers restart with the volumes that they had.
+        (Err(error), Some(known)) if error.is_transient => known.record.volume.clone(),
+        (Err(error), _) => return Err(MountError::unresolved(name, &error.reason)),
+    };
+    claims::check_mode(&found, uses).map_err(|reason| MountError::unresolved(name, &reason))?;
+    if let Some(ready) = known.as_ref().and_then(|known| still_ready(manager, known)) {
+        return Ok(mounted(&found, ready));
+    }
+    let Some(plugin) = found.plugin() else {
+        return Err(MountError::unresolved(name, "no volume plugin matched"));
+    };
+
+    if let Some(node) = manager.nodes.get(&ObjectKey::new("", &manager.node.name)) {
+        let labels = node.metadata.labels.clone().unwrap_or_default();
+        claims::check_node_affinity(&found, &manager.node.name, &labels)
+            .map_err(|reason| MountError::step(&found, "NodeAffinity check failed", &reason))?;
+    }
+    let failed = |error: Error| MountError::set_up(&found, &error_chain(&error));
+    let is_attachable = match &known {
+        Some(known) => known.record.is_attachable,
+        None => plugin.is_attachable(manager, &found).await.map_err(failed)?,
+    };
+    let boot_id = manager.options.boot_id.clone();
+    // While it is refreshed, containers use what was set up before.
+    let before = known.filter(|known| known.record.boot_id == boot_id).map(|known| known.record);
+    let (ready, is_mounted) = before.map_or((None, false), |it| (it.ready, it.is_mounted));
+    let record = Record { volume: found.clone(), is_attachable, ready, is_mounted, boot_id };
+    let added = manager.storage.add(record).map_err(failed)?;
+    write(manager, &added.record).await.map_err(failed)?;
+    if is_attachable {
+        wait_until_attached(manager, &added).await?;
+    }
+    let ready = call(manager, pod, plugin, added).await?;
+    Ok(mounted(&found, ready))
+}
+
+fn mounted(volume: &StorageVolume, ready: Ready) -> MountedVolume {
+    MountedVolume {
+        path: ready.path,
+        read_only: volume.read_only,
+        belongs_to_pod: ready.belongs_to_pod,
+        is_device: volume.is_block(),
+        group: volume.group(),
+        refresh_at: ready.refresh_at,
+        ..MountedVolume::default()
+    }
+}
+
+/// What an earlier attempt or kubelet has set up, if it is still there. Devices may have changed.
+fn still_ready(manager: &VolumeManager, known: &Use) -> Option<Ready> {
+    let Record { volume, ready, is_mounted, boot_id, .. } = &known.record;
+    let ready = ready.clone().filter(|_| !volume.is_block() && !known.is_torn_down)?;
+    let is_due = ready.refresh_at.is_some_and(|time| time <= Timestamp::now());
+    let is_there = *boot_id == manager.options.boot_id
+        && (!is_mounted || filesystem::is_mount_point(&ready.path).unwrap_or(false));
+    (is_there && !is_due).then_some(ready)
+}
+
+async fn write(manager: &VolumeManager, record: &Record) -> Result<(), Error> {
+    let (paths, record) = (manager.options.paths.clone(), record.clone());
+    let written = tokio::task::spawn_blocking(move || record.write(&paths)).await;
+    Ok(written??)
+}
+
+/// Waits until the attach-detach controller has attached a volume, and knows that it is in use.
+async fn wait_until_attached(manager: &VolumeManager, wanted: &Use) -> Result<(), MountError> {
+    let key = ObjectKey::new("", &manager.node.name);
+    let deadline = Instant::now() + ATTACH_TIMEOUT;
+    manager.node.status.request_update();
+    loop {
+        let mut changed = std::pin::pin!(manager.storage.node_changed.notified());
+        changed.as_mut().enable();
+        if manager.nodes.get(&key).is_some_and(|node| is_attached(&node, &wanted.unique_name)) {
+            return Ok(());
+        }
+        if timeout_at(deadline, changed).await.is_err() {
+            return Err(MountError::unattached(&wanted.record.volume.name));
+        }
+    }
+}
+
+/// Calls the plugin in a task of its own: a pod that is deleted does not wait here, but its volumes
+/// are torn down only after the call.
+async fn call(
+    manager: &Arc<VolumeManager>,
+    pod: &Pod,
+    plugin: &'static dyn StoragePlugin,
+    added: Use,
+) -> Result<Ready, MountError> {
+    let (sender, outcome) = oneshot::channel();
+    let lock = added.call.clone().lock_owned().await;
+    let (task_manager, pod, shutdown) =
+        (manager.clone(), pod.clone(), manager.node.tasks.shutdown());
+    let volume = added.record.volume.clone();
+    let name = volume.plugin_in_metrics(plugin);
+    let operation = if volume.is_block() { "map_volume" } else { "volume_mount" };
+    let work = async move {
+        let _lock = lock;
+        tokio::select! { biased;
+            () = shutdown.cancelled() => {}
+            outcome = observe_storage_operation(
+                &name,
+                operation,
+                stage_and_set_up(&task_manager, &pod, plugin, &added),
+            ) => {
+                let _ = sender.send(outcome);
+            }
+        }
+    };
+    manager.node.tasks.spawn_infallible(TaskKind::logged("volume set-up"), work);
+    outcome.await.unwrap_or_else(|_| Err(MountError::set_up(&volume, "the kubelet is stopping")))
+}
+
+async fn stage_and_set_up(
+    manager: &VolumeManager,
+    pod: &Pod,
+    plugin: &dyn StoragePlugin,
+    added: &Use,
+) -> Result<Ready, MountError> {
+    let volume = &added.record.volume;
+    let failed = |error: Error| MountError::set_up(volume, &error_chain(&error));
+    {
+        let stage = manager.storage.stage(&added.unique_name);
+        let mut is_staged = stage.lock().await;
+        if !*is_staged {
+            let staged = plugin.stage(manager, volume, pod).await;
+            staged.map_err(|error| MountError::staging(volume, &error_chain(&error)))?;
+            *is_staged = true;
+        }
+    }
+    if let Some(parent) = volume.path(&manager.options.paths, plugin).parent() {
+        tokio::fs::create_dir_all(parent).await.map_err(|error| failed(error.into()))?;
+    }
+    let ready = plugin.set_up(manager, volume, pod).await.map_err(failed)?;
+    expansion::expand_if_pending(manager, plugin, volume, &ready).await.map_err(|reason| {
+        MountError::step(volume, "Setup failed while expanding volume", &error_chain(&reason))
+    })?;
+    let is_mounted = filesystem::is_mount_point(&ready.path).unwrap_or(false);
+    let record = Record { ready: Some(ready.clone()), is_mounted, ..added.record.clone() };
+    write(manager, &record).await.map_err(failed)?;
+    manager.storage.set_ready(record);
+    Ok(ready)
+}
+
+impl MountError {
+    /// The step that all pods share has failed.
+    fn staging(volume: &StorageVolume, reason: &str) -> MountError {
+        MountError::step(
+            volume,
+            if volume.is_block() { "SetUpDevice failed" } else { "MountDevice failed" },
+            reason,
+        )
+    }
+
+    /// The step for one pod has failed.
+    fn set_up(volume: &StorageVolume, reason: &str) -> MountError {
+        MountError::step(
+            volume,
+            if volume.is_block() { "MapPodDevice failed" } else { "SetUp failed" },
+            reason,
+        )
+    }
+
+    fn step(volume: &StorageVolume, problem: &str, reason: &str) -> MountError {
+        let (operation, event) = if volume.is_block() {
+            ("MapVolume", "FailedMapVolume")
+        } else {
+            ("MountVolume", "FailedMount")
+        };
+        let name = volume.spec_name();
+        MountError {
+            event,
+            message: format!("{operation}.{problem} for volume {name:?} : {reason}"),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Tears down the volumes of a pod that have storage.
+
+use super::{in_use::Use, records};
+use crate::{Error, VolumeManager, filesystem, in_background, metrics::observe_storage_operation};
+
+/// Tears down all volumes of a pod, also those that an earlier kubelet has set up. Containers must
+/// have exited, and subPath mounts must be gone. All are tried; the first error is returned.
+pub(crate) async fn tear_down_all(manager: &VolumeManager, pod_uid: &str) -> Result<(), Error> {
+    let mut outcome = Ok(());
+    let volumes = manager.storage.for_pod(pod_uid);
+    volumes.iter().for_each(|one| one.unneeded.cancel());
+    for one in volumes {
+        let _lock = one.call.lock().await;
+        let torn_down = tear_down(manager, &one).await.map_err(|reason| {
+            let name = one.record.volume.spec_name();
+            Error::TearDown { name: name.to_owned(), source: Box::new(reason) }
+        });
+        outcome = outcome.and(torn_down);
+    }
+    outcome
+}
+
+async fn tear_down(manager: &VolumeManager, one: &Use) -> Result<(), Error> {
+    let volume = &one.record.volume;
+    let paths = manager.options.paths.clone();
+    if let Some(plugin) = volume.plugin() {
+        let name = volume.plugin_in_metrics(plugin);
+        let [unmount, unstage] = if volume.is_block() {
+            ["unmap_volume", "unmap_device"]
+        } else {
+            ["volume_unmount", "unmount_device"]
+        };
+        observe_storage_operation(&name, unmount, plugin.tear_down(manager, volume)).await?;
+        let path = volume.path(&paths, plugin);
+        in_background(move || filesystem::unmount_and_remove_empty(&path)).await?;
+        let stage = manager.storage.stage(&one.unique_name);
+        let mut is_staged = stage.lock().await;
+        if manager.storage.set_torn_down(volume) {
+            // A call that fails may have unmounted it all the same, so the next pod stages it again.
+            *is_staged = false;
+            observe_storage_operation(&name, unstage, plugin.unstage(manager, volume)).await?;
+        }
+    }
+    let removed = volume.clone();
+    in_background(move || records::remove(&paths, &removed)).await?;
+    manager.storage.remove(volume);
+    manager.local_volumes.wake();
+    if one.record.is_attachable {
+        manager.node.status.request_update();
+    }
+    Ok(())
+}
