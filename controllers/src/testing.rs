@@ -5,7 +5,6 @@
 
 pub(crate) mod api;
 mod fake;
-pub(crate) mod objects;
 mod parse;
 mod volumes;
 

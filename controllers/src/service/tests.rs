@@ -9,7 +9,9 @@ use kontiki_base::{
     Fence,
     tasks::{TaskKind, Tasks},
 };
+use kontiki_fake_api::key_of;
 use kontiki_json::{Value, json};
+use kontiki_testkit::eventually;
 use tokio::sync::watch;
 
 use super::Service;
@@ -17,22 +19,21 @@ use crate::{
     AttemptReport, AutoscalerOptions, ClusterKeys, History, HistoryFilter, Options, Outcome,
     cluster_cache::{Key, Kind},
     testing::{
-        api::FakeApi,
+        api::{Objects, TestApi},
         key,
-        objects::{Objects, key_of},
     },
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Cluster {
-    api: FakeApi,
+    api: TestApi,
     tasks: Tasks,
 }
 
 impl Cluster {
     fn new() -> Cluster {
-        let (api, tasks) = (FakeApi::new(), Tasks::new());
+        let (api, tasks) = (TestApi::new(), Tasks::new());
         api.apply("namespace kube-system");
         api.apply("namespace default");
         api.apply("node n1 ready");
@@ -72,7 +73,8 @@ impl Cluster {
     }
 
     async fn until(&self, what: &str, holds: impl Fn(&Objects) -> bool) {
-        if tokio::time::timeout(TIMEOUT, self.api.until(holds)).await.is_err() {
+        let reached = self.api.wait(what, |api| api.with(|objects| holds(objects)).then_some(()));
+        if tokio::time::timeout(TIMEOUT, reached).await.is_err() {
             let state = self.api.with(|objects| {
                 let names = |kind| {
                     let all = objects.list(kind, "");
@@ -104,7 +106,7 @@ fn complete(objects: &Objects, replicas: usize) -> bool {
         && status["observedGeneration"] == deployment["metadata"]["generation"]
 }
 
-fn set_image(api: &FakeApi, image: &str) {
+fn set_image(api: &TestApi, image: &str) {
     let patch = |template: Value| json!({"spec": {"template": template}});
     let template = json!({"spec": {"containers": [{"name": "web", "image": image}]}});
     api.with(|objects| {
@@ -194,7 +196,7 @@ async fn lost_requests_and_responses_cause_no_duplicates() {
     cluster.api.apply("deployment web replicas=8 surge=0 unavailable=1");
     cluster.until("eight pods", |objects| complete(objects, 8)).await;
     let created = cluster.api.with(|objects| {
-        let pods = objects.log.iter().filter(|entry| entry.kind == Kind::Pod);
+        let pods = objects.log().iter().filter(|entry| entry.kind == Kind::Pod);
         pods.filter(|entry| entry.event == "ADDED").count()
     });
     assert_eq!(created, 8, "no pod was created twice");
@@ -313,13 +315,9 @@ async fn history_shows_why_a_deployment_does_not_progress() {
         });
         waits && refused
     };
-    tokio::time::timeout(TIMEOUT, async {
-        while !is_explained() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await
-    .unwrap_or_else(|_| panic!("{:#?}", history.report(&HistoryFilter::default())));
+    eventually("the history explains it", TIMEOUT, async || is_explained())
+        .await
+        .unwrap_or_else(|_| panic!("{:#?}", history.report(&HistoryFilter::default())));
     member.send_replace(None);
     cluster.end().await;
     assert_eq!(history.report(&HistoryFilter::default()), [], "only the leader has a history");
@@ -398,7 +396,7 @@ async fn pods_of_an_unreachable_node_are_replaced() {
 /// No kubelet runs here, so pods stay pending.
 #[tokio::test]
 async fn daemon_set_follows_nodes_and_its_template() {
-    let (api, tasks) = (FakeApi::new(), Tasks::new());
+    let (api, tasks) = (TestApi::new(), Tasks::new());
     let cluster = Cluster { api, tasks };
     cluster.api.apply("namespace default");
     let member = cluster.member(Options::default());

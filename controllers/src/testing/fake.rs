@@ -1,4 +1,4 @@
-//! A fake API server that updates a cluster cache at once.
+//! Executes plans on the fake API server's objects, and updates a cluster cache at once.
 //!
 //! It panics if a write violates its preconditions, which cannot happen while the plans are the
 //! only writes.
@@ -7,13 +7,10 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use kontiki_api::Object;
+use kontiki_fake_api::{LogEntry, key_of};
 use kontiki_json::{Value, json};
 
-use super::{
-    moment, now,
-    objects::{LogEntry, Objects, key_of},
-    parse,
-};
+use super::{api::Objects, moment, now, parse};
 use crate::{
     action::{Action, Plan, Target, Versions, Write},
     cluster_cache::{
@@ -28,7 +25,6 @@ pub(crate) struct Fake {
     /// How far the time of day was set forward.
     pub(crate) clock_step: SignedDuration,
     objects: Objects,
-    applied: usize,
 }
 
 impl Fake {
@@ -39,8 +35,7 @@ impl Fake {
             cache,
             now: now(),
             clock_step: SignedDuration::ZERO,
-            objects: Objects::new(),
-            applied: 0,
+            objects: Objects::default(),
         };
         for kind in Kind::ALL {
             fake.cache.set_revision_seen(*kind, Box::new(|| u64::MAX));
@@ -105,7 +100,7 @@ impl Fake {
 
     /// Applies new changes to the cache.
     fn update_cache(&mut self) {
-        for entry in self.objects.log.split_off(self.applied) {
+        for entry in self.objects.take_log() {
             let LogEntry { kind, event, object, .. } = entry;
             let object = (event != "DELETED").then_some(&object).ok_or(key_of(&object));
             let now = self.moment();
@@ -120,7 +115,7 @@ impl Fake {
             versions.apply_to(&mut action);
             let uid = action.write.target().map(|target| target.uid.clone());
             self.execute(action);
-            versions.add(uid.as_deref(), self.objects.revision);
+            versions.add(uid.as_deref(), self.objects.revision());
             self.update_cache();
             check(self);
         }
@@ -145,7 +140,9 @@ impl Fake {
                 self.objects.patch(kind, &key(&target), &patch)
             }
             Write::Apply { target, fields, .. } => self.objects.patch(kind, &key(&target), &fields),
-            Write::Finalize { target, object } => self.objects.finalize(&key(&target), object),
+            Write::Finalize { target, object } => {
+                self.objects.finalize(kind, &key(&target), object)
+            }
             Write::Delete { target, grace_seconds, propagation } => {
                 let mut options = json!({ "preconditions": { "uid": target.uid } });
                 if let Some(seconds) = grace_seconds {

@@ -8,13 +8,11 @@ use std::{
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_csi_driver::{Driver, Fault, Options};
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::{
-    fake_api::FakeApi,
-    harness::{TestNode, pod, ready},
-};
+use crate::harness::{TestNode, pod, ready};
 
 const DRIVER: &str = "csi.kontiki.test";
 const STORAGE: &str = "/apis/storage.k8s.io/v1";
@@ -145,7 +143,7 @@ async fn csi_volume_is_staged_and_removed_over_a_restart() {
         driver.calls().iter().any(|call| call == "NodeGetVolumeStats v1")
     })
     .await;
-    let events = api.list("/events/");
+    let events = api.list("events");
     let failed = "MountVolume.MountDevice failed for volume \"v1\" : rpc error: code = Internal desc = \
                   NodeStageVolume fails on demand";
     assert!(events.iter().any(|event| event["message"] == failed), "{events:#?}");

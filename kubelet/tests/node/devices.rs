@@ -2,6 +2,7 @@
 
 use hyper_util::rt::TokioIo;
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_fake_api::FakeApi;
 use kontiki_gpu_driver::{Driver, Options};
 use kontiki_json::{Value, json};
 use kontiki_plugins::pod_resources::{
@@ -10,10 +11,7 @@ use kontiki_plugins::pod_resources::{
 use tokio::net::UnixStream;
 use tonic::transport::{Endpoint, Uri};
 
-use crate::{
-    fake_api::FakeApi,
-    harness::{TestNode, phase, pod, pod_ip, ready, restarts},
-};
+use crate::harness::{TestNode, phase, pod, pod_ip, ready, restarts};
 
 const GPU: &str = "gpu.kontiki.dev/gpu";
 

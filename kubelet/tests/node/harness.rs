@@ -11,6 +11,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, Identity, Roots},
 };
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use kontiki_kubelet::{
     Options, Service,
@@ -23,7 +24,7 @@ use tokio::{
 };
 use tokio_rustls::client::TlsStream;
 
-use crate::fake_api::FakeApi;
+use crate::fake_api;
 
 pub(crate) struct TestNode {
     pub(crate) api: FakeApi,
@@ -92,7 +93,7 @@ impl TestNode {
         options.log_size_max = 10_000;
         options.cluster_dns = vec!["10.43.0.10".parse().unwrap()];
         let (third, range) = pod_range();
-        let api = FakeApi::new(&format!("10.251.{third}.0/24"));
+        let api = fake_api::start(format!("10.251.{third}.0/24"));
         TestNode {
             api,
             dir,
@@ -217,7 +218,7 @@ impl TestNode {
     }
 
     pub(crate) fn has_event(&self, reason: &str) -> bool {
-        self.api.list("/events/").iter().any(|event| event["reason"] == reason)
+        self.api.list("events").iter().any(|event| event["reason"] == reason)
     }
 
     /// Sends a GET request to a pod. Returns the response or the error.

@@ -413,7 +413,7 @@ async fn termination_does_not_wait_for_pulls_or_hooks() {
     let stubborn = pod(&node, "default", "stubborn", stubborn);
     api.wait("a running pod", |api| ready(api, &stubborn)).await;
     api.wait("the pull", |api| {
-        api.list("/events/").iter().any(|event| event["reason"] == "Pulling").then_some(())
+        api.list("events").iter().any(|event| event["reason"] == "Pulling").then_some(())
     })
     .await;
     api.delete_gracefully(&pulls, 30);
@@ -422,7 +422,7 @@ async fn termination_does_not_wait_for_pulls_or_hooks() {
     // A later deletion with a shorter grace period takes effect.
     api.delete_gracefully(&stubborn, 600);
     api.wait("the stop", |api| {
-        api.list("/events/").iter().any(|event| event["reason"] == "Killing").then_some(())
+        api.list("events").iter().any(|event| event["reason"] == "Killing").then_some(())
     })
     .await;
     api.delete_gracefully(&stubborn, 1);

@@ -51,7 +51,7 @@ impl TestNode {
 
     /// Deletes all pods, and expects that nothing of them is left.
     pub(crate) async fn delete_pods(&self) {
-        let pods = self.api.list("/pods/");
+        let pods = self.api.list("pods");
         let names = pods.iter().map(|pod| pod["metadata"]["name"].as_str().unwrap());
         delete_all(self, &names.map(path).collect::<Vec<_>>()).await;
     }

@@ -1,11 +1,9 @@
 //! Running containers get other resources, by an update or a restart.
 
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 
-use crate::{
-    fake_api::FakeApi,
-    harness::{TestNode, pod, ready},
-};
+use crate::harness::{TestNode, pod, ready};
 
 fn resources(requests: [&str; 2], limits: [&str; 2]) -> Value {
     let list = |[cpu, memory]: [&str; 2]| json!({ "cpu": cpu, "memory": memory });

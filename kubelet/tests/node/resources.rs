@@ -2,6 +2,7 @@
 
 use std::{fs, time::Duration};
 
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use kontiki_kubelet::node::{
     eviction::thresholds::SoftThreshold,
@@ -17,10 +18,7 @@ use kontiki_plugins::pod_resources::{
     pod_resources_lister_client::PodResourcesListerClient,
 };
 
-use crate::{
-    fake_api::FakeApi,
-    harness::{TestNode, phase, pod, ready},
-};
+use crate::harness::{TestNode, phase, pod, ready};
 
 /// A pod whose container holds so many mebibytes.
 fn spec(mebibytes: &str, limits: &Value) -> Value {

@@ -24,7 +24,7 @@ pub(crate) fn run(command: &[&str], more: Value, own: Value) -> Value {
 }
 
 pub(crate) fn messages(node: &TestNode, pod: &str) -> String {
-    let events = node.api.list("/events/");
+    let events = node.api.list("events");
     let own = events.iter().filter(|event| event["involvedObject"]["name"] == pod);
     own.filter_map(|event| event["message"].as_str()).collect::<Vec<_>>().join("\n")
 }
@@ -155,7 +155,7 @@ async fn pod_settings_are_applied() {
         paths.push(pod(&node, "default", name, spec.clone()));
     }
     for (path, (name, _, wanted, said)) in paths.iter().zip(&cases) {
-        let ended = |api: &crate::fake_api::FakeApi| {
+        let ended = |api: &kontiki_fake_api::FakeApi| {
             let phase = phase(&api.get(path)?).to_owned();
             matches!(phase.as_str(), "Succeeded" | "Failed").then_some(phase)
         };

@@ -137,7 +137,7 @@ async fn shutdown_waits_for_pods_in_the_order_of_their_priorities() {
     assert_eq!(lock.read(&mut [0]).await.unwrap(), 0);
     node.api.wait("the deletion", |api| api.get(&deleted).is_none().then_some(())).await;
     let killed = |name: &str| {
-        let mut events = node.api.list("/events/").into_iter();
+        let mut events = node.api.list("events").into_iter();
         let event =
             events.find(|e| e["involvedObject"]["name"] == name && e["reason"] == "Killing");
         event.unwrap()["firstTimestamp"].to_string()

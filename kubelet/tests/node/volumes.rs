@@ -8,21 +8,19 @@ use std::{
     time::Duration,
 };
 
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use kontiki_kubelet::volumes::{file_access, filesystem, sub_path};
 use rustix::mount::{MountFlags, mount, mount_bind};
 
-use crate::{
-    fake_api::FakeApi,
-    harness::{TestNode, phase, pod, pod_ip, ready, require_containers, restarts},
-};
+use crate::harness::{TestNode, phase, pod, pod_ip, ready, require_containers, restarts};
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 
 /// Stores a volume and its claim as the controllers do, and returns the volume's path on the node.
 fn provision(node: &TestNode, name: &str, mode: &str) -> PathBuf {
-    let nodes = node.api.list("/nodes/");
+    let nodes = node.api.list("nodes");
     let annotation = &nodes[0]["metadata"]["annotations"]["kontiki.dev/local-volumes"];
     let path = Path::new(annotation.as_str().unwrap()).join(name);
     let node_name = nodes[0]["metadata"]["name"].clone();
@@ -64,7 +62,7 @@ fn provision(node: &TestNode, name: &str, mode: &str) -> PathBuf {
 fn change(api: &FakeApi, path: &str, change: impl FnOnce(&mut Value)) {
     let mut object = api.get(path).unwrap();
     change(&mut object);
-    api.put(path.rsplit_once('/').unwrap().0, object);
+    api.put(path, object);
 }
 
 async fn delete(node: &TestNode, paths: &[&String]) {
@@ -245,9 +243,8 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
         volume["status"]["phase"] = json!("Released");
     });
     node.start_agent().await;
-    api.wait("the finalizer to be removed", |api| {
-        let volume = api.get(&format!("{VOLUMES}/pvc-1"))?;
-        (volume["metadata"]["finalizers"] == json!([])).then_some(())
+    api.wait("the volume to go with its finalizer", |api| {
+        api.get(&format!("{VOLUMES}/pvc-1")).is_none().then_some(())
     })
     .await;
     assert!(!path.exists() && !Path::new(&image).exists());
@@ -280,7 +277,7 @@ async fn block_volume_is_a_device_and_missing_data_is_an_error() {
     std::fs::rename(&image, format!("{image}.lost")).unwrap();
     let lost = pod(&node, "default", "lost", reads);
     node.eventually("an event about the missing data", async || {
-        let events = api.list("/events/");
+        let events = api.list("events");
         events.iter().any(|event| {
             let message = event["message"].as_str().unwrap_or_default();
             event["reason"] == "FailedMapVolume" && message.contains("is missing on this node")

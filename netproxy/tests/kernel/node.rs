@@ -1,27 +1,21 @@
 //! The whole proxy of a node, with a fake API server.
 
 use std::{
-    collections::HashMap,
-    convert::Infallible,
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     process::Command,
-    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
-use futures::StreamExt;
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{Name, RData, Record, RecordType, rdata::A},
 };
-use http_body_util::StreamBody;
-use hyper::body::{Bytes, Frame};
 use kontiki_base::tasks::{TaskKind, Tasks};
-use kontiki_client::Client;
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use kontiki_netproxy::{Options, Service};
-use tokio::sync::mpsc;
+use kontiki_testkit::Wait;
 
 use crate::world::{World, inside, tell, within};
 
@@ -30,58 +24,27 @@ const RESOLVER: &str = "10.99.0.11:53";
 /// The resolver of corp.example.
 const STUB_RESOLVER: &str = "10.99.0.11:5300";
 
-type Body = StreamBody<futures::stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
-
-/// Serves lists from memory, and sends pushed events to watches.
-#[derive(Clone, Default)]
-pub(crate) struct Api {
-    lists: Arc<HashMap<&'static str, Value>>,
-    pub(crate) watches: Arc<Mutex<HashMap<String, mpsc::UnboundedSender<Bytes>>>>,
+/// A server with these objects. It drops the proxy's writes, so Nodes stay as the test made them.
+pub(crate) fn api_with(lists: &[(&'static str, &[Value])]) -> FakeApi {
+    let api = FakeApi::default();
+    for (kind, objects) in lists {
+        objects.iter().for_each(|object| put(&api, kind, object));
+    }
+    api.intercept(|request, _| {
+        request.method = http::Method::GET;
+        None
+    });
+    api
 }
 
-impl Api {
-    pub(crate) fn new(lists: HashMap<&'static str, Value>) -> Api {
-        Api { lists: Arc::new(lists), ..Api::default() }
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        let api = self.clone();
-        Client::in_process(tower::service_fn(move |request: http::Request<_>| {
-            let response = api.answer(request.uri());
-            async move { Ok::<_, Infallible>(response) }
-        }))
-    }
-
-    fn answer(&self, uri: &http::Uri) -> http::Response<Body> {
-        let resource = uri.path().rsplit('/').next().unwrap_or_default().to_owned();
-        let frame = |bytes: Bytes| Ok(Frame::data(bytes));
-        let body = if uri.query().unwrap_or_default().contains("watch=true") {
-            let (sender, receiver) = mpsc::unbounded_channel();
-            self.watches.lock().expect("no panics").insert(resource, sender);
-            let lines = futures::stream::unfold(receiver, |mut receiver| async {
-                receiver.recv().await.map(|line| (line, receiver))
-            });
-            StreamBody::new(lines.map(frame).boxed())
-        } else {
-            let items = self.lists.get(resource.as_str()).cloned().unwrap_or_else(|| json!([]));
-            let list = json!({"metadata": {"resourceVersion": "1"}, "items": items});
-            let bytes = Bytes::from(list.to_string());
-            StreamBody::new(futures::stream::iter([frame(bytes)]).boxed())
-        };
-        http::Response::new(body)
-    }
-
-    pub(crate) fn push(&self, resource: &str, kind: &str, object: &Value) {
-        let line = format!("{}\n", json!({"type": kind, "object": object}));
-        let watches = self.watches.lock().expect("no panics");
-        watches[resource].send(Bytes::from(line)).expect("the watch is open");
-    }
+pub(crate) fn put(api: &FakeApi, kind: &'static str, object: &Value) {
+    api.with(|objects| objects.put(kind, object.clone()));
 }
 
-fn slice(version: u32, address: &str) -> Value {
+fn slice(address: &str) -> Value {
     json!({
         "metadata": {
-            "namespace": "default", "name": "web-1", "resourceVersion": version.to_string(),
+            "namespace": "default", "name": "web-1",
             "labels": {"kubernetes.io/service-name": "web"},
         },
         "addressType": "IPv4", "ports": [{"name": "", "port": 8080}],
@@ -93,23 +56,23 @@ fn slice(version: u32, address: &str) -> Value {
 fn pod(name: &str, address: &str) -> Value {
     json!({
         "metadata": {
-            "namespace": "default", "name": name, "resourceVersion": "1", "labels": {"app": name},
+            "namespace": "default", "name": name, "labels": {"app": name},
         },
         "spec": {"nodeName": "n1", "containers": [{"name": "c"}]},
         "status": {"phase": "Running", "podIPs": [{"ip": address}]},
     })
 }
 
-pub(crate) fn api() -> Api {
+pub(crate) fn api() -> FakeApi {
     let node = |name: &str, range: &str, address: &str| {
         json!({
-            "metadata": {"name": name, "resourceVersion": "1"},
+            "metadata": {"name": name},
             "spec": {"podCIDR": range, "podCIDRs": [range]},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]},
         })
     };
     let web = json!({
-        "metadata": {"namespace": "default", "name": "web", "resourceVersion": "1"},
+        "metadata": {"namespace": "default", "name": "web"},
         "spec": {
             "clusterIPs": ["10.43.0.7"], "ports": [{"port": 80}], "type": "LoadBalancer",
             "externalTrafficPolicy": "Local", "healthCheckNodePort": 32000,
@@ -117,26 +80,25 @@ pub(crate) fn api() -> Api {
     });
     let alias = |name: &str, target: &str| {
         json!({
-            "metadata": {"namespace": "default", "name": name, "resourceVersion": "1"},
+            "metadata": {"namespace": "default", "name": name},
             "spec": {"type": "ExternalName", "externalName": target},
         })
     };
     let (far, crowd) = (alias("far", "example.org"), alias("crowd", "crowd.example.org"));
     let settings = json!({
-        "metadata": {"namespace": "kube-system", "name": "kube-dns", "resourceVersion": "1"},
+        "metadata": {"namespace": "kube-system", "name": "kube-dns"},
         "data": {"stubDomains": json!({"corp.example": [STUB_RESOLVER]}).to_string()},
     });
     let nodes =
         [node("n1", "10.42.0.0/24", "10.99.0.11"), node("n2", "10.42.1.0/24", "10.99.0.12")];
-    let lists = HashMap::from([
-        ("nodes", json!(nodes)),
-        ("configmaps", json!([settings])),
-        ("services", json!([web, far, crowd])),
-        ("endpointslices", json!([slice(1, "10.42.0.3")])),
-        ("namespaces", json!([{"metadata": {"name": "default", "resourceVersion": "1"}}])),
-        ("pods", json!([pod("pod1", "10.42.0.2"), pod("pod2", "10.42.0.3")])),
-    ]);
-    Api::new(lists)
+    api_with(&[
+        ("nodes", &nodes),
+        ("configmaps", &[settings]),
+        ("services", &[web, far, crowd]),
+        ("endpointslices", &[slice("10.42.0.3")]),
+        ("namespaces", &[json!({"metadata": {"name": "default"}})]),
+        ("pods", &[pod("pod1", "10.42.0.2"), pod("pod2", "10.42.0.3")]),
+    ])
 }
 
 /// A resolver outside the cluster with two names. One has too many addresses for UDP.
@@ -251,9 +213,9 @@ fn health(port: u16) -> Option<String> {
 
 pub(crate) fn until(what: &str, mut reached: impl FnMut() -> bool) -> Duration {
     let start = Instant::now();
+    let wait = Wait::new(what, Duration::from_secs(10)).every(Duration::from_millis(1));
     while !reached() {
-        assert!(start.elapsed() < Duration::from_secs(10), "timeout waiting for {what}");
-        std::thread::sleep(Duration::from_millis(1));
+        wait.again_blocking("not yet").expect("it happens in time");
     }
     start.elapsed()
 }
@@ -313,16 +275,13 @@ fn proxy_follows_api_and_works_without_it() {
         let crowd = resolve("crowd.default.svc.cluster.local.", false);
         assert!((10..51).contains(&crowd.split(' ').count()), "{crowd}");
 
-        until("the watch is open", || {
-            api.watches.lock().expect("ok").contains_key("endpointslices")
-        });
-        api.push("endpointslices", "MODIFIED", &slice(2, "10.42.0.4"));
+        until("the watch is open", || api.is_watched("endpointslices"));
+        put(&api, "endpointslices", &slice("10.42.0.4"));
         let took = until("packets go to the new endpoint", || {
             world.ask("pod1", "10.43.0.7:80").is_ok_and(|answer| answer.pod == "pod3")
         });
         tell(&format!("endpoint change to packet: {took:?}"));
-        let n2 = json!({"metadata": {"name": "n2", "resourceVersion": "3"}});
-        api.push("nodes", "DELETED", &n2);
+        api.remove("/api/v1/nodes/n2");
         until("its route is gone", || routes().is_empty());
 
         runtime.block_on(tasks.stop());
@@ -335,18 +294,16 @@ fn proxy_follows_api_and_works_without_it() {
 fn load_balancer_leaves_its_port_to_a_pod_with_host_port() {
     inside(|| {
         let world = World::new();
-        let mut api = api();
+        let api = api();
         let balanced = json!({
             "metadata": {
-                "namespace": "default", "name": "web", "resourceVersion": "1",
+                "namespace": "default", "name": "web",
                 "annotations": {"kontiki.dev/load-balancer": "nodes"},
             },
             "spec": {"clusterIPs": ["10.43.0.7"], "ports": [{"port": 8085}], "type": "LoadBalancer"},
             "status": {"loadBalancer": {"ingress": [{"ip": "10.99.0.11"}]}},
         });
-        let mut lists = (*api.lists).clone();
-        lists.insert("services", json!([balanced]));
-        api.lists = Arc::new(lists);
+        put(&api, "services", &balanced);
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let _context = runtime.enter();
         let options =
@@ -357,12 +314,12 @@ fn load_balancer_leaves_its_port_to_a_pod_with_host_port() {
 
         let ask = || world.ask("outside", "10.99.0.11:8085").map(|answer| answer.pod);
         until("the load balancer answers", || ask().is_ok_and(|pod| pod == "pod2"));
-        until("pods are watched", || api.watches.lock().expect("ok").contains_key("pods"));
+        until("pods are watched", || api.is_watched("pods"));
         let mut pod = pod("edge", "10.42.0.4");
         pod["spec"]["containers"][0]["ports"] = json!([{"containerPort": 80, "hostPort": 8085}]);
-        api.push("pods", "ADDED", &pod);
+        put(&api, "pods", &pod);
         until("the pod has the port", || ask().is_err());
-        api.push("pods", "DELETED", &pod);
+        api.remove("/api/v1/namespaces/default/pods/edge");
         until("the load balancer has it again", || ask().is_ok());
         runtime.block_on(tasks.stop());
     });
@@ -372,23 +329,21 @@ fn load_balancer_leaves_its_port_to_a_pod_with_host_port() {
 fn client_stays_with_its_endpoint_when_the_proxy_restarts() {
     inside(|| {
         let world = World::new();
-        let mut api = api();
+        let api = api();
         let sticky = json!({
-            "metadata": {"namespace": "default", "name": "web", "resourceVersion": "1"},
+            "metadata": {"namespace": "default", "name": "web"},
             "spec": {
                 "clusterIPs": ["10.43.0.7"], "ports": [{"port": 80, "nodePort": 30080}],
                 "sessionAffinity": "ClientIP",
             },
         });
-        let mut endpoints = slice(1, "10.42.0.2");
+        let mut endpoints = slice("10.42.0.2");
         endpoints["endpoints"] = ["10.42.0.2", "10.42.0.3", "10.42.0.4"]
             .iter()
             .map(|address| json!({"addresses": [address], "nodeName": "n1"}))
             .collect();
-        let mut lists = (*api.lists).clone();
-        lists.insert("services", json!([sticky]));
-        lists.insert("endpointslices", json!([endpoints]));
-        api.lists = Arc::new(lists);
+        put(&api, "services", &sticky);
+        put(&api, "endpointslices", &endpoints);
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let _context = runtime.enter();
         let ask = |from: &str, to: &str| world.ask(from, to).map(|answer| answer.pod).ok();

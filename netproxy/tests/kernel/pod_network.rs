@@ -1,16 +1,17 @@
 //! Two nodes on different segments, with a router between them that knows no pods.
 
-use std::{collections::HashMap, net::TcpStream, process::Command};
+use std::{net::TcpStream, process::Command};
 
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Informer, ListOptions, Store};
+use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use kontiki_netproxy::pod_network::{Mode, Options, Service};
 use socket2::SockRef;
 use tokio::sync::watch;
 
 use crate::{
-    node::{Api, until},
+    node::{api_with, until},
     world::{Answer, Connection, enter, inside, serve, within},
 };
 
@@ -81,7 +82,7 @@ fn node(index: u8) -> Value {
 }
 
 /// Runs the pod network of a node on a thread of its own, which is in the node's namespace.
-fn start(name: &'static str, api: &Api, mode: Mode) -> watch::Receiver<Option<u32>> {
+fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Receiver<Option<u32>> {
     let (sender, mtu) = watch::channel(None);
     let client = api.client();
     std::thread::spawn(move || {
@@ -127,7 +128,7 @@ fn pods_reach_each_other_across_segments() {
         ip("route add 10.42.9.0/24 via 10.1.0.1 proto 107");
         assert!(ask("pod1", "10.42.2.5").is_err(), "the router knows no pods");
 
-        let api = || Api::new(HashMap::from([("nodes", json!([node(1), node(2)]))]));
+        let api = || api_with(&[("nodes", &[node(1), node(2)])]);
         let apis = [api(), api()];
         let mtus = [start("n1", &apis[0], Mode::default()), start("n2", &apis[1], Mode::default())];
         until("pods reach each other", || ask("pod1", "10.42.2.5").is_ok());
@@ -159,11 +160,7 @@ fn pods_reach_each_other_across_segments() {
         until("the tunnel follows the interface", || {
             ip("link show kontiki-vxlan").contains("mtu 1350")
         });
-        apis[0].push(
-            "nodes",
-            "DELETED",
-            &json!({"metadata": {"name": "n2", "resourceVersion": "3"}}),
-        );
+        apis[0].remove("/api/v1/nodes/n2");
         until("the tunnel is gone", || ip("link show kontiki-vxlan").is_empty());
         assert_eq!(ip("route show table all proto 107") + &ip("rule show table 107"), "");
     });

@@ -243,26 +243,23 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         let policies = service.policies();
         tasks.spawn(TaskKind::vital("netproxy"), async move { service.run(&group).await });
 
-        let is_watched = |kind: &str| {
-            let watches = api.watches.lock().expect("no panics");
-            watches.get(kind).is_some_and(|watch| !watch.is_closed())
-        };
         let has_table = || nft("list tables").contains("kontiki-policies");
         let asks = |from: &str| reaches(from, "10.42.0.3:8080".parse().unwrap(), false, false);
-        node::until("policies are watched", || is_watched("networkpolicies"));
-        assert!(asks("pod1") && !is_watched("pods") && !has_table());
+        node::until("policies are watched", || api.is_watched("networkpolicies"));
+        assert!(asks("pod1") && !api.is_watched("pods") && !has_table());
 
         let policy = json!({
-            "metadata": {"namespace": "default", "name": "deny", "resourceVersion": "2"},
+            "metadata": {"namespace": "default", "name": "deny"},
             "spec": {"podSelector": {"matchLabels": {"app": "pod2"}}},
         });
-        api.push("networkpolicies", "ADDED", &policy);
+        node::put(&api, "networkpolicies", &policy);
         node::until("the first policy applies", || !asks("pod1"));
-        assert!(asks("node") && is_watched("pods") && world.ask("node", "10.42.0.2:8080").is_ok());
+        assert!(
+            asks("node") && api.is_watched("pods") && world.ask("node", "10.42.0.2:8080").is_ok()
+        );
         let mut changed = policy.clone();
         changed["spec"]["ingress"] = json!([{"from": [{"podSelector": {}}]}]);
-        changed["metadata"]["resourceVersion"] = "3".into();
-        api.push("networkpolicies", "MODIFIED", &changed);
+        node::put(&api, "networkpolicies", &changed);
         node::until("a changed one applies", || asks("pod1"));
 
         // The API does not know the address of a pod that starts.
@@ -274,9 +271,9 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         tell(&format!("a pod waits for its rules: {:?}", begun.elapsed()));
         assert!(reaches("pod3", "10.42.0.3:8080".parse().unwrap(), false, false));
 
-        api.push("networkpolicies", "DELETED", &changed);
-        node::until("nothing is left", || !has_table() && !is_watched("pods"));
-        api.push("networkpolicies", "ADDED", &policy);
+        api.remove("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/deny");
+        node::until("nothing is left", || !has_table() && !api.is_watched("pods"));
+        node::put(&api, "networkpolicies", &policy);
         node::until("it applies again", || !asks("pod1"));
 
         let tables = || {

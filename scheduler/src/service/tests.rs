@@ -8,7 +8,7 @@ use kontiki_base::Fence;
 use tokio::sync::watch;
 
 use super::*;
-use fake_api::{FakeApi, pod_path};
+use fake_api::{TestApi, pod_path};
 
 const FIRST: Fence = Fence { term: 1, member: 1 };
 const SECOND: Fence = Fence { term: 2, member: 2 };
@@ -19,11 +19,11 @@ struct Running {
     leadership: watch::Sender<Option<Fence>>,
 }
 
-fn start(api: &FakeApi, fence: Option<Fence>) -> Running {
+fn start(api: &TestApi, fence: Option<Fence>) -> Running {
     start_with(Options::default(), api, fence)
 }
 
-fn start_with(options: Options, api: &FakeApi, fence: Option<Fence>) -> Running {
+fn start_with(options: Options, api: &TestApi, fence: Option<Fence>) -> Running {
     let (leadership, receiver) = watch::channel(fence);
     let tasks = Tasks::new();
     let service = Service::new(options, api.client(), receiver);
@@ -34,7 +34,7 @@ fn start_with(options: Options, api: &FakeApi, fence: Option<Fence>) -> Running 
 
 #[tokio::test]
 async fn bound_pod_has_scheduled_event() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.set_leader(FIRST);
     api.add_node("small", "1");
     api.add_node("large", "8");
@@ -47,7 +47,7 @@ async fn bound_pod_has_scheduled_event() {
 
 #[tokio::test]
 async fn unschedulable_pod_is_retried_on_new_node() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("small", "1");
     api.add_pod("web", "2");
     let running = start(&api, Some(FIRST));
@@ -66,7 +66,7 @@ async fn unschedulable_pod_is_retried_on_new_node() {
 
 #[tokio::test]
 async fn resources_of_deleted_pod_are_reused() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "2");
     api.add_pod("first", "2");
     let running = start(&api, Some(FIRST));
@@ -80,7 +80,7 @@ async fn resources_of_deleted_pod_are_reused() {
 
 #[tokio::test]
 async fn failed_binding_is_retried_without_double_counting() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "2");
     api.fail_bindings(1);
     api.add_pod("web", "2");
@@ -92,7 +92,7 @@ async fn failed_binding_is_retried_without_double_counting() {
 
 #[tokio::test]
 async fn only_current_leader_binds_pods() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.set_leader(FIRST);
     api.add_node("only", "8");
     let (old, new) = (start(&api, Some(FIRST)), start(&api, None));
@@ -112,7 +112,7 @@ async fn only_current_leader_binds_pods() {
 
 #[tokio::test]
 async fn preemption_evicts_pod_with_lowest_priority() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "4");
     api.add_important_pod("batch", "2", 1);
     api.add_important_pod("web", "2", 5);
@@ -128,7 +128,7 @@ async fn preemption_evicts_pod_with_lowest_priority() {
 
 #[tokio::test]
 async fn nodes_are_never_overcommitted() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     for node in 0..10 {
         api.add_node(&format!("n{node}"), "10");
     }
@@ -138,11 +138,7 @@ async fn nodes_are_never_overcommitted() {
     let running = start(&api, Some(FIRST));
     let message = api.event("FailedScheduling").await;
     assert!(message.starts_with("0/10 nodes are available: 10 Insufficient cpu."), "{message}");
-    let mut moved = 0;
-    while moved < 100 {
-        tokio::task::yield_now().await;
-        moved = api.bindings().len();
-    }
-    assert_eq!(moved, 100);
+    api.wait("100 bindings", |_| (api.bindings().len() >= 100).then_some(())).await;
+    assert_eq!(api.bindings().len(), 100);
     running.tasks.stop().await;
 }

@@ -6,7 +6,7 @@ use super::Cluster;
 use crate::{
     Options,
     cluster_cache::{Key, Kind},
-    testing::{key, objects::Objects},
+    testing::{api::Objects, key},
 };
 
 const CLASS: &str = "class local provisioner=kontiki.dev/local late default";
@@ -15,8 +15,6 @@ const CLASS: &str = "class local provisioner=kontiki.dev/local late default";
 fn select_node(objects: &mut Objects, name: &str) {
     let mut claim =
         objects.get(Kind::PersistentVolumeClaim, &key(name)).expect("it exists").clone();
-    // The volume's name contains it, and those of this fake are no names.
-    claim["metadata"]["uid"] = json!(name);
     claim["metadata"]["annotations"] = json!({"volume.kubernetes.io/selected-node": "n1"});
     objects.put(Kind::PersistentVolumeClaim, claim);
 }

@@ -12,7 +12,7 @@ fn claim_path(name: &str) -> String {
 }
 
 /// A node with devices, and a class for them.
-fn add_devices(api: &FakeApi, node: &str, devices: &Value) {
+fn add_devices(api: &TestApi, node: &str, devices: &Value) {
     api.add_node(node, "8");
     let pool = json!({ "name": node, "generation": 1, "resourceSliceCount": 1 });
     let slice = json!({
@@ -28,7 +28,7 @@ fn add_devices(api: &FakeApi, node: &str, devices: &Value) {
     api.put(&format!("{RESOURCES}/deviceclasses/gpu"), class);
 }
 
-fn add_claim(api: &FakeApi, name: &str) {
+fn add_claim(api: &TestApi, name: &str) {
     let request = json!({ "name": "gpu", "exactly": { "deviceClassName": "gpu", "count": 1 } });
     let claim = json!({
         "metadata": { "name": name, "namespace": "default", "uid": name },
@@ -37,7 +37,7 @@ fn add_claim(api: &FakeApi, name: &str) {
     api.put(&claim_path(name), claim);
 }
 
-fn add_pod(api: &FakeApi, name: &str, claim: &str) {
+fn add_pod(api: &TestApi, name: &str, claim: &str) {
     let pod = json!({
         "metadata": { "name": name, "namespace": "default", "uid": name },
         "spec": {
@@ -56,7 +56,7 @@ fn users(claim: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn claim_is_allocated_and_reserved_before_its_pod_is_bound() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     add_devices(&api, "only", &json!([{ "name": "gpu-0" }]));
     add_claim(&api, "one");
     add_pod(&api, "train", "one");
@@ -81,7 +81,7 @@ async fn claim_is_allocated_and_reserved_before_its_pod_is_bound() {
 
 #[tokio::test]
 async fn devices_go_to_one_claim_each_and_are_given_again_when_free() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     add_devices(&api, "a", &json!([{ "name": "gpu-0" }]));
     add_devices(&api, "b", &json!([{ "name": "gpu-0" }]));
     for name in ["one", "two", "three"] {
@@ -95,9 +95,7 @@ async fn devices_go_to_one_claim_each_and_are_given_again_when_free() {
         "0/2 nodes are available: 2 cannot allocate all claims. still not schedulable, \
          preemption: 0/2 nodes are available: 2 Preemption is not helpful for scheduling."
     );
-    while api.bindings().len() < 2 {
-        tokio::task::yield_now().await;
-    }
+    api.wait("two bindings", |_| (api.bindings().len() >= 2).then_some(())).await;
     let bound: Vec<String> = api.bindings().into_iter().map(|(name, _)| name).collect();
     let waiting = ["one", "two", "three"].into_iter().find(|name| !bound.contains(&(*name).into()));
     // The pod has ended, and the controller deallocates its claim.
@@ -111,7 +109,7 @@ async fn devices_go_to_one_claim_each_and_are_given_again_when_free() {
 
 #[tokio::test]
 async fn pods_share_a_claim_on_its_node() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     add_devices(&api, "a", &json!([{ "name": "gpu-0" }]));
     add_devices(&api, "b", &json!([{ "name": "gpu-0" }]));
     add_claim(&api, "shared");
@@ -128,7 +126,7 @@ async fn pods_share_a_claim_on_its_node() {
 
 #[tokio::test]
 async fn pod_waits_silently_until_its_claim_was_made_from_the_template() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     add_devices(&api, "only", &json!([{ "name": "gpu-0" }]));
     let mut pod = json!({
         "metadata": { "name": "train", "namespace": "default", "uid": "train" },
@@ -158,7 +156,7 @@ async fn pod_waits_silently_until_its_claim_was_made_from_the_template() {
 
 #[tokio::test]
 async fn pod_is_bound_after_drivers_have_prepared_its_devices() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     let device = json!({ "name": "gpu-0", "bindingConditions": ["attached"] });
     add_devices(&api, "only", &json!([device]));
     add_claim(&api, "one");
@@ -182,7 +180,7 @@ async fn pod_is_bound_after_drivers_have_prepared_its_devices() {
 
 #[tokio::test]
 async fn idle_claim_on_a_node_without_room_is_allocated_elsewhere() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     add_devices(&api, "full", &json!([{ "name": "gpu-0" }]));
     api.add_pod("other", "8");
     let running = start(&api, Some(FIRST));
@@ -205,7 +203,7 @@ async fn idle_claim_on_a_node_without_room_is_allocated_elsewhere() {
 
 #[tokio::test]
 async fn extended_resource_of_a_device_class_gets_a_claim() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     add_devices(&api, "only", &json!([{ "name": "gpu-0" }, { "name": "gpu-1" }]));
     let path = format!("{RESOURCES}/deviceclasses/gpu");
     let mut class = api.until(&path, |_| true).await;

@@ -15,7 +15,7 @@ fn volume_path(name: &str) -> String {
     format!("/api/v1/persistentvolumes/{name}")
 }
 
-fn add_class(api: &FakeApi, provisioner: &str) {
+fn add_class(api: &TestApi, provisioner: &str) {
     let class = json!({
         "metadata": { "name": "disks" },
         "provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer",
@@ -23,7 +23,7 @@ fn add_class(api: &FakeApi, provisioner: &str) {
     api.put(CLASS, class);
 }
 
-fn add_claim(api: &FakeApi, name: &str) {
+fn add_claim(api: &TestApi, name: &str) {
     let claim = json!({
         "metadata": { "name": name, "namespace": "default", "uid": name },
         "spec": {
@@ -34,7 +34,7 @@ fn add_claim(api: &FakeApi, name: &str) {
     api.put(&claim_path(name), claim);
 }
 
-fn add_volume(api: &FakeApi, name: &str) {
+fn add_volume(api: &TestApi, name: &str) {
     let volume = json!({
         "metadata": { "name": name },
         "spec": {
@@ -46,11 +46,11 @@ fn add_volume(api: &FakeApi, name: &str) {
     api.put(&volume_path(name), volume);
 }
 
-fn add_pod(api: &FakeApi, name: &str, claim: &str) {
+fn add_pod(api: &TestApi, name: &str, claim: &str) {
     add_important_pod(api, name, claim, 0);
 }
 
-fn add_important_pod(api: &FakeApi, name: &str, claim: &str, priority: i32) {
+fn add_important_pod(api: &TestApi, name: &str, claim: &str, priority: i32) {
     let pod = json!({
         "metadata": { "name": name, "namespace": "default", "uid": name },
         "spec": {
@@ -63,14 +63,14 @@ fn add_important_pod(api: &FakeApi, name: &str, claim: &str, priority: i32) {
 }
 
 /// Binds a claim to a volume, as the controller does.
-async fn bind_claim(api: &FakeApi, claim: &str, volume: &str) {
+async fn bind_claim(api: &TestApi, claim: &str, volume: &str) {
     let mut object = api.until(&claim_path(claim), |_| true).await;
     object["metadata"]["annotations"]["pv.kubernetes.io/bind-completed"] = json!("yes");
     object["spec"]["volumeName"] = json!(volume);
     api.put(&claim_path(claim), object);
 }
 
-async fn selected_node(api: &FakeApi, claim: &str) -> String {
+async fn selected_node(api: &TestApi, claim: &str) -> String {
     let node = |claim: &Value| claim["metadata"]["annotations"][SELECTED_NODE].clone();
     let claim = api.until(&claim_path(claim), |claim| node(claim).is_string()).await;
     node(&claim).as_str().expect("a name").to_owned()
@@ -78,7 +78,7 @@ async fn selected_node(api: &FakeApi, claim: &str) -> String {
 
 #[tokio::test]
 async fn pod_is_bound_after_its_volume_was_provisioned() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "8");
     add_class(&api, "disks.example.com");
     add_pod(&api, "web", "data");
@@ -98,7 +98,7 @@ async fn pod_is_bound_after_its_volume_was_provisioned() {
 
 #[tokio::test]
 async fn existing_volumes_are_reserved_for_one_claim_each() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "8");
     add_class(&api, "kubernetes.io/no-provisioner");
     for (claim, volume) in [("one", "disk-1"), ("two", "disk-2")] {
@@ -125,7 +125,7 @@ async fn existing_volumes_are_reserved_for_one_claim_each() {
 
 #[tokio::test]
 async fn pods_that_wait_for_volumes_do_not_hold_up_others() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "100");
     add_class(&api, "disks.example.com");
     for index in 0..10 {
@@ -146,7 +146,7 @@ async fn pods_that_wait_for_volumes_do_not_hold_up_others() {
 
 #[tokio::test]
 async fn pod_is_scheduled_again_when_provisioning_fails() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("full", "8");
     add_class(&api, "disks.example.com");
     add_claim(&api, "data");
@@ -170,7 +170,7 @@ async fn pod_is_scheduled_again_when_provisioning_fails() {
 
 #[tokio::test]
 async fn deleted_pod_releases_its_node_while_its_volume_is_provisioned() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("only", "1");
     add_class(&api, "disks.example.com");
     add_claim(&api, "data");
@@ -186,7 +186,7 @@ async fn deleted_pod_releases_its_node_while_its_volume_is_provisioned() {
 
 #[tokio::test]
 async fn important_pod_preempts_the_user_of_an_exclusive_claim() {
-    let api = FakeApi::new();
+    let api = TestApi::new();
     api.add_node("one", "8");
     api.add_node("two", "8");
     add_claim(&api, "data");

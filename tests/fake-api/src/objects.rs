@@ -4,45 +4,52 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use kontiki_client::ObjectKey;
 use kontiki_json::{Value, json};
 
-use crate::cluster_cache::{Key, Kind};
+use crate::{Error, Kind};
 
-/// Why a write failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WriteError {
-    NotFound,
-    AlreadyExists,
-    Conflict,
-}
-
-/// One change.
 #[derive(Clone)]
-pub(crate) struct LogEntry {
-    pub(crate) revision: u64,
-    pub(crate) kind: Kind,
+pub struct LogEntry<K> {
+    pub revision: u64,
+    pub kind: K,
     /// `ADDED`, `MODIFIED` or `DELETED`.
-    pub(crate) event: &'static str,
-    pub(crate) object: Value,
+    pub event: &'static str,
+    pub object: Value,
 }
 
-/// The stored objects.
-pub(crate) struct Objects {
-    objects: BTreeMap<(Kind, Key), Value>,
-    pub(crate) revision: u64,
-    pub(crate) log: Vec<LogEntry>,
+pub struct Objects<K> {
+    objects: BTreeMap<(K, ObjectKey), Value>,
+    revision: u64,
+    log: Vec<LogEntry<K>>,
 }
 
-impl Objects {
-    pub(crate) fn new() -> Objects {
+impl<K> Default for Objects<K> {
+    fn default() -> Objects<K> {
         Objects { objects: BTreeMap::new(), revision: 100, log: Vec::new() }
     }
+}
 
-    pub(crate) fn get(&self, kind: Kind, key: &Key) -> Option<&Value> {
+impl<K: Kind> Objects<K> {
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub fn log(&self) -> &[LogEntry<K>] {
+        &self.log
+    }
+
+    /// For tests without a server: watches would miss these changes.
+    pub fn take_log(&mut self) -> Vec<LogEntry<K>> {
+        std::mem::take(&mut self.log)
+    }
+
+    pub fn get(&self, kind: K, key: &ObjectKey) -> Option<&Value> {
         self.objects.get(&(kind, key.clone()))
     }
 
-    pub(crate) fn list(&self, kind: Kind, namespace: &str) -> Vec<Value> {
+    /// The empty namespace stands for all.
+    pub fn list(&self, kind: K, namespace: &str) -> Vec<Value> {
         self.objects
             .iter()
             .filter(|((other, key), _)| {
@@ -53,7 +60,7 @@ impl Objects {
     }
 
     /// Stores an object without changing it.
-    pub(crate) fn put(&mut self, kind: Kind, mut object: Value) -> Value {
+    pub fn put(&mut self, kind: K, mut object: Value) -> Value {
         self.revision += 1;
         object["metadata"]["resourceVersion"] = json!(self.revision.to_string());
         let former = self.objects.insert((kind, key_of(&object)), object.clone());
@@ -62,7 +69,7 @@ impl Objects {
         object
     }
 
-    pub(crate) fn remove(&mut self, kind: Kind, key: &Key) -> Option<Value> {
+    pub fn remove(&mut self, kind: K, key: &ObjectKey) -> Option<Value> {
         let mut object = self.objects.remove(&(kind, key.clone()))?;
         self.revision += 1;
         object["metadata"]["resourceVersion"] = json!(self.revision.to_string());
@@ -71,41 +78,41 @@ impl Objects {
         Some(object)
     }
 
-    pub(crate) fn create(
-        &mut self,
-        kind: Kind,
-        mut object: Value,
-        now: Timestamp,
-    ) -> Result<Value, WriteError> {
+    pub fn create(&mut self, kind: K, mut object: Value, now: Timestamp) -> Result<Value, Error> {
         let metadata = &mut object["metadata"];
         if metadata["name"].as_str().is_none() {
             let prefix = metadata["generateName"].as_str().expect("a name").to_owned();
             metadata["name"] = json!(format!("{prefix}{}", self.revision));
         }
-        metadata["uid"] = json!(format!("{kind:?}/{}#{}", metadata["name"], self.revision));
+        metadata["uid"] = json!(format!("{}-{}", kind.plural(), self.revision));
         metadata["creationTimestamp"] = json!(now.to_string());
         metadata["generation"] = json!(1);
-        if kind == Kind::Namespace {
+        if kind.plural() == "namespaces" {
             object["spec"]["finalizers"] = json!(["kubernetes"]);
         }
         if self.get(kind, &key_of(&object)).is_some() {
-            return Err(WriteError::AlreadyExists);
+            return Err(Error::ALREADY_EXISTS);
         }
         Ok(self.put(kind, object))
     }
 
-    pub(crate) fn patch(
+    pub fn patch(&mut self, kind: K, key: &ObjectKey, patch: &Value) -> Result<Value, Error> {
+        self.merge(kind, key, patch, kontiki_api::patch::merge)
+    }
+
+    pub(crate) fn merge(
         &mut self,
-        kind: Kind,
-        key: &Key,
+        kind: K,
+        key: &ObjectKey,
         patch: &Value,
-    ) -> Result<Value, WriteError> {
-        let former = self.get(kind, key).ok_or(WriteError::NotFound)?;
+        merge: fn(&mut Value, &Value),
+    ) -> Result<Value, Error> {
+        let former = self.get(kind, key).ok_or(Error::NOT_FOUND)?;
         let mut object = former.clone();
         merge(&mut object, patch);
         for field in ["uid", "resourceVersion"] {
             if object["metadata"][field] != former["metadata"][field] {
-                return Err(WriteError::Conflict);
+                return Err(Error::CONFLICT);
             }
         }
         if object == *former {
@@ -121,29 +128,37 @@ impl Objects {
         Ok(self.put_or_finish(kind, object))
     }
 
-    pub(crate) fn finalize(&mut self, key: &Key, object: Value) -> Result<Value, WriteError> {
-        let former = self.get(Kind::Namespace, key).ok_or(WriteError::NotFound)?;
+    pub(crate) fn replace(
+        &mut self,
+        kind: K,
+        key: &ObjectKey,
+        mut object: Value,
+    ) -> Result<Value, Error> {
+        let former = self.get(kind, key).ok_or(Error::NOT_FOUND)?;
+        check_preconditions(&object["metadata"], former)?;
+        object["metadata"]["uid"] = former["metadata"]["uid"].clone();
+        Ok(self.put(kind, object))
+    }
+
+    /// The subresource `finalize` of a namespace.
+    pub fn finalize(&mut self, kind: K, key: &ObjectKey, object: Value) -> Result<Value, Error> {
+        let former = self.get(kind, key).ok_or(Error::NOT_FOUND)?;
         if former["metadata"]["resourceVersion"] != object["metadata"]["resourceVersion"] {
-            return Err(WriteError::Conflict);
+            return Err(Error::CONFLICT);
         }
-        Ok(self.put_or_finish(Kind::Namespace, object))
+        Ok(self.put_or_finish(kind, object))
     }
 
     /// Deletes with DeleteOptions.
-    pub(crate) fn delete(
+    pub fn delete(
         &mut self,
-        kind: Kind,
-        key: &Key,
+        kind: K,
+        key: &ObjectKey,
         options: &Value,
         now: Timestamp,
-    ) -> Result<Value, WriteError> {
-        let mut object = self.get(kind, key).ok_or(WriteError::NotFound)?.clone();
-        for field in ["uid", "resourceVersion"] {
-            let desired = &options["preconditions"][field];
-            if !desired.is_null() && *desired != object["metadata"][field] {
-                return Err(WriteError::Conflict);
-            }
-        }
+    ) -> Result<Value, Error> {
+        let mut object = self.get(kind, key).ok_or(Error::NOT_FOUND)?.clone();
+        check_preconditions(&options["preconditions"], &object)?;
         let finalizer = match options["propagationPolicy"].as_str() {
             Some("Foreground") => Some("foregroundDeletion"),
             Some("Orphan") => Some("orphan"),
@@ -168,10 +183,11 @@ impl Objects {
     }
 
     /// Stores the object, or removes it if it is being deleted and has no finalizers.
-    fn put_or_finish(&mut self, kind: Kind, object: Value) -> Value {
+    fn put_or_finish(&mut self, kind: K, object: Value) -> Value {
         let deleting = !object["metadata"]["deletionTimestamp"].is_null();
         let count = |finalizers: &Value| finalizers.as_array().map_or(0, Vec::len);
-        let own = if kind == Kind::Namespace { count(&object["spec"]["finalizers"]) } else { 0 };
+        let own =
+            if kind.plural() == "namespaces" { count(&object["spec"]["finalizers"]) } else { 0 };
         let is_held =
             count(&object["metadata"]["finalizers"]) + own > 0 || has_kubelet(kind, &object);
         if deleting && !is_held {
@@ -182,30 +198,18 @@ impl Objects {
     }
 }
 
+fn check_preconditions(required: &Value, object: &Value) -> Result<(), Error> {
+    let holds =
+        |field: &str| required[field].is_null() || required[field] == object["metadata"][field];
+    ["uid", "resourceVersion"].into_iter().all(holds).then_some(()).ok_or(Error::CONFLICT)
+}
+
 /// Whether it is a pod that a kubelet has to stop first.
-fn has_kubelet(kind: Kind, object: &Value) -> bool {
-    kind == Kind::Pod && object["spec"]["nodeName"].is_string()
+fn has_kubelet(kind: impl Kind, object: &Value) -> bool {
+    kind.plural() == "pods" && object["spec"]["nodeName"].is_string()
 }
 
-pub(crate) fn key_of(object: &Value) -> Key {
+pub fn key_of(object: &Value) -> ObjectKey {
     let text = |name: &str| object["metadata"][name].as_str().unwrap_or_default();
-    Key::new(text("namespace"), text("name"))
-}
-
-/// RFC 7396.
-fn merge(target: &mut Value, patch: &Value) {
-    let Value::Object(patch) = patch else {
-        *target = patch.clone();
-        return;
-    };
-    if !target.is_object() {
-        *target = json!({});
-    }
-    for (name, value) in patch {
-        if value.is_null() {
-            target.as_object_mut().expect("just made one").remove(name);
-        } else {
-            merge(&mut target[name.as_str()], value);
-        }
-    }
+    ObjectKey::new(text("namespace"), text("name"))
 }
