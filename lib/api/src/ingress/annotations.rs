@@ -14,13 +14,40 @@ pub use self::unsupported::{Unsupported, unsupported};
 /// The prefix, then the one of ingress-nginx. The first one found counts.
 const PREFIXES: [&str; 2] = ["kontiki.dev/", "nginx.ingress.kubernetes.io/"];
 
-/// The names that [`read`] knows.
-const SUPPORTED: [&str; 5] = [
-    "backend-protocol",
-    "proxy-body-size",
-    "proxy-connect-timeout",
-    "proxy-read-timeout",
-    "ssl-redirect",
+struct Annotation {
+    name: &'static str,
+    /// Completes "... is not" in the report of an invalid value.
+    expected: &'static str,
+    /// Returns whether the value is valid.
+    apply: fn(&mut Settings, &str) -> bool,
+}
+
+const SUPPORTED: [Annotation; 5] = [
+    Annotation {
+        name: "ssl-redirect",
+        expected: "true or false",
+        apply: |settings, text| set(&mut settings.ssl_redirect, boolean(text)),
+    },
+    Annotation {
+        name: "backend-protocol",
+        expected: "HTTP, HTTPS, GRPC or GRPCS",
+        apply: |settings, text| set(&mut settings.protocol, protocol(text).map(Some)),
+    },
+    Annotation {
+        name: "proxy-body-size",
+        expected: "a size like 8m",
+        apply: |settings, text| set(&mut settings.body_max, size(text)),
+    },
+    Annotation {
+        name: "proxy-connect-timeout",
+        expected: "a number of seconds",
+        apply: |settings, text| set(&mut settings.connect_timeout, seconds(text)),
+    },
+    Annotation {
+        name: "proxy-read-timeout",
+        expected: "a number of seconds",
+        apply: |settings, text| set(&mut settings.read_timeout, seconds(text)),
+    },
 ];
 
 /// Longer time limits are cut to this.
@@ -82,36 +109,15 @@ pub fn read(ingress: &Ingress) -> (Settings, Vec<String>) {
     let is_closed = unsupported(ingress).any(|annotation| annotation.closes);
     let mut settings = Settings { is_closed, ..Settings::default() };
     let mut problems = Vec::new();
-    let mut read = |name: &str, parse: &mut dyn FnMut(&str) -> bool, expected: &str| {
+    for Annotation { name, expected, apply } in SUPPORTED {
         let keys = PREFIXES.iter().map(|prefix| format!("{prefix}{name}"));
         let found = keys.filter_map(|key| annotations.get_key_value(&key)).next();
         if let Some((key, value)) = found
-            && !parse(value.trim())
+            && !apply(&mut settings, value.trim())
         {
             problems.push(format!("annotation {key}: {value:?} is not {expected}"));
         }
-    };
-    read(
-        "ssl-redirect",
-        &mut |text| set(&mut settings.ssl_redirect, boolean(text)),
-        "true or false",
-    );
-    read(
-        "backend-protocol",
-        &mut |text| set(&mut settings.protocol, protocol(text).map(Some)),
-        "HTTP, HTTPS, GRPC or GRPCS",
-    );
-    read("proxy-body-size", &mut |text| set(&mut settings.body_max, size(text)), "a size like 8m");
-    read(
-        "proxy-connect-timeout",
-        &mut |text| set(&mut settings.connect_timeout, seconds(text)),
-        "a number of seconds",
-    );
-    read(
-        "proxy-read-timeout",
-        &mut |text| set(&mut settings.read_timeout, seconds(text)),
-        "a number of seconds",
-    );
+    }
     (settings, problems)
 }
 

@@ -37,7 +37,9 @@ pub fn unsupported(ingress: &Ingress) -> impl Iterator<Item = Unsupported<'_>> {
         let value = value.trim();
         let closes = restricts(name, value, verifies);
         // Other parts of Kontiki have annotations with its prefix too.
-        let is_known = SUPPORTED.contains(&name) || key.starts_with(own) || allows_all(name, value);
+        let is_known = SUPPORTED.iter().any(|supported| supported.name == name)
+            || key.starts_with(own)
+            || allows_all(name, value);
         (closes || !is_known).then_some(Unsupported { key, closes })
     })
 }
