@@ -13,14 +13,17 @@ use futures::StreamExt;
 use http_body_util::BodyExt;
 use kontiki_api::{Object, typed::DecodeError};
 use kontiki_base::{
-    backoff::Backoff,
+    backoff::{Backoff, retry},
     errors::error_chain,
     tasks::{TaskKind, Tasks},
 };
 use lines::{Event, Lines, TooLong, without_managers};
 use serde::Deserialize;
+use tokio::time::Instant;
 
-use crate::{Client, Error, ListOptions, ObjectKey, Store, Unreadable, client, error::StatusBody};
+use crate::{
+    Body, Client, Error, ListOptions, ObjectKey, Store, Unreadable, client, error::StatusBody,
+};
 
 /// Maximum length of a line of a watch: the largest object with its frame.
 const WATCH_LINE_MAX: usize = 8 << 20;
@@ -28,7 +31,9 @@ const WATCH_LINE_MAX: usize = 8 << 20;
 /// The server ends a watch after this time, so that watches are rebalanced between servers.
 const WATCH_SECONDS: u32 = 1800;
 
-/// Starts informers.
+const RETRY_FIRST: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
 pub struct Informer;
 
 impl Informer {
@@ -76,46 +81,63 @@ struct Source {
     options: ListOptions,
 }
 
+/// What an informer does next.
+enum State {
+    /// Replaces the store's contents: at the start, and when no watch can resume.
+    Listing,
+    /// Requests a watch from the store's revision.
+    Connecting,
+    /// Applies the events of an open watch until it ends.
+    Watching(Body),
+}
+
 async fn run<T: Object>(source: &Source, store: &Store<T>) {
-    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-    let mut listed = false;
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+    let mut state = State::Listing;
     loop {
-        let outcome = if listed { follow(source, store).await } else { Ok(()) };
-        let outcome = match outcome {
-            Ok(()) if listed => Ok(()),
-            Ok(()) => relist(source, store).await,
-            Err(error) if error.is_expired() => {
-                tracing::debug!(resource = source.path, "watch expired, listing again: {error}");
-                relist(source, store).await
-            }
-            // A new watch would receive the same event again. A list skips it.
-            Err(error @ Error::Decode(_)) => {
-                tracing::warn!(resource = source.path, "listing again: {}", error_chain(&error));
-                relist(source, store).await
-            }
-            Err(error) => Err(error),
-        };
-        match outcome {
-            Ok(()) => {
-                listed = true;
+        state = match state {
+            State::Listing => {
+                retry(backoff, &format!("list {}", source.path), || relist(source, store)).await;
                 backoff.reset();
+                State::Connecting
             }
-            Err(error) => {
-                let delay = backoff.next_delay();
-                // One or two failures are normal when a server restarts. A refusal lasts, and is reported
-                // once.
-                let failures = backoff.failures();
-                if failures == 3 || failures > 3 && !error.is_forbidden() {
-                    tracing::warn!(resource = source.path, "informer: {}", error_chain(&error));
+            State::Connecting => match connect(source, store.revision()).await {
+                Ok(body) => State::Watching(body),
+                Err(error) => recover(&source.path, error, &mut backoff).await,
+            },
+            State::Watching(body) => {
+                let started = Instant::now();
+                let outcome = apply_events(body, store, &source.path).await;
+                // Two restarts of servers, minutes apart, are not one lasting failure.
+                if outcome.is_ok() || started.elapsed() > RETRY_MAX {
+                    backoff.reset();
                 }
-                tokio::time::sleep(jittered(delay)).await;
+                match outcome {
+                    Ok(()) => State::Connecting,
+                    Err(error) => recover(&source.path, error, &mut backoff).await,
+                }
             }
-        }
+        };
     }
 }
 
-fn jittered(delay: Duration) -> Duration {
-    delay.mul_f64(0.75 + rand::random::<f64>() / 2.0)
+/// The state after a watch has failed.
+async fn recover(path: &str, error: Error, backoff: &mut Backoff) -> State {
+    match error {
+        _ if error.is_expired() => {
+            tracing::debug!(resource = path, "watch expired, listing again: {error}");
+            State::Listing
+        }
+        // A new watch would receive the same event again. A list skips it.
+        Error::Decode(_) => {
+            tracing::warn!(resource = path, "listing again: {}", error_chain(&error));
+            State::Listing
+        }
+        _ => {
+            backoff.failed(format!("watch {path}"), error_chain(&error)).await;
+            State::Connecting
+        }
+    }
 }
 
 async fn relist<T: Object>(source: &Source, store: &Store<T>) -> Result<(), Error> {
@@ -148,21 +170,24 @@ struct BookmarkMetadata {
     resource_version: String,
 }
 
-/// Runs one watch until it ends.
-async fn follow<T: Object>(source: &Source, store: &Store<T>) -> Result<(), Error> {
+async fn connect(source: &Source, revision: u64) -> Result<Body, Error> {
     let uri = format!(
         "{}?watch=true&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={}&{}",
         source.path,
-        store.revision(),
+        revision,
         ListOptions { limit: None, ..source.options.clone() }.query(),
     );
-    let mut body = source.client.stream(&uri).await?.into_data_stream();
+    source.client.stream(&uri).await
+}
+
+async fn apply_events<T: Object>(body: Body, store: &Store<T>, path: &str) -> Result<(), Error> {
+    let mut body = body.into_data_stream();
     let mut lines = Lines::default();
     while let Some(chunk) = body.next().await {
         let chunk = chunk.map_err(|error| interrupted(&format!("watch interrupted: {error}")))?;
         lines.push(&chunk);
         while let Some(line) = lines.next(WATCH_LINE_MAX).map_err(too_long)? {
-            apply_event::<T>(&line, store, &source.path)?;
+            apply_event::<T>(&line, store, path)?;
         }
     }
     Ok(())

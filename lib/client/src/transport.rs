@@ -25,9 +25,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, uri::Scheme};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use kontiki_base::tls::{
-    Identity, Roots, {self},
-};
+use kontiki_base::tls::{self, Identity, Roots};
 use parking_lot::RwLock;
 pub use route::{Proxy, Route};
 use tokio_rustls::TlsConnector;
@@ -107,8 +105,8 @@ impl Client {
     /// The same over a route that may not support HTTP/2.
     pub fn remote_by(options: ConnectOptions, route: Route) -> Result<Client, tls::Error> {
         let protocols: &[&[u8]] = if route.is_direct() { &[b"h2"] } else { &[b"h2", b"http/1.1"] };
-        let mut config = tls::client_config(&options.roots, options.identity.as_ref(), protocols)?;
-        route.configure(&mut config);
+        let config = tls::client_config(&options.roots, options.identity.as_ref(), protocols)?;
+        let config = route.configure(config)?;
         Ok(Client::assemble(options.servers, config, route))
     }
 

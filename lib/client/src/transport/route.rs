@@ -12,11 +12,8 @@ use hyper_util::{
     },
     rt::TokioIo,
 };
-use kontiki_base::tls::{self, ChainVerifier};
-use rustls::{
-    ClientConfig,
-    pki_types::{CertificateDer, UnixTime},
-};
+use kontiki_base::tls;
+use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tower::Service;
 
@@ -75,22 +72,6 @@ impl Proxy {
     }
 }
 
-/// Accepts any certificate.
-#[derive(Debug)]
-struct Unverified;
-
-impl ChainVerifier for Unverified {
-    fn verify_chain(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        Ok(())
-    }
-}
-
 impl Route {
     /// Whether this is the default.
     pub(super) fn is_direct(&self) -> bool {
@@ -102,10 +83,14 @@ impl Route {
             && headers.is_empty()
     }
 
-    pub(super) fn configure(&self, config: &mut ClientConfig) {
-        if self.unverified {
-            config.dangerous().set_certificate_verifier(tls::verifier(Unverified));
+    pub(super) fn configure(&self, verifying: ClientConfig) -> Result<ClientConfig, tls::Error> {
+        if !self.unverified {
+            return Ok(verifying);
         }
+        let mut config = tls::insecure::client_config()?;
+        config.client_auth_cert_resolver = verifying.client_auth_cert_resolver;
+        config.alpn_protocols = verifying.alpn_protocols;
+        Ok(config)
     }
 }
 
