@@ -56,9 +56,10 @@ async fn follow(
             let text = Some(text).filter(|text| !text.is_empty());
             match write(&client, &node, name, text).await {
                 Ok(()) => break,
+                // The kubelet has not registered the Node yet.
+                Err(error) if error.is_not_found() => backoff.wait().await,
                 Err(error) => {
-                    tracing::debug!("cannot set the annotation {name}: {}", error_chain(&error));
-                    tokio::time::sleep(backoff.next_delay()).await;
+                    backoff.failed(format!("set the annotation {name}"), error_chain(&error)).await;
                 }
             }
         }

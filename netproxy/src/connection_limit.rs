@@ -9,9 +9,7 @@ mod plan;
 
 use std::{
     collections::BTreeSet,
-    io::{
-        BufRead, BufReader, {self},
-    },
+    io::{self, BufRead, BufReader},
     process::{Command, Stdio},
     time::Duration,
 };

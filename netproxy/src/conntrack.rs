@@ -88,6 +88,7 @@ async fn delete_flow(flow: Flow) -> Result<bool, Error> {
     loop {
         match command::run("conntrack", &words, "").await {
             Ok(_) => return Ok(true),
+            // Its exit code is the same when nothing matches and when it fails.
             Err(Error::Failed { message, .. }) if message.contains("0 flow entries") => {
                 return Ok(true);
             }

@@ -17,9 +17,7 @@ use kontiki_base::errors::error_chain;
 use serde::Deserialize;
 
 use crate::{
-    command::{
-        Error, {self},
-    },
+    command::{self, Error},
     plan::Family,
     ruleset::TABLE,
 };

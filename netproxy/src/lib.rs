@@ -35,5 +35,7 @@ pub mod policy;
 pub mod routes;
 pub mod ruleset;
 pub mod service;
+pub mod tables;
 
 pub use service::{Error, Objects, Options, Service};
+pub use tables::TABLES;

@@ -1,16 +1,11 @@
 //! The service proxy of one node: watches objects, plans with pure functions, and applies the
 //! plans.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, Ipv6Addr, SocketAddr},
-    path::PathBuf,
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+mod kernel_state;
+mod options;
 
-use ipnet::IpNet;
+use std::{net::Ipv6Addr, pin::pin, sync::Arc, time::Duration};
+
 use jiff::Timestamp;
 use k8s_openapi::api::{
     core::v1::{Node, Service as KubeService},
@@ -21,38 +16,25 @@ use kontiki_base::{
     errors::error_chain,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use kontiki_client::{Client, Informer, ListOptions, Store};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval_at, timeout},
 };
 
+use self::kernel_state::{KernelState, choose_fallback};
+pub use self::options::Options;
 use crate::{
     announce::{heartbeats::Servers, offers::Offers},
-    connection_limit, conntrack,
-    dns::{
-        fallback::{
-            Fallback, {self},
-        },
-        server::Server,
-        settings,
-        upstream::Upstreams,
-        zone::Zone,
-    },
-    firewall::Firewall,
+    connection_limit,
+    dns::{fallback, server::Server, settings, upstream::Upstreams, zone::Zone},
     forwarding,
     health::{Health, services::ServiceHealth},
     listeners::Listeners,
     metrics::METRICS,
-    nftables::{Netlink, TableCheck},
-    observed::{Observed, PendingChanges, zone_of},
-    plan::{
-        LocalNode, Route, {self},
-    },
-    pod_network, policy, routes,
-    ruleset::{
-        Affinities, Flow, Networks, Table, {self},
-    },
+    nftables::TableCheck,
+    observed::Observed,
+    plan, pod_network, policy, routes, ruleset,
 };
 
 /// How often settings are checked that other programs may change. It is kube-proxy's sync period.
@@ -61,52 +43,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How long other nodes are left to answer DNS queries while no API server can be reached. They may be
 /// gone too, and names outside the cluster can be resolved without it.
 const FALLBACK_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Options of the proxy.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The node's name, as its Node object has it.
-    pub node_name: String,
-    /// The node's own addresses, before its Node object has them.
-    pub node_ips: Vec<IpAddr>,
-    /// Ranges of pod addresses.
-    pub cluster_cidrs: Vec<IpNet>,
-    /// Ranges of service addresses.
-    pub service_cidrs: Vec<IpNet>,
-    /// Addresses of the node's DNS server; none disables it.
-    pub dns_addresses: Vec<IpAddr>,
-    /// The cluster's domain.
-    pub dns_domain: String,
-    /// The file with the resolvers for names outside the cluster.
-    pub resolv_conf: PathBuf,
-    /// The address of `/healthz`; `None` disables it.
-    pub health_listen: Option<SocketAddr>,
-    /// Whether network policies are enforced.
-    pub network_policies: bool,
-    /// How pods of different nodes reach each other.
-    pub pod_network: pod_network::Mode,
-    /// The file with the node's private key for WireGuard.
-    pub wireguard_key: PathBuf,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        let range = |text: &str| vec![text.parse().expect("a constant range")];
-        Options {
-            node_name: String::new(),
-            node_ips: Vec::new(),
-            cluster_cidrs: range("10.42.0.0/16"),
-            service_cidrs: range("10.43.0.0/16"),
-            dns_addresses: vec![[10, 43, 0, 10].into()],
-            dns_domain: "cluster.local".to_owned(),
-            resolv_conf: PathBuf::from("/etc/resolv.conf"),
-            health_listen: Some(([0, 0, 0, 0], 10256).into()),
-            network_policies: true,
-            pod_network: pod_network::Mode::default(),
-            wireguard_key: PathBuf::from("wireguard.key"),
-        }
-    }
-}
 
 /// Why the proxy cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -356,229 +292,12 @@ impl Service {
                 Err(error) => {
                     METRICS.sync_failures.inc();
                     tracing::error!("cannot sync proxy rules: {}", error_chain(&error));
-                    tokio::time::sleep(backoff.next_delay()).await;
+                    backoff.wait().await;
                     // The state of the kernel is unknown now: write everything again.
                     kernel.reset();
                     self.observed.mark_all_changed();
                 }
             }
-        }
-    }
-}
-
-/// Chooses the nodes that answer DNS queries while this process does not run, and has policies take
-/// them for the cluster's DNS server.
-fn choose_fallback(
-    options: &Options,
-    observed: &Observed,
-    policies: &policy::Observed,
-) -> Option<Fallback> {
-    let Options { dns_addresses, cluster_cidrs, node_name, .. } = options;
-    if dns_addresses.is_empty() {
-        return None;
-    }
-    let fallback = {
-        let state = observed.read();
-        let nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
-        Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name)
-    };
-    policies.set_dns([&dns_addresses[..], &fallback.others].concat());
-    Some(fallback)
-}
-
-/// The state that was written to the kernel.
-struct KernelState<'a> {
-    options: &'a Options,
-    policies: &'a policy::Observed,
-    fallback: fallback::Rules,
-    firewall: Firewall,
-    listeners: Listeners,
-    offers: Offers,
-    /// The node's own addresses.
-    own: Vec<IpAddr>,
-    /// Flows that could not be deleted yet.
-    stale_flows: BTreeSet<Flow>,
-    unanswered: conntrack::Schedule,
-    table: Table,
-    netlink: Netlink,
-    needs_full_sync: bool,
-    nodes: Vec<IpAddr>,
-    hairpins: Vec<IpAddr>,
-}
-
-impl KernelState<'_> {
-    fn new<'a>(
-        options: &'a Options,
-        policies: &'a policy::Observed,
-        listeners: Listeners,
-        offers: Offers,
-    ) -> KernelState<'a> {
-        let table = KernelState::empty_table(options);
-        KernelState {
-            options,
-            policies,
-            fallback: fallback::Rules::default(),
-            firewall: Firewall::new(options.cluster_cidrs.clone(), options.dns_addresses.clone()),
-            listeners,
-            offers,
-            own: options.node_ips.clone(),
-            stale_flows: BTreeSet::new(),
-            unanswered: conntrack::Schedule::default(),
-            table,
-            netlink: Netlink::default(),
-            needs_full_sync: true,
-            nodes: Vec::new(),
-            hairpins: Vec::new(),
-        }
-    }
-
-    fn empty_table(options: &Options) -> Table {
-        Table::new(Networks { pods: options.cluster_cidrs.clone() })
-    }
-
-    fn reset(&mut self) {
-        self.needs_full_sync = true;
-        self.fallback = fallback::Rules::default();
-    }
-
-    async fn sync(
-        &mut self,
-        observed: &Observed,
-        pending: &PendingChanges,
-    ) -> Result<(), ruleset::Error> {
-        let started = std::time::Instant::now();
-        METRICS.service_changes.inc_by(pending.service_changes);
-        METRICS.endpoint_changes.inc_by(pending.endpoint_changes);
-        METRICS.pending_services.set(i64::try_from(pending.services.len()).unwrap_or(i64::MAX));
-        if self.needs_full_sync {
-            self.firewall.check().await;
-            let table = KernelState::empty_table(self.options);
-            self.table = table.restoring(Affinities::read().await?);
-        }
-        if pending.nodes || self.needs_full_sync {
-            self.sync_nodes(observed);
-        }
-        if pending.service_changes > 0 || self.needs_full_sync {
-            self.read_listeners_for(observed, &pending.services);
-        }
-        if pending.nodes || self.needs_full_sync {
-            self.sync_fallback(observed).await;
-        }
-        let changes = {
-            let state = observed.read();
-            if pending.endpoint_changes > 0 || self.needs_full_sync {
-                self.hairpins = state.local_endpoints().collect();
-                self.unanswered.changed(Instant::now());
-            }
-            let ports = self.listeners.ports().clone();
-            let name = &self.options.node_name;
-            let zone = state.node(name).and_then(|node| zone_of(node));
-            let here = LocalNode { name, zone, addresses: &self.own, listening: &ports };
-            let services = pending.services.iter().map(|key| {
-                let service = state.service(key);
-                let slices = state.slices(key);
-                let shared = service.filter(|service| plan::uses_node_addresses(service));
-                let in_use = shared.map(|service| plan::ports_in_use(service, &slices, here));
-                self.listeners.set_in_use(key, in_use);
-                self.offers.set(key, service.map(|service| &**service), &slices, name);
-                let routes = service.map(|s| plan::routes(s, &slices, here));
-                (key.clone(), routes.unwrap_or_default())
-            });
-            let services: Vec<(ObjectKey, Vec<Route>)> = services.collect();
-            self.listeners.report();
-            let balancers = self.offers.addresses();
-            self.table.change(services, &self.hairpins, &self.nodes, &balancers)
-        };
-        changes.transaction.commit(&mut self.netlink).await?;
-        let node = observed.read().node(&self.options.node_name).cloned();
-        self.offers.publish(node.as_deref());
-        self.stale_flows.extend(changes.stale_flows);
-        if self.needs_full_sync {
-            let found = conntrack::find_stale(&self.table.udp_endpoints(), &self.own).await;
-            self.stale_flows.extend(found.unwrap_or_default());
-        }
-        self.delete_stale_flows().await;
-        let took = started.elapsed().as_secs_f64();
-        let duration_metric = if self.needs_full_sync {
-            &METRICS.full_sync_duration
-        } else {
-            &METRICS.partial_sync_duration
-        };
-        duration_metric.observe(took);
-        METRICS.sync_duration.observe(took);
-        METRICS.pending_services.set(0);
-        tracing::debug!(services = pending.services.len(), took, "proxy rules synced");
-        self.needs_full_sync = false;
-        Ok(())
-    }
-
-    /// Reads which ports the node itself uses, if one of the services may use its addresses.
-    fn read_listeners_for(&mut self, observed: &Observed, services: &BTreeSet<ObjectKey>) {
-        let state = observed.read();
-        let mut services = services.iter().filter_map(|key| state.service(key));
-        if services.any(|service| plan::uses_node_addresses(service)) {
-            self.listeners.read(&self.own);
-        }
-    }
-
-    /// Reads them again. If they have changed, services that use the node's addresses are synced.
-    fn read_listeners(&mut self, observed: &Observed) {
-        if self.listeners.matter() && self.listeners.read(&self.own) {
-            observed.mark_changed(self.listeners.services());
-        }
-    }
-
-    fn sync_nodes(&mut self, observed: &Observed) {
-        let former = std::mem::take(&mut self.own);
-        {
-            let state = observed.read();
-            let node = state.node(&self.options.node_name);
-            let own = node.into_iter().flat_map(|node| {
-                [routes::internal_addresses(node), routes::external_addresses(node)].concat()
-            });
-            let own: BTreeSet<IpAddr> = own.chain(self.options.node_ips.iter().copied()).collect();
-            self.own = own.into_iter().collect();
-            let others = state.nodes().flat_map(|node| routes::internal_addresses(node));
-            self.nodes = others.chain(self.options.node_ips.iter().copied()).collect();
-            self.nodes.sort_unstable();
-            self.nodes.dedup();
-            let external = state.nodes().flat_map(|node| routes::external_addresses(node));
-            self.offers.set_hosts(external.chain(self.nodes.iter().copied()).collect());
-        }
-        if self.own != former {
-            observed.mark_changed(self.listeners.services());
-        }
-    }
-
-    async fn sync_fallback(&mut self, observed: &Observed) {
-        if let Some(fallback) = choose_fallback(self.options, observed, self.policies) {
-            self.fallback.write(fallback).await;
-        }
-    }
-
-    /// Restores settings that other programs may have changed, and retries failed changes.
-    async fn resync(&mut self, observed: &Observed) {
-        self.read_listeners(observed);
-        forwarding::enable(&self.options.cluster_cidrs, &self.options.node_ips);
-        self.firewall.check().await;
-        self.delete_stale_flows().await;
-        self.sync_fallback(observed).await;
-    }
-
-    /// Deletes the TCP connections that wait for a removed endpoint.
-    async fn delete_unanswered(&mut self) {
-        let began = Instant::now();
-        let found = conntrack::find_stale(&self.table.tcp_endpoints(), &self.own).await;
-        self.stale_flows.extend(found.unwrap_or_default());
-        self.delete_stale_flows().await;
-        self.unanswered.done(began, Instant::now());
-    }
-
-    async fn delete_stale_flows(&mut self) {
-        let flows = std::mem::take(&mut self.stale_flows);
-        if let Err(remaining) = conntrack::delete(flows).await {
-            tracing::warn!("{}", error_chain(&remaining));
-            self.stale_flows = remaining.flows;
         }
     }
 }

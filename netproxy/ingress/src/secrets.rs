@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -11,14 +12,14 @@ use std::{
 
 use k8s_openapi::api::core::v1::Secret;
 use kontiki_base::{
-    backoff::Backoff,
-    errors::error_chain,
+    backoff::{Backoff, retry},
     tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use tokio::time::timeout;
 
-/// Refusals after which a Secret counts as one that cannot be read: about 13 seconds.
-const REFUSALS_MAX: u32 = 7;
+/// A Secret that is refused for this long counts as one that cannot be read.
+const REFUSED_AFTER: Duration = Duration::from_secs(13);
 
 /// The watched Secrets.
 pub(crate) struct Secrets {
@@ -104,19 +105,12 @@ impl Secrets {
 /// Waits until the API server lets this node read a Secret. One that has not seen the Ingress yet
 /// refuses, and so do all of an older release. `refused` is called when that lasts.
 async fn readable(client: &Client, key: &ObjectKey, refused: impl Fn()) {
-    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
-    loop {
-        match client.find::<Secret>(&key.namespace, &key.name).await {
-            Ok(_) => return,
-            Err(error) if backoff.failures() == REFUSALS_MAX => {
-                refused();
-                tracing::warn!(
-                    "cannot read the certificate in Secret {key}: {}",
-                    error_chain(&error)
-                );
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(backoff.next_delay()).await;
+    let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
+    let action = format!("read the certificate in Secret {key}");
+    let find = || client.find::<Secret>(&key.namespace, &key.name);
+    let mut reading = pin!(retry(backoff, &action, find));
+    if timeout(REFUSED_AFTER, reading.as_mut()).await.is_err() {
+        refused();
+        reading.await;
     }
 }

@@ -13,7 +13,7 @@ use k8s_openapi::api::{
     networking::v1::{Ingress, IngressClass},
 };
 use kontiki_api::ingress;
-use kontiki_base::{backoff::Backoff, tasks::Tasks};
+use kontiki_base::{backoff::Backoff, errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, EventRecorder, Informer, ListOptions, Store};
 use tokio::{
     sync::watch,
@@ -192,7 +192,7 @@ async fn allowed(client: &Client) {
                 reported = true;
                 tokio::time::sleep(OLD_SERVER_RETRY).await;
             }
-            Err(_) => tokio::time::sleep(backoff.next_delay()).await,
+            Err(error) => backoff.failed("list Ingresses", error_chain(&error)).await,
         }
     }
 }

@@ -113,7 +113,7 @@ async fn send(
             // It is starting, was stopped, or is of an earlier release.
             Ok(Err(error)) => {
                 tracing::debug!("heartbeat failed: {error}");
-                tokio::time::sleep(backoff.next_delay()).await;
+                backoff.wait().await;
                 continue;
             }
             Err(_) => continue,

@@ -8,8 +8,9 @@ use std::{
 
 use ipnet::IpNet;
 
-/// The name of the table, with its family. Nothing else writes to it.
-const TABLE: &str = "inet kontiki-connection-limit";
+use crate::tables;
+
+const TABLE: &str = tables::CONNECTION_LIMIT;
 /// The source ports that masquerading has for one destination.
 pub(super) const PORTS: u64 = 65_536 - 1024;
 /// New connections a second that a pod may open while connections are counted.

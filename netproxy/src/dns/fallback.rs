@@ -20,10 +20,9 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kontiki_base::errors::error_chain;
 
-use crate::{command, observed::is_ready, plan::Family, routes};
+use crate::{command, observed::is_ready, plan::Family, routes, tables};
 
-/// The name of the table, with its family.
-const TABLE: &str = "inet kontiki-dns";
+const TABLE: &str = tables::DNS;
 
 /// The chain that exists if other nodes can answer.
 const OTHERS: &str = "other-nodes";

@@ -85,7 +85,7 @@ impl Server {
                     error_chain(&error)
                 ),
             }
-            shutdown.run_until_cancelled(tokio::time::sleep(backoff.next_delay())).await;
+            shutdown.run_until_cancelled(backoff.wait()).await;
         }
     }
 

@@ -17,7 +17,7 @@ use std::{
 
 use hickory_proto::rr::Name;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kontiki_base::tasks::Tasks;
+use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, Error, Informer, ListOptions};
 use parking_lot::RwLock;
 
@@ -39,29 +39,42 @@ pub struct Settings {
 /// The current settings.
 pub type Shared = Arc<RwLock<Settings>>;
 
+/// Why the ConfigMap is ignored. Each message begins with the key that is wrong.
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    #[error("{key}")]
+    Json { key: &'static str, source: serde_json::Error },
+    #[error("{STUB_DOMAINS}: {0:?} is not a domain")]
+    Domain(String),
+    #[error("{STUB_DOMAINS}: {0:?} needs a name and a resolver")]
+    Incomplete(String),
+    #[error("{key}: {text:?} is not an address, with or without a port")]
+    Address { key: &'static str, text: String },
+}
+
 impl Settings {
-    /// Reads the data of the ConfigMap. The error names the key.
-    pub fn parse(data: &BTreeMap<String, String>) -> Result<Settings, String> {
+    /// Reads the data of the ConfigMap.
+    pub fn parse(data: &BTreeMap<String, String>) -> Result<Settings, ParseError> {
         let text =
             |key: &str| data.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
         let mut settings = Settings::default();
         if let Some(text) = text(STUB_DOMAINS) {
-            let domains: BTreeMap<String, Vec<String>> =
-                serde_json::from_str(text).map_err(|error| format!("{STUB_DOMAINS}: {error}"))?;
+            let domains: BTreeMap<String, Vec<String>> = serde_json::from_str(text)
+                .map_err(|source| ParseError::Json { key: STUB_DOMAINS, source })?;
             for (domain, servers) in domains {
-                let invalid = || format!("{STUB_DOMAINS}: {domain:?} is not a domain");
+                let invalid = || ParseError::Domain(domain.clone());
                 let mut name = Name::from_utf8(&domain).map_err(|_| invalid())?.to_lowercase();
                 name.set_fqdn(true);
                 let servers = parse_servers(STUB_DOMAINS, &servers)?;
                 if name.is_root() || servers.is_empty() {
-                    return Err(format!("{STUB_DOMAINS}: {domain:?} needs a name and a resolver"));
+                    return Err(ParseError::Incomplete(domain));
                 }
                 settings.domains.push((name, servers));
             }
         }
         if let Some(text) = text(UPSTREAM_NAMESERVERS) {
             let servers: Vec<String> = serde_json::from_str(text)
-                .map_err(|error| format!("{UPSTREAM_NAMESERVERS}: {error}"))?;
+                .map_err(|source| ParseError::Json { key: UPSTREAM_NAMESERVERS, source })?;
             settings.others = parse_servers(UPSTREAM_NAMESERVERS, &servers)?;
         }
         Ok(settings)
@@ -77,11 +90,11 @@ impl Settings {
     }
 }
 
-fn parse_servers(key: &str, texts: &[String]) -> Result<Vec<SocketAddr>, String> {
+fn parse_servers(key: &'static str, texts: &[String]) -> Result<Vec<SocketAddr>, ParseError> {
     let parse = |text: &String| {
         let address = text.parse::<IpAddr>().map(|address| SocketAddr::new(address, PORT));
         let server = address.or_else(|_| text.parse());
-        server.map_err(|_| format!("{key}: {text:?} is not an address, with or without a port"))
+        server.map_err(|_| ParseError::Address { key, text: text.clone() })
     };
     texts.iter().map(parse).collect()
 }
@@ -101,7 +114,9 @@ pub async fn follow(client: &Client, settings: &Shared, tasks: &Tasks) {
                 *settings.write() = new;
             }
             // Those that work are kept.
-            Err(error) => tracing::error!("ConfigMap {NAMESPACE}/{NAME} is ignored: {error}"),
+            Err(error) => {
+                tracing::error!("ConfigMap {NAMESPACE}/{NAME} is ignored: {}", error_chain(&error))
+            }
         }
     });
     match known {
@@ -115,7 +130,7 @@ pub async fn follow(client: &Client, settings: &Shared, tasks: &Tasks) {
 mod tests {
     use super::*;
 
-    fn parse(domains: &str, others: &str) -> Result<Settings, String> {
+    fn parse(domains: &str, others: &str) -> Result<Settings, ParseError> {
         let data = [(STUB_DOMAINS, domains), (UPSTREAM_NAMESERVERS, others)];
         Settings::parse(&data.map(|(key, text)| (key.to_owned(), text.to_owned())).into())
     }
@@ -143,7 +158,7 @@ mod tests {
             });
             assert_eq!(servers.as_deref().unwrap_or("the node's"), expected, "{name} {others}");
         }
-        assert_eq!(parse("", " \n"), Ok(Settings::default()));
+        assert_eq!(parse("", " \n").unwrap(), Settings::default());
     }
 
     #[test]
@@ -157,7 +172,7 @@ mod tests {
             ("", r#"["8.8.8"]"#, r#"upstreamNameservers: "8.8.8" is not an address"#),
         ];
         for (domains, others, expected) in rows {
-            let error = parse(domains, others).expect_err(expected);
+            let error = error_chain(&parse(domains, others).expect_err(expected));
             assert!(error.starts_with(expected), "{error}");
         }
     }

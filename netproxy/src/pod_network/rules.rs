@@ -12,10 +12,10 @@ use crate::{
     plan::Family,
     routes::{Device, TUNNEL_MARK},
     ruleset::MASQUERADE_BIT,
+    tables,
 };
 
-/// The name of the table, with its family. Nothing else writes to it.
-pub(super) const TABLE: &str = "inet kontiki-pod-network";
+pub(super) const TABLE: &str = tables::POD_NETWORK;
 
 /// What the rules are about.
 pub(super) struct Rules<'a> {

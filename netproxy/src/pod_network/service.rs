@@ -15,15 +15,9 @@ use super::{
     Mode, condition,
     link_changes::LinkChanges,
     peer::{KEY_ANNOTATION, NETWORKS_ANNOTATION, NO_NETWORKS, Peer, address},
-    plan::{
-        Local, Plan, {self},
-    },
-    rules::{
-        Rules, {self},
-    },
-    uplink::{
-        Uplink, {self},
-    },
+    plan::{self, Local, Plan},
+    rules::{self, Rules},
+    uplink::{self, Uplink},
     vxlan, wireguard,
 };
 use crate::{
@@ -31,9 +25,7 @@ use crate::{
     command,
     nftables::TableCheck,
     plan::Family,
-    routes::{
-        Device, Table, {self},
-    },
+    routes::{self, Device, Table},
 };
 
 /// How often everything is checked, because other programs may change it, and routes disappear when a

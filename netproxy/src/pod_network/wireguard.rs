@@ -6,13 +6,12 @@
 use std::{
     fmt::Write as _,
     fs, io,
-    io::Write as _,
     net::SocketAddr,
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
 use ipnet::IpNet;
+use kontiki_base::fs::{PRIVATE, write_atomic};
 
 use super::plan::Remote;
 use crate::{
@@ -68,14 +67,8 @@ pub(super) async fn keys(path: &Path) -> Result<Keys, Error> {
     Ok(Keys { private, public: public?.trim().to_owned() })
 }
 
-/// Writes a file that only its owner can read. After a crash there is a whole one or none.
-fn save(path: &Path, text: &str) -> io::Result<()> {
-    let next = path.with_extension("next");
-    let _ = fs::remove_file(&next);
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&next, path)
+fn save(path: &Path, key: &str) -> io::Result<()> {
+    write_atomic(path, key, PRIVATE)
 }
 
 /// Makes the device, unless another program provides it, and updates its peers if they are not those

@@ -9,9 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Observed, PodInfo, TABLE, Table, observed::Written};
 use crate::{
-    command::{
-        Error as CommandError, {self},
-    },
+    command::{self, Error as CommandError},
     metrics::METRICS,
     nftables::TableCheck,
 };
@@ -102,10 +100,7 @@ impl Service {
                     self.observed.set_written(Written::Nothing);
                     sleep(ACCESS_RETRY).await;
                 }
-                Err(error) => {
-                    tracing::debug!("cannot list network policies: {}", error_chain(&error));
-                    sleep(backoff.next_delay()).await;
-                }
+                Err(error) => backoff.failed("list network policies", error_chain(&error)).await,
             }
         }
     }
@@ -127,7 +122,7 @@ impl Service {
             if !text.is_empty() {
                 if !apply(&text).await {
                     METRICS.policy_sync_failures.inc();
-                    sleep(backoff.next_delay()).await;
+                    backoff.wait().await;
                     // The state of the kernel is unknown now: write everything again.
                     table = Table::new();
                     continue;

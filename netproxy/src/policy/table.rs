@@ -18,10 +18,9 @@ use super::{
     cluster::{Cluster, Direction, LocalPod},
     rules::Permission,
 };
-use crate::plan::Family;
+use crate::{plan::Family, tables};
 
-/// The name of the table, with its family. Nothing else writes to it.
-pub const TABLE: &str = "inet kontiki-policies";
+pub const TABLE: &str = tables::POLICIES;
 
 /// The expected content of the kernel's table.
 #[derive(Debug, Default)]

@@ -9,10 +9,12 @@ use super::{
     affinity::SET_TIMEOUT,
     names::{Chain, Group, Map, all_protocols},
 };
-use crate::plan::{ClientScope, Family, Masquerade};
+use crate::{
+    plan::{ClientScope, Family, Masquerade},
+    tables,
+};
 
-/// The name of the table, with its family.
-pub const TABLE: &str = "inet kontiki";
+pub const TABLE: &str = tables::SERVICES;
 
 /// The bit of the packet mark that requests masquerade. It is kube-proxy's bit, so that rules of
 /// other programs that consider it work here too.

@@ -5,11 +5,12 @@ use std::{
     net::{IpAddr, SocketAddr},
     process::Command,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_netproxy::announce::announcer::Announcer;
+use kontiki_testkit::eventually_blocking;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::world::{World, inside, within};
@@ -90,11 +91,9 @@ fn announced_address_is_reachable_on_its_network() {
         // It counts as cut off when the leader's last answer is a second old.
         std::thread::sleep(Duration::from_millis(1100));
         claim("10.99.0.50/32");
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while announcer.addresses().contains(&"10.99.0.50".parse::<IpAddr>().unwrap()) {
-            assert!(Instant::now() < deadline, "the address is not given up");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let is_given_up = || !announcer.addresses().contains(&IpAddr::from([10, 99, 0, 50]));
+        eventually_blocking("the address is given up", Duration::from_secs(5), is_given_up)
+            .unwrap();
         runtime.block_on(tasks.stop());
         assert!(announcer.addresses().is_empty());
     });

@@ -14,6 +14,7 @@ mod world;
 
 use std::time::{Duration, Instant};
 
+use kontiki_testkit::eventually_blocking;
 use socket2::{Domain, Socket, Type};
 use world::{Answer, World, inside, tell};
 
@@ -162,11 +163,8 @@ fn session_affinity_lasts_until_endpoint_is_removed() {
             String::from_utf8_lossy(&output.stdout).contains("expires")
         };
         assert!(remembered());
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while remembered() {
-            assert!(Instant::now() < deadline, "session affinity does not expire");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        eventually_blocking("session affinity expires", Duration::from_secs(5), || !remembered())
+            .unwrap();
     });
 }
 

@@ -8,7 +8,10 @@ use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kontiki_api::ingress::annotations::{Protocol, Settings};
-use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_base::{
+    http1::send_once,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_client::ObjectKey;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -121,12 +124,12 @@ pub(super) fn run(task: impl Future<Output = ()> + Send + 'static) {
 
 pub(super) async fn send(to: SocketAddr, request: Request<Full<Bytes>>) -> hyper::Result<Reply> {
     let stream = TcpStream::connect(to).await.unwrap();
-    let (mut sender, io) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    run(async move { drop(io.await) });
-    read(sender.send_request(request).await?).await
+    read(send_once(stream, request).await?).await
 }
 
-pub(super) async fn read(response: Response<Incoming>) -> hyper::Result<Reply> {
+pub(super) async fn read(
+    response: Response<impl http_body::Body<Error = hyper::Error>>,
+) -> hyper::Result<Reply> {
     let (head, body) = response.into_parts();
     let body = body.collect().await?.to_bytes();
     Ok((head.status, head.headers, String::from_utf8_lossy(&body).into_owned()))

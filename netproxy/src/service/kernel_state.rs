@@ -1,0 +1,241 @@
+//! Brings the kernel's rules and tracked connections in line with the observed objects.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use k8s_openapi::api::core::v1::Node;
+use kontiki_base::errors::error_chain;
+use kontiki_client::ObjectKey;
+use tokio::time::Instant;
+
+use super::options::Options;
+use crate::{
+    announce::offers::Offers,
+    conntrack,
+    dns::fallback::{self, Fallback},
+    firewall::Firewall,
+    forwarding,
+    listeners::Listeners,
+    metrics::METRICS,
+    nftables::Netlink,
+    observed::{Observed, PendingChanges, zone_of},
+    plan::{self, LocalNode, Route},
+    policy, routes,
+    ruleset::{self, Affinities, Flow, Networks, Table},
+};
+
+/// Chooses the nodes that answer DNS queries while this process does not run, and has policies take
+/// them for the cluster's DNS server.
+pub(super) fn choose_fallback(
+    options: &Options,
+    observed: &Observed,
+    policies: &policy::Observed,
+) -> Option<Fallback> {
+    let Options { dns_addresses, cluster_cidrs, node_name, .. } = options;
+    if dns_addresses.is_empty() {
+        return None;
+    }
+    let fallback = {
+        let state = observed.read();
+        let nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
+        Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name)
+    };
+    policies.set_dns([&dns_addresses[..], &fallback.others].concat());
+    Some(fallback)
+}
+
+/// The state that was written to the kernel.
+pub(super) struct KernelState<'a> {
+    options: &'a Options,
+    policies: &'a policy::Observed,
+    fallback: fallback::Rules,
+    firewall: Firewall,
+    pub(super) listeners: Listeners,
+    offers: Offers,
+    /// The node's own addresses.
+    own: Vec<IpAddr>,
+    /// Flows that could not be deleted yet.
+    stale_flows: BTreeSet<Flow>,
+    pub(super) unanswered: conntrack::Schedule,
+    table: Table,
+    netlink: Netlink,
+    needs_full_sync: bool,
+    nodes: Vec<IpAddr>,
+    hairpins: Vec<IpAddr>,
+}
+
+impl KernelState<'_> {
+    pub(super) fn new<'a>(
+        options: &'a Options,
+        policies: &'a policy::Observed,
+        listeners: Listeners,
+        offers: Offers,
+    ) -> KernelState<'a> {
+        let table = KernelState::empty_table(options);
+        KernelState {
+            options,
+            policies,
+            fallback: fallback::Rules::default(),
+            firewall: Firewall::new(options.cluster_cidrs.clone(), options.dns_addresses.clone()),
+            listeners,
+            offers,
+            own: options.node_ips.clone(),
+            stale_flows: BTreeSet::new(),
+            unanswered: conntrack::Schedule::default(),
+            table,
+            netlink: Netlink::default(),
+            needs_full_sync: true,
+            nodes: Vec::new(),
+            hairpins: Vec::new(),
+        }
+    }
+
+    fn empty_table(options: &Options) -> Table {
+        Table::new(Networks { pods: options.cluster_cidrs.clone() })
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.needs_full_sync = true;
+        self.fallback = fallback::Rules::default();
+    }
+
+    pub(super) async fn sync(
+        &mut self,
+        observed: &Observed,
+        pending: &PendingChanges,
+    ) -> Result<(), ruleset::Error> {
+        let started = std::time::Instant::now();
+        METRICS.service_changes.inc_by(pending.service_changes);
+        METRICS.endpoint_changes.inc_by(pending.endpoint_changes);
+        METRICS.pending_services.set(i64::try_from(pending.services.len()).unwrap_or(i64::MAX));
+        if self.needs_full_sync {
+            self.firewall.check().await;
+            let table = KernelState::empty_table(self.options);
+            self.table = table.restoring(Affinities::read().await?);
+        }
+        if pending.nodes || self.needs_full_sync {
+            self.sync_nodes(observed);
+        }
+        if pending.service_changes > 0 || self.needs_full_sync {
+            self.read_listeners_for(observed, &pending.services);
+        }
+        if pending.nodes || self.needs_full_sync {
+            self.sync_fallback(observed).await;
+        }
+        let changes = {
+            let state = observed.read();
+            if pending.endpoint_changes > 0 || self.needs_full_sync {
+                self.hairpins = state.local_endpoints().collect();
+                self.unanswered.changed(Instant::now());
+            }
+            let ports = self.listeners.ports().clone();
+            let name = &self.options.node_name;
+            let zone = state.node(name).and_then(|node| zone_of(node));
+            let here = LocalNode { name, zone, addresses: &self.own, listening: &ports };
+            let services = pending.services.iter().map(|key| {
+                let service = state.service(key);
+                let slices = state.slices(key);
+                let shared = service.filter(|service| plan::uses_node_addresses(service));
+                let in_use = shared.map(|service| plan::ports_in_use(service, &slices, here));
+                self.listeners.set_in_use(key, in_use);
+                self.offers.set(key, service.map(|service| &**service), &slices, name);
+                let routes = service.map(|s| plan::routes(s, &slices, here));
+                (key.clone(), routes.unwrap_or_default())
+            });
+            let services: Vec<(ObjectKey, Vec<Route>)> = services.collect();
+            self.listeners.report();
+            let balancers = self.offers.addresses();
+            self.table.change(services, &self.hairpins, &self.nodes, &balancers)
+        };
+        changes.transaction.commit(&mut self.netlink).await?;
+        let node = observed.read().node(&self.options.node_name).cloned();
+        self.offers.publish(node.as_deref());
+        self.stale_flows.extend(changes.stale_flows);
+        if self.needs_full_sync {
+            let found = conntrack::find_stale(&self.table.udp_endpoints(), &self.own).await;
+            self.stale_flows.extend(found.unwrap_or_default());
+        }
+        self.delete_stale_flows().await;
+        let took = started.elapsed().as_secs_f64();
+        let duration_metric = if self.needs_full_sync {
+            &METRICS.full_sync_duration
+        } else {
+            &METRICS.partial_sync_duration
+        };
+        duration_metric.observe(took);
+        METRICS.sync_duration.observe(took);
+        METRICS.pending_services.set(0);
+        tracing::debug!(services = pending.services.len(), took, "proxy rules synced");
+        self.needs_full_sync = false;
+        Ok(())
+    }
+
+    /// Reads which ports the node itself uses, if one of the services may use its addresses.
+    fn read_listeners_for(&mut self, observed: &Observed, services: &BTreeSet<ObjectKey>) {
+        let state = observed.read();
+        let mut services = services.iter().filter_map(|key| state.service(key));
+        if services.any(|service| plan::uses_node_addresses(service)) {
+            self.listeners.read(&self.own);
+        }
+    }
+
+    /// Reads them again. If they have changed, services that use the node's addresses are synced.
+    pub(super) fn read_listeners(&mut self, observed: &Observed) {
+        if self.listeners.matter() && self.listeners.read(&self.own) {
+            observed.mark_changed(self.listeners.services());
+        }
+    }
+
+    fn sync_nodes(&mut self, observed: &Observed) {
+        let former = std::mem::take(&mut self.own);
+        {
+            let state = observed.read();
+            let node = state.node(&self.options.node_name);
+            let own = node.into_iter().flat_map(|node| {
+                [routes::internal_addresses(node), routes::external_addresses(node)].concat()
+            });
+            let own: BTreeSet<IpAddr> = own.chain(self.options.node_ips.iter().copied()).collect();
+            self.own = own.into_iter().collect();
+            let others = state.nodes().flat_map(|node| routes::internal_addresses(node));
+            self.nodes = others.chain(self.options.node_ips.iter().copied()).collect();
+            self.nodes.sort_unstable();
+            self.nodes.dedup();
+            let external = state.nodes().flat_map(|node| routes::external_addresses(node));
+            self.offers.set_hosts(external.chain(self.nodes.iter().copied()).collect());
+        }
+        if self.own != former {
+            observed.mark_changed(self.listeners.services());
+        }
+    }
+
+    async fn sync_fallback(&mut self, observed: &Observed) {
+        if let Some(fallback) = choose_fallback(self.options, observed, self.policies) {
+            self.fallback.write(fallback).await;
+        }
+    }
+
+    /// Restores settings that other programs may have changed, and retries failed changes.
+    pub(super) async fn resync(&mut self, observed: &Observed) {
+        self.read_listeners(observed);
+        forwarding::enable(&self.options.cluster_cidrs, &self.options.node_ips);
+        self.firewall.check().await;
+        self.delete_stale_flows().await;
+        self.sync_fallback(observed).await;
+    }
+
+    /// Deletes the TCP connections that wait for a removed endpoint.
+    pub(super) async fn delete_unanswered(&mut self) {
+        let began = Instant::now();
+        let found = conntrack::find_stale(&self.table.tcp_endpoints(), &self.own).await;
+        self.stale_flows.extend(found.unwrap_or_default());
+        self.delete_stale_flows().await;
+        self.unanswered.done(began, Instant::now());
+    }
+
+    async fn delete_stale_flows(&mut self) {
+        let flows = std::mem::take(&mut self.stale_flows);
+        if let Err(remaining) = conntrack::delete(flows).await {
+            tracing::warn!("{}", error_chain(&remaining));
+            self.stale_flows = remaining.flows;
+        }
+    }
+}

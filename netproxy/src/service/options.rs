@@ -1,0 +1,56 @@
+//! The settings of the proxy.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
+
+use ipnet::IpNet;
+
+use crate::pod_network;
+
+/// Options of the proxy.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The node's name, as its Node object has it.
+    pub node_name: String,
+    /// The node's own addresses, before its Node object has them.
+    pub node_ips: Vec<IpAddr>,
+    /// Ranges of pod addresses.
+    pub cluster_cidrs: Vec<IpNet>,
+    /// Ranges of service addresses.
+    pub service_cidrs: Vec<IpNet>,
+    /// Addresses of the node's DNS server; none disables it.
+    pub dns_addresses: Vec<IpAddr>,
+    /// The cluster's domain.
+    pub dns_domain: String,
+    /// The file with the resolvers for names outside the cluster.
+    pub resolv_conf: PathBuf,
+    /// The address of `/healthz`; `None` disables it.
+    pub health_listen: Option<SocketAddr>,
+    /// Whether network policies are enforced.
+    pub network_policies: bool,
+    /// How pods of different nodes reach each other.
+    pub pod_network: pod_network::Mode,
+    /// The file with the node's private key for WireGuard.
+    pub wireguard_key: PathBuf,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        let range = |text: &str| vec![text.parse().expect("a constant range")];
+        Options {
+            node_name: String::new(),
+            node_ips: Vec::new(),
+            cluster_cidrs: range("10.42.0.0/16"),
+            service_cidrs: range("10.43.0.0/16"),
+            dns_addresses: vec![[10, 43, 0, 10].into()],
+            dns_domain: "cluster.local".to_owned(),
+            resolv_conf: PathBuf::from("/etc/resolv.conf"),
+            health_listen: Some(([0, 0, 0, 0], 10256).into()),
+            network_policies: true,
+            pod_network: pod_network::Mode::default(),
+            wireguard_key: PathBuf::from("wireguard.key"),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The names of Kontiki's nftables tables. Each has one writer.
+//!
+//! One row makes both the constant that the rules use and the entry in [`TABLES`], so that
+//! `kontiki reset` removes every table that can exist.
+
+macro_rules! tables {
+    ($($(#[$doc:meta])* $constant:ident = $family:literal $name:literal;)*) => {
+        $($(#[$doc])* pub const $constant: &str = concat!($family, " ", $name);)*
+
+        /// Family and name of every table.
+        pub const TABLES: &[(&str, &str)] = &[$(($family, $name)),*];
+    };
+}
+
+tables! {
+    SERVICES = "inet" "kontiki";
+    CONNECTION_LIMIT = "inet" "kontiki-connection-limit";
+    DNS = "inet" "kontiki-dns";
+    POD_NETWORK = "inet" "kontiki-pod-network";
+    POLICIES = "inet" "kontiki-policies";
+    /// Servers write it for the API's virtual address.
+    VIP = "inet" "kontiki-vip";
+}
