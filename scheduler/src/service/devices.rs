@@ -8,6 +8,7 @@ mod extended;
 
 use std::sync::Arc;
 
+use kontiki_api::typed::DecodeError;
 use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, Error, EventType, ObjectKey, Patch, Store};
 use kontiki_json::{Value, json};
@@ -40,7 +41,7 @@ pub(super) type WrittenClaims = Vec<(ClaimKey, Arc<Claim>)>;
 pub(super) struct DevicesWritten {
     plan: Arc<DevicePlan>,
     claims: WrittenClaims,
-    result: Result<(), String>,
+    result: Result<(), ClaimError>,
 }
 
 impl Scheduler {
@@ -95,7 +96,7 @@ impl Scheduler {
             return; // It was deleted meanwhile.
         }
         match result {
-            Err(problem) => self.fail_devices(leader, placement, &problem),
+            Err(error) => self.fail_devices(leader, placement, &error_chain(&error)),
             Ok(()) if awaited.0.is_empty() => self.bind_pod(leader, placement, None),
             Ok(()) => {
                 let node = &placement.node;
@@ -181,7 +182,7 @@ async fn write(
     plan: &DevicePlan,
     pod: &PodInfo,
     written: &mut WrittenClaims,
-) -> Result<(), String> {
+) -> Result<(), ClaimError> {
     for planned in &plan.claims {
         match reserve(client, planned, pod).await {
             Ok(claim) => written.push((planned.key.clone(), claim)),
@@ -193,30 +194,30 @@ async fn write(
     Ok(())
 }
 
-pub(super) struct WriteFailure {
-    text: String,
-    is_outcome_unknown: bool,
+/// Why the claims of a pod were not written, in kube-scheduler's words.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ClaimError {
+    #[error("claim {0} got deleted in the meantime")]
+    Deleted(ClaimKey),
+    #[error("claim {0} got allocated elsewhere in the meantime")]
+    Allocated(ClaimKey),
+    #[error("claim {0} got deallocated elsewhere in the meantime")]
+    Deallocated(ClaimKey),
+    #[error(transparent)]
+    Invalid(#[from] DecodeError),
+    #[error("{action}")]
+    Request { action: String, source: Error },
 }
 
-impl WriteFailure {
-    fn new(text: String) -> WriteFailure {
-        WriteFailure { text, is_outcome_unknown: false }
-    }
-
-    /// The text, once the cache shows whether the devices are allocated. Until then they are
-    /// reserved.
-    pub(super) async fn settled(self, client: &Client, store: &Store<Projected<Claim>>) -> String {
-        if self.is_outcome_unknown
+impl ClaimError {
+    /// Waits until the cache shows whether the devices are allocated. Until then they are reserved.
+    async fn settled(self, client: &Client, store: &Store<Projected<Claim>>) -> ClaimError {
+        if matches!(&self, ClaimError::Request { source, .. } if source.outcome_unknown())
             && let Ok(revision) = client.read_index().await
         {
             store.passed(revision).await;
         }
-        self.text
-    }
-
-    pub(super) fn of(what: &str, error: &Error) -> WriteFailure {
-        let is_outcome_unknown = error.outcome_unknown();
-        WriteFailure { text: format!("{what}: {}", error_chain(error)), is_outcome_unknown }
+        self
     }
 }
 
@@ -226,12 +227,12 @@ pub(super) async fn reserve(
     client: &Client,
     planned: &PlannedClaim,
     pod: &PodInfo,
-) -> Result<Arc<Claim>, WriteFailure> {
+) -> Result<Arc<Claim>, ClaimError> {
     let key = &planned.key;
     let mut claim = planned.claim.clone();
     let mut attempts = 0;
     loop {
-        check(planned, &claim).map_err(WriteFailure::new)?;
+        check(planned, &claim)?;
         attempts += 1;
         let error = match reserve_once(client, planned, &claim, pod).await {
             Ok(claim) => return Ok(claim),
@@ -242,25 +243,27 @@ pub(super) async fn reserve(
                 Some(_) => "add allocation and reservation to claim",
                 None => "add reservation to claim",
             };
-            return Err(WriteFailure::of(&format!("{what} {key}"), &error));
+            return Err(ClaimError::Request { action: format!("{what} {key}"), source: error });
         }
         let current = client.get::<Projected<Claim>>(&key.namespace, &key.name).await;
-        let read =
-            |error| WriteFailure::of(&format!("get updated claim {key} after conflict"), &error);
+        let read = |error| ClaimError::Request {
+            action: format!("get updated claim {key} after conflict"),
+            source: error,
+        };
         claim = current.map_err(read)?.value;
     }
 }
 
 /// Whether the claim is still as the decision needs it.
-fn check(planned: &PlannedClaim, claim: &Claim) -> Result<(), String> {
+fn check(planned: &PlannedClaim, claim: &Claim) -> Result<(), ClaimError> {
     let key = &planned.key;
     let is_same_allocation = claim.allocation == planned.claim.allocation;
     if claim.deleting || claim.uid != planned.uid {
-        Err(format!("claim {key} got deleted in the meantime"))
+        Err(ClaimError::Deleted(key.clone()))
     } else if planned.allocation.is_some() && claim.allocation.is_some() {
-        Err(format!("claim {key} got allocated elsewhere in the meantime"))
+        Err(ClaimError::Allocated(key.clone()))
     } else if planned.allocation.is_none() && !is_same_allocation {
-        Err(format!("claim {key} got deallocated elsewhere in the meantime"))
+        Err(ClaimError::Deallocated(key.clone()))
     } else {
         Ok(())
     }

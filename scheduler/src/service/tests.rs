@@ -4,11 +4,11 @@ mod devices;
 mod fake_api;
 mod volumes;
 
-use kontiki_base::Fence;
+use fake_api::{TestApi, pod_path};
+use kontiki_base::{Fence, tasks::TaskKind};
 use tokio::sync::watch;
 
 use super::*;
-use fake_api::{TestApi, pod_path};
 
 const FIRST: Fence = Fence { term: 1, member: 1 };
 const SECOND: Fence = Fence { term: 2, member: 2 };

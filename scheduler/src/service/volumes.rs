@@ -41,7 +41,7 @@ impl Scheduler {
         let mut plan = (**plan).clone();
         self.spawn(leader, "volume binding", async move {
             let written = write(&client, &mut plan, &placement.node).await;
-            let result = written.map(|()| plan).map_err(|error| error_chain(&error));
+            let result = written.map(|()| plan);
             drop(permit);
             Finished::Volumes(placement, result)
         });
@@ -52,7 +52,7 @@ impl Scheduler {
         &mut self,
         leader: &LeaderContext,
         placement: Placement,
-        result: Result<VolumePlan, String>,
+        result: Result<VolumePlan, Error>,
     ) {
         let pod = &placement.attempt.pod;
         if !self.cache.is_assumed(&pod.key, &pod.uid) {
@@ -60,7 +60,7 @@ impl Scheduler {
         }
         match result {
             Ok(plan) => self.volume_waits.add(placement, plan, self.now() + VOLUMES_TIMEOUT),
-            Err(problem) => self.fail_volumes(leader, placement, &problem),
+            Err(error) => self.fail_volumes(leader, placement, &error_chain(&error)),
         }
     }
 

@@ -7,7 +7,7 @@ use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, DeleteOptions, Error, Patch, Store};
 use kontiki_json::{Value, json};
 
-use super::{FINALIZER, WriteFailure, WrittenClaims, object_key, reserve};
+use super::{ClaimError, FINALIZER, WrittenClaims, object_key, reserve};
 use crate::{
     devices::{
         claims::Claim,
@@ -26,17 +26,17 @@ pub(super) async fn write(
     planned: &PlannedExtendedClaim,
     pod: &PodInfo,
     written: &mut WrittenClaims,
-) -> Result<(), String> {
+) -> Result<(), ClaimError> {
     let json = extended::to_json(pod, &planned.claim.claim, FINALIZER);
-    let claim = ResourceClaim::from_value(json).map_err(|error| error.to_string())?;
+    let claim = ResourceClaim::from_value(json)?;
     let created = client.create(&claim).await;
     metrics::claim_created(created.is_ok());
     let name = &pod.key;
     let created = match created {
         Ok(created) => created.object,
         Err(error) => {
-            let what = format!("create claim for extended resources {name}");
-            return Err(WriteFailure::of(&what, &error).settled(client, store).await);
+            let action = format!("create claim for extended resources {name}");
+            return Err(ClaimError::Request { action, source: error }.settled(client, store).await);
         }
     };
     let key = ClaimKey { namespace: pod.key.namespace.clone(), name: created.name().into() };
@@ -55,10 +55,10 @@ pub(super) async fn write(
         "status": { "extendedResourceClaimStatus": status },
     });
     let patched = client.patch_status::<Pod>(&binder::object_key(name), Patch::Merge(body)).await;
-    let problem = |error: Error| {
-        format!("update pod {name} ExtendedResourceClaimStatus: {}", error_chain(&error))
-    };
-    patched.map(|_| ()).map_err(problem)
+    patched.map(drop).map_err(|source| ClaimError::Request {
+        action: format!("update pod {name} ExtendedResourceClaimStatus"),
+        source,
+    })
 }
 
 /// Deletes a claim that its pod does not use. A later attempt of the pod tries again if it fails.
