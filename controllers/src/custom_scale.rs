@@ -27,7 +27,7 @@ impl Scaled {
             definitions.filter(|one| one.spec()["group"] == group).filter_map(|one| served(one));
         let resource = resources.find(|resource| resource.kind == kind && resource.namespaced)?;
         // References are not validated, and the name must not lead to another path.
-        let name = url::form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>();
+        let name = form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>();
         let (version, plural) = (resource.api_version(), &resource.plural);
         let uri = format!("/apis/{version}/namespaces/{namespace}/{plural}/{name}/scale");
         Some(Scaled { resource, uri })

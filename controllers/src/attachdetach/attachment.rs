@@ -7,8 +7,8 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kontiki_api::Object;
+use kontiki_base::digest::sha256_hex;
 use kontiki_json::json;
-use sha2::{Digest, Sha256};
 
 use super::{
     CsiVolume, events,
@@ -169,7 +169,6 @@ impl Observed<'_> {
 
 /// The name that the CSI attacher and kubelets expect.
 fn attachment_name(handle: &str, driver: &str, node: &str) -> String {
-    let digest = Sha256::digest(format!("{handle}{driver}{node}"));
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = sha256_hex(format!("{handle}{driver}{node}"));
     format!("csi-{hex}")
 }

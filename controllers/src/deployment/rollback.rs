@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use kontiki_api::{Object, selector::Selector};
 use kontiki_json::Value;
-use url::form_urlencoded;
 
 use super::{
     hash,

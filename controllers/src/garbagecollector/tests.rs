@@ -9,9 +9,7 @@ use crate::{
     cluster_cache::{Kind, Resource},
     controller::{Controller, Query},
     live_owners::{LiveOwner, LiveOwners},
-    testing::{
-        Fake, key, {self},
-    },
+    testing::{self, Fake, key},
 };
 
 fn check(cache: &str, uid: &str, expected: &Expect) {

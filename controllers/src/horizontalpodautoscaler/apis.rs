@@ -12,7 +12,6 @@ use k8s_openapi::{
 };
 use kontiki_api::{meta, quantity::Quantity, selector::Selector};
 use kontiki_json::Value;
-use url::form_urlencoded;
 
 use super::scale::group_resource;
 use crate::{

@@ -33,26 +33,17 @@ pub(crate) struct Executed {
 }
 
 /// Why a plan was not executed to its end.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum ExecuteError {
     /// An object changed after the plan was made.
+    #[error("cache was stale")]
     Stale,
     /// The API server refused a write.
+    #[error("{} refused: {}", .0.verb, .0.message)]
     Refused(Failure),
     /// A write may or may not have been carried out.
+    #[error("outcome unknown: {0}")]
     Unknown(String),
-}
-
-impl std::fmt::Display for ExecuteError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            ExecuteError::Stale => f.write_str("cache was stale"),
-            ExecuteError::Refused(failure) => {
-                write!(f, "{} refused: {}", failure.verb, failure.message)
-            }
-            ExecuteError::Unknown(error) => write!(f, "outcome unknown: {error}"),
-        }
-    }
 }
 
 /// Executes a plan, step by step, up to the first error.

@@ -9,6 +9,7 @@ use std::{
 };
 
 use jiff::Timestamp;
+use kontiki_base::query::Query;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -163,10 +164,10 @@ impl HistoryFilter {
     /// Reads `controller=NAME&key=NAMESPACE/NAME`; both are optional.
     pub fn from_query(query: &str) -> HistoryFilter {
         let mut filter = HistoryFilter::default();
-        for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
-            match &*name {
-                "controller" => filter.controller = Some(value.into_owned()),
-                "key" => filter.key = Some(value.into_owned()),
+        for (name, value) in Query::parse(query).pairs() {
+            match name {
+                "controller" => filter.controller = Some(value.to_owned()),
+                "key" => filter.key = Some(value.to_owned()),
                 _ => {}
             }
         }

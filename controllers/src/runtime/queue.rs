@@ -126,7 +126,8 @@ impl Queue {
                     .backoff
                     .entry(key.clone())
                     .or_insert(Backoff::new(BACKOFF_FIRST, BACKOFF_LIMIT));
-                let delay = backoff.next_delay();
+                // No jitter, as in client-go's work queues: only the leader retries.
+                let delay = backoff.next_exact_delay();
                 // The key may be dirty because of the failed attempt's own writes: the delay holds.
                 state.set_timer(key, Some(delay));
                 Some(delay)

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::FutureExt;
-use kontiki_base::tasks::panic_message;
+use kontiki_base::{errors::error_chain, tasks::panic_message};
 use kontiki_client::{Client, EventRecorder};
 use parking_lot::{Mutex, RwLock};
 
@@ -79,6 +79,16 @@ impl ControllerLoop {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum AttemptError {
+    #[error("read index failed")]
+    ReadIndex(#[source] kontiki_client::Error),
+    #[error("query failed")]
+    Query(#[source] kontiki_client::Error),
+    #[error(transparent)]
+    Execute(#[from] ExecuteError),
+}
+
 /// What all workers share.
 pub(crate) struct Shared {
     pub(crate) cache: Arc<RwLock<ClusterCache>>,
@@ -103,7 +113,7 @@ pub(crate) async fn work(
         let next = match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
             Ok(Ok(Ok(next))) => next,
             Ok(Ok(Err(error))) => {
-                record.error = Some(error);
+                record.error = Some(error_chain(&error));
                 Next::Retry
             }
             Ok(Err(panic)) => {
@@ -132,14 +142,14 @@ async fn attempt(
     recorder: &EventRecorder,
     key: &Key,
     record: &mut Attempt,
-) -> Result<Next, String> {
+) -> Result<Next, AttemptError> {
     let name = controller.controller.name();
     if controller.unconfirmed.lock().contains(key) {
         match client.read_index().await {
             Ok(revision) => shared.wait_for_all(revision).await,
             Err(error) => {
                 tracing::debug!(controller = name, %key, "read index failed: {error}");
-                return Err(format!("read index failed: {error}"));
+                return Err(AttemptError::ReadIndex(error));
             }
         }
         controller.unconfirmed.lock().remove(key);
@@ -149,7 +159,7 @@ async fn attempt(
         Ok(results) => results,
         Err(error) => {
             tracing::debug!(controller = name, %key, "query failed: {error}");
-            return Err(format!("query failed: {error}"));
+            return Err(AttemptError::Query(error));
         }
     };
     if !results.answers.is_empty() {
@@ -206,7 +216,7 @@ async fn finish(
     executed: Executed,
     recheck: Option<Duration>,
     awaits: Vec<(Kind, u64)>,
-) -> Result<Next, String> {
+) -> Result<Next, AttemptError> {
     for (kind, revision) in executed.written {
         shared.wait_for(kind, revision).await;
     }
@@ -231,7 +241,7 @@ async fn finish(
             tracing::debug!(controller = name, %key, "{error}");
         }
     }
-    Err(error.to_string())
+    Err(error.into())
 }
 
 impl Shared {

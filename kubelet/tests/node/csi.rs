@@ -6,11 +6,13 @@ use std::{
     time::Duration,
 };
 
-use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_base::{
+    digest::sha256_hex,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_csi_driver::{Driver, Fault, Options};
 use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::harness::{TestNode, pod, ready};
 
@@ -79,8 +81,7 @@ async fn attach(api: &FakeApi, node: &str, volume: &str) {
             object["status"]["volumesInUse"].as_array()?.contains(&json!(name)).then_some(object)
         })
         .await;
-    let hash = Sha256::digest(format!("{volume}{DRIVER}{node}"));
-    let attachment: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let attachment = sha256_hex(format!("{volume}{DRIVER}{node}"));
     api.put(
         &format!("{STORAGE}/volumeattachments"),
         json!({

@@ -323,13 +323,7 @@ impl TestNode {
 
     /// Polls for a condition without an event.
     pub(crate) async fn eventually(&self, what: &str, check: impl AsyncFn() -> bool) {
-        for _ in 0..300 {
-            if check().await {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        panic!("waited too long for {what}");
+        kontiki_testkit::eventually(what, Duration::from_secs(30), check).await.unwrap();
     }
 }
 

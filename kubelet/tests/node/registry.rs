@@ -14,6 +14,7 @@ use hyper::{body::Frame, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use kontiki_base::{
     CancellationToken,
+    digest::sha256_hex,
     pki::{Authority, CertificateRequest, Usage},
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Roots},
@@ -23,7 +24,6 @@ use kontiki_kubelet::runtime::{
     builtin::BUILTIN_IMAGES, import::architecture, registries::Registries,
 };
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 
 use crate::harness::TestNode;
@@ -111,8 +111,7 @@ impl Registry {
 }
 
 fn digest(bytes: &[u8]) -> String {
-    let hex: String = Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{hex}")
+    format!("sha256:{}", sha256_hex(bytes))
 }
 
 fn layer(files: &[(&str, &[u8])]) -> Vec<u8> {
