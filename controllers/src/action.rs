@@ -27,11 +27,9 @@ use crate::cluster_cache::{Entry, Key, Kind, Resource};
 /// One object, in the version that the cache has.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
-    /// Its resource.
     pub resource: Resource,
     /// Its namespace; empty for cluster-wide objects.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// Its uid, so that a new object with the same name is not written.
     pub uid: String,
@@ -69,32 +67,20 @@ impl Target {
     }
 }
 
-/// A write request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Write {
     /// Creates an object. The runtime generates the name if only `generateName` is set.
-    Create {
-        /// Its resource.
-        resource: Resource,
-        /// Its namespace.
-        namespace: String,
-        /// The object.
-        object: Value,
-    },
+    Create { resource: Resource, namespace: String, object: Value },
     /// Sends a JSON merge patch with the target's uid and resourceVersion.
     Patch {
-        /// The object.
         target: Target,
         /// The subresource, or `None` for the object itself.
         subresource: Option<&'static str>,
-        /// The patch.
         patch: Value,
     },
     /// Server-side apply, which takes the fields from other field managers.
     Apply {
-        /// The object.
         target: Target,
-        /// The field manager.
         manager: &'static str,
         /// The fields, without apiVersion, kind and name.
         fields: Value,
@@ -106,9 +92,7 @@ pub enum Write {
         /// The whole object without the finalizer.
         object: Value,
     },
-    /// Deletes one object.
     Delete {
-        /// The object.
         target: Target,
         /// Grace period that overrides the object's own.
         grace_seconds: Option<i64>,
@@ -116,18 +100,12 @@ pub enum Write {
         propagation: Option<Propagation>,
     },
     /// Deletes all objects of one resource in one namespace.
-    DeleteCollection {
-        /// The resource.
-        resource: Resource,
-        /// The namespace.
-        namespace: String,
-    },
+    DeleteCollection { resource: Resource, namespace: String },
 }
 
 /// A write, with the Events and the metric that its outcome causes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Action {
-    /// The write.
     pub write: Write,
     /// Recorded if it succeeds. `{name}` stands for the object's name.
     pub on_success: Option<EventNote>,
@@ -173,7 +151,6 @@ pub enum Count {
         status: &'static str,
         /// `perIndex` or `global`.
         backoff_limit: &'static str,
-        /// How many.
         number: u32,
     },
     /// `job_controller_job_pods_creation_total`: a pod created for a Job, or refused.
@@ -187,7 +164,6 @@ pub enum Count {
         completion_mode: &'static str,
         /// `succeeded` or `failed`.
         result: &'static str,
-        /// How many.
         number: u32,
     },
     /// `job_controller_pod_failures_handled_by_failure_policy_total`: a failed pod that a rule matched.
@@ -196,13 +172,9 @@ pub enum Count {
         action: String,
     },
     /// `node_collector_evictions_total`: an unreachable node whose pods are now evicted.
-    NodeEviction {
-        /// Its zone.
-        zone: String,
-    },
+    NodeEviction { zone: String },
     /// `pod_gc_collector_force_delete_pods_total`: a pod deleted without its kubelet.
     PodForceDeletion {
-        /// Its namespace.
         namespace: String,
         /// Why: `orphaned`, `out-of-service`, `terminated`, `unscheduled`.
         reason: &'static str,
@@ -224,7 +196,6 @@ impl Action {
         Action { write, on_success: None, on_failure: None, counted: Vec::new() }
     }
 
-    /// Creates an object.
     pub fn create<T: Object>(object: &T) -> Action {
         Action::new(Write::Create {
             resource: Resource::of::<T>(),
@@ -263,7 +234,6 @@ impl Action {
         Action::patch(Target::entry(entry), None, json!({ "metadata": metadata }))
     }
 
-    /// Patches the metadata of an object.
     pub fn patch_object<T: Object>(object: &T, metadata: &Value) -> Action {
         Action::patch(Target::of(object), None, json!({ "metadata": metadata }))
     }
@@ -272,12 +242,10 @@ impl Action {
         Action::new(Write::Patch { target, subresource, patch })
     }
 
-    /// Applies fields of an object as a field manager.
     pub fn apply<T: Object>(object: &T, manager: &'static str, fields: Value) -> Action {
         Action::new(Write::Apply { target: Target::of(object), manager, fields })
     }
 
-    /// Deletes an object.
     pub fn delete(target: Target) -> Action {
         Action::new(Write::Delete { target, grace_seconds: None, propagation: None })
     }
@@ -374,7 +342,6 @@ impl Write {
     }
 }
 
-/// An Event to record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventNote {
     /// The object that it is about.
@@ -383,7 +350,6 @@ pub struct EventNote {
     pub warning: bool,
     /// Machine-readable reason.
     pub reason: &'static str,
-    /// Readable message.
     pub message: String,
 }
 

@@ -87,7 +87,6 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// The current time.
     pub fn now() -> Moment {
         Moment { time: Timestamp::now(), instant: Instant::now() }
     }

@@ -12,7 +12,6 @@ use crate::{
 /// The controller name, which is also the manager of the rules.
 const NAME: &str = "clusterrole-aggregation-controller";
 
-/// The aggregating controller.
 pub(crate) struct ClusterRoleAggregation;
 
 impl Controller for ClusterRoleAggregation {

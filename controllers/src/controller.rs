@@ -26,7 +26,7 @@ pub enum Query {
     Access(Vec<Value>),
     /// Owners that the cache does not show, by their paths.
     Owners(BTreeSet<String>),
-    /// Documents that the API server serves. An error is an answer as well.
+    /// Documents that the API server serves. Each has its own result.
     Documents(BTreeSet<Document>),
 }
 
@@ -37,7 +37,6 @@ pub struct QueryResults {
     pub content: Option<Content>,
     /// For each SubjectAccessReview, whether it was allowed.
     pub allowed: Vec<bool>,
-    /// The owners.
     pub owners: LiveOwners,
     /// For each document, the answer.
     pub answers: Answers,

@@ -29,7 +29,6 @@ use crate::{
     pods::controller_of,
 };
 
-/// The controller of CronJobs.
 pub(crate) struct CronJobController {
     /// The zone of schedules without `timeZone`.
     zone: TimeZone,

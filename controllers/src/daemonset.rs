@@ -39,7 +39,6 @@ use crate::{
 const BURST_REPLICAS: usize = 250;
 const DEFAULT_HISTORY_LIMIT: usize = 10;
 
-/// The controller of DaemonSets.
 pub(crate) struct DaemonSetController;
 
 impl Controller for DaemonSetController {
@@ -119,7 +118,6 @@ fn wake_by_node(cache: &ClusterCache, delta: Delta<'_, Node>, keys: &mut Keys) {
 struct Changes<'a> {
     /// The nodes that get a pod.
     create_on: Vec<&'a str>,
-    /// The pods to delete.
     delete: Vec<&'a CachedPod>,
 }
 

@@ -32,7 +32,6 @@ use crate::{
     pods,
 };
 
-/// The controller of Deployments.
 pub(crate) struct DeploymentController;
 
 impl Controller for DeploymentController {

@@ -36,7 +36,6 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the scale of custom resources is read: no cache shows its changes.
 const CUSTOM_SCALE_RECHECK: Duration = Duration::from_secs(30);
 
-/// The controller of PodDisruptionBudgets.
 pub(crate) struct DisruptionController;
 
 impl Controller for DisruptionController {

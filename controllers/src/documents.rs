@@ -16,16 +16,13 @@ const PARALLEL_MAX: usize = 8;
 /// How long one request may take. An adapter that does not answer must not hold up the others.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One document.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Document {
-    /// Its path and query.
     pub uri: String,
-    /// The same in an older version of the API, requested if the first is not served.
+    /// The URI in an older version of the API, requested if `uri` is not served.
     pub older: Option<String>,
 }
 
-/// The answer to the request for a document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
     /// The document, or why there is none.
@@ -48,7 +45,7 @@ pub enum Refusal {
     Failed(String),
 }
 
-/// Requests documents. An error is an answer as well.
+/// Requests documents. Each has its own result.
 pub(crate) async fn get(client: &Client, documents: BTreeSet<Document>) -> Answers {
     let answers = futures::stream::iter(documents).map(|document| async move {
         let start = Instant::now();

@@ -33,7 +33,6 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Maximum number of addresses in one object.
 const ADDRESSES_MAX: usize = 1000;
 
-/// The controller of Endpoints.
 pub(crate) struct EndpointsController;
 
 impl Controller for EndpointsController {

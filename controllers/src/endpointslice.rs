@@ -33,7 +33,6 @@ pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
 /// Maximum number of endpoints in one slice.
 const ENDPOINTS_MAX: usize = 100;
 
-/// The controller of EndpointSlices.
 pub(crate) struct EndpointSliceController;
 
 impl Controller for EndpointSliceController {

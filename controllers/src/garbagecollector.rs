@@ -26,7 +26,6 @@ pub(crate) const ORPHAN: &str = "orphan";
 /// When to look again for an owner whose kind or state is not known.
 const RECHECK_UNKNOWN: Duration = Duration::from_secs(30);
 
-/// The garbage collector.
 pub(crate) struct GarbageCollector;
 
 impl Controller for GarbageCollector {

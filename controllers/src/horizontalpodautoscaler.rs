@@ -33,7 +33,6 @@ use crate::{
     options::AutoscalerOptions,
 };
 
-/// The controller of HorizontalPodAutoscalers.
 pub(crate) struct HorizontalPodAutoscalerController {
     options: AutoscalerOptions,
 }

@@ -29,7 +29,6 @@ const ADDRESSES_MAX: usize = 50;
 /// How long a new Ingress may lack something without an Event: its objects are often created together.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(10);
 
-/// The controller.
 pub(crate) struct IngressController;
 
 impl Controller for IngressController {

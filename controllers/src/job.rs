@@ -33,7 +33,6 @@ use crate::{
 /// The value of `spec.managedBy` for this controller.
 const MANAGER: &str = "kubernetes.io/job-controller";
 
-/// The controller of Jobs.
 pub(crate) struct JobController;
 
 impl Controller for JobController {

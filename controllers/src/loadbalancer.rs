@@ -31,7 +31,6 @@ use crate::{
 /// Maximum number of Services that one plan changes.
 const BATCH_MAX: usize = 100;
 
-/// The controller of load balancers.
 pub(crate) struct LoadBalancerController {
     pool: Vec<AddressRange>,
 }

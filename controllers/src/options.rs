@@ -12,7 +12,6 @@ use tokio::sync::watch;
 
 pub use self::{address_range::AddressRange, autoscaler::AutoscalerOptions, keys::ClusterKeys};
 
-/// Options of all controllers.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `--controllers`: `*` for all, `name` for one, `-name` for all but one.

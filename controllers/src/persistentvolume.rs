@@ -33,7 +33,7 @@ const EVENT_SOURCE: &str = "persistentvolume-controller";
 
 /// Set on a claim or volume that the controller, not a user, gave to the other.
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// Events expire after an hour, so what a claim waits for is told again after this time.
+/// Events expire after an hour, so what a claim waits for is reported again after this time.
 const REMINDER: Duration = Duration::from_secs(900);
 
 /// The controller of claims.
@@ -64,7 +64,7 @@ impl Controller for ClaimBinder {
                     keys.extend(index.waiting_claims("").cloned());
                 }
             }
-            // What a claim waits for is told when its first pod exists.
+            // What a claim waits for is reported when its first pod exists.
             Change::Pod(Delta { old: None, new: Some(pod) }) => {
                 let claims = pod.claims.iter().map(|claim| (pod.namespace(), claim.name.as_str()));
                 let claims = claims.map(|(namespace, name)| Key::new(namespace, name));

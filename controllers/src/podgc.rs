@@ -22,7 +22,6 @@ use crate::{
 /// The reason for pods whose Node was deleted.
 const ORPHANED: &str = "orphaned";
 
-/// The pod garbage collector.
 pub(crate) struct PodGarbageCollector {
     options: Options,
 }

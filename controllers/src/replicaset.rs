@@ -31,7 +31,6 @@ use crate::{
 /// Maximum number of pods that one plan creates or deletes.
 const BURST_REPLICAS: usize = 500;
 
-/// The controller of ReplicaSets.
 pub(crate) struct ReplicaSetController;
 
 impl Controller for ReplicaSetController {
@@ -189,7 +188,6 @@ fn related_per_node<'a, T: Replicated>(
     per_node
 }
 
-/// Whether a pod has all labels of the template.
 fn has_template_labels<T: Replicated>(rs: &T, pod: &CachedPod) -> bool {
     let labels = rs
         .template()

@@ -42,7 +42,6 @@ pub(crate) struct Revisions<'a> {
 /// The revision of the current template.
 #[derive(Debug)]
 pub(crate) struct Current {
-    /// Its name.
     pub name: String,
     /// The hash in its name and label.
     pub hash: String,
@@ -94,7 +93,6 @@ impl<'a> Revisions<'a> {
         Ok(Revisions { all, adoptions })
     }
 
-    /// The revision with this name.
     pub(crate) fn find(&self, name: &str) -> Option<&'a ControllerRevision> {
         self.all.iter().copied().find(|revision| revision.name() == name)
     }
@@ -144,7 +142,6 @@ impl<'a> Revisions<'a> {
     }
 }
 
-/// The pod template in a revision.
 pub(crate) fn pod_template(revision: &ControllerRevision) -> Result<PodTemplateSpec, DecodeError> {
     typed::pod_template(&template(revision))
 }

@@ -53,7 +53,6 @@ impl Controller for ServiceAccountController {
     }
 }
 
-/// Publishes the CA bundle.
 pub(crate) struct RootCaPublisher {
     keys: watch::Receiver<ClusterKeys>,
 }

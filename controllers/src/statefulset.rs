@@ -39,7 +39,6 @@ use crate::{
     revisions::Revisions,
 };
 
-/// The controller of StatefulSets.
 pub(crate) struct StatefulSetController;
 
 impl Controller for StatefulSetController {

@@ -48,7 +48,6 @@ pub(crate) fn context() -> Context<'static> {
     context_at(moment(now()))
 }
 
-/// The same at another time.
 pub(crate) fn context_at(moment: Moment) -> Context<'static> {
     let Moment { time, instant } = moment;
     Context {

@@ -21,7 +21,6 @@ const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
 pub(crate) const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 const NODE_PENDING: &str = "NodeResizePending";
 
-/// The expander.
 pub(crate) struct VolumeExpander;
 
 impl Controller for VolumeExpander {

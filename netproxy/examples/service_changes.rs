@@ -103,7 +103,6 @@ impl Proxy {
         proxy
     }
 
-    /// Writes the pending changes.
     fn write(&mut self) {
         let pending = self.observed.take_pending();
         let changes = {

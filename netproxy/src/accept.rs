@@ -8,7 +8,6 @@ use tokio::net::{TcpListener, TcpStream};
 /// immediately.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Accepts the next connection.
 pub(crate) async fn accept(listener: &TcpListener) -> TcpStream {
     loop {
         match listener.accept().await {

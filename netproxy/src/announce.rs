@@ -42,7 +42,6 @@ pub struct Heartbeat {
     pub held: BTreeSet<IpAddr>,
 }
 
-/// What a server answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// The Raft term in which the server leads; `None` if it does not.

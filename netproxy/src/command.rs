@@ -7,31 +7,20 @@ use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 /// Much longer than a transaction with a hundred thousand elements takes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a program failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// It does not exist or cannot be run.
     #[error("cannot run {program} (is it installed?)")]
-    Start {
-        /// Its name.
-        program: &'static str,
-        /// Why.
-        source: std::io::Error,
-    },
+    Start { program: &'static str, source: std::io::Error },
     /// It exited with an error.
     #[error("{program} failed: {message}")]
     Failed {
-        /// Its name.
         program: &'static str,
         /// The first lines of its stderr.
         message: String,
     },
-    /// It took too long.
     #[error("{program} did not finish in {TIMEOUT:?}")]
-    TimedOut {
-        /// Its name.
-        program: &'static str,
-    },
+    TimedOut { program: &'static str },
 }
 
 /// Runs a program with `input` on stdin, and returns its stdout.

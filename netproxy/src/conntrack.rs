@@ -55,7 +55,6 @@ impl Schedule {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot delete {} flows to removed endpoints", flows.len())]
 pub struct Remaining {
-    /// The flows.
     pub flows: BTreeSet<Flow>,
     /// The last error.
     pub source: Error,

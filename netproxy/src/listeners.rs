@@ -89,7 +89,6 @@ impl Listeners {
         std::mem::replace(&mut self.ports, ports) != self.ports
     }
 
-    /// The ports.
     pub fn ports(&self) -> &BTreeSet<Port> {
         &self.ports
     }
@@ -112,7 +111,6 @@ impl Listeners {
         };
     }
 
-    /// Reports what was recorded.
     pub fn report(&self) {
         let all: BTreeSet<&Port> = self.in_use.values().flatten().collect();
         let name =

@@ -19,7 +19,8 @@ use tokio::{
 
 pub use self::message::{Batch, Data};
 
-/// The kernel has events for that, but while a process listens it makes one for every changed element.
+/// How often a table is checked for having been removed. The kernel could report that, but while a
+/// process listens it makes an event for every changed element.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A socket that is opened when it is first needed, and then stays open.

@@ -98,7 +98,6 @@ impl Observed {
         self.changed.notified().await;
     }
 
-    /// Takes the pending changes.
     pub fn take_pending(&self) -> PendingChanges {
         std::mem::take(&mut self.state.write().pending)
     }
@@ -228,12 +227,10 @@ impl Observed {
 }
 
 impl State {
-    /// A service.
     pub fn service(&self, key: &ObjectKey) -> Option<&Arc<Service>> {
         self.services.get(key)
     }
 
-    /// The EndpointSlices of a service.
     pub fn slices(&self, service: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
         self.slices.get(service).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
@@ -259,12 +256,10 @@ impl State {
         }
     }
 
-    /// One Node.
     pub fn node(&self, name: &str) -> Option<&Arc<Node>> {
         self.nodes.get(name)
     }
 
-    /// Every Node.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
@@ -280,7 +275,6 @@ impl State {
     }
 }
 
-/// The zone of a node.
 pub fn zone_of(node: &Node) -> Option<&str> {
     node.metadata.labels.as_ref()?.get(ZONE_LABEL).map(String::as_str)
 }

@@ -36,7 +36,6 @@ pub enum Mode {
     /// By routes where two nodes share a segment, by VXLAN elsewhere.
     #[default]
     VxlanCrossSubnet,
-    /// By VXLAN.
     Vxlan,
     /// By routes. Between segments, routers have to know the pod ranges.
     Routes,
@@ -45,7 +44,6 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// All modes with their names.
     const NAMES: [(Mode, &str); 4] = [
         (Mode::VxlanCrossSubnet, "vxlan-cross-subnet"),
         (Mode::Vxlan, "vxlan"),

@@ -26,7 +26,6 @@ fn addresses(node: &Node, kind: &str) -> Vec<IpAddr> {
     of_kind.filter_map(|address| address.address.parse().ok()).collect()
 }
 
-/// The ranges of a node's pods.
 pub fn pod_ranges(node: &Node) -> Vec<IpNet> {
     let Some(spec) = &node.spec else { return Vec::new() };
     let many = spec.pod_cidrs.iter().flatten();

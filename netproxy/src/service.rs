@@ -55,11 +55,8 @@ pub enum Error {
 /// The objects that the proxy watches, for other parts of the node.
 #[derive(Clone, Default)]
 pub struct Objects {
-    /// All Services.
     pub services: Store<KubeService>,
-    /// All EndpointSlices.
     pub slices: Store<EndpointSlice>,
-    /// All Nodes.
     pub nodes: Store<Node>,
 }
 

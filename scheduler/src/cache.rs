@@ -68,7 +68,6 @@ impl SchedulerCache {
         }
     }
 
-    /// Removes a node.
     pub fn remove_node(&mut self, name: &str) {
         self.snapshot.remove_node(name);
         // A pod with spread constraints may fit after the removal of a domain.
@@ -158,7 +157,6 @@ impl SchedulerCache {
         result
     }
 
-    /// Removes the nomination of a pod.
     pub fn remove_nomination(&mut self, pod: &PodInfo) {
         if let Some((nominee, _)) = self.nominated.remove(&(pod.priority, pod.key.clone())) {
             self.snapshot.remove_pod(&nominee.key);
@@ -227,7 +225,6 @@ impl SchedulerCache {
         }
     }
 
-    /// Whether the pod with this uid is assumed.
     pub fn is_assumed(&self, key: &PodKey, uid: &str) -> bool {
         self.assumed.get(key).is_some_and(|assumed| &*assumed.uid == uid)
     }

@@ -12,7 +12,6 @@ use crate::{
 /// An allocated claim that no other pod uses and that cannot be used on a node where its pod fits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MisplacedClaim {
-    /// The claim.
     pub key: ClaimKey,
     /// Its resourceVersion.
     pub revision: u64,

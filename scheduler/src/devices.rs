@@ -88,12 +88,10 @@ pub struct Devices {
 }
 
 impl Devices {
-    /// A claim.
     pub fn claim(&self, key: &ClaimKey) -> Option<&Arc<Claim>> {
         self.claims.get(key)
     }
 
-    /// Sets the time.
     pub fn set_time(&mut self, now: Timestamp) {
         self.now = now;
     }
@@ -174,7 +172,6 @@ impl Devices {
         self.usage.set(uid, allocation)
     }
 
-    /// A DeviceClass.
     pub fn class(&self, name: &str) -> Option<&Arc<Class>> {
         self.classes.get(name)
     }

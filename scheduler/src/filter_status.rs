@@ -32,7 +32,6 @@ impl fmt::Display for Reason {
 /// The result of a filter for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FilterStatus {
-    /// The pod fits.
     Fits,
     /// It does not fit, but might after a preemption.
     Unschedulable(Vec<Reason>),
@@ -57,7 +56,6 @@ impl FilterStatus {
 /// Why a pod fits no node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FitError {
-    /// The number of nodes.
     pub nodes: usize,
     /// The number of nodes by reason.
     pub reasons: BTreeMap<Reason, usize>,

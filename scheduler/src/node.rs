@@ -26,13 +26,10 @@ const ZONE_LABELS: [(&str, &str); 2] = [
 /// The scheduling-relevant fields of a Node object.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeAttributes {
-    /// Its labels.
     pub labels: Labels,
-    /// Its taints.
     pub taints: Vec<Taint>,
     /// `spec.unschedulable`.
     pub unschedulable: bool,
-    /// Its allocatable resources.
     pub allocatable: Resources,
     /// The images on the node, with their sizes.
     pub images: BTreeMap<Arc<str>, i64>,
@@ -41,7 +38,6 @@ pub struct NodeAttributes {
 }
 
 impl NodeAttributes {
-    /// Reads a node.
     pub fn new(node: &Node) -> NodeAttributes {
         let status = node.status.as_ref();
         let spec = node.spec.as_ref();
@@ -85,7 +81,6 @@ impl NodeAttributes {
 /// do not: in a large cluster, reaching those would take most of a cycle.
 #[derive(Clone, Debug, Default)]
 pub struct NodeSummary {
-    /// Its allocatable resources.
     pub allocatable: Resources,
     /// `spec.unschedulable`.
     pub unschedulable: bool,
@@ -98,7 +93,6 @@ pub struct NodeSummary {
 pub struct NodeInfo {
     /// Its index in the snapshot.
     pub slot: usize,
-    /// Its name.
     pub name: Arc<str>,
     /// Its attributes; `None` if pods are bound to a node that does not exist.
     pub attributes: Option<Arc<NodeAttributes>>,
@@ -106,7 +100,7 @@ pub struct NodeInfo {
     pub summary: NodeSummary,
     /// The sum of its pods' requests.
     pub requested: Resources,
-    /// The same for scores, with defaults for pods without requests.
+    /// The sum of requests for scores, with defaults for pods without requests.
     pub non_zero_requested: CpuAndMemory,
     /// Its bound and assumed pods.
     pub pods: Vec<Arc<PodInfo>>,
@@ -137,7 +131,6 @@ impl NodeInfo {
         self.attributes.as_ref().expect("candidates are nodes that are present")
     }
 
-    /// Its taints.
     pub fn taints(&self) -> &[Taint] {
         if self.summary.is_tainted { &self.attributes().taints } else { &[] }
     }

@@ -74,7 +74,6 @@ pub const SCORE_MAX: i64 = 100;
 
 /// A plugin with the name that it has in kube-scheduler.
 pub trait Plugin: Send + Sync {
-    /// Its name.
     fn name(&self) -> &'static str;
 }
 
@@ -185,7 +184,6 @@ impl Normalize {
     }
 }
 
-/// The filter of that name.
 pub fn filter_named(name: &str) -> Option<&'static dyn FilterPlugin> {
     FILTERS.iter().copied().find(|plugin| plugin.name() == name)
 }

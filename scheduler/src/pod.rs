@@ -29,9 +29,7 @@ pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
 /// Namespace and name of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodKey {
-    /// Its namespace.
     pub namespace: Arc<str>,
-    /// Its name.
     pub name: Arc<str>,
 }
 
@@ -55,7 +53,6 @@ pub struct HostPort {
     pub protocol: String,
     /// The address; an unspecified one means all addresses.
     pub address: String,
-    /// The port.
     pub port: i32,
 }
 
@@ -78,7 +75,6 @@ pub struct AffinityTerm {
     pub topology_key: Arc<str>,
 }
 
-/// A topology spread constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpreadConstraint {
     /// The pods that are counted.
@@ -120,27 +116,19 @@ impl PodAffinity {
 /// The scheduling-relevant fields of a pod.
 #[derive(Clone, Debug)]
 pub struct PodInfo {
-    /// Namespace and name.
     pub key: PodKey,
-    /// Its uid.
     pub uid: Arc<str>,
     /// The generation of its spec.
     pub generation: i64,
     /// The node it is bound to.
     pub node_name: Option<Arc<str>>,
-    /// The name of its scheduler.
     pub scheduler_name: Arc<str>,
-    /// Its priority.
     pub priority: i32,
     /// Whether it may preempt others.
     pub preempts: bool,
-    /// When it was created.
     pub created: Timestamp,
-    /// Its labels.
     pub labels: Arc<Labels>,
-    /// Its resource requests.
     pub requests: PodRequests,
-    /// Its tolerations.
     pub tolerations: Arc<Vec<Toleration>>,
     /// `spec.nodeSelector`.
     pub node_selector: Labels,
@@ -148,11 +136,9 @@ pub struct PodInfo {
     pub required_node_terms: Option<Vec<NodeTerm>>,
     /// Preferred node affinity with weights.
     pub preferred_node_terms: Vec<(i64, NodeTerm)>,
-    /// Ports on the node.
     pub host_ports: Vec<HostPort>,
     /// Its PersistentVolumeClaims.
     pub claims: Vec<PodClaim>,
-    /// Its ResourceClaims.
     pub resource_claims: Vec<ResourceClaimName>,
     /// What its containers request, if there are extended resources.
     pub extended: Vec<ContainerRequests>,
@@ -162,7 +148,6 @@ pub struct PodInfo {
     pub affinity: PodAffinity,
     /// The uid of its controller.
     pub owner: Option<Arc<str>>,
-    /// Images of its containers.
     pub images: Arc<BTreeSet<String>>,
     /// Names of its scheduling gates.
     pub gates: Vec<String>,
@@ -181,7 +166,6 @@ static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
 static IMAGES: Interner<BTreeSet<String>> = Interner::new();
 
 impl PodInfo {
-    /// Reads a pod.
     pub fn new(pod: &Pod) -> PodInfo {
         let absent = PodSpec::default();
         let spec = pod.spec.as_ref().unwrap_or(&absent);

@@ -30,7 +30,6 @@ pub enum Preemption {
     Waiting(String),
     /// These pods have to be evicted.
     Victims {
-        /// The node's slot.
         slot: usize,
         /// At least one pod.
         victims: Vec<Arc<PodInfo>>,

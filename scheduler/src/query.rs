@@ -21,7 +21,6 @@ pub enum Namespaces {
 /// Pods of some namespaces with some labels.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Clause {
-    /// The namespaces.
     pub namespaces: Namespaces,
     /// The label selector of pods.
     pub selector: Selector,
@@ -43,7 +42,6 @@ impl Clause {
 /// A set of pods: those that match every clause.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Query {
-    /// The clauses.
     pub clauses: Vec<Clause>,
     /// Whether pods that are being deleted count. They do for affinity, not for spread constraints.
     pub terminating: bool,

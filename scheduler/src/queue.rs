@@ -65,7 +65,6 @@ struct Entry {
 /// A scheduling attempt of a pod.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// The pod.
     pub pod: Arc<PodInfo>,
     /// The number of attempts, including this one.
     pub attempts: u32,
@@ -117,7 +116,7 @@ pub struct Queue {
     unschedulable: BTreeSet<TimedKey>,
     /// Unschedulable pods by their claims, so that a claim's change does not need all of them.
     claimants: PodsByClaim,
-    /// The same for ResourceClaims.
+    /// The queued pods by their ResourceClaims.
     resource_claimants: PodsByClaim,
     gated: usize,
     /// Unschedulable pods that no attempt was worth.
@@ -284,7 +283,6 @@ impl Queue {
         pods.filter(was_rejected).cloned().collect()
     }
 
-    /// Requeues an unschedulable pod.
     pub fn requeue_pod(&mut self, key: &PodKey, now: Moment) {
         let Some(entry) = self.detach(key) else { return };
         let was_held = matches!(entry.state, QueueState::Unschedulable { is_held: true, .. });

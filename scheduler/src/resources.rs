@@ -24,13 +24,11 @@ pub fn is_extended(resource: &str) -> bool {
 /// Amounts by resource. CPU in thousandths, storage in bytes, the rest in units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
-    /// Milli-CPUs.
     pub milli_cpu: i64,
     /// Bytes of memory.
     pub memory: i64,
     /// Bytes of local storage.
     pub ephemeral_storage: i64,
-    /// Number of pods.
     pub pods: i64,
     /// Extended resources and huge pages, by name.
     pub scalars: BTreeMap<Arc<str>, i64>,
@@ -54,12 +52,10 @@ impl Resources {
         resources
     }
 
-    /// Adds another amount.
     pub fn add(&mut self, other: &Resources) {
         self.combine(other, |mine, theirs| mine.saturating_add(theirs));
     }
 
-    /// Takes another amount away.
     pub fn subtract(&mut self, other: &Resources) {
         self.combine(other, |mine, theirs| mine.saturating_sub(theirs));
     }
@@ -98,7 +94,6 @@ pub struct PodRequests {
 /// CPU and memory as scores count them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CpuAndMemory {
-    /// Milli-CPUs.
     pub milli_cpu: i64,
     /// Bytes of memory.
     pub memory: i64,

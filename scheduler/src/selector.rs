@@ -7,7 +7,6 @@ use kontiki_api::{
     selector::{Operator, Requirement, Selector},
 };
 
-/// Labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
 /// Compiles a label selector. A missing or invalid selector selects nothing.

@@ -47,12 +47,10 @@ const LEASE: &str = "kube-scheduler";
 /// Most concurrent bindings: enough to fill the store's group commits.
 const BINDINGS_MAX: usize = 128;
 
-/// Options of the scheduler.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `percentageOfNodesToScore`; `None` chooses by the size of the cluster.
     pub percentage_of_nodes_to_score: Option<usize>,
-    /// Most concurrent bindings.
     pub bindings_max: usize,
     /// The `schedulerName` of the pods to schedule.
     pub profile: String,
@@ -68,7 +66,6 @@ impl Default for Options {
     }
 }
 
-/// The scheduler.
 pub struct Service {
     options: Options,
     client: Client,

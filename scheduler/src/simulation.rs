@@ -44,7 +44,6 @@ pub struct Simulation {
 pub enum Decision {
     /// The pod gets a node.
     Scheduled {
-        /// The node's name.
         node: Arc<str>,
         /// Pods that are preempted for it.
         victims: Vec<Arc<PodInfo>>,

@@ -58,7 +58,6 @@ impl Snapshot {
         self.present
     }
 
-    /// The node in a slot.
     pub fn node(&self, slot: usize) -> &NodeInfo {
         &self.nodes[slot]
     }
@@ -69,7 +68,6 @@ impl Snapshot {
         node.attributes.is_some().then_some(node)
     }
 
-    /// The node of a pod.
     pub fn node_of(&self, key: &PodKey) -> Option<&NodeInfo> {
         self.pods.get(key).map(|slot| &self.nodes[*slot])
     }
@@ -79,7 +77,6 @@ impl Snapshot {
         self.node_of(key)?.pods.iter().find(|pod| pod.key == *key)
     }
 
-    /// Labels of namespaces.
     pub fn namespaces(&self) -> &NamespaceLabels {
         &self.namespaces
     }
@@ -104,7 +101,6 @@ impl Snapshot {
         &self.volumes
     }
 
-    /// The same, to change them.
     pub fn volumes_mut(&mut self) -> &mut Volumes {
         &mut self.volumes
     }
@@ -114,7 +110,6 @@ impl Snapshot {
         &self.devices
     }
 
-    /// The same, to change them.
     pub fn devices_mut(&mut self) -> &mut Devices {
         &mut self.devices
     }
@@ -171,7 +166,6 @@ impl Snapshot {
         self.free_if_empty(slot);
     }
 
-    /// Adds a pod to a node.
     pub fn add_pod(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.remove_pod(&pod.key);
         let slot = self.slot(node);
@@ -275,11 +269,8 @@ impl Snapshot {
 /// The result of [`Snapshot::set_node`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeChange {
-    /// Nothing has changed.
     None,
-    /// The node is new.
     Added(usize),
-    /// The node has changed.
     Changed(usize),
 }
 

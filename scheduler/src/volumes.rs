@@ -38,7 +38,6 @@ pub use matching::PodVolumes;
 pub enum CsiVolume<'a> {
     /// The driver's name for it.
     Handle(&'a str),
-    /// The claim.
     Future(&'a ClaimKey),
 }
 
@@ -65,22 +64,18 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// A claim.
     pub fn claim(&self, key: &ClaimKey) -> Option<&Arc<Claim>> {
         self.claims.get(key)
     }
 
-    /// A volume by name.
     pub fn volume(&self, name: &str) -> Option<&Arc<Volume>> {
         self.volumes.get(name)
     }
 
-    /// A StorageClass by name.
     pub fn class(&self, name: &str) -> Option<&Arc<Class>> {
         self.classes.get(name)
     }
 
-    /// Classes of a provisioner.
     pub fn classes_of(&self, provisioner: &str) -> impl Iterator<Item = &Arc<str>> {
         let classes = self.classes.iter().filter(move |(_, c)| *c.provisioner == *provisioner);
         classes.map(|(name, _)| name)

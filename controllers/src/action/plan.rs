@@ -22,7 +22,6 @@ pub enum Concurrency {
 /// Actions that end before the next step begins.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// The actions.
     pub actions: Vec<Action>,
     /// How many run at the same time.
     pub concurrency: Concurrency,
@@ -61,7 +60,6 @@ impl Plan {
         self.step(actions, Concurrency::InOrder);
     }
 
-    /// Adds a step.
     pub fn step(&mut self, actions: impl IntoIterator<Item = Action>, concurrency: Concurrency) {
         let actions: Vec<Action> = actions.into_iter().collect();
         if !actions.is_empty() {
@@ -116,6 +114,5 @@ pub struct Failure {
     pub verb: &'static str,
     /// The status reason (`Forbidden`, `Invalid`, ...).
     pub reason: String,
-    /// The message.
     pub message: String,
 }

@@ -54,7 +54,6 @@ impl ReconciliationResult {
 pub struct Computation {
     /// `type` of the metric.
     pub metric_type: String,
-    /// Its result.
     pub result: ReconciliationResult,
     /// How long its API took to answer.
     pub took: Duration,

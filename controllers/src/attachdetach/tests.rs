@@ -1,3 +1,5 @@
+//! Plans for attaching and detaching volumes.
+
 mod convergence;
 
 use expect_test::{Expect, expect};

@@ -18,7 +18,6 @@ use crate::{
 /// permissions may change.
 const REVIEW_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(1000));
 
-/// The approving controller.
 pub(crate) struct Approver;
 
 impl Controller for Approver {

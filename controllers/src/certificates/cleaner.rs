@@ -18,7 +18,6 @@ use crate::{
 const DECIDED: Duration = Duration::from_secs(3600);
 const PENDING: Duration = Duration::from_secs(24 * 3600);
 
-/// The cleaning controller.
 pub(crate) struct Cleaner;
 
 impl Controller for Cleaner {

@@ -27,7 +27,6 @@ const BACKDATE: Duration = Duration::from_secs(300);
 /// Certificates with a lifetime below this are not shortened by backdating.
 const SHORT: Duration = Duration::from_secs(8 * 3600);
 
-/// The signing controller.
 pub(crate) struct SigningController {
     keys: watch::Receiver<ClusterKeys>,
     duration: Duration,

@@ -1,3 +1,5 @@
+//! Plans for approving, signing and cleaning up certificate requests.
+
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};

@@ -14,17 +14,11 @@ use super::{Key, Kind};
 /// The metadata of one object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its kind.
     pub kind: Kind,
-    /// Its namespace and name.
     pub key: Key,
-    /// Its uid.
     pub uid: String,
-    /// Its resourceVersion.
     pub resource_version: String,
-    /// Its owners.
     pub owners: Vec<OwnerReference>,
-    /// Its finalizers.
     pub finalizers: Vec<String>,
     /// Whether its deletion was requested.
     pub deleting: bool,
@@ -60,7 +54,6 @@ impl Graph {
         self.entries.get(id).map(Box::as_ref)
     }
 
-    /// The entry with a uid.
     pub fn by_uid(&self, uid: &str) -> Option<&Entry> {
         self.by_uid.get(uid).and_then(|id| self.by_id(id))
     }
@@ -83,13 +76,11 @@ impl Graph {
             .map(|(_, key)| key)
     }
 
-    /// The entries of one kind.
     pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
         let entries = self.entries.range((kind, Key::new("", ""))..);
         entries.map(|(_, entry)| &**entry).take_while(move |entry| entry.kind == kind)
     }
 
-    /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.entries.values().map(Box::as_ref)
     }
@@ -125,7 +116,6 @@ impl Graph {
         self.entries.insert(id, Box::new(entry));
     }
 
-    /// Removes an entry.
     pub fn remove(&mut self, kind: Kind, key: &Key) -> Option<Entry> {
         let id = (kind, key.clone());
         let entry = self.entries.remove(&id)?;

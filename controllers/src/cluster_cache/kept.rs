@@ -47,7 +47,6 @@ pub(super) fn keep_resource_slice(slice: &mut ResourceSlice) -> bool {
     true
 }
 
-/// Whether a Secret is a bootstrap token.
 pub(crate) fn is_bootstrap_token(secret: &Secret) -> bool {
     secret.namespace() == BOOTSTRAP_TOKEN_NAMESPACE && secret.field("type") == BOOTSTRAP_TOKEN_TYPE
 }

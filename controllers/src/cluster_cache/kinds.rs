@@ -34,7 +34,6 @@ use super::{
 pub trait Cached: Object {
     /// Its row.
     const CACHED_KIND: Kind;
-    /// Its table.
     fn table(cache: &ClusterCache) -> &Table<Self>;
     /// Its table, to be changed.
     fn table_mut(cache: &mut ClusterCache) -> &mut Table<Self>;
@@ -64,12 +63,9 @@ $partial_table:ident [$($field:literal)*] $(, keep $keep_partial:path)?;
 )* }
 metadata { $($other:ident $group:literal $version:literal $plural:literal $namespaced:literal;)* }
 ) => {
-/// A cached kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs, reason = "the variants are the Kubernetes kinds themselves")]
 pub enum Kind {
 $($typed,)* $($partial,)* $($other,)*
-/// Of a custom resource.
 Custom(&'static Resource),
 }
 
@@ -128,7 +124,6 @@ Kind::Custom(_) => visitor.metadata(self),
 
 /// A change of one object.
 #[derive(Debug)]
-#[allow(missing_docs, reason = "the variants are the Kubernetes kinds themselves")]
 pub enum Change<'a> {
 $($typed(Delta<'a, $type>),)*
 $($partial(Delta<'a, $partial>),)*
@@ -137,7 +132,6 @@ Metadata(Kind, Delta<'a, ObjectMeta>),
 }
 
 impl<'a> Change<'a> {
-/// The changed object's kind.
 pub fn kind(&self) -> Kind {
 match self {
 $(Change::$typed(_) => Kind::$typed,)*

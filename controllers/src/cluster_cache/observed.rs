@@ -16,7 +16,6 @@ use super::{Cached, Change, Delta};
 pub enum Observed<T> {
     /// The object, after [`Cached::keep`].
     Object(Arc<T>),
-    /// Its metadata.
     Metadata(Arc<ObjectMeta>),
 }
 

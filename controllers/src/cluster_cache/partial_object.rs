@@ -15,11 +15,8 @@ use kontiki_json::{Map, Value, json};
 pub trait PartialKind: Clone + Debug + Send + Sync + 'static {
     /// API group; empty for core.
     const GROUP: &'static str;
-    /// API version.
     const VERSION: &'static str;
-    /// Kind.
     const KIND: &'static str;
-    /// Plural resource name.
     const RESOURCE: &'static str;
     /// Whether it lives in a namespace.
     const NAMESPACED: bool;
@@ -36,7 +33,6 @@ pub struct PartialObject<K> {
 }
 
 impl<K: PartialKind> PartialObject<K> {
-    /// A new object.
     pub fn new(metadata: ObjectMeta, fields: Value) -> PartialObject<K> {
         PartialObject { metadata, fields, kind: PhantomData }
     }
@@ -51,7 +47,6 @@ impl<K: PartialKind> PartialObject<K> {
         &self.fields["status"]
     }
 
-    /// One of its annotations.
     pub fn annotation(&self, name: &str) -> Option<&str> {
         self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
     }

@@ -60,18 +60,15 @@ pub struct CachedPod {
 /// A container's port that has a name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NamedPort {
-    /// Its name.
     pub name: String,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// Its number.
     pub number: i32,
 }
 
 /// A pod's use of a PersistentVolumeClaim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodClaim {
-    /// The claim's name.
     pub name: String,
     /// Whether the claim was made for this pod alone, which then controls it.
     pub ephemeral: bool,
@@ -80,14 +77,12 @@ pub struct PodClaim {
 /// A generic ephemeral volume.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EphemeralVolume {
-    /// The volume's name.
     pub name: String,
     /// `ephemeral.volumeClaimTemplate`.
     pub template: Value,
 }
 
 impl CachedPod {
-    /// The node that the pod is bound to.
     pub fn bound_node(&self) -> Option<&str> {
         self.node_name.as_deref().filter(|name| !name.is_empty())
     }

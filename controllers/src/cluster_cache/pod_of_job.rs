@@ -12,7 +12,7 @@ pub(crate) const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 pub(crate) const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// The annotation with the number of pods that failed before at the index.
 pub(crate) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
-/// The same for failures that the pod failure policy ignored.
+/// The annotation that counts the failures of an index that the pod failure policy ignored.
 pub(crate) const INDEX_IGNORED_FAILURES: &str =
     "batch.kubernetes.io/job-index-ignored-failure-count";
 
@@ -37,7 +37,6 @@ pub struct PodOfJob {
 /// How a container failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExitCode {
-    /// The container's name.
     pub container: String,
     /// Its exit code, which is not 0.
     pub code: i32,

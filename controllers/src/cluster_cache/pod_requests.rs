@@ -11,22 +11,17 @@ use kontiki_api::{
 /// Requested amounts in thousandths; `None` for what is not requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
-    /// CPUs.
     pub cpu: Option<i64>,
     /// Bytes.
     pub memory: Option<i64>,
 }
 
-/// The requests of one container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerRequests {
-    /// The container's name.
     pub name: Box<str>,
-    /// Its requests.
     pub amounts: Amounts,
 }
 
-/// The requests of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRequests {
     /// Those of the pod as a whole, with its overhead; `None` if only containers have requests.
@@ -41,7 +36,6 @@ impl Amounts {
         Amounts { cpu: amount("cpu"), memory: amount("memory") }
     }
 
-    /// The amount of a resource.
     pub fn get(&self, resource: &str) -> Option<i64> {
         match resource {
             "cpu" => self.cpu,

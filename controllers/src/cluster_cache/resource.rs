@@ -5,11 +5,8 @@
 pub struct Resource {
     /// API group; empty for core.
     pub group: String,
-    /// API version.
     pub version: String,
-    /// Plural name.
     pub plural: String,
-    /// Kind.
     pub kind: String,
     /// Whether it lives in namespaces.
     pub namespaced: bool,

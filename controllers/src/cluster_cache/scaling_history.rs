@@ -45,7 +45,6 @@ impl ScalingHistory {
         self.scalers.get(key)
     }
 
-    /// Records recommended sizes.
     pub fn recommend(&mut self, key: &Key, sizes: &[i32], now: Instant) {
         if let Some(past) = self.scalers.get_mut(key) {
             past.recommend(sizes, now);

@@ -16,22 +16,18 @@ impl<T> Default for Table<T> {
 }
 
 impl<T> Table<T> {
-    /// One object.
     pub fn get(&self, key: &Key) -> Option<&Arc<T>> {
         self.objects.get(key)
     }
 
-    /// Whether an object exists.
     pub fn contains(&self, key: &Key) -> bool {
         self.objects.contains_key(key)
     }
 
-    /// All objects.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
         self.objects.values()
     }
 
-    /// All keys.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.objects.keys()
     }
@@ -45,7 +41,6 @@ impl<T> Table<T> {
             .map(|(_, object)| object)
     }
 
-    /// The number of objects.
     pub fn len(&self) -> usize {
         self.objects.len()
     }

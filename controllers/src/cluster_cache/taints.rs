@@ -60,7 +60,6 @@ impl Taints {
     }
 }
 
-/// The taints of a node.
 pub(super) fn of(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }

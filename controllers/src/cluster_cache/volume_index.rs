@@ -70,12 +70,10 @@ impl VolumeIndex {
         self.waiting_claims.of(class)
     }
 
-    /// Pods that use a claim.
     pub fn pods_of_claim<'a>(&'a self, claim: &Key) -> impl Iterator<Item = &'a Key> + use<'a> {
         self.pods_of_claim.of(claim)
     }
 
-    /// VolumeAttachments of a volume.
     pub fn attachments_of_volume<'a>(
         &'a self,
         volume: &str,
@@ -83,7 +81,6 @@ impl VolumeIndex {
         self.attachments_of_volume.of(volume)
     }
 
-    /// VolumeAttachments on a node.
     pub fn attachments_on_node<'a>(
         &'a self,
         node: &str,

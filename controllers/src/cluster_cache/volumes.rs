@@ -30,12 +30,10 @@ impl PersistentVolumeClaim {
         text(&self.spec()["volumeName"])
     }
 
-    /// The requested size.
     pub fn request(&self) -> Quantity {
         quantity(&self.spec()["resources"]["requests"]["storage"])
     }
 
-    /// Requested access modes.
     pub fn access_modes(&self) -> impl Iterator<Item = &str> {
         texts(&self.spec()["accessModes"])
     }
@@ -59,21 +57,17 @@ impl PersistentVolumeClaim {
 /// The claim that a volume is bound to or reserved for.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ClaimRef<'a> {
-    /// Its namespace.
     pub namespace: &'a str,
-    /// Its name.
     pub name: &'a str,
     /// Its uid; empty while the volume is only reserved for the next claim of this name.
     pub uid: &'a str,
 }
 
 impl ClaimRef<'_> {
-    /// The claim's key.
     pub fn key(&self) -> Key {
         Key::new(self.namespace, self.name)
     }
 
-    /// Whether it names this claim.
     pub fn names(&self, claim: &PersistentVolumeClaim) -> bool {
         self.name == claim.name()
             && self.namespace == claim.namespace()
@@ -98,12 +92,10 @@ impl PersistentVolume {
         })
     }
 
-    /// Its size.
     pub fn capacity(&self) -> Quantity {
         quantity(&self.spec()["capacity"]["storage"])
     }
 
-    /// Its access modes.
     pub fn access_modes(&self) -> impl Iterator<Item = &str> {
         texts(&self.spec()["accessModes"])
     }
@@ -126,7 +118,6 @@ impl PersistentVolume {
 }
 
 impl StorageClass {
-    /// Its provisioner.
     pub fn provisioner(&self) -> &str {
         text(self.field("provisioner"))
     }

@@ -1,3 +1,5 @@
+//! Plans for CronJobs.
+
 mod convergence;
 
 use expect_test::{Expect, expect};

@@ -12,7 +12,6 @@ use crate::{
 /// The pods of a DaemonSet, and the writes that make them so.
 #[derive(Default)]
 pub(super) struct Claimed<'a> {
-    /// Its pods.
     pub pods: Vec<&'a CachedPod>,
     /// The nodes of its pods that cannot be decoded; `None` if they are not bound.
     pub unreadable: Vec<Option<&'a str>>,

@@ -34,7 +34,6 @@ pub(super) struct Requirements<'a> {
 }
 
 impl<'a> Requirements<'a> {
-    /// Reads the template.
     pub(super) fn of(daemon_set: &'a DaemonSet) -> Requirements<'a> {
         let spec = daemon_set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
         let affinity = spec
@@ -83,7 +82,6 @@ impl<'a> Requirements<'a> {
     }
 }
 
-/// The taints of a node.
 pub(super) fn taints_of(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }

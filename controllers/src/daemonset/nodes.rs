@@ -30,9 +30,7 @@ pub(super) struct Nodes<'a> {
     now: Timestamp,
 }
 
-/// One node.
 pub(super) struct OnNode<'a> {
-    /// Its name.
     pub name: &'a str,
     /// Whether it has to have a pod.
     pub fit: Fit,

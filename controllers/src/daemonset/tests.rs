@@ -1,3 +1,5 @@
+//! Plans for DaemonSets.
+
 mod convergence;
 mod fit;
 mod updates;

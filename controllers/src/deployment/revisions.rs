@@ -63,7 +63,6 @@ impl Revision<'_> {
         self.edited.status.as_ref().map_or(0, |status| status.replicas)
     }
 
-    /// Changes the size.
     pub(super) fn resize(&mut self, replicas: i32, budget: &Budget) {
         self.edited.spec.get_or_insert_default().replicas = Some(replicas);
         self.annotate(DESIRED_REPLICAS, budget.replicas);

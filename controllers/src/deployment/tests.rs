@@ -1,3 +1,5 @@
+//! Plans for Deployments.
+
 mod convergence;
 mod rollback;
 

@@ -1,3 +1,5 @@
+//! Plans for pods whose devices are tainted.
+
 use expect_test::{Expect, expect};
 use kontiki_json::{Value, json};
 

@@ -1,3 +1,5 @@
+//! Plans for PodDisruptionBudgets.
+
 use expect_test::{Expect, expect};
 
 use super::{DisruptionController, plan};

@@ -29,7 +29,6 @@ const OWN_ANNOTATIONS: [&str; 2] = [
 /// Maximum number of addresses of one subset.
 const ADDRESSES_MAX: usize = 1000;
 
-/// The mirroring controller.
 pub(crate) struct EndpointSliceMirroring;
 
 impl Controller for EndpointSliceMirroring {
@@ -78,7 +77,6 @@ fn is_mirror(slice: &EndpointSlice) -> bool {
     labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|manager| manager == MANAGER)
 }
 
-/// Whether Endpoints are mirrored.
 fn is_mirrored(cache: &ClusterCache, endpoints: &Endpoints, key: &Key) -> bool {
     let metadata = endpoints.metadata();
     let skips = metadata.labels.as_ref().and_then(|labels| labels.get(SKIP));

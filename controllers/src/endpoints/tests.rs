@@ -1,3 +1,5 @@
+//! Plans for Endpoints and their mirrors.
+
 use expect_test::{Expect, expect};
 use kontiki_json::Value;
 

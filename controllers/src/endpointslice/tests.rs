@@ -1,3 +1,5 @@
+//! Plans for the EndpointSlices of Services.
+
 use expect_test::{Expect, expect};
 use kontiki_json::{Value, json};
 use rand::{Rng, SeedableRng, rngs::StdRng};

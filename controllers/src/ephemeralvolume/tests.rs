@@ -1,3 +1,5 @@
+//! Plans for the claims of ephemeral volumes.
+
 use expect_test::{Expect, expect};
 
 use super::EphemeralVolumeController;

@@ -1,3 +1,5 @@
+//! Plans for owners and their dependents.
+
 use expect_test::{Expect, expect};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kontiki_api::Object;

@@ -178,7 +178,6 @@ impl Metrics<'_> {
         Ok(Proposal { replicas, name: format!("pods metric {}", metric.name), status })
     }
 
-    /// A metric of one object.
     fn object(
         &self,
         document: Result<Document, String>,

@@ -20,7 +20,6 @@ pub(super) struct Claimed<'a> {
     pub actions: Vec<Action>,
 }
 
-/// Whether a Job selects a pod.
 pub(super) fn selects(job: &Job, pod: &CachedPod) -> bool {
     let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     selector.is_some_and(|selector| {

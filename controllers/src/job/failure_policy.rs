@@ -14,7 +14,6 @@ pub(super) enum Consequence {
     Count,
     /// It does not count.
     Ignore,
-    /// Its index fails.
     FailIndex,
     /// The Job fails, with this message.
     FailJob(String),

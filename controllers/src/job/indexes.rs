@@ -40,7 +40,6 @@ impl Indexes {
         self.0.get(at).is_some_and(|(first, _)| *first <= index)
     }
 
-    /// The number of indexes.
     pub(super) fn len(&self) -> i32 {
         self.0.iter().map(|(first, last)| last - first + 1).sum()
     }

@@ -23,7 +23,6 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 /// The server adds five characters to `generateName`.
 const PREFIX_MAX: usize = 58;
 
-/// A pod from the template.
 pub(super) fn from_template(job: &Job, spec: &JobSpec) -> Pod {
     let metadata = spec.template.metadata.clone().unwrap_or_default();
     let mut finalizers = metadata.finalizers.unwrap_or_default();
@@ -45,7 +44,6 @@ pub(super) fn from_template(job: &Job, spec: &JobSpec) -> Pod {
     }
 }
 
-/// A pod for one index.
 pub(super) fn at_index(observed: &Observed<'_>, index: i32) -> Pod {
     let job = observed.job;
     let mut pod = from_template(job, observed.spec);

@@ -18,7 +18,6 @@ pub(super) struct Observed<'a> {
     pub spec: &'a JobSpec,
     /// Its status in the cache.
     pub status: &'a JobStatus,
-    /// All its pods.
     pub pods: Vec<&'a CachedPod>,
     /// Pods that neither ended nor are being deleted.
     pub active: Vec<&'a CachedPod>,
@@ -32,7 +31,6 @@ pub(super) struct Observed<'a> {
     pub failed_indexes: Option<Indexes>,
     /// Succeeded pods, or completed indexes of an indexed Job.
     pub succeeded: i32,
-    /// Failed pods.
     pub failed: i32,
     /// By index, the failed pod that its replacement takes the number of failures from. It stays
     /// until the replacement exists.

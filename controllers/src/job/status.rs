@@ -38,7 +38,6 @@ pub(super) struct Next<'a> {
     pub counted: Vec<&'a CachedPod>,
 }
 
-/// Plans the status.
 pub(super) fn plan<'a>(
     cache: &ClusterCache,
     observed: &Observed<'a>,

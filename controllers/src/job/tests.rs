@@ -1,3 +1,5 @@
+//! Plans for Jobs.
+
 mod convergence;
 mod counts;
 mod indexed;

@@ -19,13 +19,11 @@ const CONDITION: &str = "kontiki.dev/LoadBalancerAddress";
 /// What a Service gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// These addresses.
     Addresses(Vec<IpAddr>),
     /// Nothing changes for now, for this reason.
     Unchanged(&'static str),
     /// Only the addresses that it has, if any, until something changes.
     Problem {
-        /// Those addresses.
         kept: Vec<IpAddr>,
         /// For programs.
         reason: &'static str,

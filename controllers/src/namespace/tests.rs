@@ -1,3 +1,5 @@
+//! Plans for namespaces that are being deleted.
+
 use expect_test::{Expect, expect};
 
 use super::plan;

@@ -1,3 +1,5 @@
+//! Plans for nodes that stop reporting, and for their pods.
+
 use std::time::Duration;
 
 use expect_test::{Expect, expect};

@@ -12,7 +12,6 @@ pub struct AddressRange {
 }
 
 impl AddressRange {
-    /// Whether an address is in the range.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.addresses.contains(&address)
     }

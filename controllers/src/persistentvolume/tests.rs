@@ -1,3 +1,5 @@
+//! Plans for binding, provisioning and reclaiming volumes.
+
 mod convergence;
 mod local;
 

@@ -1,3 +1,5 @@
+//! Plans for ended and orphaned pods.
+
 use std::time::Duration;
 
 use expect_test::{Expect, expect};

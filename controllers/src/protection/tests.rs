@@ -1,3 +1,5 @@
+//! Plans for the finalizers that protect storage in use.
+
 use expect_test::{Expect, expect};
 
 use super::{AttributesClassProtection, ClaimProtection, VolumeProtection};

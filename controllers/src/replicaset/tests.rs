@@ -1,3 +1,5 @@
+//! Plans for ReplicaSets.
+
 use expect_test::{Expect, expect};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
@@ -8,7 +10,6 @@ use crate::{
     testing::{self, Fake, context, key},
 };
 
-/// Plans a ReplicaSet.
 fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
     super::plan::<ReplicaSet>(cache, key, context)
 }

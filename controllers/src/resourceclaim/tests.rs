@@ -1,3 +1,5 @@
+//! Plans for the ResourceClaims of pods.
+
 use expect_test::{Expect, expect};
 use kontiki_json::Value;
 

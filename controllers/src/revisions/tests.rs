@@ -1,3 +1,5 @@
+//! Plans for ControllerRevisions.
+
 use expect_test::{Expect, expect};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodTemplateSpec};
 use kontiki_api::Object;

@@ -39,7 +39,6 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Begins now.
     pub(crate) fn start() -> Attempt {
         Attempt {
             time: Timestamp::now(),
@@ -58,7 +57,6 @@ impl Attempt {
         self.took
     }
 
-    /// Records what was planned.
     pub(crate) fn planned(&mut self, plan: &Plan) {
         self.reasons = lines(plan.reasons.iter().cloned());
         self.writes = lines(plan.actions().map(Action::summary));
@@ -124,22 +122,17 @@ pub struct HistoryFilter {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AttemptReport {
-    /// The controller's name.
     pub controller: &'static str,
     /// The name of its work queue in metrics.
     pub queue: &'static str,
     /// `NAMESPACE/NAME`, or `NAME` of a cluster-wide object.
     pub key: String,
-    /// When it began.
     pub time: Timestamp,
-    /// How long it took.
     pub duration_seconds: f64,
-    /// How it ended.
     pub outcome: Outcome,
     /// When the next attempt is due even if nothing changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requeue_after_seconds: Option<f64>,
-    /// Why it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Why nothing, or nothing more, was written.
@@ -148,7 +141,6 @@ pub struct AttemptReport {
     pub writes: Vec<String>,
 }
 
-/// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
@@ -186,7 +178,6 @@ impl History {
         self.queues.lock().entry((controller, queue)).or_default().insert(key, attempt);
     }
 
-    /// Forgets all attempts.
     pub(crate) fn clear(&self) {
         self.queues.lock().clear();
     }

@@ -9,7 +9,6 @@ use crate::{
     documents, live_owners, namespace_content as content,
 };
 
-/// The results of a query.
 pub(super) async fn ask(client: &Client, query: Option<Query>) -> Result<QueryResults, Error> {
     let mut results = QueryResults::default();
     match query {

@@ -37,7 +37,7 @@ pub(crate) struct ControllerLoop {
     failures: Mutex<HashMap<Key, Failure>>,
     /// Keys whose last writes may be missing from the cache.
     unconfirmed: Mutex<HashSet<Key>>,
-    /// The lasting states that the last plan for a key told.
+    /// The Events about lasting states in each key's last plan, so that each is recorded only once.
     told: Mutex<HashMap<Key, Vec<EventNote>>>,
 }
 
@@ -64,7 +64,7 @@ impl ControllerLoop {
         self.queue.add(keys);
     }
 
-    /// Which of these states are not those of the last plan for the key.
+    /// Remembers a plan's Events about lasting states, and returns those that the last plan lacked.
     fn begun(&self, key: &Key, lasting: Vec<EventNote>) -> Vec<EventNote> {
         let mut told = self.told.lock();
         let before = told.remove(key).unwrap_or_default();
@@ -89,7 +89,6 @@ enum AttemptError {
     Execute(#[from] ExecuteError),
 }
 
-/// What all workers share.
 pub(crate) struct Shared {
     pub(crate) cache: Arc<RwLock<ClusterCache>>,
     pub(crate) stores: Stores,

@@ -1,3 +1,5 @@
+//! Plans for ServiceAccounts and their tokens.
+
 use expect_test::{Expect, expect};
 
 use super::{TokensController, plan_account, plan_root_ca, tokens};

@@ -19,7 +19,6 @@ const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 /// Within this time every API server sees the deletion and stops allocating from the range.
 const DELETION_DELAY: Duration = Duration::from_secs(10);
 
-/// The controller of ServiceCIDRs.
 pub(crate) struct ServiceCidrController;
 
 impl Controller for ServiceCidrController {

@@ -1,3 +1,5 @@
+//! Plans for IPAddresses and ServiceCIDRs.
+
 use expect_test::{Expect, expect};
 
 use super::{AddressController, ranges};

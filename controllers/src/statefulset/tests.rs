@@ -1,3 +1,5 @@
+//! Plans for StatefulSets.
+
 mod claims;
 mod convergence;
 mod updates;

@@ -65,7 +65,6 @@ impl Fake {
         Moment { time: self.now + self.clock_step, ..moment(self.now) }
     }
 
-    /// One object.
     pub(crate) fn get(&self, kind: Kind, key: &Key) -> Option<&Value> {
         self.objects.get(kind, key)
     }
@@ -75,7 +74,6 @@ impl Fake {
         self.objects.list(kind, "")
     }
 
-    /// Stores an object.
     pub(crate) fn put(&mut self, kind: Kind, object: Value) {
         self.objects.put(kind, object);
         self.update_cache();
@@ -92,7 +90,6 @@ impl Fake {
         self.cache.upsert_unreadable(kind, &key_of(&object), Arc::new(object));
     }
 
-    /// Removes an object.
     pub(crate) fn remove(&mut self, kind: Kind, key: &Key) {
         self.objects.remove(kind, key);
         self.update_cache();

@@ -1,3 +1,5 @@
+//! Plans for claims that grow.
+
 use expect_test::{Expect, expect};
 use kontiki_json::json;
 

@@ -20,12 +20,10 @@ pub struct BodyError(BoxError);
 pub struct Body(UnsyncBoxBody<Bytes, BodyError>);
 
 impl Body {
-    /// A body without data.
     pub fn empty() -> Body {
         Body::from(Vec::new())
     }
 
-    /// Wraps any other body.
     pub fn new<B>(body: B) -> Body
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,

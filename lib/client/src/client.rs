@@ -52,11 +52,9 @@ pub struct Written<T> {
 /// One page of a list.
 #[derive(Clone, Debug)]
 pub struct List<T> {
-    /// The objects.
     pub items: Vec<T>,
     /// Objects that could not be decoded. They do not make the list fail.
     pub unreadable: Vec<Unreadable>,
-    /// The revision of the list.
     pub revision: u64,
     /// The token of the next page, if there is one.
     pub continue_token: Option<String>,
@@ -65,7 +63,6 @@ pub struct List<T> {
 /// A complete response of the API server.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// The body.
     pub body: Bytes,
     /// The revision of a write; 0 for reads.
     pub revision: u64,
@@ -162,7 +159,6 @@ impl Client {
         Client { bookmarks: None, ..self.clone() }
     }
 
-    /// Reads one object.
     pub async fn get<T: Object>(&self, namespace: &str, name: &str) -> Result<T, Error> {
         let reply = self.call(Method::GET, &object_path::<T>(namespace, name, "")?, None).await?;
         Ok(T::decode(&reply.body)?)
@@ -208,7 +204,6 @@ impl Client {
         })
     }
 
-    /// Creates an object.
     pub async fn create<T: Object>(&self, object: &T) -> Result<Written<T>, Error> {
         let uri = collection::<T>(Some(object.namespace()));
         self.write(Method::POST, &uri, "application/json", object.encode()).await
@@ -226,13 +221,11 @@ impl Client {
         self.write(Method::PUT, &uri, "application/json", object.encode()).await
     }
 
-    /// Replaces an object's status.
     pub async fn update_status<T: Object>(&self, object: &T) -> Result<Written<T>, Error> {
         let uri = object_path::<T>(object.namespace(), object.name(), "status")?;
         self.write(Method::PUT, &uri, "application/json", object.encode()).await
     }
 
-    /// Patches an object.
     pub async fn patch<T: Object>(
         &self,
         key: &ObjectKey,
@@ -241,7 +234,6 @@ impl Client {
         self.patch_subresource(key, "", patch).await
     }
 
-    /// Patches an object's status.
     pub async fn patch_status<T: Object>(
         &self,
         key: &ObjectKey,

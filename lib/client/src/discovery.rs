@@ -41,7 +41,6 @@ pub struct ResourceList {
     resources: Vec<ApiResource>,
 }
 
-/// One resource.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ApiResource {
@@ -52,7 +51,6 @@ pub struct ApiResource {
     pub singular_name: String,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// Kind of its objects.
     pub kind: String,
     /// Names such as `deploy`.
     #[serde(default)]

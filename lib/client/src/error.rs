@@ -10,11 +10,9 @@ pub enum Error {
     /// The API server returned a Status.
     #[error("{message}")]
     Api {
-        /// HTTP status code.
         code: u16,
         /// Machine-readable reason (`NotFound`, `Conflict`, …); empty if there was none.
         reason: String,
-        /// The message.
         message: String,
         /// `details` of the Status.
         details: Box<Details>,
@@ -41,7 +39,6 @@ pub enum Error {
 pub struct Details {
     /// The name of the object.
     pub name: Option<String>,
-    /// Its API group.
     pub group: Option<String>,
     /// Its kind, or its resource.
     pub kind: Option<String>,
@@ -113,7 +110,6 @@ impl Error {
         self.is(404, "NotFound")
     }
 
-    /// The object exists already.
     pub fn is_already_exists(&self) -> bool {
         self.is(409, "AlreadyExists")
     }

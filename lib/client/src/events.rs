@@ -40,7 +40,6 @@ const BURST: f64 = 25.0;
 /// The limit of an object is raised by one Event in this time.
 const REFILL: Duration = Duration::from_secs(300);
 
-/// Normal or Warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are Kubernetes'")]
 pub enum EventType {
@@ -51,13 +50,10 @@ pub enum EventType {
 /// The object an Event is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Regarding {
-    /// Its apiVersion.
     pub api_version: String,
-    /// Its kind.
     pub kind: String,
     /// Its key; Events of cluster-scoped objects go to `default`.
     pub key: ObjectKey,
-    /// Its uid.
     pub uid: String,
     /// A part of it, such as `spec.containers{web}`.
     pub field_path: Option<String>,

@@ -45,13 +45,13 @@ impl Informer {
         store
     }
 
-    /// The same for a store that others have already.
+    /// Like [`Informer::start`], for a store that exists already.
     pub fn fill<T: Object>(store: &Store<T>, client: Client, options: ListOptions, tasks: &Tasks) {
         let path = client::collection::<T>(options.namespace.as_deref());
         keep(store, Source { client, path, options }, tasks);
     }
 
-    /// The same for the collection at a path, so that one type can be used for many kinds.
+    /// Like [`Informer::start`], for the collection at a path, so that one type serves many kinds.
     pub fn follow<T: Object>(
         client: Client,
         path: String,

@@ -20,7 +20,6 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T> Interner<T> {
-    /// Without values.
     pub const fn new() -> Interner<T> {
         Interner(Mutex::new(Vec::new()))
     }

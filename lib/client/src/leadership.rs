@@ -52,7 +52,6 @@ struct Seen(Option<(LeaseSpec, Instant)>);
 pub struct Term {
     /// A client whose writes carry the fence.
     pub client: Client,
-    /// The fence.
     pub fence: Fence,
     /// Cancelled when the term ends.
     pub over: CancellationToken,

@@ -7,9 +7,7 @@ use kontiki_api::Object;
 /// Namespace and name of an object; the namespace of cluster-scoped objects is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ObjectKey {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 
@@ -19,7 +17,6 @@ impl ObjectKey {
         ObjectKey { namespace: namespace.into(), name: name.into() }
     }
 
-    /// The key of an object.
     pub fn of<T: Object>(object: &T) -> ObjectKey {
         ObjectKey::new(object.namespace(), object.name())
     }

@@ -15,7 +15,6 @@ use crate::{ObjectKey, Unreadable};
 /// A change of one object in a [`Store`].
 #[derive(Clone, Debug)]
 pub struct Change<T> {
-    /// The object.
     pub key: ObjectKey,
     /// Before; `None` if it was created.
     pub old: Option<Arc<T>>,
@@ -69,7 +68,6 @@ impl<T: Object> Default for Store<T> {
 }
 
 impl<T: Object> Store<T> {
-    /// An empty store.
     pub fn new() -> Store<T> {
         Store(Arc::new(Inner {
             objects: RwLock::default(),
@@ -79,7 +77,6 @@ impl<T: Object> Store<T> {
         }))
     }
 
-    /// One object.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<T>> {
         self.0.objects.read().get(key).cloned().map(typed)
     }
@@ -89,7 +86,6 @@ impl<T: Object> Store<T> {
         self.0.objects.read().values().cloned().map(typed).collect()
     }
 
-    /// All objects of one namespace.
     pub fn namespace(&self, namespace: &str) -> Vec<Arc<T>> {
         let first = ObjectKey::new(namespace, "");
         let objects = self.0.objects.read();
@@ -100,7 +96,6 @@ impl<T: Object> Store<T> {
             .collect()
     }
 
-    /// The number of objects.
     pub fn len(&self) -> usize {
         self.0.objects.read().len()
     }
@@ -169,7 +164,7 @@ impl<T: Object> Store<T> {
         self.replace_readable(objects, Vec::new(), revision);
     }
 
-    /// The same for a list with objects that cannot be decoded. Returns those that were not known.
+    /// [`Store::replace`] with objects that cannot be decoded. Returns those that were not known.
     pub(crate) fn replace_readable(
         &self,
         objects: Vec<T>,

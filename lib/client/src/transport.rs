@@ -55,7 +55,6 @@ impl ServerList {
         }
     }
 
-    /// The current list.
     pub fn servers(&self) -> Vec<String> {
         self.servers.read().clone()
     }
@@ -83,7 +82,6 @@ impl ServerList {
 /// How to connect to a cluster.
 #[derive(Clone, Debug)]
 pub struct ConnectOptions {
-    /// The servers.
     pub servers: ServerList,
     /// The CA of their certificates.
     pub roots: Roots,
@@ -97,12 +95,12 @@ impl Client {
         Client::remote_by(options, Route::default())
     }
 
-    /// The same with a given TLS configuration, for HTTP/2.
+    /// [`Client::remote`] with a given TLS configuration, for HTTP/2.
     pub fn remote_with(servers: ServerList, config: rustls::ClientConfig) -> Client {
         Client::assemble(servers, config, Route::default())
     }
 
-    /// The same over a route that may not support HTTP/2.
+    /// [`Client::remote`] over a route that may not support HTTP/2.
     pub fn remote_by(options: ConnectOptions, route: Route) -> Result<Client, tls::Error> {
         let protocols: &[&[u8]] = if route.is_direct() { &[b"h2"] } else { &[b"h2", b"http/1.1"] };
         let config = tls::client_config(&options.roots, options.identity.as_ref(), protocols)?;

@@ -28,10 +28,8 @@ const BATCH_MAX: usize = 500;
 /// How often it is checked whether the file was renamed, as logrotate does.
 const ROTATION_CHECK: Duration = Duration::from_secs(1);
 
-/// Where the log goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// Standard output.
     Stdout,
     /// A file, to which lines are appended.
     File(PathBuf),
@@ -42,7 +40,6 @@ pub enum Destination {
 pub(crate) struct AccessLog(mpsc::Sender<String>);
 
 impl AccessLog {
-    /// Starts writing.
     pub(crate) fn start(destination: Destination, tasks: &Tasks) -> AccessLog {
         let (sender, lines) = mpsc::channel(LINES_MAX);
         tasks.spawn_infallible(TaskKind::logged("ingress access log"), async move {

@@ -1,6 +1,5 @@
 //! Why a request to a pod has no response, or an incomplete one.
 
-/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// The pod has not seen the request.

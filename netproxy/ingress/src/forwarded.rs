@@ -54,7 +54,6 @@ impl Connection {
 pub(crate) struct Client<'a> {
     /// The address of the client itself, behind trusted proxies.
     pub(crate) address: Cow<'a, str>,
-    /// Whether it used HTTPS.
     pub(crate) https: bool,
     /// Its address and those of the proxies.
     chain: Cow<'a, str>,

@@ -20,11 +20,8 @@ const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// Objects that the service proxy watches as well.
 #[derive(Clone, Default)]
 pub struct Objects {
-    /// All Services.
     pub services: Store<KubeService>,
-    /// All EndpointSlices.
     pub slices: Store<EndpointSlice>,
-    /// All Nodes.
     pub nodes: Store<Node>,
 }
 
@@ -81,7 +78,6 @@ impl Changes {
         self.changed.notify_one();
     }
 
-    /// The EndpointSlices of a Service.
     pub(crate) fn slices(&self, service: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
         self.slices.lock().get(service).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }

@@ -22,7 +22,6 @@ use crate::routes::{Host, Path, Routes};
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BackendKey {
-    /// The Service.
     pub service: ObjectKey,
     /// The name of the port, which is empty if the Service has only one.
     pub port: String,
@@ -48,7 +47,6 @@ pub struct Target {
 /// What a node serves.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// The targets of requests.
     pub routes: Routes<Target>,
     /// Which Secret has the certificate of a host. For equal hosts, the first valid one counts.
     pub certificates: Vec<(Host, ObjectKey)>,

@@ -37,7 +37,6 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Handles one request.
     pub(crate) async fn handle(
         self: Arc<Self>,
         request: Request<Incoming>,

@@ -22,7 +22,6 @@ pub(crate) fn host_of(head: &Parts) -> Option<&str> {
     (named.next().is_none() && !host.is_empty() && host.bytes().all(is_valid)).then_some(host)
 }
 
-/// The host without its port.
 pub(crate) fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -61,7 +60,7 @@ impl<'a> PodRequest<'a> {
         self.head.uri.path_and_query().map_or("/", PathAndQuery::as_str)
     }
 
-    /// The same as the client has sent them, which may not be valid in a URI.
+    /// Path and query as the client has sent them, which may not be valid in a URI.
     pub(crate) fn raw_path(&self) -> &[u8] {
         self.head.extensions.get::<RawTarget>().map_or(self.path().as_bytes(), |raw| &raw.0)
     }

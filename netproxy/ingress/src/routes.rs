@@ -14,7 +14,6 @@ pub enum Host {
     Exact(String),
     /// All names with one label in front of this one, as in `*.example.com`.
     Wildcard(String),
-    /// All hosts.
     Any,
 }
 
@@ -43,7 +42,6 @@ impl Host {
 /// The paths that a rule is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// One path.
     Exact(String),
     /// This path and all below it, by whole elements. It has no slash at its end.
     Prefix(String),
@@ -154,7 +152,6 @@ impl<T> Routes<T> {
         self.targets().next().is_none()
     }
 
-    /// Every target.
     pub fn targets(&self) -> impl Iterator<Item = &T> {
         let all = self.exact.values().chain(self.wildcards.values()).chain([&self.any]);
         all.flat_map(|host| host.rules.iter().map(|(_, target)| target).chain(&host.default))

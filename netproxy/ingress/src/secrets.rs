@@ -21,7 +21,6 @@ use tokio::time::timeout;
 /// A Secret that is refused for this long counts as one that cannot be read.
 const REFUSED_AFTER: Duration = Duration::from_secs(13);
 
-/// The watched Secrets.
 pub(crate) struct Secrets {
     client: Client,
     tasks: Tasks,

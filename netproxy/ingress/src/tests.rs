@@ -1,3 +1,5 @@
+//! The whole proxy between real clients and pods.
+
 mod http1;
 mod http2;
 mod pod_connections;

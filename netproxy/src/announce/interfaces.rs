@@ -8,14 +8,11 @@ use serde::Deserialize;
 use super::packet::Mac;
 use crate::command::{self, Error};
 
-/// An interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
-    /// Its name.
     pub name: String,
     /// Its number in the kernel.
     pub index: u32,
-    /// Its Ethernet address.
     pub mac: Mac,
     /// The networks that it is connected to.
     pub networks: Vec<IpNet>,

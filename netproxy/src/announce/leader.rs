@@ -44,7 +44,8 @@ impl Nodes {
         term: Option<u64>,
         now: Instant,
     ) -> Answer {
-        // After a pause this server does not know who is missing: it may have been the one.
+        // If no heartbeat came for a while, this server may have been cut off, and not the nodes.
+        // So they get time to report again.
         if self.last.is_none_or(|last| now.saturating_duration_since(last) > OVERDUE) {
             self.since = Some(now);
         }

@@ -33,7 +33,6 @@ pub enum Packet {
     },
     /// A host says that it has an address.
     Claim {
-        /// The address.
         address: IpAddr,
         /// Its interface.
         mac: Mac,

@@ -41,7 +41,6 @@ struct Holding {
 }
 
 impl Held {
-    /// The addresses.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.addresses.keys().copied().collect()
     }

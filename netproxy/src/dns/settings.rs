@@ -36,7 +36,6 @@ pub struct Settings {
     others: Vec<SocketAddr>,
 }
 
-/// The current settings.
 pub type Shared = Arc<RwLock<Settings>>;
 
 /// Why the ConfigMap is ignored. Each message begins with the key that is wrong.

@@ -68,7 +68,6 @@ impl Zone {
         Some(Zone { domain, addresses, ranges })
     }
 
-    /// Resolves a name.
     pub fn resolve(&self, state: &State, name: &Name, kind: RecordType) -> Resolution {
         let data = if self.domain.zone_of(name) {
             self.forward(state, name)

@@ -21,7 +21,6 @@ const CONNECTIONS_MAX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(90);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// A response.
 pub(super) type HealthResponse = Response<Full<Bytes>>;
 
 /// Serves requests until cancelled.

@@ -17,7 +17,6 @@ use super::types::{Endpoint, Family, LocalNode};
 /// An endpoint with the conditions that decide whether it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its address and port.
     pub endpoint: Endpoint,
     /// Whether it is on this node.
     pub is_local: bool,

@@ -18,7 +18,6 @@ pub enum SlotsPolicy {
     Sticky,
 }
 
-/// The slots with their endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slots(Vec<Option<Endpoint>>);
 

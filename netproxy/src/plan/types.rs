@@ -7,33 +7,25 @@ use ipnet::IpNet;
 /// The node that a plan is for.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalNode<'a> {
-    /// Its name.
     pub name: &'a str,
     /// Its zone, if it has one.
     pub zone: Option<&'a str>,
-    /// Its addresses.
     pub addresses: &'a [IpAddr],
     /// The ports at which its own processes listen.
     pub listening: &'a BTreeSet<Port>,
 }
 
-/// A port of a protocol.
 pub type Port = (Protocol, u16);
 
-/// An address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Family {
-    /// IPv4.
     V4,
-    /// IPv6.
     V6,
 }
 
 impl Family {
-    /// Both families.
     pub const ALL: [Family; 2] = [Family::V4, Family::V6];
 
-    /// The family of an address.
     pub fn of(address: IpAddr) -> Family {
         match address {
             IpAddr::V4(_) => Family::V4,
@@ -47,9 +39,7 @@ impl Family {
 pub enum Protocol {
     /// TCP, the default.
     Tcp,
-    /// UDP.
     Udp,
-    /// SCTP.
     Sctp,
 }
 
@@ -78,27 +68,17 @@ impl Protocol {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Frontend {
     /// A port of one address.
-    Address {
-        /// The address.
-        address: IpAddr,
-        /// Its protocol.
-        protocol: Protocol,
-        /// Its port.
-        port: u16,
-    },
+    Address { address: IpAddr, protocol: Protocol, port: u16 },
     /// A port on every address of the node.
     NodePort {
         /// The family of the addresses.
         family: Family,
-        /// Its protocol.
         protocol: Protocol,
-        /// The port.
         port: u16,
     },
 }
 
 impl Frontend {
-    /// Its address family.
     pub fn family(self) -> Family {
         match self {
             Frontend::Address { address, .. } => Family::of(address),
@@ -106,7 +86,6 @@ impl Frontend {
         }
     }
 
-    /// Its protocol.
     pub fn protocol(self) -> Protocol {
         match self {
             Frontend::Address { protocol, .. } | Frontend::NodePort { protocol, .. } => protocol,
@@ -138,9 +117,7 @@ pub enum Masquerade {
 /// A pod's address and port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Endpoint {
-    /// Address.
     pub address: IpAddr,
-    /// Port.
     pub port: u16,
 }
 
@@ -158,7 +135,6 @@ pub enum Backend {
     },
     /// They are rejected with an error to the sender.
     Reject,
-    /// They are dropped.
     Drop,
 }
 
@@ -167,7 +143,6 @@ pub enum Backend {
 pub struct Route {
     /// What packets are sent to.
     pub frontend: Frontend,
-    /// The clients that it is for.
     pub scope: ClientScope,
     /// Where packets are sent.
     pub backend: Backend,

@@ -24,7 +24,7 @@ impl LinkChanges {
         LinkChanges::of(libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR)
     }
 
-    /// The same for routing rules.
+    /// Reports changes of routing rules, not of links.
     pub(super) fn of_rules() -> io::Result<LinkChanges> {
         LinkChanges::of((1 << (libc::RTNLGRP_IPV4_RULE - 1)) | (1 << (libc::RTNLGRP_IPV6_RULE - 1)))
     }

@@ -46,7 +46,6 @@ impl Peer {
         }
     }
 
-    /// Its address of a family.
     pub(super) fn address(&self, family: Family) -> Option<IpAddr> {
         address(&self.addresses, family)
     }

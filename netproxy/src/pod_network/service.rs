@@ -40,7 +40,6 @@ const REPORT_MAX: Duration = Duration::from_secs(5);
 pub struct Options {
     /// The cluster's mode.
     pub mode: Mode,
-    /// The node's name.
     pub node_name: String,
     /// The node's own addresses, before its Node object has them.
     pub node_ips: Vec<IpAddr>,

@@ -38,7 +38,6 @@ pub(super) enum Error {
     Configure(#[source] CommandError),
 }
 
-/// A node's key pair.
 #[derive(Clone)]
 pub(super) struct Keys {
     private: String,

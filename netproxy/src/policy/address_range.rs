@@ -12,14 +12,11 @@ use crate::plan::Family;
 /// Consecutive addresses of one family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AddressRange {
-    /// The first one.
     pub first: IpAddr,
-    /// The last one.
     pub last: IpAddr,
 }
 
 impl AddressRange {
-    /// Whether an address is in the range.
     pub fn contains(&self, address: IpAddr) -> bool {
         Family::of(address) == Family::of(self.first) && (self.first..=self.last).contains(&address)
     }

@@ -28,7 +28,6 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Both directions.
     pub const ALL: [Direction; 2] = [Direction::Ingress, Direction::Egress];
 }
 
@@ -44,9 +43,7 @@ pub struct Element {
 /// What a local pod may do; `None` where nothing restricts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalPod {
-    /// Ingress.
     pub ingress: Option<Vec<Permission>>,
-    /// Egress.
     pub egress: Option<Vec<Permission>>,
 }
 
@@ -200,7 +197,6 @@ impl Cluster {
         }
     }
 
-    /// The number of policies.
     pub fn policies(&self) -> usize {
         self.namespaces.values().map(|namespace| namespace.policies.len()).sum()
     }
@@ -267,7 +263,6 @@ impl Cluster {
         }
     }
 
-    /// All elements of a set.
     pub fn elements(&self, members: &Members, family: Family) -> BTreeSet<Element> {
         let namespaces: Vec<&Namespace> = match &*members.peers {
             Peers::Pods(Namespaces::Own(name), _) => {

@@ -9,18 +9,15 @@ use serde::Deserialize;
 
 use crate::plan::Protocol;
 
-/// A pod.
 #[derive(Clone, Debug, Default)]
 pub struct PodInfo {
     /// Only what identifies it.
     metadata: ObjectMeta,
-    /// Its labels.
     pub labels: LabelText,
     /// The node that it runs on.
     pub node: Box<str>,
     /// Whether it has, or will get, addresses of its own.
     pub has_network: bool,
-    /// Its addresses.
     pub addresses: Box<[IpAddr]>,
     /// The ports of its containers that have names.
     pub ports: Box<[NamedPort]>,
@@ -29,11 +26,8 @@ pub struct PodInfo {
 /// A named port of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPort {
-    /// Its name.
     pub name: Box<str>,
-    /// Its protocol.
     pub protocol: Protocol,
-    /// Its number.
     pub number: u16,
 }
 
@@ -43,7 +37,6 @@ pub struct NamedPort {
 pub struct LabelText(Box<str>);
 
 impl LabelText {
-    /// From a map.
     pub fn new(labels: &BTreeMap<String, String>) -> LabelText {
         let pairs = labels.iter().map(|(key, value)| format!("{key}\0{value}\0"));
         LabelText(pairs.collect::<String>().into())
@@ -63,7 +56,6 @@ impl Labels for LabelText {
 }
 
 impl PodInfo {
-    /// From a complete pod.
     pub fn of(pod: &k8s_openapi::api::core::v1::Pod) -> PodInfo {
         PodInfo::read(&pod.to_value()).expect("a complete pod has the same fields")
     }

@@ -21,7 +21,6 @@ pub struct Permission {
 /// What a set in the kernel contains.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Members {
-    /// Its peers.
     pub peers: Arc<Peers>,
     /// With a port: each peer with the number that this name has there.
     pub port: Option<(Protocol, String)>,

@@ -12,7 +12,6 @@ use kontiki_api::{Object, selector::Selector};
 use super::address_range::{self, AddressRange};
 use crate::plan::Protocol;
 
-/// A policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Policy {
     /// The pods of its namespace that it is for.
@@ -26,7 +25,6 @@ pub(super) struct Policy {
 /// Allows connections with any of the peers to any of the ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
-    /// The peers.
     pub peers: Vec<Arc<Peers>>,
     /// The ports; `None` for all, with protocols that have no ports.
     pub ports: Option<Vec<Port>>,
@@ -35,7 +33,6 @@ pub(super) struct Rule {
 /// The other side of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Peers {
-    /// Everyone.
     Everyone,
     /// Pods with these labels.
     Pods(Namespaces, Selector),
@@ -55,20 +52,15 @@ pub enum Namespaces {
 /// A port of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Port {
-    /// By number.
     Numbers(PortRange),
     /// The port of a container with this name.
     Named(Protocol, String),
 }
 
-/// Consecutive ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PortRange {
-    /// Their protocol.
     pub protocol: Protocol,
-    /// The first one.
     pub first: u16,
-    /// The last one.
     pub last: u16,
 }
 

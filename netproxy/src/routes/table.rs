@@ -42,12 +42,10 @@ pub enum Device {
     Vxlan4,
     /// VXLAN in IPv6 packets.
     Vxlan6,
-    /// WireGuard.
     Wireguard,
 }
 
 impl Device {
-    /// All devices.
     pub const ALL: [Device; 3] = [Device::Vxlan4, Device::Vxlan6, Device::Wireguard];
 
     /// The name in the kernel.
@@ -74,9 +72,7 @@ pub enum Table {
 pub enum Hop {
     /// A node on the same segment.
     Node(IpAddr),
-    /// A tunnel.
     Tunnel {
-        /// Its device.
         device: Device,
         /// The neighbour on the device, if it has neighbours.
         gateway: Option<IpAddr>,

@@ -11,14 +11,11 @@ use crate::plan::{ClientScope, Endpoint, Family, Frontend, Masquerade, Protocol}
 pub struct Group {
     /// Whether keys contain only a port, for node ports.
     pub is_node_port: bool,
-    /// The clients that it is for.
     pub scope: ClientScope,
-    /// The address family.
     pub family: Family,
 }
 
 impl Group {
-    /// All groups.
     pub fn all() -> impl Iterator<Item = Group> {
         let scopes = [ClientScope::All, ClientScope::Cluster];
         Family::ALL.into_iter().flat_map(move |family| {
@@ -111,12 +108,10 @@ pub enum Chain {
         group: Group,
         /// The timeout of the affinity in seconds.
         timeout: u64,
-        /// The slot.
         slot: u16,
     },
     /// Rejects packets with an error to the sender.
     Reject,
-    /// Drops packets.
     Drop,
 }
 
@@ -148,7 +143,6 @@ impl fmt::Display for Chain {
 pub enum Key {
     /// Address, protocol and port, or only protocol and port.
     Frontend(Frontend),
-    /// One address.
     Address(IpAddr),
     /// An address as source and destination.
     AddressPair(IpAddr),

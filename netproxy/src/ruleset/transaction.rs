@@ -28,7 +28,7 @@ pub enum Error {
 pub struct Transaction {
     /// For `nft -f -`; empty if there is nothing to do.
     pub text: String,
-    /// The same for netlink, if it only changes some elements.
+    /// The transaction as netlink messages, if it only changes some elements.
     pub batch: Option<Batch>,
 }
 

@@ -9,20 +9,16 @@ use ipnet::IpNet;
 
 use crate::pod_network;
 
-/// Options of the proxy.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The node's name, as its Node object has it.
     pub node_name: String,
     /// The node's own addresses, before its Node object has them.
     pub node_ips: Vec<IpAddr>,
-    /// Ranges of pod addresses.
     pub cluster_cidrs: Vec<IpNet>,
-    /// Ranges of service addresses.
     pub service_cidrs: Vec<IpNet>,
     /// Addresses of the node's DNS server; none disables it.
     pub dns_addresses: Vec<IpAddr>,
-    /// The cluster's domain.
     pub dns_domain: String,
     /// The file with the resolvers for names outside the cluster.
     pub resolv_conf: PathBuf,

@@ -11,11 +11,21 @@ pub(crate) struct Case {
 /// One line of a case.
 pub(crate) enum Step {
     /// Creates or replaces a policy.
-    Policy { namespace: &'static str, name: &'static str, spec: Value },
-    /// Removes a policy.
-    Remove { namespace: &'static str, name: &'static str },
+    Policy {
+        namespace: &'static str,
+        name: &'static str,
+        spec: Value,
+    },
+    Remove {
+        namespace: &'static str,
+        name: &'static str,
+    },
     /// Adds a label to a namespace or pod.
-    Label { of: &'static str, key: &'static str, value: &'static str },
+    Label {
+        of: &'static str,
+        key: &'static str,
+        value: &'static str,
+    },
     /// Tries all flows.
     Check(Check),
 }

@@ -58,7 +58,6 @@ pub(crate) struct PolicyWorld {
     runtime: tokio::runtime::Runtime,
 }
 
-/// The place of a pod.
 pub(crate) fn place(pod: &str) -> String {
     pod.replace('/', "-")
 }

@@ -24,7 +24,6 @@ use crate::node::NodeInfo;
 /// The devices of a claim.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Allocation {
-    /// The devices.
     pub devices: Vec<AllocatedDevice>,
     /// Terms of nodes that can use them, of which one must match. `None` are all nodes.
     pub nodes: Option<Vec<NodeTerm>>,
@@ -35,7 +34,6 @@ pub struct Allocation {
 /// A device of a claim, or a part of one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AllocatedDevice {
-    /// The device.
     pub id: DeviceId,
     /// The request: `REQUEST` or `REQUEST/SUBREQUEST`.
     pub request: Arc<str>,
@@ -129,7 +127,6 @@ impl AllocatedDevice {
 /// An allocation that has to be written.
 #[derive(Clone, Debug, Default)]
 pub struct NewAllocation {
-    /// The devices.
     pub allocation: Arc<Allocation>,
     /// The tolerations of each device's request.
     pub(super) tolerations: Vec<Vec<Toleration>>,

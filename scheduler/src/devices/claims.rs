@@ -19,10 +19,8 @@ use crate::volumes::objects::revision;
 /// Set on claims that the scheduler makes for extended resources.
 pub const EXTENDED_RESOURCE_CLAIM: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// A ResourceClaim.
 #[derive(Clone, Debug, Default)]
 pub struct Claim {
-    /// Its uid.
     pub uid: Arc<str>,
     /// Its resourceVersion.
     pub revision: u64,
@@ -30,17 +28,13 @@ pub struct Claim {
     pub deleting: bool,
     /// The uid of its controller, which is the pod if it was made from a template.
     pub owner: Option<Arc<str>>,
-    /// Its finalizers.
     pub finalizers: Vec<String>,
     /// Whether the scheduler made it for extended resources.
     pub is_for_extended_resources: bool,
-    /// What it asks for.
     pub requests: Vec<Request>,
     /// What must hold between its devices.
     pub constraints: Vec<Constraint>,
-    /// Configuration for its devices.
     pub config: Vec<Config>,
-    /// Its devices.
     pub allocation: Option<Arc<Allocation>>,
     /// The pods that may use it.
     pub reserved_for: Vec<Consumer>,
@@ -68,7 +62,6 @@ impl Consumer {
         }
     }
 
-    /// A pod.
     pub fn pod(name: &str, uid: &Arc<str>) -> Consumer {
         let (api_group, resource) = (String::new(), "pods".to_owned());
         Consumer { api_group, resource, name: name.to_owned(), uid: uid.clone() }
@@ -97,7 +90,6 @@ pub enum Preparation {
 }
 
 impl Claim {
-    /// Reads a claim.
     pub fn new(claim: &ResourceClaim) -> Claim {
         let metadata = claim.metadata();
         let devices = claim.spec.devices.as_ref();

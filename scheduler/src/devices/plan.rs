@@ -13,9 +13,7 @@ use crate::{pod::ClaimKey, volumes::plan::Progress};
 /// A claim that is not reserved for the pod yet.
 #[derive(Clone, Debug)]
 pub struct PlannedClaim {
-    /// Its namespace and name.
     pub key: ClaimKey,
-    /// Its uid.
     pub uid: Arc<str>,
     /// The claim as it was for the decision.
     pub claim: Arc<Claim>,
@@ -26,7 +24,6 @@ pub struct PlannedClaim {
 /// A claim that does not exist yet. Its uid is one for the scheduler only.
 #[derive(Clone, Debug)]
 pub struct PlannedExtendedClaim {
-    /// The claim.
     pub claim: PlannedClaim,
     /// Which containers use it.
     pub mappings: Vec<RequestMapping>,

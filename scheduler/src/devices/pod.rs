@@ -42,7 +42,6 @@ pub enum Unusable {
 /// The claims of a pod.
 pub struct PodDevices<'a> {
     devices: &'a Devices,
-    /// Claims with devices.
     allocated: Vec<(&'a ClaimKey, &'a Arc<Claim>)>,
     unallocated: Vec<(&'a ClaimKey, &'a Arc<Claim>)>,
     wanted: Vec<Wanted<'a>>,

@@ -20,7 +20,6 @@ use super::{
 /// A request of a claim: one of its alternatives has to be allocated, the first that can.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Its name.
     pub name: Arc<str>,
     /// What it asks for; several only for `firstAvailable`.
     pub alternatives: Vec<Alternative>,
@@ -31,11 +30,9 @@ pub struct Request {
 pub struct Alternative {
     /// `REQUEST`, or `REQUEST/SUBREQUEST`.
     pub name: Arc<str>,
-    /// The DeviceClass.
     pub class: Arc<str>,
     /// What selects devices, besides the class.
     pub selectors: Vec<Arc<Selector>>,
-    /// How many devices.
     pub count: Count,
     /// Whether devices may be in use by others (`adminAccess`).
     pub is_admin: bool,
@@ -48,7 +45,6 @@ pub struct Alternative {
 /// How many devices an alternative needs (`allocationMode`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Count {
-    /// This number.
     Exactly(usize),
     /// All that match, at least one.
     All,
@@ -61,7 +57,6 @@ pub enum Count {
 pub struct Toleration(api::DeviceToleration);
 
 impl Toleration {
-    /// Whether it tolerates a taint.
     pub fn tolerates(&self, taint: &Taint) -> bool {
         let is_any = |field: &Option<String>, value: &str| {
             field.as_deref().is_none_or(|own| own.is_empty() || own == value)
@@ -117,23 +112,18 @@ pub struct Config {
     pub opaque: Value,
 }
 
-/// A DeviceClass.
 #[derive(Clone, Debug)]
 pub struct Class {
-    /// Its name.
     pub name: Arc<str>,
-    /// What selects its devices.
     pub selectors: Vec<Arc<Selector>>,
     /// Configuration for all its devices.
     pub config: Vec<Config>,
     /// The extended resource that its devices provide, besides the one with its name.
     pub extended_resource: Option<Arc<str>>,
-    /// When it was created.
     pub created: Timestamp,
 }
 
 impl Class {
-    /// Reads a class.
     pub fn new(class: &DeviceClass) -> Class {
         let created = class.metadata().creation_timestamp.as_ref();
         let config = class.spec.config.iter().flatten();
@@ -165,7 +155,6 @@ pub(super) fn read_constraint(constraint: &api::DeviceConstraint) -> Constraint 
 }
 
 impl Request {
-    /// Reads a request.
     pub(super) fn new(request: &api::DeviceRequest) -> Request {
         let sub_requests = request.first_available.iter().flatten();
         let mut alternatives: Vec<Alternative> =

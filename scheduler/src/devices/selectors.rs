@@ -37,7 +37,6 @@ pub struct Selector {
     compiled: Result<Compiled, String>,
 }
 
-/// The selector with an expression.
 pub(super) fn compile(expression: &str) -> Arc<Selector> {
     let mut expressions = EXPRESSIONS.lock();
     if let Some(known) = expressions.selectors.get(expression).and_then(Weak::upgrade) {

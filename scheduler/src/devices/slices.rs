@@ -21,9 +21,7 @@ use crate::node::NodeInfo;
 /// Driver and name of a pool.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PoolId {
-    /// The driver.
     pub driver: Arc<str>,
-    /// The pool.
     pub pool: Arc<str>,
 }
 
@@ -36,7 +34,6 @@ impl fmt::Display for PoolId {
 /// Pool and name of a device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId {
-    /// Its pool.
     pub pool: PoolId,
     /// Its name in the pool.
     pub device: Arc<str>,
@@ -51,9 +48,7 @@ impl fmt::Display for DeviceId {
 /// A ResourceSlice: some of the devices of a pool, or counters that its devices share.
 #[derive(Clone, Debug)]
 pub struct Slice {
-    /// Its name.
     pub name: Arc<str>,
-    /// Its pool.
     pub pool: PoolId,
     /// Slices of older generations are outdated.
     pub generation: i64,
@@ -61,7 +56,6 @@ pub struct Slice {
     pub slices: usize,
     /// Where its devices can be used.
     pub place: Place,
-    /// Its devices.
     pub devices: Vec<Device>,
     /// Sets of counters by name.
     pub counter_sets: Vec<(Arc<str>, Counters)>,
@@ -75,9 +69,7 @@ pub type Counters = Vec<(Arc<str>, Quantity)>;
 /// The nodes on which devices can be used.
 #[derive(Clone, Debug)]
 pub enum Place {
-    /// One node.
     Node(Arc<str>),
-    /// All nodes.
     Everywhere,
     /// Nodes with some properties.
     Selected(Box<(NodeTerm, NodeSelectorTerm)>),
@@ -110,7 +102,6 @@ impl Place {
     }
 }
 
-/// A device.
 #[derive(Clone, Debug)]
 pub struct Device {
     /// Its name in the pool.
@@ -123,7 +114,6 @@ pub struct Device {
     pub consumes: Vec<(Arc<str>, Counters)>,
     /// Where it can be used, if its slice does not say.
     pub place: Place,
-    /// Its taints.
     pub taints: Vec<Taint>,
     /// Whether its claim can only be used on the node for which it was allocated.
     pub binds_to_node: bool,
@@ -166,7 +156,6 @@ pub struct Taint {
 /// A capacity of a device, and which parts of it claims may ask for.
 #[derive(Clone, Debug)]
 pub struct Capacity {
-    /// All of it.
     pub value: Quantity,
     /// The rules for parts.
     pub policy: Option<Box<RequestPolicy>>,
@@ -184,7 +173,6 @@ pub struct RequestPolicy {
 }
 
 impl Slice {
-    /// Reads a slice.
     pub fn new(slice: &ResourceSlice) -> Slice {
         let spec = &slice.spec;
         let sets = spec.shared_counters.iter().flatten();

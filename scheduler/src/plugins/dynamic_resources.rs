@@ -13,7 +13,6 @@ use crate::{
 /// The reason for a node that cannot use a claim's devices.
 pub(crate) const UNAVAILABLE: Reason = Reason::new("resourceclaim not available on the node");
 
-/// The plugin.
 pub(super) struct DynamicResources;
 
 impl Plugin for DynamicResources {

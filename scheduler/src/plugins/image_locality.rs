@@ -9,7 +9,6 @@ const WORTH_MIN: i64 = 23 * MEBIBYTE;
 /// Larger images, per container, do not count more.
 const WORTH_MAX_PER_CONTAINER: i64 = 1000 * MEBIBYTE;
 
-/// The plugin.
 pub(super) struct ImageLocality;
 
 impl Plugin for ImageLocality {

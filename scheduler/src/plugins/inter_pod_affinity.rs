@@ -16,7 +16,6 @@ use crate::{
 /// The weight of required affinity terms of existing pods (`hardPodAffinityWeight`).
 const HARD_POD_AFFINITY_WEIGHT: i64 = 1;
 
-/// The plugin.
 pub(super) struct InterPodAffinity;
 
 impl Plugin for InterPodAffinity {

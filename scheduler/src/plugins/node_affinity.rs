@@ -10,7 +10,6 @@ use crate::{
     snapshot::Snapshot,
 };
 
-/// The plugin.
 pub(super) struct NodeAffinity;
 
 impl Plugin for NodeAffinity {

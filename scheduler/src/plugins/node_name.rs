@@ -7,7 +7,6 @@ use crate::{
     snapshot::Snapshot,
 };
 
-/// The plugin.
 pub(super) struct NodeName;
 
 impl Plugin for NodeName {

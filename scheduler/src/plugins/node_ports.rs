@@ -8,7 +8,6 @@ use crate::{
     snapshot::Snapshot,
 };
 
-/// The plugin.
 pub(super) struct NodePorts;
 
 impl Plugin for NodePorts {

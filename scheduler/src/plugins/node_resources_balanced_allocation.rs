@@ -6,7 +6,6 @@ use crate::{node::NodeInfo, pod::PodInfo, snapshot::Snapshot};
 /// The unit of fractions, which are computed as integers.
 const WHOLE: i64 = 1_000_000;
 
-/// The plugin.
 pub(super) struct NodeResourcesBalancedAllocation;
 
 impl Plugin for NodeResourcesBalancedAllocation {

@@ -10,7 +10,6 @@ use crate::{
     snapshot::Snapshot,
 };
 
-/// The plugin.
 pub(super) struct NodeResourcesFit;
 
 impl Plugin for NodeResourcesFit {

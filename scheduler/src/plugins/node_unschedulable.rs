@@ -9,7 +9,6 @@ use crate::{
     snapshot::Snapshot,
 };
 
-/// The plugin.
 pub(super) struct NodeUnschedulable;
 
 impl Plugin for NodeUnschedulable {

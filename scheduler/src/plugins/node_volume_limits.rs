@@ -11,10 +11,8 @@ use crate::{
     volumes::CsiVolume,
 };
 
-/// A volume with its driver.
 type DriverVolume<'a> = (&'a str, CsiVolume<'a>);
 
-/// The plugin.
 pub(super) struct NodeVolumeLimits;
 
 impl Plugin for NodeVolumeLimits {

@@ -16,7 +16,6 @@ use crate::{
 const DEFAULT_ZONE_SKEW: i64 = 5;
 const DEFAULT_HOST_SKEW: i64 = 3;
 
-/// The plugin.
 pub(super) struct PodTopologySpread;
 
 impl Plugin for PodTopologySpread {

@@ -9,7 +9,6 @@ use kontiki_api::{
 use super::{FilterPlugin, Normalize, Plugin, PreFilter, PreScore, ScorePlugin};
 use crate::{filter_status::FilterStatus, node::NodeInfo, pod::PodInfo, snapshot::Snapshot};
 
-/// The plugin.
 pub(super) struct TaintToleration;
 
 impl Plugin for TaintToleration {
@@ -60,7 +59,6 @@ pub(crate) fn untolerated<'a>(tolerations: &[Toleration], node: &'a NodeInfo) ->
     node.taints().iter().filter(hard).find(|taint| !tolerates(tolerations, taint))
 }
 
-/// Whether one of the tolerations tolerates a taint.
 pub(super) fn tolerates(tolerations: &[Toleration], taint: &Taint) -> bool {
     tolerations.iter().any(|toleration| taints::tolerates(toleration, taint))
 }

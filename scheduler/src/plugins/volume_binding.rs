@@ -4,7 +4,6 @@
 use super::{FilterPlugin, Plugin, PreFilter};
 use crate::{filter_status::FilterStatus, node::NodeInfo, pod::PodInfo, snapshot::Snapshot};
 
-/// The plugin.
 pub(super) struct VolumeBinding;
 
 impl Plugin for VolumeBinding {

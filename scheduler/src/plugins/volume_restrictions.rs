@@ -12,7 +12,6 @@ const IN_USE: Reason = Reason::new(
      in-use by another pod",
 );
 
-/// The plugin.
 pub(super) struct VolumeRestrictions;
 
 impl Plugin for VolumeRestrictions {

@@ -21,7 +21,6 @@ const LABELS: [(&str, &str); 4] = [
 /// Separates the zones of a volume that is in several.
 const SEPARATOR: &str = "__";
 
-/// The plugin.
 pub(super) struct VolumeZone;
 
 impl Plugin for VolumeZone {

@@ -17,9 +17,7 @@ use crate::resources::is_extended;
 /// Namespace and name of a PersistentVolumeClaim or a ResourceClaim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClaimKey {
-    /// Its namespace.
     pub namespace: Arc<str>,
-    /// Its name.
     pub name: Arc<str>,
 }
 
@@ -32,7 +30,6 @@ impl fmt::Display for ClaimKey {
 /// A volume of a pod that uses a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodClaim {
-    /// The claim.
     pub key: ClaimKey,
     /// Whether it is a generic ephemeral volume, whose claim the pod must own.
     pub ephemeral: bool,
@@ -52,7 +49,6 @@ pub enum ResourceClaimName {
 }
 
 impl ResourceClaimName {
-    /// The claim.
     pub fn key(&self) -> Option<&ClaimKey> {
         match self {
             ResourceClaimName::Existing(key) | ResourceClaimName::Generated(key) => Some(key),
@@ -64,7 +60,6 @@ impl ResourceClaimName {
 /// What a container requests, in a pod with extended resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerRequests {
-    /// Its name.
     pub name: String,
     /// Whether it ends before the following containers start.
     pub ends_early: bool,
@@ -84,7 +79,6 @@ impl PodsByClaim {
         }
     }
 
-    /// Removes a pod from its claims.
     pub fn remove<'a>(&mut self, claims: impl Iterator<Item = &'a ClaimKey>, pod: &PodKey) {
         for claim in claims {
             if let Some(pods) = self.0.get_mut(claim) {

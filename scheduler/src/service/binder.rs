@@ -13,7 +13,6 @@ use crate::pod::{PodInfo, PodKey};
 /// The result of a binding.
 #[derive(Debug)]
 pub(super) enum BindingOutcome {
-    /// The pod is bound.
     Bound,
     /// The pod was deleted or replaced.
     PodGone,

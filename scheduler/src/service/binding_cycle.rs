@@ -68,7 +68,7 @@ impl Scheduler {
         });
     }
 
-    /// The same for a task without a result.
+    /// Runs a task that ends with the term and has no result.
     pub(super) fn spawn_detached(
         &self,
         leader: &LeaderContext,

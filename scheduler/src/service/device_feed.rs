@@ -38,7 +38,6 @@ impl Projection for Slice {
     }
 }
 
-/// The watches.
 pub(super) struct DeviceFeed {
     pub(super) claims: Watched<Claim>,
     classes: Watched<Class>,
@@ -46,7 +45,6 @@ pub(super) struct DeviceFeed {
 }
 
 impl DeviceFeed {
-    /// Starts watching.
     pub(super) fn start(client: &Client, wake: &Arc<Notify>, tasks: &Tasks) -> DeviceFeed {
         DeviceFeed {
             claims: Watched::start(client, wake, tasks),

@@ -14,7 +14,6 @@ use kontiki_json::json;
 use super::{LeaderContext, binder::object_key, reporter};
 use crate::pod::PodInfo;
 
-/// Most concurrent deletions.
 const DELETIONS_MAX: usize = 16;
 
 /// Starts deleting victims. The pod is requeued when they have terminated, not when this task ends.

@@ -29,7 +29,6 @@ use crate::{node::NodeAttributes, pod::PodInfo, selector::Labels};
 pub(super) trait Projection: Clone + Debug + Send + Sync + 'static {
     /// The API type.
     type Of: Object;
-    /// Reads an object.
     fn of(object: &Self::Of) -> Self;
 }
 
@@ -47,7 +46,6 @@ impl Projection for NodeAttributes {
     }
 }
 
-/// Labels of a namespace.
 #[derive(Clone, Debug)]
 pub(super) struct NamespaceInfo(pub(super) Labels);
 
@@ -119,13 +117,11 @@ impl<P: Projection> Object for Projected<P> {
 
 /// The objects of a kind, and the keys of changed ones.
 pub(super) struct Watched<P> {
-    /// The objects.
     pub(super) store: Store<Projected<P>>,
     changed: Arc<Mutex<HashSet<ObjectKey>>>,
 }
 
 impl<P: Projection> Watched<P> {
-    /// Starts watching.
     pub(super) fn start(client: &Client, wake: &Arc<Notify>, tasks: &Tasks) -> Watched<P> {
         let store = Informer::start(client.clone(), ListOptions::default(), tasks);
         let changed = Arc::new(Mutex::new(HashSet::new()));
@@ -161,7 +157,6 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Starts watching.
     pub(super) fn start(client: &Client, tasks: &Tasks) -> Feed {
         let wake = Arc::new(Notify::new());
         Feed {
@@ -186,7 +181,6 @@ impl Feed {
         stores
     }
 
-    /// Waits for a change.
     pub(super) async fn changed(&self) {
         self.wake.notified().await;
     }

@@ -20,7 +20,6 @@ use tokio::sync::Notify;
 use super::binder::object_key;
 use crate::pod::{PodInfo, PodKey};
 
-/// Most concurrent writes.
 const WRITES_MAX: usize = 16;
 
 struct Report {
@@ -33,9 +32,7 @@ struct Report {
 /// What happens to the nomination of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Nomination {
-    /// It does not change.
     Keep,
-    /// It is removed.
     Clear,
     /// The pod is nominated on this node.
     Set(Arc<str>),
@@ -83,7 +80,6 @@ impl Reporter {
         Reporter { waiting, events }
     }
 
-    /// Reports an unschedulable pod.
     pub(super) fn unschedulable(
         &self,
         pod: &Arc<PodInfo>,

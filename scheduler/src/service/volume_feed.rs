@@ -40,7 +40,6 @@ projections! {
     VolumeLimits of CSINode;
 }
 
-/// The watches.
 pub(super) struct VolumeFeed {
     attachments: Watched<Attachment>,
     capacities: Watched<Capacity>,
@@ -52,7 +51,6 @@ pub(super) struct VolumeFeed {
 }
 
 impl VolumeFeed {
-    /// Starts watching.
     pub(super) fn start(client: &Client, wake: &Arc<Notify>, tasks: &Tasks) -> VolumeFeed {
         VolumeFeed {
             attachments: Watched::start(client, wake, tasks),

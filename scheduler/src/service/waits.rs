@@ -89,7 +89,6 @@ impl<T: Awaited> Waits<T> {
         self.pods.insert(key, Waiting { placement, awaited, until });
     }
 
-    /// Removes a pod.
     pub(super) fn remove(&mut self, key: &PodKey) -> Option<Placement> {
         let waiting = self.pods.remove(key)?;
         self.by_claim.remove(waiting.awaited.claims(), key);
@@ -140,7 +139,6 @@ impl<T: Awaited> Waits<T> {
         self.by_deadline.first().map(|(until, _)| *until)
     }
 
-    /// Removes all pods.
     pub(super) fn clear(&mut self) {
         *self = Waits::default();
     }

@@ -33,7 +33,6 @@ pub enum ExistingTerm {
 }
 
 impl ExistingTerm {
-    /// The term.
     pub fn term(&self) -> &AffinityTerm {
         match self {
             ExistingTerm::Anti(term)

@@ -26,7 +26,6 @@ impl VolumeLimits {
     }
 }
 
-/// A CSIDriver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Driver {
     /// Whether its free space is known (`spec.storageCapacity`).
@@ -34,7 +33,6 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Reads a driver.
     pub fn new(driver: &CSIDriver) -> Driver {
         Driver { reports_capacity: driver.spec.storage_capacity == Some(true) }
     }
@@ -43,7 +41,6 @@ impl Driver {
 /// A CSIStorageCapacity: the free space for volumes of a class on some nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// The StorageClass.
     pub class: Arc<str>,
     /// Bytes of the largest volume that can be provisioned.
     pub largest: Option<i64>,
@@ -52,7 +49,6 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// Reads a capacity.
     pub fn new(capacity: &CSIStorageCapacity) -> Capacity {
         let largest = capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref());
         Capacity {
@@ -63,19 +59,14 @@ impl Capacity {
     }
 }
 
-/// A VolumeAttachment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
-    /// The node.
     pub node: Arc<str>,
-    /// The driver.
     pub driver: Arc<str>,
-    /// The PersistentVolume.
     pub volume: Option<Arc<str>>,
 }
 
 impl Attachment {
-    /// Reads an attachment.
     pub fn new(attachment: &VolumeAttachment) -> Attachment {
         let spec = &attachment.spec;
         Attachment {

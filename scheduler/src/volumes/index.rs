@@ -16,7 +16,6 @@ pub(super) enum Place {
     Reserved(ClaimKey),
     /// Any claim may take it.
     Free {
-        /// Its StorageClass.
         class: Arc<str>,
         /// The only host name of nodes that can use it.
         hostname: Option<Arc<str>>,
@@ -83,7 +82,6 @@ impl VolumeIndex {
         }
     }
 
-    /// Volumes that are reserved for a claim.
     pub(super) fn reserved_for(&self, claim: &ClaimKey) -> impl Iterator<Item = &Arc<str>> {
         self.reserved.get(claim).into_iter().flatten()
     }

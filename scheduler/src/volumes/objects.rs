@@ -69,7 +69,6 @@ pub struct Shape {
     pub class: Arc<str>,
     /// Bytes: the size of a volume, or the least that a claim accepts.
     pub size: i64,
-    /// Its access modes.
     pub access_modes: AccessModes,
     /// Whether it is a block device without a file system.
     pub block: bool,
@@ -77,10 +76,8 @@ pub struct Shape {
     pub attributes_class: String,
 }
 
-/// A PersistentVolumeClaim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
-    /// Its uid.
     pub uid: Arc<str>,
     /// Its resourceVersion.
     pub revision: u64,
@@ -103,7 +100,6 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Reads a claim.
     pub fn new(claim: &PersistentVolumeClaim) -> Claim {
         let metadata = claim.metadata();
         let spec = claim.spec.clone().unwrap_or_default();
@@ -138,7 +134,6 @@ impl Claim {
 /// The claim that a volume names (`spec.claimRef`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimReference {
-    /// Namespace and name.
     pub key: ClaimKey,
     /// Its uid; empty if a user has reserved the volume for a claim of that name.
     pub uid: Arc<str>,
@@ -147,20 +142,17 @@ pub struct ClaimReference {
 /// A volume of a CSI driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsiHandle {
-    /// The driver.
     pub driver: Arc<str>,
     /// The driver's name for the volume.
     pub handle: Arc<str>,
 }
 
-/// A PersistentVolume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
     /// Its resourceVersion.
     pub revision: u64,
     /// What it offers.
     pub shape: Shape,
-    /// Its labels.
     pub labels: Labels,
     /// The claim that it is reserved for or bound to.
     pub claim: Option<ClaimReference>,
@@ -177,7 +169,6 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Reads a volume.
     pub fn new(volume: &PersistentVolume) -> Volume {
         let metadata = volume.metadata();
         let spec = volume.spec.clone().unwrap_or_default();
@@ -242,10 +233,8 @@ fn only_hostname(terms: &[NodeSelectorTerm]) -> Option<Arc<str>> {
     }
 }
 
-/// A StorageClass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// Its provisioner.
     pub provisioner: Arc<str>,
     /// Whether claims are bound only when a pod uses them (WaitForFirstConsumer).
     pub waits_for_pod: bool,
@@ -254,7 +243,6 @@ pub struct Class {
 }
 
 impl Class {
-    /// Reads a class.
     pub fn new(class: &StorageClass) -> Class {
         let topologies = class.allowed_topologies.as_ref().filter(|terms| !terms.is_empty());
         Class {
@@ -296,7 +284,6 @@ fn storage(amounts: Option<&BTreeMap<String, Quantity>>) -> i64 {
     amounts.and_then(|amounts| amounts.get("storage")).map(bytes).unwrap_or_default()
 }
 
-/// A quantity in bytes.
 pub(super) fn bytes(quantity: &Quantity) -> i64 {
     quantity::Quantity::parse(&quantity.0).map(|quantity| quantity.units()).unwrap_or_default()
 }

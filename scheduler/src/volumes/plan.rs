@@ -11,9 +11,7 @@ use crate::{node::NodeInfo, pod::ClaimKey};
 /// A claim without a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnboundClaim {
-    /// The claim.
     pub key: ClaimKey,
-    /// Its uid.
     pub uid: Arc<str>,
     /// Its resourceVersion, after the scheduler's own write to it.
     pub revision: u64,
@@ -22,9 +20,7 @@ pub struct UnboundClaim {
 /// An existing volume for a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
-    /// The claim.
     pub claim: UnboundClaim,
-    /// The volume.
     pub volume: Arc<str>,
     /// Its resourceVersion, after the scheduler's own write to it.
     pub revision: u64,
@@ -58,7 +54,6 @@ impl VolumePlan {
         self.bindings.is_empty() && self.provisions.is_empty()
     }
 
-    /// The claims.
     pub fn claims(&self) -> impl Iterator<Item = &ClaimKey> {
         let bound = self.bindings.iter().map(|binding| &binding.claim);
         bound.chain(&self.provisions).map(|claim| &claim.key)

@@ -1,3 +1,5 @@
+//! The scheduler's view of claims and volumes.
+
 use crate::node::{NodeAttributes, NodeInfo};
 
 use super::{

@@ -1,3 +1,5 @@
+//! Which run of a schedule is due.
+
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::CronJobSpec;
 

@@ -39,7 +39,6 @@ pub enum Propagation {
     Foreground,
 }
 
-/// Options of a deletion.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOptions {
     /// Seconds until a pod is killed; the object's own default if `None`.
@@ -77,13 +76,11 @@ impl ListOptions {
         ListOptions { namespace: Some(namespace.to_owned()), ..ListOptions::default() }
     }
 
-    /// Adds a field selector.
     pub fn fields(mut self, selector: &str) -> ListOptions {
         self.field_selector = Some(selector.to_owned());
         self
     }
 
-    /// Adds a label selector.
     pub fn labels(mut self, selector: &str) -> ListOptions {
         self.label_selector = Some(selector.to_owned());
         self

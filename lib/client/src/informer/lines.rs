@@ -19,7 +19,6 @@ pub(super) struct Lines {
 pub(super) struct TooLong;
 
 impl Lines {
-    /// Appends a chunk.
     pub(super) fn push(&mut self, chunk: &Bytes) {
         self.buffer.extend_from_slice(chunk);
     }
@@ -42,7 +41,6 @@ impl Lines {
 pub(super) struct Event<'a> {
     /// `ADDED` and so on.
     pub(super) kind: &'a str,
-    /// Its object.
     pub(super) object: &'a [u8],
 }
 
@@ -98,7 +96,7 @@ fn end_of_list(json: &[u8]) -> Option<usize> {
     end_of_flat_list(json).or_else(|| end_of_any_list(json))
 }
 
-/// The same, if the first bracket closes the list. Counting is many times faster than parsing.
+/// The end of a list that its first bracket closes. Counting is many times faster than parsing.
 fn end_of_flat_list(json: &[u8]) -> Option<usize> {
     let end = memchr2(b'[', b']', json).filter(|at| json[*at] == b']')?;
     let mut quotes = memchr_iter(b'"', &json[..end]).count();

@@ -43,7 +43,7 @@ pub(super) enum Failure {
     Refused,
 }
 
-/// The level in use, and what it follows from.
+/// The level of time limits in use, and the failures that it follows from.
 pub(super) struct Patience {
     servers: ServerList,
     state: Mutex<State>,

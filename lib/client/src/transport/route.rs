@@ -28,7 +28,6 @@ pub struct Route {
     pub server_name: Option<String>,
     /// Whether to accept any certificate.
     pub unverified: bool,
-    /// The proxy.
     pub proxy: Option<Proxy>,
     /// Headers of every request, such as for impersonation.
     pub headers: HeaderMap,

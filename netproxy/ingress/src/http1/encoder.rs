@@ -19,7 +19,7 @@ use crate::{
 /// More of the body is taken only while fewer bytes wait. Idle connections keep no larger buffer.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Whose turn it is.
+/// Which side a request's body is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
     ForClient,
@@ -47,7 +47,6 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    /// Begins a request.
     pub(super) fn start(&mut self, request: &PodRequest<'_>, body: RequestBody) {
         let buffer = &mut self.buffer;
         for part in

@@ -1,3 +1,5 @@
+//! What a node serves for given Ingresses.
+
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};

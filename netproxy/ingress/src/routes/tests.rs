@@ -1,3 +1,5 @@
+//! Which rule matches a host and path.
+
 use super::*;
 
 #[test]

@@ -1,3 +1,5 @@
+//! The routes and tunnels that a node plans to its peers.
+
 use expect_test::{Expect, expect};
 
 use super::*;

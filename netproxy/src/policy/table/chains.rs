@@ -19,7 +19,6 @@ use crate::{
     },
 };
 
-/// Identifies a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ChainId {
     number: u32,

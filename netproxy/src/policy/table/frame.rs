@@ -107,7 +107,6 @@ fn own_address(family: Family, direction: Direction) -> String {
     format!("{} {side}", ip(family))
 }
 
-/// Defines a chain.
 pub(super) fn chain(name: &str, rules: &[String]) -> String {
     format!("add chain {TABLE} {name} {{\n  {}\n}}\n", rules.join("\n  "))
 }

@@ -20,7 +20,6 @@ use crate::{
     },
 };
 
-/// Identifies a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct SetId(u32);
 

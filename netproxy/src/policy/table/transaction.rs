@@ -27,7 +27,6 @@ impl Transaction {
         self.deleted.entry(set.to_owned()).or_default().push(element);
     }
 
-    /// Adds an element.
     pub(super) fn add(&mut self, set: &str, element: String) {
         self.added.entry(set.to_owned()).or_default().push(element);
     }
