@@ -39,9 +39,9 @@ pub struct Target {
 
 impl Target {
     /// An object from the cache.
-    pub fn of<T: Object>(object: &T) -> Target {
+    pub fn from_object<T: Object>(object: &T) -> Target {
         Target {
-            resource: Resource::of::<T>(),
+            resource: Resource::for_type::<T>(),
             namespace: object.namespace().to_owned(),
             name: object.name().to_owned(),
             uid: object.uid().to_owned(),
@@ -198,7 +198,7 @@ impl Action {
 
     pub fn create<T: Object>(object: &T) -> Action {
         Action::new(Write::Create {
-            resource: Resource::of::<T>(),
+            resource: Resource::for_type::<T>(),
             namespace: object.namespace().to_owned(),
             object: object.to_value(),
         })
@@ -207,26 +207,26 @@ impl Action {
     /// Patches everything but the status; `None` if nothing differs.
     pub fn update<T: Object>(old: &T, new: &T) -> Option<Action> {
         let patch = diff::object(&old.to_value(), &new.to_value())?;
-        Some(Action::patch(Target::of(old), None, patch))
+        Some(Action::patch(Target::from_object(old), None, patch))
     }
 
     /// Patches the status; `None` if nothing differs.
     pub fn update_status<T: Object>(old: &T, new: &T) -> Option<Action> {
         let patch = diff::status(&old.to_value(), &new.to_value())?;
-        Some(Action::patch(Target::of(old), Some("status"), patch))
+        Some(Action::patch(Target::from_object(old), Some("status"), patch))
     }
 
     /// Patches status and annotations in one request, for kinds whose `status` subresource accepts
     /// both; `None` if nothing differs.
     pub fn update_status_and_annotations<T: Object>(old: &T, new: &T) -> Option<Action> {
         let patch = diff::status_and_annotations(&old.to_value(), &new.to_value())?;
-        Some(Action::patch(Target::of(old), Some("status"), patch))
+        Some(Action::patch(Target::from_object(old), Some("status"), patch))
     }
 
     /// Patches the status through another subresource; `None` if nothing differs.
     pub fn update_by<T: Object>(subresource: &'static str, old: &T, new: &T) -> Option<Action> {
         let patch = diff::status(&old.to_value(), &new.to_value())?;
-        Some(Action::patch(Target::of(old), Some(subresource), patch))
+        Some(Action::patch(Target::from_object(old), Some(subresource), patch))
     }
 
     /// Patches the metadata of an object of which only metadata is cached.
@@ -235,7 +235,7 @@ impl Action {
     }
 
     pub fn patch_object<T: Object>(object: &T, metadata: &Value) -> Action {
-        Action::patch(Target::of(object), None, json!({ "metadata": metadata }))
+        Action::patch(Target::from_object(object), None, json!({ "metadata": metadata }))
     }
 
     fn patch(target: Target, subresource: Option<&'static str>, patch: Value) -> Action {
@@ -243,7 +243,7 @@ impl Action {
     }
 
     pub fn apply<T: Object>(object: &T, manager: &'static str, fields: Value) -> Action {
-        Action::new(Write::Apply { target: Target::of(object), manager, fields })
+        Action::new(Write::Apply { target: Target::from_object(object), manager, fields })
     }
 
     pub fn delete(target: Target) -> Action {

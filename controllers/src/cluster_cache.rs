@@ -195,7 +195,7 @@ impl ClusterCache {
                 let node = self.nodes.get(key);
                 let heartbeat = node.and_then(|node| health::last_heartbeat(node));
                 self.health.heartbeat(&key.name, heartbeat, now.instant);
-                let taints = node.map(|node| taints::of(node)).unwrap_or_default();
+                let taints = node.map(|node| taints::from_node(node)).unwrap_or_default();
                 self.taints.observe(&key.name, taints, now);
             }
             Kind::Pod => {
@@ -219,7 +219,7 @@ impl ClusterCache {
     /// Forgets a kind that is no longer observed; returns the entries of its objects.
     pub fn forget_kind(&mut self, kind: Kind) -> Vec<Entry> {
         self.revisions_seen.remove(&kind);
-        let keys: Vec<Key> = self.graph.of_kind(kind).map(|entry| entry.key.clone()).collect();
+        let keys: Vec<Key> = self.graph.by_kind(kind).map(|entry| entry.key.clone()).collect();
         keys.iter().filter_map(|key| self.graph.remove(kind, key)).collect()
     }
 

@@ -9,7 +9,7 @@ use kontiki_json::Value;
 use crate::{
     action::{Context, Plan},
     cluster_cache::{Change, ClusterCache, Key},
-    documents::{Answers, Document},
+    documents::{Document, Responses},
     live_owners::LiveOwners,
     namespace_content::Content,
 };
@@ -39,7 +39,7 @@ pub struct QueryResults {
     pub allowed: Vec<bool>,
     pub owners: LiveOwners,
     /// For each document, the answer.
-    pub answers: Answers,
+    pub responses: Responses,
 }
 
 /// One control loop.
@@ -79,7 +79,7 @@ pub trait Controller: Send + Sync + 'static {
     }
 
     /// The documents that only the answers to the query show to be needed.
-    fn follow_up(&self, _cache: &ClusterCache, _key: &Key, _: &Answers) -> BTreeSet<Document> {
+    fn follow_up(&self, _cache: &ClusterCache, _key: &Key, _: &Responses) -> BTreeSet<Document> {
         BTreeSet::new()
     }
 

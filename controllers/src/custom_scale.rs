@@ -4,7 +4,7 @@ use kontiki_json::Value;
 
 use crate::{
     cluster_cache::{ClusterCache, Resource, served},
-    documents::{Answers, Document, Refusal},
+    documents::{Document, FetchError, Responses},
 };
 
 /// An object of a custom resource that may have a scale.
@@ -39,15 +39,15 @@ impl Scaled {
     }
 
     /// The Scale among the answers, or why there is none.
-    pub(crate) fn scale<'a>(&self, answers: &'a Answers) -> Result<&'a Value, String> {
+    pub(crate) fn scale<'a>(&self, responses: &'a Responses) -> Result<&'a Value, String> {
         let Resource { plural, group, .. } = &self.resource;
-        match answers.get(&self.uri).map(|answer| &answer.document) {
+        match responses.get(&self.uri).map(|response| &response.document) {
             Some(Ok(scale)) => Ok(scale),
-            Some(Err(Refusal::Failed(message))) => Err(message.clone()),
-            Some(Err(Refusal::NotServed)) => {
+            Some(Err(FetchError::Failed(message))) => Err(message.clone()),
+            Some(Err(FetchError::NotServed)) => {
                 Err(format!("{plural}.{group} does not implement the scale subresource"))
             }
-            Some(Err(Refusal::Unavailable)) | None => {
+            Some(Err(FetchError::Unavailable)) | None => {
                 Err(format!("the scale of {plural}.{group} is not available"))
             }
         }

@@ -105,7 +105,7 @@ fn wake_by_node(cache: &ClusterCache, delta: Delta<'_, Node>, keys: &mut Keys) {
         return;
     }
     for daemon_set in cache.daemon_sets.iter() {
-        let requirements = Requirements::of(daemon_set);
+        let requirements = Requirements::new(daemon_set);
         let fit = |node: Option<&Node>| node.map_or(Fit::Rejects, |node| requirements.fit(node));
         if fit(delta.old) != fit(delta.new) {
             keys.insert(Key::of(&**daemon_set));
@@ -140,7 +140,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Pla
     if namespace.is_some_and(|namespace| namespace.is_deleting()) {
         return Plan::nothing("its namespace is being deleted");
     }
-    let revisions = match Revisions::of(cache, &**daemon_set, &spec.selector) {
+    let revisions = match Revisions::new(cache, &**daemon_set, &spec.selector) {
         Ok(revisions) => revisions,
         Err(reason) => {
             let mut plan = Plan::nothing(reason);
@@ -168,15 +168,15 @@ fn with_revisions(
     let current = revisions.current(cache, daemon_set, POD_LABEL, collisions.unwrap_or(0));
     plan.then(current.write.clone());
     let claimed = claim::plan(cache, daemon_set, &spec.selector);
-    let template = Template::of(daemon_set, &current.hash);
-    let nodes = Nodes::of(cache, daemon_set, &claimed.pods, template, context.now);
+    let template = Template::new(daemon_set, &current.hash);
+    let nodes = Nodes::new(cache, daemon_set, &claimed.pods, template, context.now);
     let (status, recheck) = status::plan(daemon_set, &nodes, current.collision_count);
     plan.then(status);
     if let Some(delay) = recheck {
         plan.recheck(delay);
     }
     plan.then(claimed.actions.clone());
-    let budget = Budget::of(daemon_set, nodes.desired());
+    let budget = Budget::new(daemon_set, nodes.desired());
     let surges = matches!(budget, Budget::Surge(_));
     let mut changes = per_node::plan(cache, daemon_set, &nodes, surges, context, &mut plan);
     if changes.create_on.is_empty() && changes.delete.is_empty() && rolling::is_rolling(daemon_set)
@@ -197,7 +197,7 @@ fn write(
     plan: &mut Plan,
 ) {
     let delete = changes.delete.into_iter().take(BURST_REPLICAS).map(|pod| {
-        Action::delete(Target::of(pod).any_version())
+        Action::delete(Target::from_object(pod).any_version())
             .note(EventNote::normal(daemon_set, "SuccessfulDelete", "Deleted pod: {name}"))
             .note_failure(EventNote::warning(daemon_set, "FailedDelete", "Error deleting: {error}"))
     });
@@ -212,7 +212,7 @@ fn write(
     if create_on.is_empty() {
         return;
     }
-    let pod = new_pod::of(daemon_set, template);
+    let pod = new_pod::build(daemon_set, template);
     let create = create_on.into_iter().take(BURST_REPLICAS).map(|node| {
         Action::create(&new_pod::on_node(&pod, node))
             .note(EventNote::normal(daemon_set, "SuccessfulCreate", "Created pod: {name}"))

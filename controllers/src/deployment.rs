@@ -126,7 +126,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Pla
         // Pods are counted only after ReplicaSets have been adopted and released.
         return plan;
     }
-    let budget = Budget::of(deployment);
+    let budget = Budget::new(deployment);
     let mut revisions = Revisions::classify(deployment, &owned);
     if let Some(write) = rollback::plan(deployment, &revisions, context) {
         plan.because("its rollout has failed");

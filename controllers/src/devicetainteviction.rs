@@ -32,12 +32,14 @@ impl Controller for DeviceTaintEviction {
             }
             Change::ResourceSlice(delta) => {
                 let both = delta.old.into_iter().chain(delta.new);
-                let pools: Vec<Pool<'_>> =
-                    both.filter(|slice| devices(slice).next().is_some()).map(Pool::of).collect();
+                let pools: Vec<Pool<'_>> = both
+                    .filter(|slice| devices(slice).next().is_some())
+                    .map(Pool::from_slice)
+                    .collect();
                 let claims = cache.resource_claims.iter();
                 let affected = claims.filter(|claim| {
                     !pools.is_empty()
-                        && results(claim).any(|result| pools.contains(&Pool::of_result(result)))
+                        && results(claim).any(|result| pools.contains(&Pool::from_result(result)))
                 });
                 keys.extend(affected.flat_map(|claim| users(claim)));
             }
@@ -100,11 +102,11 @@ fn devices(slice: &ResourceSlice) -> impl Iterator<Item = &Value> {
 struct Pool<'a>(&'a Value, &'a Value);
 
 impl<'a> Pool<'a> {
-    fn of(slice: &'a ResourceSlice) -> Pool<'a> {
+    fn from_slice(slice: &'a ResourceSlice) -> Pool<'a> {
         Pool(&slice.spec()["driver"], &slice.spec()["pool"]["name"])
     }
 
-    fn of_result(result: &'a Value) -> Pool<'a> {
+    fn from_result(result: &'a Value) -> Pool<'a> {
         Pool(&result["driver"], &result["pool"])
     }
 }
@@ -116,8 +118,8 @@ fn eviction_time(cache: &ClusterCache, claim: &ResourceClaim) -> Option<Timestam
 }
 
 fn taint_times(cache: &ClusterCache, result: &Value) -> Vec<Timestamp> {
-    let pool = Pool::of_result(result);
-    let slices = || cache.resource_slices.iter().filter(|slice| Pool::of(slice) == pool);
+    let pool = Pool::from_result(result);
+    let slices = || cache.resource_slices.iter().filter(|slice| Pool::from_slice(slice) == pool);
     let tainted = slices().flat_map(|slice| {
         let found = devices(slice).filter(|device| device["name"] == result["device"]);
         found.map(move |device| (generation(slice), device))
@@ -168,7 +170,7 @@ fn evict(pod: &CachedPod, due: Timestamp, now: Timestamp) -> Plan {
     plan.then(Action::update_status(pod, &marked));
     let note = EventNote::normal(pod, "DeviceTaintManagerEviction", "Marking for deletion");
     let latency: Duration = elapsed(due, now);
-    let delete = Action::delete(Target::of(pod).any_version());
+    let delete = Action::delete(Target::from_object(pod).any_version());
     plan.then([delete.note(note).counted(Count::DeviceTaintEviction { latency })]);
     plan
 }

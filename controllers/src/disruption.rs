@@ -25,7 +25,7 @@ use crate::{
     action::{Action, Context, EventNote, Plan},
     cluster_cache::{CachedPod, Change, ClusterCache, Delta, Key, PodDisruptionBudget},
     controller::{Controller, Keys, Query},
-    documents::Answers,
+    documents::Responses,
     pods,
 };
 
@@ -90,8 +90,8 @@ impl Controller for DisruptionController {
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
-        let mut plan = plan(cache, key, context.now, context.answers);
-        if !context.answers.is_empty() {
+        let mut plan = plan(cache, key, context.now, context.responses);
+        if !context.responses.is_empty() {
             plan.recheck(CUSTOM_SCALE_RECHECK);
         }
         plan
@@ -150,7 +150,7 @@ struct Desired {
 }
 
 /// Updates the status of one budget.
-pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp, answers: &Answers) -> Plan {
+pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp, responses: &Responses) -> Plan {
     let Some(budget) = cache.pod_disruption_budgets.get(key) else {
         return Plan::nothing("it does not exist");
     };
@@ -162,7 +162,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp, answers: &An
         }
         Err(error) => return fail_safe(budget, &error.to_string(), now),
     };
-    let desired = match desired(cache, budget, &pods, answers) {
+    let desired = match desired(cache, budget, &pods, responses) {
         Ok(desired) => desired,
         Err(reason) => return fail_safe(budget, &reason, now),
     };
@@ -205,10 +205,10 @@ fn desired(
     cache: &ClusterCache,
     budget: &PodDisruptionBudget,
     pods: &[&CachedPod],
-    answers: &Answers,
+    responses: &Responses,
 ) -> Result<Desired, String> {
     if let Some(max_unavailable) = int_or_string::from_value(&budget.spec()["maxUnavailable"]) {
-        let expected_pods = scale::expected(cache, pods, answers)?;
+        let expected_pods = scale::expected(cache, pods, responses)?;
         let unavailable = share(&max_unavailable, expected_pods)?;
         return Ok(Desired { expected_pods, healthy: (expected_pods - unavailable).max(0) });
     }
@@ -219,7 +219,7 @@ fn desired(
             Ok(Desired { expected_pods, healthy: healthy.into() })
         }
         Some(min_available) => {
-            let expected_pods = scale::expected(cache, pods, answers)?;
+            let expected_pods = scale::expected(cache, pods, responses)?;
             Ok(Desired { expected_pods, healthy: share(&min_available, expected_pods)? })
         }
     }

@@ -24,19 +24,19 @@ pub struct Document {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct Response {
     /// The document, or why there is none.
-    pub document: Result<Value, Refusal>,
+    pub document: Result<Value, FetchError>,
     /// How long the request took.
     pub took: Duration,
 }
 
-/// Answers by [`Document::uri`].
-pub(crate) type Answers = BTreeMap<String, Answer>;
+/// Responses by [`Document::uri`].
+pub(crate) type Responses = BTreeMap<String, Response>;
 
 /// Why there is no document.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum FetchError {
     /// The API server does not serve this API.
     NotServed,
     /// The API has a server of its own, which does not answer.
@@ -46,37 +46,37 @@ pub enum Refusal {
 }
 
 /// Requests documents. Each has its own result.
-pub(crate) async fn get(client: &Client, documents: BTreeSet<Document>) -> Answers {
-    let answers = futures::stream::iter(documents).map(|document| async move {
+pub(crate) async fn get(client: &Client, documents: BTreeSet<Document>) -> Responses {
+    let responses = futures::stream::iter(documents).map(|document| async move {
         let start = Instant::now();
         let mut found = get_one(client, &document.uri).await;
-        if let (Err(Refusal::NotServed), Some(older)) = (&found, &document.older) {
+        if let (Err(FetchError::NotServed), Some(older)) = (&found, &document.older) {
             found = get_one(client, older).await;
         }
-        (document.uri, Answer { document: found, took: start.elapsed() })
+        (document.uri, Response { document: found, took: start.elapsed() })
     });
-    answers.buffer_unordered(PARALLEL_MAX).collect().await
+    responses.buffer_unordered(PARALLEL_MAX).collect().await
 }
 
-async fn get_one(client: &Client, uri: &str) -> Result<Value, Refusal> {
+async fn get_one(client: &Client, uri: &str) -> Result<Value, FetchError> {
     let response = tokio::time::timeout(TIMEOUT, client.call(Method::GET, uri, None)).await;
     let response = response
-        .map_err(|_| Refusal::Failed(format!("no answer within {} s", TIMEOUT.as_secs())))?;
-    let body = response.map_err(refusal)?.body;
-    serde_json::from_slice(&body).map_err(|error| Refusal::Failed(error.to_string()))
+        .map_err(|_| FetchError::Failed(format!("no answer within {} s", TIMEOUT.as_secs())))?;
+    let body = response.map_err(classify)?.body;
+    serde_json::from_slice(&body).map_err(|error| FetchError::Failed(error.to_string()))
 }
 
 /// The message with which API servers refuse requests for APIs that they do not have.
 const NO_SUCH_API: &str = "the server could not find the requested resource";
 
-fn refusal(error: Error) -> Refusal {
+fn classify(error: Error) -> FetchError {
     match error {
         Error::Api { code: 404, reason, message, .. }
             if reason.is_empty() || message == NO_SUCH_API =>
         {
-            Refusal::NotServed
+            FetchError::NotServed
         }
-        Error::Api { code: 503, reason, .. } if reason.is_empty() => Refusal::Unavailable,
-        other => Refusal::Failed(other.to_string()),
+        Error::Api { code: 503, reason, .. } if reason.is_empty() => FetchError::Unavailable,
+        other => FetchError::Failed(other.to_string()),
     }
 }

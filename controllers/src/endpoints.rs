@@ -84,7 +84,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key) -> Plan {
     let Some(service) = cache.services.get(key) else {
         // The Endpoints are deleted with the Service even if a user created them, as in Kubernetes.
         let mut plan = Plan::nothing("the Service does not exist");
-        plan.then(known.map(|known| Action::delete(Target::of(&**known))));
+        plan.then(known.map(|known| Action::delete(Target::from_object(&**known))));
         return plan;
     };
     let namespace = cache.namespaces.get(&Key::new("", key.namespace.as_str()));
@@ -174,7 +174,7 @@ fn subsets(
         if !selected || !counts {
             continue;
         }
-        let Some(endpoint) = endpoint::of(cache, service, pod, family) else { continue };
+        let Some(endpoint) = endpoint::from_pod(cache, service, pod, family) else { continue };
         let ip = endpoint.addresses[0].clone();
         let address = (ip.clone(), pod.uid().to_owned());
         let mut value = json!({

@@ -139,7 +139,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, _context: Context<'_>) -> Pl
     let service = cache.services.get(key).filter(|service| !service.is_deleting());
     let Some(service) = service else {
         let mut plan = Plan::nothing("the Service does not exist");
-        plan.then(existing.into_iter().map(|slice| Action::delete(Target::of(slice))));
+        plan.then(existing.into_iter().map(|slice| Action::delete(Target::from_object(slice))));
         return plan;
     };
     let namespace = cache.namespaces.get(&Key::new("", key.namespace.as_str()));
@@ -197,7 +197,9 @@ fn groups(
             continue;
         }
         for address_type in &families {
-            let Some(endpoint) = endpoint::of(cache, service, pod, address_type) else { continue };
+            let Some(endpoint) = endpoint::from_pod(cache, service, pod, address_type) else {
+                continue;
+            };
             let group = Group { address_type, ports: ports::resolve(service, pod) };
             match groups.iter_mut().find(|(known, _)| *known == group) {
                 Some((_, endpoints)) => endpoints.push(endpoint),

@@ -29,7 +29,7 @@ use crate::{
     action::{Context, EventNote, Plan, Reconciliation, ReconciliationResult, Report},
     cluster_cache::{Change, ClusterCache, Key, PastScaling},
     controller::{Controller, Keys, Query},
-    documents::{Answers, Document},
+    documents::{Document, Responses},
     options::AutoscalerOptions,
 };
 
@@ -74,13 +74,18 @@ impl Controller for HorizontalPodAutoscalerController {
         if let Some(custom) = scale::custom(cache, scaler) {
             return Some(Query::Documents([custom.document()].into()));
         }
-        metrics_of(cache, scaler, &Answers::new()).map(Query::Documents)
+        metrics_of(cache, scaler, &Responses::new()).map(Query::Documents)
     }
 
-    fn follow_up(&self, cache: &ClusterCache, key: &Key, answers: &Answers) -> BTreeSet<Document> {
+    fn follow_up(
+        &self,
+        cache: &ClusterCache,
+        key: &Key,
+        responses: &Responses,
+    ) -> BTreeSet<Document> {
         let scaler = cache.horizontal_pod_autoscalers.get(key);
         let scaler = scaler.filter(|scaler| scale::custom(cache, scaler).is_some());
-        scaler.and_then(|scaler| metrics_of(cache, scaler, answers)).unwrap_or_default()
+        scaler.and_then(|scaler| metrics_of(cache, scaler, responses)).unwrap_or_default()
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
@@ -93,9 +98,9 @@ impl Controller for HorizontalPodAutoscalerController {
         };
         let mut plan = Plan::default();
         plan.recheck(self.options.sync_period);
-        let mut status = Status::of(scaler, context.now);
+        let mut status = Status::new(scaler, context.now);
         let mut result = Reconciliation { autoscalers, ..Reconciliation::default() };
-        match scale::of(cache, scaler, context.answers) {
+        match scale::resolve(cache, scaler, context.responses) {
             Ok(scale) => {
                 let observed = Observed { cache, scaler, scale, options: &self.options, context };
                 observed.plan(&mut status, &mut result, &mut plan);
@@ -120,9 +125,9 @@ impl Controller for HorizontalPodAutoscalerController {
 fn metrics_of(
     cache: &ClusterCache,
     scaler: &HorizontalPodAutoscaler,
-    answers: &Answers,
+    responses: &Responses,
 ) -> Option<BTreeSet<Document>> {
-    let scale = scale::of(cache, scaler, answers).ok()?;
+    let scale = scale::resolve(cache, scaler, responses).ok()?;
     let needs_metrics = scale.replicas != 0 && out_of_bounds(scaler, scale.replicas).is_none();
     let pods = scale.pods.to_text().ok().filter(|pods| needs_metrics && !pods.is_empty())?;
     let metrics = scaler.spec.metrics.iter().flatten();
@@ -163,7 +168,7 @@ impl Observed<'_> {
         let message = "the HPA controller was able to get the target's current scale";
         status.set("AbleToScale", true, "SucceededGetScale", message);
         let current = self.scale.replicas;
-        let past = self.cache.scaling.of(&Key::of(self.scaler)).cloned().unwrap_or_default();
+        let past = self.cache.scaling.get(&Key::of(self.scaler)).cloned().unwrap_or_default();
         if past.is_new() {
             result.recommended.push(current);
         }

@@ -132,7 +132,10 @@ fn finalize(namespace: &Namespace) -> Action {
     if let Some(finalizers) = finalized.spec.as_mut().and_then(|spec| spec.finalizers.as_mut()) {
         finalizers.retain(|finalizer| finalizer != FINALIZER);
     }
-    Action::new(Write::Finalize { target: Target::of(namespace), object: finalized.to_value() })
+    Action::new(Write::Finalize {
+        target: Target::from_object(namespace),
+        object: finalized.to_value(),
+    })
 }
 
 fn set_conditions(

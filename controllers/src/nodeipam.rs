@@ -122,7 +122,7 @@ pub(crate) fn plan(options: &Options, cache: &ClusterCache, _context: Context<'_
         return plan;
     }
     let mut used: BTreeSet<IpNet> = cache.nodes.iter().flat_map(|node| ranges_of(node)).collect();
-    used.extend(cache.unreadable.of_kind(Kind::Node).flat_map(|(_, node)| ranges_in(node)));
+    used.extend(cache.unreadable.by_kind(Kind::Node).flat_map(|(_, node)| ranges_in(node)));
     let waiting = cache.nodes.iter().filter(|node| !node.is_deleting());
     let waiting = waiting.map(|node| (node, missing(options, node)));
     let ranges = options.cluster_cidrs.iter();

@@ -186,7 +186,7 @@ fn delete_surplus(options: &Options, cache: &ClusterCache) -> Plan {
 
 fn delete_now(pod: &CachedPod, reason: &'static str) -> Action {
     let namespace = pod.namespace().to_owned();
-    Action::delete_now(Target::of(pod).any_version())
+    Action::delete_now(Target::from_object(pod).any_version())
         .counted(Count::PodForceDeletion { namespace, reason })
 }
 

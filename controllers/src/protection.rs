@@ -193,7 +193,7 @@ fn plan<T: Cached>(
 fn claim_users(cache: &ClusterCache, claim: &PersistentVolumeClaim) -> Option<String> {
     let pods = cache.pods.in_namespace(claim.namespace());
     let mut users = pods.filter(|pod| pod.bound_node().is_some() && uses(pod, claim));
-    let mut unreadable = cache.unreadable.of_kind(Kind::Pod).map(|(key, _)| key);
+    let mut unreadable = cache.unreadable.by_kind(Kind::Pod).map(|(key, _)| key);
     let maybe = unreadable.find(|key| key.namespace == claim.namespace());
     users.next().map(|pod| format!("the pod {}", pod.name())).or_else(|| {
         maybe.map(|key| format!("possibly the pod {}, which cannot be decoded", key.name))

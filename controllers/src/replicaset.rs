@@ -131,7 +131,7 @@ fn scale<T: Replicated>(
         let surplus = (active.len() - desired).min(BURST_REPLICAS);
         let pods = rank::to_delete(active, &related_per_node(cache, rs), surplus, now);
         let actions = pods.into_iter().map(|pod| {
-            Action::delete(Target::of(pod).any_version())
+            Action::delete(Target::from_object(pod).any_version())
                 .note(EventNote::normal(rs, "SuccessfulDelete", "Deleted pod: {name}"))
                 .note_failure(EventNote::warning(rs, "FailedDelete", "Error deleting: {error}"))
         });

@@ -56,7 +56,7 @@ impl<'a> Revisions<'a> {
     ///
     /// Fails if one cannot be decoded. It may have the current template; without it a rollout would
     /// start.
-    pub(crate) fn of<T: Object>(
+    pub(crate) fn new<T: Object>(
         cache: &'a ClusterCache,
         owner: &'a T,
         selector: &LabelSelector,
@@ -108,7 +108,7 @@ impl<'a> Revisions<'a> {
         collision_count: i32,
     ) -> Current {
         let template = owner.to_value()["spec"]["template"].take();
-        let data = data::of(&template);
+        let data = data::from_template(&template);
         let next = self.all.last().map_or(1, |latest| number(latest) + 1);
         let Some(found) = self.with_data(&data) else {
             return create(cache, owner, hash_label, collision_count, &data, next);
@@ -127,7 +127,8 @@ impl<'a> Revisions<'a> {
     /// rollout.
     fn with_data(&self, data: &Value) -> Option<&'a ControllerRevision> {
         let equal = self.all.iter().rev().find(|revision| revision.field("data") == data);
-        let latest = || self.all.last().filter(|latest| data::of(&template(latest)) == *data);
+        let latest =
+            || self.all.last().filter(|latest| data::from_template(&template(latest)) == *data);
         equal.or_else(latest).copied()
     }
 
@@ -138,7 +139,7 @@ impl<'a> Revisions<'a> {
         is_used: impl Fn(&ControllerRevision) -> bool,
     ) -> Vec<Action> {
         let unused = self.all.iter().filter(|revision| !is_used(revision));
-        unused.take(count).map(|revision| Action::delete(Target::of(*revision))).collect()
+        unused.take(count).map(|revision| Action::delete(Target::from_object(*revision))).collect()
     }
 }
 

@@ -146,7 +146,7 @@ fn plan_address(cache: &ClusterCache, key: &Key) -> Plan {
         return Plan { awaits, ..Plan::nothing("the cache may not show its Service yet") };
     }
     let mut plan = Plan::default();
-    plan.then([Action::delete(Target::of(&**address))]);
+    plan.then([Action::delete(Target::from_object(&**address))]);
     plan
 }
 

@@ -174,7 +174,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Pla
         plan.recheck(UNREADABLE_RECHECK);
         return plan;
     }
-    let revisions = match Revisions::of(cache, &**set, &spec.selector) {
+    let revisions = match Revisions::new(cache, &**set, &spec.selector) {
         Ok(revisions) => revisions,
         Err(reason) => {
             plan.because(reason);
@@ -198,7 +198,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Pla
         plan.because("it or its namespace is being deleted");
         return plan;
     }
-    let (rollout, write) = Rollout::of(&observed, &revisions);
+    let (rollout, write) = Rollout::new(&observed, &revisions);
     plan.then(write.or_else(|| rollout.mark_rolled_out(&observed, &revisions)));
     status::plan(&observed, &rollout, &mut plan);
     if replicas::plan(&observed, &rollout, &mut plan) && scale_down::plan(&observed, &mut plan) {

@@ -20,7 +20,7 @@ pub(crate) use self::parse::age;
 use crate::{
     action::{Action, Context, Plan, Write},
     cluster_cache::{ClusterCache, Key, Moment},
-    documents::Answers,
+    documents::Responses,
     live_owners::LiveOwners,
 };
 
@@ -56,7 +56,7 @@ pub(crate) fn context_at(moment: Moment) -> Context<'static> {
         last_failure: None,
         content: None,
         allowed: &[],
-        answers: const { &Answers::new() },
+        responses: const { &Responses::new() },
         owners: const { &LiveOwners::new() },
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
     let expiration = text.and_then(|text| text.trim().parse::<Timestamp>().ok()).unwrap_or(now);
     let mut plan = Plan::default();
     if expiration <= now {
-        plan.then([Action::delete(Target::of(&**secret))]);
+        plan.then([Action::delete(Target::from_object(&**secret))]);
     } else {
         plan.because("it has not expired");
         plan.recheck(elapsed(now, expiration));

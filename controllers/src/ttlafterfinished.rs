@@ -74,7 +74,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
             plan.recheck(remaining);
         }
         _ => plan.then([Action::new(Write::Delete {
-            target: Target::of(&**job),
+            target: Target::from_object(&**job),
             grace_seconds: None,
             propagation: Some(Propagation::Foreground),
         })]),

@@ -34,7 +34,7 @@ pub fn misplaced_claim(
         return None;
     }
     let filters = Filters::new(pod, snapshot).ok()?;
-    let devices = snapshot.devices().of_pod(pod).ok()??;
+    let devices = snapshot.devices().for_pod(pod).ok()??;
     let is_misplaced = FilterStatus::unresolvable(UNAVAILABLE);
     let mut nodes = snapshot.order().iter();
     nodes.find_map(|slot| {

@@ -35,7 +35,7 @@ pub struct PodKey {
 
 impl PodKey {
     /// The key of an object.
-    pub fn of(pod: &Pod) -> PodKey {
+    pub fn from_pod(pod: &Pod) -> PodKey {
         PodKey { namespace: pod.namespace().into(), name: pod.name().into() }
     }
 }
@@ -170,7 +170,7 @@ impl PodInfo {
         let absent = PodSpec::default();
         let spec = pod.spec.as_ref().unwrap_or(&absent);
         let metadata = pod.metadata();
-        let key = PodKey::of(pod);
+        let key = PodKey::from_pod(pod);
         let labels = LABELS.intern(metadata.labels.as_ref());
         let scheduler = spec.scheduler_name.as_deref().unwrap_or_default();
         let node_affinity = spec.affinity.as_ref().and_then(|a| a.node_affinity.as_ref());
@@ -182,7 +182,7 @@ impl PodInfo {
             priority: spec.priority.unwrap_or_default(),
             preempts: spec.preemption_policy.as_deref() != Some("Never"),
             created: metadata.creation_timestamp.as_ref().map(|t| t.0).unwrap_or_default(),
-            requests: PodRequests::of(&resize::effective_spec(pod, spec)),
+            requests: PodRequests::from_spec(&resize::effective_spec(pod, spec)),
             node_selector: spec.node_selector.clone().unwrap_or_default(),
             required_node_terms: node_affinity
                 .and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref())

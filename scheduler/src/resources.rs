@@ -103,7 +103,7 @@ impl PodRequests {
     /// The requests of a pod: the sum of containers and sidecars or, if larger, the peak during
     /// initialization (an init container with the sidecars before it), plus overhead. Pod-level
     /// requests replace those of the containers.
-    pub fn of(spec: &PodSpec) -> PodRequests {
+    pub fn from_spec(spec: &PodSpec) -> PodRequests {
         let overhead = spec.overhead.as_ref().map(Resources::from_list).unwrap_or_default();
         let pod_level = spec.resources.as_ref().and_then(|r| r.requests.as_ref());
         let total = |defaults: Option<&Resources>| {
@@ -186,7 +186,7 @@ mod tests {
 
     fn effective(spec: &Value) -> (i64, i64) {
         let pod = Pod::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod");
-        let requests = PodRequests::of(&pod.spec.expect("a spec"));
+        let requests = PodRequests::from_spec(&pod.spec.expect("a spec"));
         (requests.effective.milli_cpu, requests.non_zero.milli_cpu)
     }
 

@@ -119,13 +119,13 @@ impl Snapshot {
         if pod.claims.is_empty() {
             return None;
         }
-        let plan = self.volumes.of_pod(pod).ok()?.on_node(&self.nodes[slot]).ok()?;
+        let plan = self.volumes.for_pod(pod).ok()?.on_node(&self.nodes[slot]).ok()?;
         (!plan.is_empty()).then_some(plan)
     }
 
     /// What has to happen to the ResourceClaims of a pod on a node that fits; `None` if nothing.
     pub fn plan_devices(&self, pod: &PodInfo, slot: usize) -> Result<Option<DevicePlan>, String> {
-        let devices = self.devices.of_pod(pod).map_err(|reason| reason.to_string())?;
+        let devices = self.devices.for_pod(pod).map_err(|reason| reason.to_string())?;
         let plan = devices.map(|devices| devices.plan(pod, &self.nodes[slot])).transpose();
         match plan {
             Ok(plan) => Ok(plan.filter(|plan| !plan.is_empty())),

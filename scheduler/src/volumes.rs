@@ -27,7 +27,7 @@ use kontiki_client::ObjectKey;
 use crate::pod::ClaimKey;
 use capacities::Capacities;
 use csi::{Attachment, Capacity, Driver, VolumeLimits};
-use index::{Place, VolumeIndex};
+use index::{IndexKey, VolumeIndex};
 use objects::{Claim, Class, Volume};
 use plan::VolumePlan;
 
@@ -216,15 +216,15 @@ impl Volumes {
         result
     }
 
-    fn place(&self, name: &str) -> Option<Place> {
+    fn place(&self, name: &str) -> Option<IndexKey> {
         let volume = self.volumes.get(name).filter(|volume| !volume.deleting)?;
         if let Some(claim) = &volume.claim {
-            return Some(Place::Reserved(claim.key.clone()));
+            return Some(IndexKey::Reserved(claim.key.clone()));
         }
         if let Some((claim, _)) = self.assumed.volumes.get(name) {
-            return Some(Place::Reserved(claim.clone()));
+            return Some(IndexKey::Reserved(claim.clone()));
         }
-        volume.available.then(|| Place::Free {
+        volume.available.then(|| IndexKey::Free {
             class: volume.shape.class.clone(),
             hostname: volume.hostname.clone(),
             size: volume.shape.size,

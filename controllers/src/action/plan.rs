@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Action, EventNote, Report};
 use crate::{
-    cluster_cache::Kind, documents::Answers, live_owners::LiveOwners, namespace_content::Content,
+    cluster_cache::Kind, documents::Responses, live_owners::LiveOwners, namespace_content::Content,
 };
 
 /// How many actions of one step run at the same time.
@@ -102,7 +102,7 @@ pub struct Context<'a> {
     /// The results of [`Query::Access`](crate::controller::Query::Access).
     pub allowed: &'a [bool],
     /// The results of [`Query::Documents`](crate::controller::Query::Documents).
-    pub answers: &'a Answers,
+    pub responses: &'a Responses,
     /// The results of [`Query::Owners`](crate::controller::Query::Owners).
     pub owners: &'a LiveOwners,
 }

@@ -137,7 +137,7 @@ impl Observed<'_> {
         if let Some(action) = self.list(node, false) {
             return plan.then([action]);
         }
-        let delete = Action::delete(Target::of(attachment).any_version());
+        let delete = Action::delete(Target::from_object(attachment).any_version());
         plan.then([match departure {
             Departure::Forced(reason) => delete.counted(Count::ForcedDetach { reason }),
             _ => delete,

@@ -54,7 +54,7 @@ pub(super) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
     };
     let mut plan = Plan::default();
     if delete_at <= now {
-        plan.then([Action::delete(Target::of(&**request).any_version())]);
+        plan.then([Action::delete(Target::from_object(&**request).any_version())]);
     } else {
         plan.because("it is kept for some time after the decision");
         plan.recheck(elapsed(now, delete_at));

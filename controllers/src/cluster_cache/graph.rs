@@ -76,7 +76,7 @@ impl Graph {
             .map(|(_, key)| key)
     }
 
-    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
+    pub fn by_kind(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
         let entries = self.entries.range((kind, Key::new("", ""))..);
         entries.map(|(_, entry)| &**entry).take_while(move |entry| entry.kind == kind)
     }

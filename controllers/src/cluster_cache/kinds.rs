@@ -77,8 +77,8 @@ pub const ALL: &'static [Kind] =
 /// How the API addresses it.
 pub fn resource(self) -> Resource {
 match self {
-$(Kind::$typed => Resource::of::<$type>(),)*
-$(Kind::$partial => Resource::of::<$partial>(),)*
+$(Kind::$typed => Resource::for_type::<$type>(),)*
+$(Kind::$partial => Resource::for_type::<$partial>(),)*
 $(Kind::$other => Resource {
 group: $group.to_owned(),
 version: $version.to_owned(),

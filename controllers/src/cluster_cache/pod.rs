@@ -126,7 +126,7 @@ impl From<&slim::Pod> for CachedPod {
             claims: claims(pod.name(), spec),
             ephemeral_volumes: Vec::new(),
             resource_claims: spec.resource_claims.clone().unwrap_or_default(),
-            requests: PodRequests::of(spec),
+            requests: PodRequests::from_spec(spec),
             affinity_node: affinity_node(spec),
             node_name: spec.node_name.clone(),
             hostname: spec.hostname.clone(),

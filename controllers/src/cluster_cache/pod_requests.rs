@@ -31,7 +31,7 @@ pub struct PodRequests {
 }
 
 impl Amounts {
-    fn of(requests: &BTreeMap<String, resource::Quantity>) -> Amounts {
+    fn from_requests(requests: &BTreeMap<String, resource::Quantity>) -> Amounts {
         let amount = |name: &str| Some(Quantity::parse(&requests.get(name)?.0).ok()?.millis());
         Amounts { cpu: amount("cpu"), memory: amount("memory") }
     }
@@ -46,10 +46,10 @@ impl Amounts {
 }
 
 impl PodRequests {
-    pub(super) fn of(spec: &PodSpec) -> PodRequests {
+    pub(super) fn from_spec(spec: &PodSpec) -> PodRequests {
         let pod = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-        let pod = pod.map(Amounts::of).filter(|amounts| *amounts != Amounts::default());
-        let overhead = spec.overhead.as_ref().map(Amounts::of).unwrap_or_default();
+        let pod = pod.map(Amounts::from_requests).filter(|amounts| *amounts != Amounts::default());
+        let overhead = spec.overhead.as_ref().map(Amounts::from_requests).unwrap_or_default();
         let add = |own: Option<i64>, more: Option<i64>| own.map(|own| own + more.unwrap_or(0));
         let init = spec.init_containers.iter().flatten();
         let sidecars = init.filter(|one| one.restart_policy.as_deref() == Some("Always"));
@@ -60,16 +60,16 @@ impl PodRequests {
                     memory: add(pod.memory, overhead.memory),
                 })
             }),
-            containers: spec.containers.iter().chain(sidecars).map(of_container).collect(),
+            containers: spec.containers.iter().chain(sidecars).map(container_requests).collect(),
         }
     }
 }
 
-fn of_container(container: &Container) -> ContainerRequests {
+fn container_requests(container: &Container) -> ContainerRequests {
     let requests = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     ContainerRequests {
         name: container.name.as_str().into(),
-        amounts: requests.map(Amounts::of).unwrap_or_default(),
+        amounts: requests.map(Amounts::from_requests).unwrap_or_default(),
     }
 }
 

@@ -14,7 +14,7 @@ pub struct Resource {
 
 impl Resource {
     /// The resource of a typed object.
-    pub fn of<T: kontiki_api::Object>() -> Resource {
+    pub fn for_type<T: kontiki_api::Object>() -> Resource {
         Resource {
             group: T::GROUP.to_owned(),
             version: T::VERSION.to_owned(),

@@ -17,7 +17,7 @@ pub struct ResourceClaimIndex {
 impl ResourceClaimIndex {
     /// Pods that use a claim, also one that does not exist.
     pub fn pods_of_claim<'a>(&'a self, claim: &Key) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.pods_of_claim.of(claim)
+        self.pods_of_claim.get(claim)
     }
 
     /// Pods whose claims are made from a template.
@@ -25,7 +25,7 @@ impl ResourceClaimIndex {
         &'a self,
         template: &Key,
     ) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.pods_of_template.of(template)
+        self.pods_of_template.get(template)
     }
 
     pub(super) fn pod(&mut self, pod: &CachedPod, change: Change) {

@@ -41,7 +41,7 @@ pub struct PastScaling {
 
 impl ScalingHistory {
     /// What an autoscaler did; `None` if it does not exist.
-    pub fn of(&self, key: &Key) -> Option<&PastScaling> {
+    pub fn get(&self, key: &Key) -> Option<&PastScaling> {
         self.scalers.get(key)
     }
 
@@ -138,7 +138,7 @@ mod tests {
         let key = Key::new("default", "web");
         let mut history = ScalingHistory::default();
         let change = |history: &ScalingHistory, seconds: u64, now: u64| {
-            let past = history.of(&key).unwrap();
+            let past = history.get(&key).unwrap();
             past.change(Duration::from_secs(seconds), at(start, now).instant)
         };
         // Seen when this server started, 50 s after it happened.
@@ -157,12 +157,12 @@ mod tests {
         let (start, key) = (Moment::now(), Key::new("default", "web"));
         let mut history = ScalingHistory::default();
         history.recommend(&key, &[5], start.instant);
-        assert!(history.of(&key).is_none(), "it does not exist");
+        assert!(history.get(&key).is_none(), "it does not exist");
         history.observe(&key, &scaled("a", "2026-01-01T00:00:00Z", 1, 1), start);
         history.recommend(&key, &[5, 4], start.instant);
         history.recommend(&key, &[4], at(start, 100).instant);
         let recent = |history: &ScalingHistory, seconds: u64, now: u64| -> Vec<i32> {
-            let past = history.of(&key).unwrap();
+            let past = history.get(&key).unwrap();
             past.recommended(Duration::from_secs(seconds), at(start, now).instant).collect()
         };
         assert_eq!(recent(&history, 300, 200), [4, 5]);

@@ -60,7 +60,7 @@ impl Taints {
     }
 }
 
-pub(super) fn of(node: &Node) -> &[Taint] {
+pub(super) fn from_node(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 

@@ -24,7 +24,7 @@ impl Unreadable {
     }
 
     /// The objects of one kind.
-    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Value)> {
+    pub fn by_kind(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Value)> {
         let objects = self.objects.range((kind, Key::default())..);
         objects.take_while(move |((other, _), _)| *other == kind).map(|((_, key), o)| (key, &**o))
     }

@@ -57,35 +57,35 @@ impl VolumeIndex {
         &'a self,
         claim: &Key,
     ) -> impl Iterator<Item = &'a String> + use<'a> {
-        self.volumes_of_claim.of(claim)
+        self.volumes_of_claim.get(claim)
     }
 
     /// Claims that name this volume.
     pub fn claims_of_volume<'a>(&'a self, volume: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.claims_of_volume.of(volume)
+        self.claims_of_volume.get(volume)
     }
 
     /// Claims of a class that were never bound.
     pub fn waiting_claims<'a>(&'a self, class: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.waiting_claims.of(class)
+        self.waiting_claims.get(class)
     }
 
     pub fn pods_of_claim<'a>(&'a self, claim: &Key) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.pods_of_claim.of(claim)
+        self.pods_of_claim.get(claim)
     }
 
     pub fn attachments_of_volume<'a>(
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.attachments_of_volume.of(volume)
+        self.attachments_of_volume.get(volume)
     }
 
     pub fn attachments_on_node<'a>(
         &'a self,
         node: &str,
     ) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.attachments_on_node.of(node)
+        self.attachments_on_node.get(node)
     }
 
     /// Nodes whose status lists an attached volume by this unique name.
@@ -93,7 +93,7 @@ impl VolumeIndex {
         &'a self,
         unique_name: &str,
     ) -> impl Iterator<Item = &'a String> + use<'a> {
-        self.nodes_with_volume.of(unique_name)
+        self.nodes_with_volume.get(unique_name)
     }
 
     fn volume(&mut self, volume: &PersistentVolume, change: Change) {
@@ -207,7 +207,7 @@ impl<K, V> Default for Sets<K, V> {
 }
 
 impl<K: Ord, V: Ord> Sets<K, V> {
-    pub(super) fn of<'a, Q: Ord + ?Sized>(
+    pub(super) fn get<'a, Q: Ord + ?Sized>(
         &'a self,
         key: &Q,
     ) -> impl Iterator<Item = &'a V> + use<'a, K, V, Q>

@@ -77,7 +77,7 @@ fn rfc_3339(time: Timestamp, zone: &TimeZone) -> String {
 /// Deletes a Job and its pods.
 pub(super) fn delete(cron_job: &CronJob, job: &Job) -> Action {
     Action::new(Write::Delete {
-        target: Target::of(job).any_version(),
+        target: Target::from_object(job).any_version(),
         grace_seconds: None,
         propagation: Some(Propagation::Background),
     })

@@ -33,7 +33,7 @@ pub(super) fn plan<'a>(
     selector: &LabelSelector,
 ) -> Claimed<'a> {
     let mut claimed = Claimed::default();
-    for (key, pod) in cache.unreadable.of_kind(Kind::Pod) {
+    for (key, pod) in cache.unreadable.by_kind(Kind::Pod) {
         let owners = cache.graph.get(Kind::Pod, key).into_iter().flat_map(|entry| &entry.owners);
         if owners.into_iter().any(|owner| owner.uid == daemon_set.uid()) {
             claimed.unreadable.push(pod["spec"]["nodeName"].as_str());

@@ -34,7 +34,7 @@ pub(super) struct Requirements<'a> {
 }
 
 impl<'a> Requirements<'a> {
-    pub(super) fn of(daemon_set: &'a DaemonSet) -> Requirements<'a> {
+    pub(super) fn new(daemon_set: &'a DaemonSet) -> Requirements<'a> {
         let spec = daemon_set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
         let affinity = spec
             .and_then(|spec| spec.affinity.as_ref())
@@ -77,7 +77,7 @@ impl<'a> Requirements<'a> {
 
     fn tolerates(&self, taint: &Taint) -> bool {
         let Some(spec) = self.spec else { return false };
-        let mut all = spec.tolerations.iter().flatten().chain(tolerations::of(spec));
+        let mut all = spec.tolerations.iter().flatten().chain(tolerations::for_spec(spec));
         all.any(|toleration| taints::tolerates(toleration, taint))
     }
 }

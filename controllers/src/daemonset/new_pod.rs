@@ -16,7 +16,7 @@ use super::{
 use crate::{action::controller_reference, revisions::POD_LABEL};
 
 /// A pod for any node.
-pub(super) fn of(daemon_set: &DaemonSet, current: &Template<'_>) -> Pod {
+pub(super) fn build(daemon_set: &DaemonSet, current: &Template<'_>) -> Pod {
     let template = daemon_set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
     let metadata = template.metadata.unwrap_or_default();
     let mut labels = metadata.labels.unwrap_or_default();

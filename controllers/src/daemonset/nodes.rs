@@ -48,7 +48,7 @@ pub(super) struct Template<'a> {
 
 impl<'a> Template<'a> {
     /// The current template of a DaemonSet.
-    pub(super) fn of(daemon_set: &'a DaemonSet, hash: &'a str) -> Template<'a> {
+    pub(super) fn new(daemon_set: &'a DaemonSet, hash: &'a str) -> Template<'a> {
         let annotations = daemon_set.metadata.annotations.as_ref();
         let generation = annotations.and_then(|all| all.get(GENERATION_ANNOTATION));
         let generation = generation.map(String::as_str).filter(|text| text.parse::<i64>().is_ok());
@@ -65,7 +65,7 @@ impl<'a> Template<'a> {
 
 impl<'a> Nodes<'a> {
     /// Finds the node of each pod.
-    pub(super) fn of(
+    pub(super) fn new(
         cache: &'a ClusterCache,
         daemon_set: &'a DaemonSet,
         claimed: &[&'a CachedPod],
@@ -78,7 +78,7 @@ impl<'a> Nodes<'a> {
                 by_node.entry(node).or_default().push(pod);
             }
         }
-        let requirements = Requirements::of(daemon_set);
+        let requirements = Requirements::new(daemon_set);
         let all = cache.nodes.iter().map(|node| {
             let mut pods = by_node.remove(node.name()).unwrap_or_default();
             pods.sort_by(|a, b| by_age(a, b));

@@ -25,7 +25,7 @@ pub(super) enum Budget {
 
 impl Budget {
     /// Resolves percentages of the nodes that have to have a pod, rounded up.
-    pub(super) fn of(daemon_set: &DaemonSet, desired: usize) -> Budget {
+    pub(super) fn new(daemon_set: &DaemonSet, desired: usize) -> Budget {
         let rolling = rolling_update(daemon_set);
         let scaled = |value: Option<&IntOrString>| {
             let total = i64::try_from(desired).unwrap_or(i64::MAX);

@@ -28,14 +28,14 @@ static ALL: LazyLock<Vec<Toleration>> = LazyLock::new(|| {
 });
 
 /// The tolerations that pods with this spec get.
-pub(super) fn of(spec: &PodSpec) -> &'static [Toleration] {
+pub(super) fn for_spec(spec: &PodSpec) -> &'static [Toleration] {
     let host_network = spec.host_network == Some(true);
     if host_network { &ALL } else { &ALL[..TOLERATED.len()] }
 }
 
 /// Adds the tolerations to a pod. They replace those that differ only in `tolerationSeconds`.
 pub(super) fn add(spec: &mut PodSpec) {
-    for added in of(spec) {
+    for added in for_spec(spec) {
         let present = spec.tolerations.get_or_insert_default();
         let mut same = present.iter_mut().filter(|known| is_same(known, added)).peekable();
         if same.peek().is_none() {

@@ -28,7 +28,7 @@ pub(super) fn is_recreate(deployment: &Deployment) -> bool {
 impl Budget {
     /// Resolves percentages of the replicas, `maxSurge` rounded up and `maxUnavailable` rounded
     /// down. If both are 0, one pod may be unavailable; otherwise the rollout could not proceed.
-    pub(super) fn of(deployment: &Deployment) -> Budget {
+    pub(super) fn new(deployment: &Deployment) -> Budget {
         let spec = deployment.spec.as_ref();
         let replicas = spec.and_then(|spec| spec.replicas).unwrap_or(1).max(0);
         if is_recreate(deployment) {

@@ -21,7 +21,7 @@ pub(super) fn plan(deployment: &Deployment, revisions: &Revisions<'_>, plan: &mu
         .take(surplus)
         .filter_map(|old| old.observed)
         .filter(|rs| is_idle(rs))
-        .map(|rs| Action::delete(Target::of(rs)));
+        .map(|rs| Action::delete(Target::from_object(rs)));
     plan.then(deletions);
 }
 

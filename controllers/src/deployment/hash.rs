@@ -14,7 +14,7 @@ use crate::revisions;
 pub(super) const LABEL: &str = "pod-template-hash";
 
 /// The hash of a template.
-pub(super) fn of(template: &PodTemplateSpec, collision_count: Option<i32>) -> String {
+pub(super) fn compute(template: &PodTemplateSpec, collision_count: Option<i32>) -> String {
     let mut hash = fnv1a(0x811c_9dc5, &as_pod(template.clone()).encode());
     if let Some(count) = collision_count {
         hash = fnv1a(hash, &count.to_le_bytes());

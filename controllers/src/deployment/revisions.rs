@@ -196,7 +196,7 @@ impl<'a> Revisions<'a> {
         let deployment = self.deployment;
         let spec = deployment.spec.clone().unwrap_or_default();
         let collisions = deployment.status.as_ref().and_then(|status| status.collision_count);
-        let hash = hash::of(&spec.template, collisions);
+        let hash = hash::compute(&spec.template, collisions);
         let mut template: PodTemplateSpec = spec.template;
         let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
         labels.insert(hash::LABEL.to_owned(), hash.clone());

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     action::{Action, Context, EventNote},
     cluster_cache::ClusterCache,
-    documents::{Answers, Document},
+    documents::{Document, Responses},
 };
 
 const ENABLED: &str = "kontiki.dev/rollback-on-failure";
@@ -123,15 +123,15 @@ pub(super) fn plan(
         target.revision(),
         failed.revision(),
         failed.name(),
-        problem(&failed.edited, context.answers)
+        problem(&failed.edited, context.responses)
     );
     let note = EventNote::warning(deployment, "DeploymentRollback", message);
     Action::update(deployment, &updated).map(|action| action.note(note))
 }
 
 /// What is wrong with the pods of a ReplicaSet.
-fn problem(rs: &ReplicaSet, answers: &Answers) -> String {
-    let answer = pods_of(rs).and_then(|document| answers.get(&document.uri));
+fn problem(rs: &ReplicaSet, responses: &Responses) -> String {
+    let answer = pods_of(rs).and_then(|document| responses.get(&document.uri));
     let pods = answer.and_then(|answer| answer.document.as_ref().ok()?["items"].as_array());
     let mut problems = pods.into_iter().flatten().filter_map(|pod| {
         let name = pod["metadata"]["name"].as_str()?;

@@ -14,7 +14,7 @@ use kontiki_api::Object;
 use crate::{
     cluster_cache::{Cached, CachedPod, ClusterCache, Key, Kind},
     custom_scale::Scaled,
-    documents::Answers,
+    documents::Responses,
     pods,
 };
 
@@ -22,7 +22,7 @@ use crate::{
 pub(super) fn expected(
     cache: &ClusterCache,
     all: &[&CachedPod],
-    answers: &Answers,
+    responses: &Responses,
 ) -> Result<i64, String> {
     let mut scales: BTreeMap<String, i64> = BTreeMap::new();
     for pod in all {
@@ -30,7 +30,7 @@ pub(super) fn expected(
         if scales.contains_key(&owner.uid) {
             continue;
         }
-        let Some((uid, scale)) = scale_of(cache, pod.namespace(), owner, answers)? else {
+        let Some((uid, scale)) = scale_of(cache, pod.namespace(), owner, responses)? else {
             return Err(format!("found no controllers for pod {:?}", pod.name()));
         };
         scales.insert(uid, scale);
@@ -55,10 +55,10 @@ fn scale_of(
     cache: &ClusterCache,
     namespace: &str,
     owner: &OwnerReference,
-    answers: &Answers,
+    responses: &Responses,
 ) -> Result<Option<(String, i64)>, String> {
     if let Some(custom) = custom(cache, namespace, owner) {
-        let scale = custom.scale(answers)?;
+        let scale = custom.scale(responses)?;
         let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
         let is_owner = scale["metadata"]["uid"] == owner.uid.as_str();
         return Ok(is_owner.then(|| (owner.uid.clone(), replicas)));

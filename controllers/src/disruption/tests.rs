@@ -6,14 +6,14 @@ use super::{DisruptionController, plan};
 use crate::{
     cluster_cache::{CachedPod, Change, Delta, Kind},
     controller::{Controller, Keys},
-    documents::Answers,
+    documents::Responses,
     testing::{self, Fake, key, now},
 };
 
 /// Compares the status and the Events after the plan was executed.
 fn check(cache: &str, expected: &Expect) {
     let mut fake = Fake::new(cache);
-    let first = plan(&fake.cache, &key("web"), now(), &Answers::new());
+    let first = plan(&fake.cache, &key("web"), now(), &Responses::new());
     let events: Vec<String> = first
         .actions()
         .filter_map(|action| action.on_success.as_ref())
@@ -34,7 +34,7 @@ fn check(cache: &str, expected: &Expect) {
         condition["reason"].as_str().unwrap(),
         events.concat(),
     ));
-    let again = plan(&fake.cache, &key("web"), now(), &Answers::new());
+    let again = plan(&fake.cache, &key("web"), now(), &Responses::new());
     assert!(again.is_idle(), "a second plan changes nothing: {}", testing::render(&again));
 }
 
@@ -99,7 +99,7 @@ fn unknown_scale_allows_no_disruption() {
         let mut pod = fake.get(Kind::Pod, &key("p1")).unwrap().clone();
         pod["metadata"]["labels"]["app"] = "web".into();
         fake.put(Kind::Pod, pod);
-        let first = plan(&fake.cache, &key("web"), now(), &Answers::new());
+        let first = plan(&fake.cache, &key("web"), now(), &Responses::new());
         fake.apply(first, |_| {});
         let status = &fake.get(Kind::PodDisruptionBudget, &key("web")).unwrap()["status"];
         assert_eq!(status["disruptionsAllowed"], 0);
@@ -121,7 +121,7 @@ fn disrupted_pod_counts_as_unhealthy_until_the_deletion_timeout() {
         &evicted(30),
         &expect!["allowed 1 healthy 2 desired 1 expected 4 observed 1; True SufficientPods"],
     );
-    let plan_now = plan(&testing::cache(&evicted(30)), &key("web"), now(), &Answers::new());
+    let plan_now = plan(&testing::cache(&evicted(30)), &key("web"), now(), &Responses::new());
     assert_eq!(plan_now.recheck_after, Some(std::time::Duration::from_secs(90)));
     check(
         &evicted(121),

@@ -100,7 +100,7 @@ pub(super) fn plan(cache: &ClusterCache, key: &Key) -> Plan {
     let endpoints = cache.endpoints.get(key);
     let Some(endpoints) = endpoints.filter(|endpoints| is_mirrored(cache, endpoints, key)) else {
         let mut plan = Plan::nothing("there are no Endpoints to mirror");
-        plan.then(existing.into_iter().map(|slice| Action::delete(Target::of(slice))));
+        plan.then(existing.into_iter().map(|slice| Action::delete(Target::from_object(slice))));
         return plan;
     };
     let namespace = cache.namespaces.get(&Key::new("", key.namespace.as_str()));

@@ -24,7 +24,7 @@ pub(super) fn zone_of(node: &Node) -> Option<&str> {
 ///
 /// A pod that is being deleted is terminating and not ready, whatever its condition says, but may
 /// still be serving.
-pub(crate) fn of(
+pub(crate) fn from_pod(
     cache: &ClusterCache,
     service: &Service,
     pod: &CachedPod,

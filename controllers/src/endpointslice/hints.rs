@@ -50,17 +50,19 @@ pub(super) fn add(
         let ready: Vec<&mut Endpoint> = all.filter(|endpoint| is_ready(endpoint)).collect();
         let zones: Vec<Option<&str>> = ready.iter().map(|one| one.zone.as_deref()).collect();
         let allocated = allocate(shares.as_ref(), &zones);
-        let tell = |text: &str| format!("{text}, addressType: {family}");
+        let with_family = |text: &str| format!("{text}, addressType: {family}");
         notes.push(match allocated {
             Ok(zones) => {
                 for (endpoint, zone) in ready.into_iter().zip(zones) {
                     let for_zones = for_zone(&zone);
                     endpoint.hints = Some(EndpointHints { for_zones, for_nodes: None });
                 }
-                let message = tell("Topology Aware Hints has been enabled");
+                let message = with_family("Topology Aware Hints has been enabled");
                 EventNote::normal(service, "TopologyAwareHintsEnabled", message)
             }
-            Err(reason) => EventNote::warning(service, "TopologyAwareHintsDisabled", tell(&reason)),
+            Err(reason) => {
+                EventNote::warning(service, "TopologyAwareHintsDisabled", with_family(&reason))
+            }
         });
     }
     notes

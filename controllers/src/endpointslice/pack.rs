@@ -36,7 +36,7 @@ pub(crate) fn plan(
     surplus.extend(unused);
     // Deletions come last: an endpoint that moves is in its new slice before the old one is
     // deleted.
-    actions.extend(surplus.into_iter().map(|slice| Action::delete(Target::of(slice))));
+    actions.extend(surplus.into_iter().map(|slice| Action::delete(Target::from_object(slice))));
     actions
 }
 
@@ -53,7 +53,7 @@ fn same_ports(a: &[EndpointPort], b: &[EndpointPort]) -> bool {
 }
 
 /// A cached slice, its new endpoints, and whether they differ already.
-type Filled<'a> = (&'a EndpointSlice, Vec<Endpoint>, bool);
+type FilledSlice<'a> = (&'a EndpointSlice, Vec<Endpoint>, bool);
 
 fn fill<'a>(
     metadata: &ObjectMeta,
@@ -65,7 +65,7 @@ fn fill<'a>(
 ) {
     let mut left: BTreeMap<String, Endpoint> =
         endpoints.into_iter().map(|endpoint| (identity(&endpoint), endpoint)).collect();
-    let mut filled: Vec<Filled<'a>> = Vec::new();
+    let mut filled: Vec<FilledSlice<'a>> = Vec::new();
     for slice in own {
         let mut kept = Vec::new();
         for known in slice.endpoints.iter().flatten() {
@@ -99,7 +99,7 @@ fn fill<'a>(
 fn write<'a>(
     metadata: &ObjectMeta,
     group: &Group,
-    (filled, created): (Vec<Filled<'a>>, bool),
+    (filled, created): (Vec<FilledSlice<'a>>, bool),
     actions: &mut Vec<Action>,
     surplus: &mut Vec<&'a EndpointSlice>,
 ) {

@@ -16,7 +16,7 @@ use kontiki_json::Value;
 use super::scale::group_resource;
 use crate::{
     cluster_cache::Kind,
-    documents::{Answers, Document, Refusal},
+    documents::{Document, FetchError, Responses},
 };
 
 /// The window of a custom metric that does not name its own.
@@ -109,12 +109,12 @@ fn segment(text: &str) -> String {
 
 /// The CPU or memory used by pods, or by one container of each. Pods without it are left out.
 pub(super) fn resource_samples(
-    answers: &Answers,
+    responses: &Responses,
     document: &Document,
     resource: &str,
     container: Option<&str>,
 ) -> Result<Samples, String> {
-    let pods = items(answers, document, "resource")?;
+    let pods = items(responses, document, "resource")?;
     let usage = |measured: &Value| amount(&measured["usage"][resource]);
     let samples = pods.iter().filter_map(|pod| {
         let containers = pod["containers"].as_array().filter(|all| !all.is_empty())?;
@@ -131,8 +131,8 @@ pub(super) fn resource_samples(
 }
 
 /// The values of a metric by pod.
-pub(super) fn pods_samples(answers: &Answers, document: &Document) -> Result<Samples, String> {
-    let samples = custom_items(answers, document)?.iter().filter_map(|item| {
+pub(super) fn pods_samples(responses: &Responses, document: &Document) -> Result<Samples, String> {
+    let samples = custom_items(responses, document)?.iter().filter_map(|item| {
         // v1beta1 has it as `window`.
         let window = item["windowSeconds"].as_u64().or(item["window"].as_u64());
         let name = item["describedObject"]["name"].as_str()?.to_owned();
@@ -143,9 +143,9 @@ pub(super) fn pods_samples(answers: &Answers, document: &Document) -> Result<Sam
 }
 
 /// The value of a metric of one object, in thousandths.
-pub(super) fn object_value(answers: &Answers, document: &Document) -> Result<i64, String> {
+pub(super) fn object_value(responses: &Responses, document: &Document) -> Result<i64, String> {
     let invalid = || "unable to fetch metrics from custom metrics API: invalid value".to_owned();
-    match custom_items(answers, document)?.as_slice() {
+    match custom_items(responses, document)?.as_slice() {
         [item] => amount(&item["value"]).ok_or_else(invalid),
         all => Err(format!(
             "unable to fetch metrics from custom metrics API: the custom metrics API server \
@@ -156,30 +156,33 @@ pub(super) fn object_value(answers: &Answers, document: &Document) -> Result<i64
 }
 
 /// The sum of all values of an external metric, in thousandths.
-pub(super) fn external_value(answers: &Answers, document: &Document) -> Result<i64, String> {
-    let values = items(answers, document, "external")?;
+pub(super) fn external_value(responses: &Responses, document: &Document) -> Result<i64, String> {
+    let values = items(responses, document, "external")?;
     Ok(values.iter().filter_map(|item| amount(&item["value"])).fold(0, i64::saturating_add))
 }
 
-fn custom_items<'a>(answers: &'a Answers, document: &Document) -> Result<&'a Vec<Value>, String> {
-    items(answers, document, "custom")
+fn custom_items<'a>(
+    responses: &'a Responses,
+    document: &Document,
+) -> Result<&'a Vec<Value>, String> {
+    items(responses, document, "custom")
 }
 
 fn items<'a>(
-    answers: &'a Answers,
+    responses: &'a Responses,
     document: &Document,
     api: &str,
 ) -> Result<&'a Vec<Value>, String> {
     let failed = |error: &str| format!("unable to fetch metrics from {api} metrics API: {error}");
     let asked = |problem: &str| failed(&format!("{problem} (get {})", subject(&document.uri)));
-    let answer = answers.get(&document.uri).ok_or_else(|| failed("it was not asked"))?;
-    let document = answer.document.as_ref().map_err(|refusal| match refusal {
-        Refusal::NotServed if api == "custom" => {
+    let response = responses.get(&document.uri).ok_or_else(|| failed("it was not asked"))?;
+    let document = response.document.as_ref().map_err(|error| match error {
+        FetchError::NotServed if api == "custom" => {
             failed("no custom metrics API (custom.metrics.k8s.io) registered")
         }
-        Refusal::NotServed => asked("the server could not find the requested resource"),
-        Refusal::Unavailable => asked("the server is currently unable to handle the request"),
-        Refusal::Failed(error) => failed(error),
+        FetchError::NotServed => asked("the server could not find the requested resource"),
+        FetchError::Unavailable => asked("the server is currently unable to handle the request"),
+        FetchError::Failed(error) => failed(error),
     })?;
     let items = document["items"].as_array().filter(|items| !items.is_empty());
     items.ok_or_else(|| format!("no metrics returned from {api} metrics API"))

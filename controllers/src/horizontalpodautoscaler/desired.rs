@@ -100,7 +100,7 @@ impl Observed<'_> {
         proposal: &Result<Proposal, Unusable>,
     ) -> Computation {
         let document = metric::document(self.scaler.namespace(), selector, metric).ok();
-        let answer = document.and_then(|document| self.context.answers.get(&document.uri));
+        let response = document.and_then(|document| self.context.responses.get(&document.uri));
         let status = self.scaler.status.as_ref();
         let known = status.and_then(|status| status.current_replicas).unwrap_or(0);
         Computation {
@@ -112,7 +112,7 @@ impl Observed<'_> {
                 },
                 Err(_) => ReconciliationResult::FAILED,
             },
-            took: answer.map(|answer| answer.took).unwrap_or_default(),
+            took: response.map(|response| response.took).unwrap_or_default(),
         }
     }
 }

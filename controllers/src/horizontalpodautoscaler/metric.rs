@@ -109,8 +109,8 @@ impl Metrics<'_> {
     ) -> Result<Proposal, String> {
         let what = if target.average_value.is_some() { "usage" } else { "utilization" };
         let failed = |error: String| format!("failed to get {resource} {what}: {error}");
-        let answers = self.observed.context.answers;
-        let samples = apis::resource_samples(answers, &document?, resource, container);
+        let responses = self.observed.context.responses;
+        let samples = apis::resource_samples(responses, &document?, resource, container);
         let samples = samples.map_err(|error| {
             failed(format!("unable to get metrics for resource {resource}: {error}"))
         })?;
@@ -165,7 +165,7 @@ impl Metrics<'_> {
         source: &PodsMetricSource,
     ) -> Result<Proposal, String> {
         let metric = &source.metric;
-        let samples = apis::pods_samples(self.observed.context.answers, &document?)
+        let samples = apis::pods_samples(self.observed.context.responses, &document?)
             .map_err(|error| format!("unable to get metric {}: {error}", metric.name))?;
         let target = source.target.average_value.as_ref().map_or(0, millis);
         let (replicas, usage) = self.for_pods(samples, Ok(Target::Average(target)), false)?;
@@ -185,7 +185,7 @@ impl Metrics<'_> {
     ) -> Result<Proposal, String> {
         let (metric, object) = (&source.metric, &source.described_object);
         let value = document
-            .and_then(|document| apis::object_value(self.observed.context.answers, &document))
+            .and_then(|document| apis::object_value(self.observed.context.responses, &document))
             .map_err(|error| {
                 let namespace = self.observed.scaler.namespace();
                 let (name, kind) = (&metric.name, &object.kind);
@@ -221,9 +221,9 @@ impl Metrics<'_> {
     ) -> Result<Proposal, String> {
         let metric = &source.metric;
         let selector = apis::describe(metric.selector.as_ref());
-        let answers = self.observed.context.answers;
+        let responses = self.observed.context.responses;
         let value = document
-            .and_then(|document| apis::external_value(answers, &document))
+            .and_then(|document| apis::external_value(responses, &document))
             .map_err(|error| {
                 let (namespace, name) = (self.observed.scaler.namespace(), &metric.name);
                 format!("unable to get external metric {namespace}/{name}/{selector}: {error}")

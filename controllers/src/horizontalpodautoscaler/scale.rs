@@ -15,7 +15,7 @@ use crate::{
     action::{Action, Target, Write},
     cluster_cache::{Cached, ClusterCache, Key, Kind},
     custom_scale::Scaled,
-    documents::Answers,
+    documents::Responses,
 };
 
 /// The scale of one object, as its `scale` subresource has it.
@@ -76,8 +76,8 @@ pub(super) fn custom(cache: &ClusterCache, scaler: &HorizontalPodAutoscaler) -> 
     Scaled::find(cache, kind, scaler.namespace(), &target.name)
 }
 
-fn of_custom<'a>(custom: &Scaled, answers: &Answers) -> Result<Scale<'a>, String> {
-    let scale = custom.scale(answers)?;
+fn from_custom<'a>(custom: &Scaled, responses: &Responses) -> Result<Scale<'a>, String> {
+    let scale = custom.scale(responses)?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let count = |value: &Value| value.as_i64().and_then(|count| count.try_into().ok()).unwrap_or(0);
     let selector = Selector::parse(&text(&scale["status"]["selector"]));
@@ -96,13 +96,13 @@ fn of_custom<'a>(custom: &Scaled, answers: &Answers) -> Result<Scale<'a>, String
 }
 
 /// Finds the scale of the target, or says why there is none.
-pub(super) fn of<'a>(
+pub(super) fn resolve<'a>(
     cache: &'a ClusterCache,
     scaler: &HorizontalPodAutoscaler,
-    answers: &Answers,
+    responses: &Responses,
 ) -> Result<Scale<'a>, String> {
     if let Some(custom) = custom(cache, scaler) {
-        return of_custom(&custom, answers);
+        return from_custom(&custom, responses);
     }
     let target = &scaler.spec.scale_target_ref;
     let api_version = target.api_version.as_deref().unwrap_or_default();
@@ -139,13 +139,13 @@ pub(super) fn of<'a>(
 }
 
 /// `spec.replicas`, `status.replicas` and the selector of an object.
-type Parts<'a> = (Option<i32>, Option<i32>, Option<PodSelector<'a>>);
+type ScaleFields<'a> = (Option<i32>, Option<i32>, Option<PodSelector<'a>>);
 
 fn find<'a, T: Cached>(
     cache: &ClusterCache,
     table: &'a crate::cluster_cache::Table<T>,
     key: &Key,
-    parts: impl Fn(&'a T) -> Parts<'a>,
+    parts: impl Fn(&'a T) -> ScaleFields<'a>,
 ) -> Result<Scale<'a>, String> {
     let Some(found) = table.get(key) else {
         let is_unreadable = cache.unreadable.contains(T::CACHED_KIND, key);
@@ -154,7 +154,7 @@ fn find<'a, T: Cached>(
     };
     let (replicas, status_replicas, pods) = parts(found);
     Ok(Scale {
-        target: Target::of(&**found).any_version(),
+        target: Target::from_object(&**found).any_version(),
         replicas: replicas.unwrap_or(1),
         status_replicas: status_replicas.unwrap_or(0),
         pods: pods.unwrap_or(PodSelector::None),

@@ -44,7 +44,7 @@ impl Observed<'_> {
             pods.filter(|pod| self.scale.pods.matches(&pod.metadata.labels)).collect();
         let scalers = self.cache.horizontal_pod_autoscalers.in_namespace(namespace);
         let selecting = scalers.filter(|other| {
-            scale::of(self.cache, other, self.context.answers)
+            scale::resolve(self.cache, other, self.context.responses)
                 .is_ok_and(|scale| pods.iter().any(|pod| scale.pods.matches(&pod.metadata.labels)))
         });
         let selecting: Vec<String> =

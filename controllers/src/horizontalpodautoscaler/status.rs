@@ -18,7 +18,7 @@ pub(super) struct Status {
 }
 
 impl Status {
-    pub(super) fn of(scaler: &HorizontalPodAutoscaler, now: Timestamp) -> Status {
+    pub(super) fn new(scaler: &HorizontalPodAutoscaler, now: Timestamp) -> Status {
         Status { updated: scaler.status.clone().unwrap_or_default(), now }
     }
 

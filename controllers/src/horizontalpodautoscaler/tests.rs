@@ -16,7 +16,7 @@ use crate::{
     Options,
     action::{Context, Failure, Plan, Reconciliation, Report},
     controller::{Controller, Query},
-    documents::{Answer, Answers, Refusal},
+    documents::{FetchError, Response, Responses},
     testing::{self, Fake, age, context_at, key, now, render},
 };
 
@@ -69,22 +69,23 @@ fn usage(of_pods: &[(usize, i64, i64)]) -> Value {
     json!({"kind": "PodMetricsList", "apiVersion": "metrics.k8s.io/v1beta1", "items": items})
 }
 
-/// Answers each query with the document of the first part of its URI that matches.
-fn answer(fake: &Fake, documents: &[(&str, Value)]) -> Answers {
+/// Responses each query with the document of the first part of its URI that matches.
+fn response(fake: &Fake, documents: &[(&str, Value)]) -> Responses {
     let Some(Query::Documents(wanted)) = controller().query(&fake.cache, &key("web")) else {
-        return Answers::new();
+        return Responses::new();
     };
-    let answers = wanted.into_iter().map(|document| {
+    let responses = wanted.into_iter().map(|document| {
         let found = documents.iter().find(|(part, _)| document.uri.contains(part));
-        let found = found.map(|(_, found)| found.clone()).ok_or(Refusal::NotServed);
-        (document.uri, Answer { document: found, took: Duration::ZERO })
+        let found = found.map(|(_, found)| found.clone()).ok_or(FetchError::NotServed);
+        (document.uri, Response { document: found, took: Duration::ZERO })
     });
-    answers.collect()
+    responses.collect()
 }
 
 fn plan(fake: &Fake, documents: &[(&str, Value)], failure: Option<&Failure>) -> Plan {
-    let answers = answer(fake, documents);
-    let context = Context { answers: &answers, last_failure: failure, ..context_at(fake.moment()) };
+    let responses = response(fake, documents);
+    let context =
+        Context { responses: &responses, last_failure: failure, ..context_at(fake.moment()) };
     controller().plan(&fake.cache, &key("web"), context)
 }
 

@@ -14,7 +14,7 @@ const FIRST: Duration = Duration::from_secs(10);
 const LONGEST: Duration = Duration::from_secs(600);
 
 /// The remaining delay of a Job after the failures since its last success.
-pub(super) fn of_job(pods: &[&CachedPod], now: Timestamp) -> Duration {
+pub(super) fn for_job(pods: &[&CachedPod], now: Timestamp) -> Duration {
     let ended = |phase: &'static str| {
         let ended = pods.iter().filter(move |pod| pods::phase(pod) == phase && !pod.is_deleting());
         ended.map(|pod| finished_at(pod))
@@ -25,7 +25,7 @@ pub(super) fn of_job(pods: &[&CachedPod], now: Timestamp) -> Duration {
 }
 
 /// The remaining delay of one index after its last pod failed.
-pub(super) fn of_index(last: &CachedPod, now: Timestamp) -> Duration {
+pub(super) fn for_index(last: &CachedPod, now: Timestamp) -> Duration {
     let (counted, ignored) = index_failures(last);
     let failures = usize::try_from(counted.saturating_add(ignored)).unwrap_or(0) + 1;
     remaining(failures, finished_at(last), now)

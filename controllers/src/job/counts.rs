@@ -29,7 +29,7 @@ pub(super) fn finished(observed: &Observed<'_>, ending: &Ending) -> Count {
 }
 
 /// Pods and indexes that the next status counts and the last one did not.
-pub(super) fn of_status(observed: &Observed<'_>, status: &JobStatus) -> Vec<Count> {
+pub(super) fn from_status(observed: &Observed<'_>, status: &JobStatus) -> Vec<Count> {
     let old = observed.status;
     let grown = |new: i32, old: i32| u32::try_from(new.saturating_sub(old)).unwrap_or(0);
     let completions = observed.completions().unwrap_or(0);

@@ -85,7 +85,7 @@ pub(super) fn track(pod: &CachedPod) -> Option<Action> {
 /// Deletes pods. They count as failed if they are still tracked.
 pub(super) fn delete(job: &Job, pods: &[&CachedPod], plan: &mut Plan) {
     let actions = pods.iter().map(|pod| {
-        Action::delete(Target::of(*pod).any_version())
+        Action::delete(Target::from_object(*pod).any_version())
             .note(EventNote::normal(job, "SuccessfulDelete", "Deleted pod: {name}"))
             .note_failure(EventNote::warning(job, "FailedDelete", "Error deleting: {error}"))
     });

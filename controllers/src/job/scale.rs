@@ -122,7 +122,7 @@ fn create(observed: &Observed<'_>, missing: usize, context: Context<'_>, plan: &
         }
         indexes.into_iter().map(|index| new_pod::at_index(observed, index)).collect()
     } else {
-        let delay = backoff::of_job(&observed.pods, context.now);
+        let delay = backoff::for_job(&observed.pods, context.now);
         if !delay.is_zero() {
             return wait(delay, plan);
         }
@@ -165,7 +165,7 @@ fn ready_indexes(
 ) -> (Vec<i32>, Option<Duration>) {
     let delay = |index: &i32| {
         let failed = observed.to_replace.get(index);
-        failed.map_or(Duration::ZERO, |pod| backoff::of_index(pod, context.now))
+        failed.map_or(Duration::ZERO, |pod| backoff::for_index(pod, context.now))
     };
     let (ready, waiting): (Vec<i32>, Vec<i32>) =
         pending_indexes(observed, count).into_iter().partition(|index| delay(index).is_zero());

@@ -68,7 +68,7 @@ pub(super) fn plan<'a>(
     updated.status = Some(status);
     let mut action = Action::update_status(observed.job, &updated);
     if let (Some(written), Some(status)) = (&mut action, &updated.status) {
-        written.counted = counts::of_status(observed, status);
+        written.counted = counts::from_status(observed, status);
         let ending = ending.filter(|_| is_settled);
         written.counted.extend(ending.map(|ending| counts::finished(observed, ending)));
         written.on_success = notes.pop();

@@ -88,7 +88,7 @@ fn foreign(cache: &ClusterCache) -> BTreeMap<IpAddr, Holder> {
         let holder = Holder::Service(Key::of(&**service));
         external.chain(balancer).map(move |address| (address, holder.clone())).collect::<Vec<_>>()
     });
-    let unreadable = cache.unreadable.of_kind(Kind::Service).flat_map(|(key, service)| {
+    let unreadable = cache.unreadable.by_kind(Kind::Service).flat_map(|(key, service)| {
         let ingress = service["status"]["loadBalancer"]["ingress"].as_array();
         let addresses =
             ingress.into_iter().flatten().filter_map(|one| one["ip"].as_str()?.parse().ok());

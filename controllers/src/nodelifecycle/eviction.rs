@@ -138,7 +138,7 @@ fn evict(pod: &CachedPod, context: Context<'_>) -> Plan {
     plan.then(Action::update_status(pod, &marked));
     let message = format!("Marking for deletion Pod {}", Key::of(pod));
     let note = EventNote::normal(pod, "TaintManagerEviction", message);
-    let delete = Action::delete(Target::of(pod).any_version());
+    let delete = Action::delete(Target::from_object(pod).any_version());
     plan.then([delete.note(note).counted(Count::TaintEviction)]);
     plan
 }

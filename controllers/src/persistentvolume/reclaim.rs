@@ -32,7 +32,7 @@ fn delete(volume: &PersistentVolume, context: Context<'_>) -> Plan {
             return Plan::nothing("it is being deleted");
         }
         let mut plan = Plan::default();
-        plan.then([Action::delete(Target::of(volume))]);
+        plan.then([Action::delete(Target::from_object(volume))]);
         return plan;
     }
     let provisioner = volume.annotation(PROVISIONED_BY).filter(|name| !name.is_empty());

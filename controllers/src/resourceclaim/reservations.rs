@@ -70,7 +70,7 @@ impl Controller for ClaimReservations {
             release(claim, &remaining, &mut plan);
         }
         if remaining.is_empty() && !claim.is_deleting() && has_ended_owner(cache, claim) {
-            plan.then([Action::delete(Target::of(&**claim).any_version())]);
+            plan.then([Action::delete(Target::from_object(&**claim).any_version())]);
         }
         if plan.is_idle() {
             plan.because(match remaining.len() {

@@ -8,7 +8,7 @@ const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// The patch that restores a pod template, with fields in alphabetical order.
 ///
 /// It equals the one that kubectl computes to tell whether an undo changes anything.
-pub(super) fn of(template: &Value) -> Value {
+pub(super) fn from_template(template: &Value) -> Value {
     let mut template = normalized(template);
     template["$patch"] = json!("replace");
     let mut data = json!({"spec": {"template": template}});
@@ -56,7 +56,10 @@ mod tests {
             "spec": {"restartPolicy": "Always", "hostNetwork": false, "containers": [{"name": "a"}]},
             "metadata": {"labels": {"app": "web"}, "creationTimestamp": null},
         });
-        expect_test::expect![[r#"{"spec":{"template":{"$patch":"replace","metadata":{"labels":{"app":"web"}},"spec":{"containers":[{"name":"a","resources":{}}],"restartPolicy":"Always"}}}}"#]].assert_eq(&of(&template).to_string());
-        assert_eq!(of(&of(&template)["spec"]["template"]), of(&template));
+        expect_test::expect![[r#"{"spec":{"template":{"$patch":"replace","metadata":{"labels":{"app":"web"}},"spec":{"containers":[{"name":"a","resources":{}}],"restartPolicy":"Always"}}}}"#]].assert_eq(&from_template(&template).to_string());
+        assert_eq!(
+            from_template(&from_template(&template)["spec"]["template"]),
+            from_template(&template)
+        );
     }
 }

@@ -30,7 +30,7 @@ fn owner(cache: &ClusterCache) -> &StatefulSet {
 fn plan(cache: &ClusterCache) -> Plan {
     let owner = owner(cache);
     let selector = &owner.spec.as_ref().expect("a spec").selector;
-    let revisions = Revisions::of(cache, owner, selector).expect("readable revisions");
+    let revisions = Revisions::new(cache, owner, selector).expect("readable revisions");
     let mut plan = Plan::default();
     plan.then(revisions.adoptions.clone());
     if plan.is_idle() {

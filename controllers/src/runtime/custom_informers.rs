@@ -34,13 +34,13 @@ impl ChangedDefinitions {
 }
 
 /// What a definition serves, and the tasks of its informer.
-struct Followed {
+struct FollowedDefinition {
     resource: Resource,
     kind: Kind,
     informer: Option<Tasks>,
 }
 
-type FollowedDefinitions = BTreeMap<String, Followed>;
+type FollowedDefinitions = BTreeMap<String, FollowedDefinition>;
 
 /// Starts and stops informers whenever definitions change, or get their first object.
 pub(super) fn follow_definitions(informers: Informers, mut used: UsedDefinitions) {
@@ -88,7 +88,7 @@ async fn update(
         cache.custom_resource_definitions.get(&Key::new("", name)).and_then(|one| served(one))
     };
     if followed.get(name).map(|followed| &followed.resource) != resource.as_ref()
-        && let Some(Followed { kind, informer, .. }) = followed.remove(name)
+        && let Some(FollowedDefinition { kind, informer, .. }) = followed.remove(name)
     {
         if let Some(tasks) = informer {
             tasks.stop().await;
@@ -104,9 +104,9 @@ async fn update(
             );
             return;
         };
-        followed.insert(name.to_owned(), Followed { resource, kind, informer: None });
+        followed.insert(name.to_owned(), FollowedDefinition { resource, kind, informer: None });
     }
-    if let Some(Followed { kind, informer: informer @ None, .. }) = followed.get_mut(name)
+    if let Some(FollowedDefinition { kind, informer: informer @ None, .. }) = followed.get_mut(name)
         && is_used
     {
         let tasks = informers.tasks.child();

@@ -134,7 +134,7 @@ async fn write(
 ) -> (Option<Kind>, Result<Written, ExecuteError>) {
     let (kind, verb) = (action.kind(), action.write.verb());
     let uid = action.write.target().map(|target| target.uid.clone());
-    let request = Request::of(action.write);
+    let request = Request::from_write(action.write);
     let content_type = request.content_type;
     let body = request.body.to_vec();
     let response = client.call(request.method, &request.uri, Some((content_type, body))).await;
@@ -216,7 +216,7 @@ struct Request {
 }
 
 impl Request {
-    fn of(write: Write) -> Request {
+    fn from_write(write: Write) -> Request {
         match write {
             Write::Create { resource, namespace, mut object } => {
                 let name = resolve_name(&mut object);

@@ -23,7 +23,7 @@ pub(super) async fn ask(client: &Client, query: Option<Query>) -> Result<QueryRe
         }
         Some(Query::Owners(paths)) => results.owners = live_owners::get(client, paths).await?,
         Some(Query::Documents(documents)) => {
-            results.answers = documents::get(client, documents).await;
+            results.responses = documents::get(client, documents).await;
         }
     }
     Ok(results)

@@ -38,7 +38,7 @@ pub(crate) struct ControllerLoop {
     /// Keys whose last writes may be missing from the cache.
     unconfirmed: Mutex<HashSet<Key>>,
     /// The Events about lasting states in each key's last plan, so that each is recorded only once.
-    told: Mutex<HashMap<Key, Vec<EventNote>>>,
+    emitted_events: Mutex<HashMap<Key, Vec<EventNote>>>,
 }
 
 impl ControllerLoop {
@@ -49,7 +49,7 @@ impl ControllerLoop {
             queue,
             failures: Mutex::default(),
             unconfirmed: Mutex::default(),
-            told: Mutex::default(),
+            emitted_events: Mutex::default(),
         }
     }
 
@@ -57,7 +57,7 @@ impl ControllerLoop {
     pub(crate) fn restart(&self, cache: &ClusterCache) {
         self.failures.lock().clear();
         self.unconfirmed.lock().clear();
-        self.told.lock().clear();
+        self.emitted_events.lock().clear();
         self.queue.open();
         let mut keys = Keys::new();
         self.controller.all(cache, &mut keys);
@@ -65,17 +65,17 @@ impl ControllerLoop {
     }
 
     /// Remembers a plan's Events about lasting states, and returns those that the last plan lacked.
-    fn begun(&self, key: &Key, lasting: Vec<EventNote>) -> Vec<EventNote> {
-        let mut told = self.told.lock();
-        let before = told.remove(key).unwrap_or_default();
+    fn new_events(&self, key: &Key, lasting: Vec<EventNote>) -> Vec<EventNote> {
+        let mut emitted_events = self.emitted_events.lock();
+        let before = emitted_events.remove(key).unwrap_or_default();
         let is_known = |note: &&EventNote| {
             before.iter().any(|old| (&old.about, old.reason) == (&note.about, note.reason))
         };
-        let begun = lasting.iter().filter(|note| !is_known(note)).cloned().collect();
+        let new_events = lasting.iter().filter(|note| !is_known(note)).cloned().collect();
         if !lasting.is_empty() {
-            told.insert(key.clone(), lasting);
+            emitted_events.insert(key.clone(), lasting);
         }
-        begun
+        new_events
     }
 }
 
@@ -161,9 +161,10 @@ async fn attempt(
             return Err(AttemptError::Query(error));
         }
     };
-    if !results.answers.is_empty() {
-        let further = controller.controller.follow_up(&shared.cache.read(), key, &results.answers);
-        results.answers.extend(documents::get(client, further).await);
+    if !results.responses.is_empty() {
+        let further =
+            controller.controller.follow_up(&shared.cache.read(), key, &results.responses);
+        results.responses.extend(documents::get(client, further).await);
     }
     let mut plan = plan(controller, shared, key, &results);
     if let Some(Report::Autoscaler(result)) = plan.report.as_deref()
@@ -176,7 +177,7 @@ async fn attempt(
         tracing::trace!(controller = name, %key, "waiting: {}", plan.reasons.join("; "));
     }
     let lasting = std::mem::take(&mut plan.lasting);
-    plan.notes.extend(controller.begun(key, lasting));
+    plan.notes.extend(controller.new_events(key, lasting));
     record.planned(&plan);
     let (recheck, awaits) = (plan.recheck_after, plan.awaits.clone());
     if !plan.is_idle() {
@@ -200,7 +201,7 @@ fn plan(controller: &ControllerLoop, shared: &Shared, key: &Key, results: &Query
         last_failure: failure.as_ref(),
         content: results.content.as_ref(),
         allowed: &results.allowed,
-        answers: &results.answers,
+        responses: &results.responses,
         owners: &results.owners,
     };
     controller.controller.plan(&shared.cache.read(), key, context)
@@ -261,18 +262,19 @@ mod tests {
     use crate::attachdetach::AttachDetach;
 
     #[test]
-    fn lasting_state_is_told_once_until_it_ends() {
+    fn lasting_state_is_reported_once_until_it_ends() {
         let controller = ControllerLoop::new(Box::new(AttachDetach));
         let note = |name: &str, message: &str| {
             let mut pod = k8s_openapi::api::core::v1::Pod::default();
             pod.metadata.name = Some(name.to_owned());
             EventNote::warning(&pod, "FailedAttachVolume", message)
         };
-        let told = |notes: &[EventNote]| controller.begun(&Key::new("", "v"), notes.to_vec());
+        let emitted_events =
+            |notes: &[EventNote]| controller.new_events(&Key::new("", "v"), notes.to_vec());
         let (first, second) = ([note("a", "used by b")], note("b", "used by a"));
-        assert_eq!(told(&first), first);
-        assert_eq!(told(&[note("a", "used by c"), second.clone()]), [second]);
-        assert_eq!(told(&[]), []);
-        assert_eq!(told(&first), first);
+        assert_eq!(emitted_events(&first), first);
+        assert_eq!(emitted_events(&[note("a", "used by c"), second.clone()]), [second]);
+        assert_eq!(emitted_events(&[]), []);
+        assert_eq!(emitted_events(&first), first);
     }
 }

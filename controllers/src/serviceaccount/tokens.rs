@@ -108,7 +108,7 @@ pub(super) fn plan(
             };
         }
         let mut plan = Plan::nothing("its ServiceAccount does not exist");
-        plan.then([Action::delete(Target::of(&**secret))]);
+        plan.then([Action::delete(Target::from_object(&**secret))]);
         return plan;
     };
     let data = secret.field("data");

@@ -84,7 +84,7 @@ fn keep(observed: &Observed<'_>, ordinal: i64, pod: &CachedPod, plan: &mut Plan)
 
 /// Deletes a pod. If its ordinal is needed, a later plan creates it again.
 pub(super) fn delete(observed: &Observed<'_>, pod: &CachedPod) -> Action {
-    let action = Action::delete(Target::of(pod).any_version());
+    let action = Action::delete(Target::from_object(pod).any_version());
     events::DELETE.pod(action, observed.set, pod.name())
 }
 
@@ -123,10 +123,10 @@ fn create_one(
     if observed.cache.graph.get(Kind::Pod, &key).is_some() {
         return Err(format!("a pod {name} exists that is not its own"));
     }
-    let (revision, template) = rollout.of_new_pod(observed, ordinal)?;
+    let (revision, template) = rollout.for_new_pod(observed, ordinal)?;
     let created = identity::new_pod(set, observed.spec, ordinal, revision, template);
     let planned = CachedPod { metadata: created.metadata.clone(), ..CachedPod::default() };
-    if let Some(claim) = volume_claims::of_former_pod(observed, ordinal, &planned) {
+    if let Some(claim) = volume_claims::find_stale(observed, ordinal, &planned) {
         return Err(format!("the claim {claim} is deleted with the former {name}"));
     }
     let claims = volume_claims::ensure(observed, ordinal, &planned).inspect_err(|reason| {

@@ -31,7 +31,7 @@ pub(super) struct Rollout<'a> {
 }
 
 /// The revision that a pod was created with.
-pub(super) fn of_pod(pod: &CachedPod) -> &str {
+pub(super) fn from_pod(pod: &CachedPod) -> &str {
     let labels = pod.metadata.labels.as_ref();
     labels.and_then(|labels| labels.get(revisions::POD_LABEL)).map_or("", String::as_str)
 }
@@ -43,7 +43,7 @@ fn was_rolled_out(revision: &ControllerRevision) -> bool {
 
 impl<'a> Rollout<'a> {
     /// Finds the revisions. The write creates the current one or gives it the highest number.
-    pub(super) fn of(
+    pub(super) fn new(
         observed: &Observed<'_>,
         revisions: &Revisions<'a>,
     ) -> (Rollout<'a>, Option<Action>) {
@@ -77,7 +77,7 @@ impl<'a> Rollout<'a> {
 
     /// Whether a pod's revision is outdated and never worked for all pods.
     pub(super) fn has_failed(&self, pod: &CachedPod) -> bool {
-        let revision = of_pod(pod);
+        let revision = from_pod(pod);
         revision != self.update && self.unproven.contains(&revision)
     }
 
@@ -87,7 +87,8 @@ impl<'a> Rollout<'a> {
         observed: &Observed<'_>,
         revisions: &Revisions<'_>,
     ) -> Option<Action> {
-        let is_updated = |pod: &CachedPod| of_pod(pod) == self.update && is_running_and_ready(pod);
+        let is_updated =
+            |pod: &CachedPod| from_pod(pod) == self.update && is_running_and_ready(pod);
         let mut ordinals = observed.ordinals();
         let is_complete = !ordinals.is_empty()
             && ordinals.all(|at| observed.pods.get(&at).is_some_and(|pod| is_updated(pod)));
@@ -97,7 +98,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Revision and template of a pod that is created now.
-    pub(super) fn of_new_pod(
+    pub(super) fn for_new_pod(
         &self,
         observed: &Observed<'_>,
         ordinal: i64,
@@ -130,7 +131,7 @@ impl<'a> Rollout<'a> {
     /// How many pods have a revision and stay.
     pub(super) fn pods_at(&self, observed: &Observed<'_>, revision: &str) -> i32 {
         let pods = observed.pods.values();
-        let pods = pods.filter(|pod| !pod.is_deleting() && of_pod(pod) == revision);
+        let pods = pods.filter(|pod| !pod.is_deleting() && from_pod(pod) == revision);
         pods::count(pods.count())
     }
 
@@ -147,7 +148,7 @@ impl<'a> Rollout<'a> {
             let name = revision.name();
             name == self.update
                 || name == self.current
-                || observed.pods.values().any(|pod| of_pod(pod) == name)
+                || observed.pods.values().any(|pod| from_pod(pod) == name)
         };
         let unused = revisions.all.iter().filter(|revision| !is_used(revision)).count();
         revisions.delete_oldest(unused.saturating_sub(limit), is_used)

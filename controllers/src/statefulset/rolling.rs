@@ -13,7 +13,7 @@ pub(super) fn plan(observed: &Observed<'_>, rollout: &Rollout<'_>, plan: &mut Pl
             return plan.because(format!("the update waits: {name} is missing"));
         };
         let is_leaving = pod.is_deleting() || crate::pods::is_terminal(pod);
-        if revision::of_pod(pod) != rollout.update && !is_leaving {
+        if revision::from_pod(pod) != rollout.update && !is_leaving {
             return plan.then([replicas::delete(observed, pod)]);
         }
         if let Some(obstacle) = observed.obstacle(pod) {

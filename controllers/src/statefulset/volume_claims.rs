@@ -35,11 +35,7 @@ fn keys<'a>(
 }
 
 /// A claim that is deleted with a former pod of the same name.
-pub(super) fn of_former_pod(
-    observed: &Observed<'_>,
-    ordinal: i64,
-    pod: &CachedPod,
-) -> Option<String> {
+pub(super) fn find_stale(observed: &Observed<'_>, ordinal: i64, pod: &CachedPod) -> Option<String> {
     if !retention::deletes_when_scaled(observed.spec) {
         return None;
     }

@@ -16,7 +16,7 @@ impl kontiki_fake_api::Kind for Kind {
         Kind::ALL.iter().copied().find(|kind| kind.resource().plural == plural)
     }
 
-    fn plural(self) -> &'static str {
+    fn plural(self) -> String {
         self.resource().plural
     }
 }

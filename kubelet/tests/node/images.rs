@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A pod that prints the name of its image.
-fn of_image(name: &str, more: Value) -> Value {
+fn pod_with_image(name: &str, more: Value) -> Value {
     run(&["cat", "/data/name"], more, json!({ "image": format!("registry.localhost/{name}:1") }))
 }
 
@@ -65,7 +65,7 @@ async fn private_images_are_only_for_pods_with_credentials() {
     node.start_agent().await;
     let with = |names: &[&str]| {
         let secrets: Value = names.iter().map(|name| json!({ "name": name })).collect();
-        of_image("private", json!({ "imagePullSecrets": secrets }))
+        pod_with_image("private", json!({ "imagePullSecrets": secrets }))
     };
     node.prints("owner", with(&["absent", "wrong", "right"]), "private").await;
     node.event("owner", "Unable to retrieve some image pull secrets (absent)").await;
@@ -80,7 +80,7 @@ async fn private_images_are_only_for_pods_with_credentials() {
     never["containers"][0]["imagePullPolicy"] = json!("Never");
     node.refuses("never", never, "is not present with pull policy of Never").await;
 
-    let of_account = |name| of_image("private-cloud", json!({ "serviceAccountName": name }));
+    let of_account = |name| pod_with_image("private-cloud", json!({ "serviceAccountName": name }));
     node.prints("provided", of_account("allowed"), "private-cloud").await;
     node.refuses("other", of_account("other"), "Failed to pull image").await;
     let request: Value =
@@ -106,10 +106,10 @@ async fn pulls_are_limited_and_report_their_progress() {
     let config = fs::metadata(node.dir().join("containerd/config.toml")).unwrap();
     assert_eq!(config.mode() & 0o777, 0o600, "it has a password");
     for name in ["slow-a", "slow-b"] {
-        pod(&node, "default", name, of_image(name, json!({})));
+        pod(&node, "default", name, pod_with_image(name, json!({})));
     }
     node.eventually("two pulls at once", async || registry.asked.lock().len() == 2).await;
-    pod(&node, "default", "third", of_image("private", json!({})));
+    pod(&node, "default", "third", pod_with_image("private", json!({})));
     node.event("third", "Pulling image").await;
     node.prints("present", run(&["env"], json!({}), json!({})), "VERSION=v1").await;
     // containerd writes whole mebibytes.

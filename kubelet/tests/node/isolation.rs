@@ -23,11 +23,11 @@ use crate::{
 const STATUS: &[&str] = &["cat", "/proc/self/status"];
 const READ_ONLY: &str = "Read-only file system";
 
-fn of_container(command: &[&str], security: &Value) -> Value {
+fn with_container_security(command: &[&str], security: &Value) -> Value {
     run(command, json!({}), json!({ "securityContext": security }))
 }
 
-fn of_pod(command: &[&str], security: &Value) -> Value {
+fn with_pod_security(command: &[&str], security: &Value) -> Value {
     run(command, json!({ "securityContext": security }), json!({}))
 }
 
@@ -63,17 +63,21 @@ async fn security_contexts_reach_the_kernel() {
         { "name": "C", "value": "env" },
     ] });
     let cases = [
-        ("strict", of_container(STATUS, &strict), confined),
-        ("profile", of_pod(&[], &seccomp("no-listen.json")), "Operation not permitted"),
-        ("masked", of_pod(&["cat", "/proc/mounts"], &none), "tmpfs /proc/interrupts "),
-        ("proc", of_pod(&["touch", "/proc/sys/kernel/hostname"], &none), READ_ONLY),
+        ("strict", with_container_security(STATUS, &strict), confined),
+        ("profile", with_pod_security(&[], &seccomp("no-listen.json")), "Operation not permitted"),
+        ("masked", with_pod_security(&["cat", "/proc/mounts"], &none), "tmpfs /proc/interrupts "),
+        ("proc", with_pod_security(&["touch", "/proc/sys/kernel/hostname"], &none), READ_ONLY),
         (
             "root",
-            of_container(&["touch", "/x"], &json!({ "readOnlyRootFilesystem": true })),
+            with_container_security(&["touch", "/x"], &json!({ "readOnlyRootFilesystem": true })),
             READ_ONLY,
         ),
-        ("groups", of_pod(STATUS, &json!({ "supplementalGroups": [7], "fsGroup": 8 })), "7 8 \n"),
-        ("sysctl", of_pod(&backlog, &sysctl("net/core/somaxconn")), "777"),
+        (
+            "groups",
+            with_pod_security(STATUS, &json!({ "supplementalGroups": [7], "fsGroup": 8 })),
+            "7 8 \n",
+        ),
+        ("sysctl", with_pod_security(&backlog, &sysctl("net/core/somaxconn")), "777"),
         ("shared", run(&["cat", "/proc/1/comm"], shared, none), "pause"),
         ("variables", run(&["$(C)"], json!({}), variables), "B=1 $(A) $(C)\n"),
     ];
@@ -85,7 +89,7 @@ async fn security_contexts_reach_the_kernel() {
 }
 
 async fn refusals(node: &TestNode) {
-    let mut on_host = of_pod(STATUS, &sysctl("net.core.somaxconn"));
+    let mut on_host = with_pod_security(STATUS, &sysctl("net.core.somaxconn"));
     on_host["hostNetwork"] = json!(true);
     let empty_part = run(
         STATUS,
@@ -96,11 +100,19 @@ async fn refusals(node: &TestNode) {
         }),
     );
     let refusals = [
-        ("absent", of_pod(STATUS, &seccomp("absent.json")), "cannot load seccomp profile"),
-        ("non-root", of_pod(STATUS, &json!({ "runAsNonRoot": true })), "image will run as root"),
+        (
+            "absent",
+            with_pod_security(STATUS, &seccomp("absent.json")),
+            "cannot load seccomp profile",
+        ),
+        (
+            "non-root",
+            with_pod_security(STATUS, &json!({ "runAsNonRoot": true })),
+            "image will run as root",
+        ),
         (
             "zero",
-            of_pod(STATUS, &json!({ "runAsNonRoot": true, "runAsUser": 0 })),
+            with_pod_security(STATUS, &json!({ "runAsNonRoot": true, "runAsUser": 0 })),
             "breaks non-root",
         ),
         ("on-host", on_host, "not allowed with host Net enabled"),
@@ -136,20 +148,21 @@ async fn features_of_the_host_work_or_are_refused() {
 
     let groups = json!({ "supplementalGroupsPolicy": "Strict", "supplementalGroups": [7] });
     if status["features"]["supplementalGroupsPolicy"] == true {
-        let pod = node.prints("strict", of_pod(STATUS, &groups), "Groups:\t0 7 \n").await;
+        let pod =
+            node.prints("strict", with_pod_security(STATUS, &groups), "Groups:\t0 7 \n").await;
         let user = &pod["status"]["containerStatuses"][0]["user"]["linux"];
         assert_eq!(*user, json!({ "uid": 0, "gid": 0, "supplementalGroups": [0, 7] }));
     } else {
-        node.refuses("strict", of_pod(STATUS, &groups), "Strict is not supported").await;
+        node.refuses("strict", with_pod_security(STATUS, &groups), "Strict is not supported").await;
     }
     let profile = json!({ "appArmorProfile": { "type": "RuntimeDefault" } });
-    let confined = of_pod(&["cat", "/proc/self/attr/current"], &profile);
+    let confined = with_pod_security(&["cat", "/proc/self/attr/current"], &profile);
     if apparmor_is_enabled() {
         node.prints("apparmor", confined, "(enforce)").await;
     } else {
         node.refuses("apparmor", confined, "AppArmor is not enabled on the host").await;
     }
-    let labelled = of_pod(STATUS, &json!({ "seLinuxOptions": { "level": "s0:c1,c2" } }));
+    let labelled = with_pod_security(STATUS, &json!({ "seLinuxOptions": { "level": "s0:c1,c2" } }));
     if selinux_is_enabled() {
         node.refuses("selinux", labelled, "start the node with --selinux").await;
     } else {
@@ -165,12 +178,13 @@ async fn user_namespaces(node: &TestNode, are_supported: bool) {
         spec["hostUsers"] = json!(false);
         spec
     };
-    let mapped = own_users(of_pod(&["cat", "/proc/self/uid_map"], &json!({})));
+    let mapped = own_users(with_pod_security(&["cat", "/proc/self/uid_map"], &json!({})));
     if !are_supported {
         return node.refuses("users", mapped, "runtime does not support user namespaces").await;
     }
     node.prints("users", mapped, " 65536\n").await;
-    let unmasked = of_container(&["cat", "/proc/interrupts"], &json!({ "procMount": "Unmasked" }));
+    let unmasked =
+        with_container_security(&["cat", "/proc/interrupts"], &json!({ "procMount": "Unmasked" }));
     node.prints("unmasked", own_users(unmasked), "CPU0").await;
     let image = with_volume("registry.localhost/deep:1", "", &["cat", "/v/data/name"]);
     node.prints("image", own_users(image), "layer 60").await;

@@ -154,7 +154,7 @@ async fn pod_settings_are_applied() {
     for (name, spec, ..) in &cases {
         paths.push(pod(&node, "default", name, spec.clone()));
     }
-    for (path, (name, _, wanted, said)) in paths.iter().zip(&cases) {
+    for (path, (name, _, wanted, output)) in paths.iter().zip(&cases) {
         let ended = |api: &kontiki_fake_api::FakeApi| {
             let phase = phase(&api.get(path)?).to_owned();
             matches!(phase.as_str(), "Succeeded" | "Failed").then_some(phase)
@@ -162,7 +162,7 @@ async fn pod_settings_are_applied() {
         let phase = node.api.wait(name, ended).await;
         let log = node.logs(&format!("default/{name}/c")).await;
         assert_eq!(phase, *wanted, "{name}: {log} {}", messages(&node, name));
-        assert!(log.contains(said), "{name}: {log}");
+        assert!(log.contains(output), "{name}: {log}");
     }
     delete_all(&node, &paths).await;
     node.stop().await;

@@ -129,7 +129,7 @@ impl Recorder {
         let mut writer = Writer {
             client: self.client.clone(),
             source: self.source.clone(),
-            known: Known::default(),
+            known: EventCache::default(),
             limits: Limits::default(),
         };
         let shutdown = self.tasks.shutdown();
@@ -146,7 +146,7 @@ impl Recorder {
 struct Writer {
     client: Client,
     source: EventSource,
-    known: Known,
+    known: EventCache,
     limits: Limits,
 }
 
@@ -223,12 +223,12 @@ fn dropped(occurrence: &Occurrence, error: &crate::Error) {
 
 /// Events that were written. The oldest are forgotten first.
 #[derive(Default)]
-struct Known {
+struct EventCache {
     events: HashMap<Occurrence, (ObjectKey, i32)>,
     order: VecDeque<Occurrence>,
 }
 
-impl Known {
+impl EventCache {
     fn increase_count(&mut self, occurrence: &Occurrence) -> Option<(ObjectKey, i32)> {
         let (key, count) = self.events.get_mut(occurrence)?;
         *count += 1;
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn equal_events_increase_the_count() {
-        let mut known = Known::default();
+        let mut known = EventCache::default();
         assert_eq!(known.increase_count(&occurrence("x")), None);
         known.insert(occurrence("x"), ObjectKey::new("a", "web.1"));
         assert_eq!(known.increase_count(&occurrence("x")).unwrap().1, 2);

@@ -40,13 +40,13 @@ pub struct Leadership {
     client: Client,
     receiver: FenceReceiver,
     lease: &'static str,
-    seen: Seen,
+    seen: ObservedLease,
     tasks: Tasks,
 }
 
 /// The last version of the Lease, and when it was first seen.
 #[derive(Clone, Default)]
-struct Seen(Option<(LeaseSpec, Instant)>);
+struct ObservedLease(Option<(LeaseSpec, Instant)>);
 
 /// A period in which a component may act.
 pub struct Term {
@@ -65,7 +65,7 @@ impl Leadership {
         lease: &'static str,
         tasks: &Tasks,
     ) -> Leadership {
-        Leadership { client, receiver, lease, seen: Seen::default(), tasks: tasks.clone() }
+        Leadership { client, receiver, lease, seen: ObservedLease::default(), tasks: tasks.clone() }
     }
 
     /// Waits for the next term. Returns `None` when the process stops.
@@ -162,7 +162,7 @@ async fn acquire(
     client: &Client,
     name: &str,
     fence: Fence,
-    seen: &mut Seen,
+    seen: &mut ObservedLease,
 ) -> Result<Option<String>, Error> {
     let identity = format!("{IDENTITY_PREFIX}{:016x}", fence.member);
     let now = Timestamp::now();
@@ -182,7 +182,7 @@ async fn acquire(
     Ok(None)
 }
 
-impl Seen {
+impl ObservedLease {
     /// The holder of a valid Lease if it is another program.
     fn foreign_holder<'a>(&mut self, lease: &'a Lease, now: Instant) -> Option<&'a str> {
         let spec = lease.spec.as_ref()?;
@@ -221,7 +221,7 @@ mod tests {
     fn foreign_lease_expires_by_the_local_clock() {
         // The holder's clock may be wrong by hours. Its times do not matter.
         for written in [1_000, 2_000_000_000] {
-            let (mut seen, start) = (Seen::default(), Instant::now());
+            let (mut seen, start) = (ObservedLease::default(), Instant::now());
             let mut check = |holder: &str, renewal: i64, seconds: u64| {
                 let mut lease = Lease::default();
                 set_holder(&mut lease, holder, Timestamp::from_second(written + renewal).unwrap());

@@ -2,14 +2,14 @@
 //!
 //! Requests go to one server over one HTTP/2 connection until it fails, and then to the next. The
 //! connection is probed, because a server that lost power closes nothing: a dead connection is
-//! detected within 1.5 s, even if it only has idle watches. [`patience`] has the limits.
+//! detected within 1.5 s, even if it only has idle watches. [`timeouts`] has the limits.
 //!
 //! A server has also failed if it answers 503, or 401: with a wrong clock it takes valid credentials
 //! for expired ones.
 
 mod connector;
-mod patience;
 mod route;
+mod timeouts;
 
 use std::{
     future::Future,
@@ -32,7 +32,7 @@ use tokio_rustls::TlsConnector;
 
 use self::{
     connector::{Pool, pool},
-    patience::{LEVELS, Patience},
+    timeouts::{AdaptiveTimeouts, LEVELS},
 };
 use crate::{Body, Client, metrics::counted};
 
@@ -110,10 +110,10 @@ impl Client {
 
     fn assemble(servers: ServerList, config: rustls::ClientConfig, route: Route) -> Client {
         let (tls, route) = (TlsConnector::from(Arc::new(config)), Arc::new(route));
-        let patience = Arc::new(Patience::new(servers.clone()));
-        let pool = |level| pool(tls.clone(), route.clone(), patience.clone(), level);
+        let timeouts = Arc::new(AdaptiveTimeouts::new(servers.clone()));
+        let pool = |level| pool(tls.clone(), route.clone(), timeouts.clone(), level);
         let pools = (0..LEVELS.len()).map(pool).collect();
-        Client::new(FailOver { pools, patience, servers, route })
+        Client::new(FailOver { pools, timeouts, servers, route })
     }
 }
 
@@ -122,7 +122,7 @@ impl Client {
 struct FailOver {
     /// One for each level, because the time limits of a pool are fixed.
     pools: Arc<[Pool]>,
-    patience: Arc<Patience>,
+    timeouts: Arc<AdaptiveTimeouts>,
     servers: ServerList,
     route: Arc<Route>,
 }
@@ -156,7 +156,7 @@ impl FailOver {
         let (mut failures, mut unauthorized) = (Vec::new(), None);
         let servers = self.servers.in_order();
         let last = servers.len().saturating_sub(1);
-        let pool = &self.pools[self.patience.level()];
+        let pool = &self.pools[self.timeouts.level()];
         for (attempt, (index, server)) in servers.into_iter().enumerate() {
             let request = addressed(&parts, &server, &self.route, body.clone())?;
             match counted(&server, parts.method.clone(), pool.request(request)).await {

@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{forwarded::Connection, live::Live};
+use crate::{forwarded::Connection, live_target::LiveTarget};
 
 /// Lines that wait to be written; more are dropped.
 const LINES_MAX: usize = 10_000;
@@ -168,7 +168,7 @@ pub(crate) struct Record {
     started: Instant,
     pub(crate) status: u16,
     pub(crate) bytes: u64,
-    pub(crate) live: Option<Arc<Live>>,
+    pub(crate) live: Option<Arc<LiveTarget>>,
     pub(crate) entry: Option<Box<Entry>>,
 }
 
@@ -177,7 +177,7 @@ impl Record {
     const CLIENT_CLOSED: u16 = 499;
 
     pub(crate) fn begin(connection: Arc<Connection>) -> Record {
-        connection.begun.fetch_add(1, Relaxed);
+        connection.started.fetch_add(1, Relaxed);
         let (started, status) = (Instant::now(), Record::CLIENT_CLOSED);
         Record { connection, started, status, bytes: 0, live: None, entry: None }
     }

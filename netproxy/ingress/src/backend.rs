@@ -36,7 +36,7 @@ pub(crate) struct Backend {
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
     pub(crate) http2: Http2,
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
     /// In milliseconds since the start of the backend.
     avoided_until: AtomicU64,
     removed: AtomicBool,
@@ -49,11 +49,11 @@ struct Idle {
 }
 
 /// Counts a request of an endpoint until it is dropped.
-pub(crate) struct UnderWay(pub(crate) Arc<Endpoint>);
+pub(crate) struct InFlight(pub(crate) Arc<Endpoint>);
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Relaxed);
+        self.0.in_flight.fetch_sub(1, Relaxed);
     }
 }
 
@@ -83,7 +83,7 @@ impl Backend {
 
     /// The endpoint for the next request: in turns, and the less busy one of two. Those in `tried`
     /// are left out.
-    pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<UnderWay> {
+    pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<InFlight> {
         let endpoints = self.endpoints.load();
         let first = self.next.fetch_add(1, Relaxed);
         let in_turn = |place: usize| &endpoints[(first.wrapping_add(place)) % endpoints.len()];
@@ -95,14 +95,14 @@ impl Backend {
         });
         let chosen = match (usable.next(), usable.next()) {
             (Some(one), Some(other)) => {
-                let busier = one.under_way.load(Relaxed) > other.under_way.load(Relaxed);
+                let busier = one.in_flight.load(Relaxed) > other.in_flight.load(Relaxed);
                 if busier { other } else { one }
             }
             (Some(one), None) => one,
             _ => candidates.next()?,
         };
-        chosen.under_way.fetch_add(1, Relaxed);
-        Some(UnderWay(chosen.clone()))
+        chosen.in_flight.fetch_add(1, Relaxed);
+        Some(InFlight(chosen.clone()))
     }
 
     /// Prefers other endpoints for a while.
@@ -135,7 +135,7 @@ impl Endpoint {
         Endpoint {
             address,
             http2: Http2::default(),
-            under_way: AtomicUsize::new(0),
+            in_flight: AtomicUsize::new(0),
             avoided_until: AtomicU64::new(0),
             removed: AtomicBool::new(false),
             idle: Mutex::default(),

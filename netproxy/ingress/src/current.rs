@@ -18,7 +18,7 @@ use crate::{
     backend::Backend,
     certificates::{self, Certificates},
     endpoints,
-    live::Live,
+    live_target::LiveTarget,
     metrics::{self, Labels, Requests},
     observed::{Changes, Objects, Pending},
     plan::{self, BackendKey, Plan},
@@ -105,10 +105,10 @@ impl Current {
                 };
                 self.backends.entry(key.clone()).or_insert_with(new).clone()
             });
-            let labels = Labels::of(&target);
+            let labels = Labels::for_target(&target);
             let known = self.metrics.entry(labels.clone());
             let metrics = known.or_insert_with(|| Arc::new(Requests::new(labels))).clone();
-            Arc::new(Live { target, backend, metrics })
+            Arc::new(LiveTarget { target, backend, metrics })
         });
         for (key, backend) in &self.backends {
             backend.update(&endpoints::addresses(&self.changes.slices(&key.service), &key.port));

@@ -25,7 +25,7 @@ pub(crate) struct Connection {
     tls: bool,
     is_trusted: bool,
     /// How many requests have begun.
-    pub(crate) begun: AtomicU64,
+    pub(crate) started: AtomicU64,
     /// How many requests have ended.
     pub(crate) ended: AtomicU64,
 }
@@ -38,14 +38,14 @@ impl Connection {
             port: port.to_string(),
             tls,
             is_trusted: trusted.iter().any(|range| range.contains(&peer)),
-            begun: AtomicU64::new(0),
+            started: AtomicU64::new(0),
             ended: AtomicU64::new(0),
         }
     }
 
     /// Whether a request has begun and not ended.
     pub(crate) fn has_request(&self) -> bool {
-        self.begun.load(Relaxed) != self.ended.load(Relaxed)
+        self.started.load(Relaxed) != self.ended.load(Relaxed)
     }
 }
 
@@ -61,7 +61,11 @@ pub(crate) struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    pub(crate) fn of(sent: &HeaderMap, connection: &'a Connection, trusted: &[IpNet]) -> Self {
+    pub(crate) fn identify(
+        sent: &HeaderMap,
+        connection: &'a Connection,
+        trusted: &[IpNet],
+    ) -> Self {
         let (peer, https) = (connection.peer.as_str(), connection.tls);
         let mut client = Client { address: peer.into(), https, chain: peer.into(), connection };
         if !connection.is_trusted {

@@ -11,14 +11,15 @@
 //! the proxy reads, so open connections follow each change.
 
 mod access_log;
-mod answer;
 mod backend;
 mod body;
 mod certificates;
+mod client_body;
 mod connection;
 mod current;
 mod deadline;
 pub mod endpoints;
+mod error_response;
 mod escaping;
 mod failure;
 mod forwarded;
@@ -26,14 +27,13 @@ mod http1;
 mod http2;
 mod linger;
 mod listener;
-mod live;
+mod live_target;
 mod metrics;
 mod observed;
 mod plain;
 pub mod plan;
 mod ports;
 mod proxy;
-mod refusal;
 mod request;
 pub mod routes;
 mod secrets;

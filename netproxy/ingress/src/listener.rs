@@ -185,7 +185,7 @@ async fn idle(connection: &Connection) {
     while idle_checks < CHECKS {
         let ended = connection.ended.load(Relaxed);
         sleep(IDLE_MAX / CHECKS).await;
-        idle_checks = if connection.begun.load(Relaxed) == ended { idle_checks + 1 } else { 0 };
+        idle_checks = if connection.started.load(Relaxed) == ended { idle_checks + 1 } else { 0 };
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
     async fn connections_are_idle_only_without_requests() {
         let connection = Connection::new([0; 4].into(), 80, false, &[]);
         let mut idle = std::pin::pin!(idle(&connection));
-        connection.begun.fetch_add(1, Relaxed);
+        connection.started.fetch_add(1, Relaxed);
         assert!(timeout(IDLE_MAX * 3, idle.as_mut()).await.is_err());
         connection.ended.fetch_add(1, Relaxed);
         assert!(timeout(IDLE_MAX - Duration::from_secs(1), idle.as_mut()).await.is_err());

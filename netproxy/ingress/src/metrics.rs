@@ -82,7 +82,7 @@ pub(crate) fn certificate_expiry(namespace: &str, secret: &str, expiry: Option<u
 pub(crate) struct Labels([String; 3]);
 
 impl Labels {
-    pub(crate) fn of(target: &Target) -> Labels {
+    pub(crate) fn for_target(target: &Target) -> Labels {
         let ingress = &target.ingress;
         Labels([ingress.namespace.clone(), ingress.name.clone(), target.service.clone()])
     }

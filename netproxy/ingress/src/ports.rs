@@ -19,14 +19,14 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// The ports of a node; `None` is not served.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Numbers {
+pub(crate) struct PortNumbers {
     pub(crate) http: Option<u16>,
     pub(crate) https: Option<u16>,
 }
 
 /// Serves the ports while they are in `open`, until the tasks are stopped.
 pub(crate) fn serve(
-    numbers: Numbers,
+    numbers: PortNumbers,
     proxy: &Arc<Proxy>,
     certificates: &Arc<Certificates>,
     open: &watch::Receiver<Vec<u16>>,

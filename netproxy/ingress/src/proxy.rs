@@ -14,12 +14,12 @@ use kontiki_base::tasks::Tasks;
 
 use crate::{
     access_log::{AccessLog, Entry, Record},
-    answer::Answer,
     body::RequestBody,
+    client_body::ClientBody,
+    error_response::{CLOSED, ErrorResponse, NO_HOST, NO_POD, NO_ROUTE, NO_TUNNEL},
     failure::Failure,
     forwarded::{Client, Connection},
-    live::Live,
-    refusal::{CLOSED, NO_HOST, NO_POD, NO_ROUTE, NO_TUNNEL, Refusal},
+    live_target::LiveTarget,
     request::{PodRequest, host_of, without_port},
     routes::Routes,
     upgrade,
@@ -28,7 +28,7 @@ use crate::{
 
 /// Passes requests to pods.
 pub(crate) struct Proxy {
-    pub(crate) routes: ArcSwap<Routes<Arc<Live>>>,
+    pub(crate) routes: ArcSwap<Routes<Arc<LiveTarget>>>,
     pub(crate) trusted: Vec<IpNet>,
     /// The port for redirects; `None` if HTTPS is not served.
     pub(crate) https_port: Option<u16>,
@@ -41,12 +41,12 @@ impl Proxy {
         self: Arc<Self>,
         request: Request<Incoming>,
         connection: Arc<Connection>,
-    ) -> Result<Response<Answer>, Infallible> {
+    ) -> Result<Response<ClientBody>, Infallible> {
         let mut record = Record::begin(connection);
         let (head, body) = request.into_parts();
         let mut response = match self.answer(&head, body, &mut record).await {
             Ok(response) => response,
-            Err(refusal) => refusal.response().map(Answer::text),
+            Err(refusal) => refusal.response().map(ClientBody::text),
         };
         record.status = response.status().as_u16();
         response.body_mut().record(record);
@@ -58,15 +58,15 @@ impl Proxy {
         head: &Parts,
         body: Incoming,
         record: &mut Record,
-    ) -> Result<Response<Answer>, Refusal> {
+    ) -> Result<Response<ClientBody>, ErrorResponse> {
         let host = host_of(head).ok_or(NO_HOST)?;
         if head.method == Method::CONNECT {
             return Err(NO_TUNNEL);
         }
-        let client = Client::of(&head.headers, &record.connection, &self.trusted);
+        let client = Client::identify(&head.headers, &record.connection, &self.trusted);
         record.entry = self.log.as_ref().map(|log| Entry::new(log, head, host, &client.address));
         record.live = self.routes.load().find(without_port(host), head.uri.path()).cloned();
-        let Live { target, backend, .. } = record.live.as_deref().ok_or(NO_ROUTE)?;
+        let LiveTarget { target, backend, .. } = record.live.as_deref().ok_or(NO_ROUTE)?;
         if target.settings.is_closed {
             return Err(CLOSED);
         }
@@ -91,7 +91,7 @@ impl Proxy {
         {
             return Ok(upgrade::switch(client.clone(), response, &upstream));
         }
-        Ok(response.map(Answer::proxied))
+        Ok(response.map(ClientBody::proxied))
     }
 }
 
@@ -103,7 +103,7 @@ fn is_acme_challenge(path: &str) -> bool {
 }
 
 /// Sends a client to HTTPS. One that named a port reached ours directly, and is sent to our port.
-fn redirect(host: &str, uri: &Uri, https_port: u16) -> Response<Answer> {
+fn redirect(host: &str, uri: &Uri, https_port: u16) -> Response<ClientBody> {
     let name = without_port(host);
     let port = if name.len() == host.len() || https_port == 443 {
         String::new()
@@ -111,7 +111,7 @@ fn redirect(host: &str, uri: &Uri, https_port: u16) -> Response<Answer> {
         format!(":{https_port}")
     };
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let mut response = Response::new(Answer::text(""));
+    let mut response = Response::new(ClientBody::text(""));
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
     if let Ok(location) = HeaderValue::from_str(&format!("https://{name}{port}{path}")) {
         response.headers_mut().insert(header::LOCATION, location);

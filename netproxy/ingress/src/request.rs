@@ -96,7 +96,7 @@ mod tests {
         }
         let trusted: Vec<IpNet> = trusted.iter().map(|range| range.parse().unwrap()).collect();
         let connection = Connection::new(peer.parse().unwrap(), 80, false, &trusted);
-        let client = Client::of(&head.headers, &connection, &trusted);
+        let client = Client::identify(&head.headers, &connection, &trusted);
         let request = PodRequest::new(&head, "shop.example", &client);
         let passed = request.passed_headers();
         let mut lines: Vec<String> =

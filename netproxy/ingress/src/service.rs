@@ -26,7 +26,7 @@ use crate::{
     certificates::Certificates,
     current::Current,
     observed::{Changes, Objects},
-    ports::{self, Numbers},
+    ports::{self, PortNumbers},
     proxy::Proxy,
     secrets::Secrets,
 };
@@ -85,7 +85,7 @@ impl Service {
             tasks: tasks.clone(),
         });
         let open = watch::Sender::new(Vec::new());
-        let numbers = Numbers { http: http_port, https: https_port };
+        let numbers = PortNumbers { http: http_port, https: https_port };
         ports::serve(numbers, &proxy, &certificates, &open.subscribe(), tasks)?;
         let follow = self.follow(proxy, certificates, open, tasks);
         tasks.shutdown().run_until_cancelled(follow).await;

@@ -10,7 +10,7 @@ use kontiki_base::{splice::splice, tasks::TaskKind};
 use tokio::io::AsyncReadExt;
 
 use crate::{
-    answer::Answer,
+    client_body::ClientBody,
     upstream::{ResponseBody, Upstream},
 };
 
@@ -22,7 +22,7 @@ pub(crate) fn switch(
     client: OnUpgrade,
     response: Response<ResponseBody>,
     upstream: &Upstream<'_>,
-) -> Response<Answer> {
+) -> Response<ClientBody> {
     let (mut head, mut body) = response.into_parts();
     head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     let idle_max = upstream.settings.read_timeout.max(IDLE_MAX);
@@ -37,5 +37,5 @@ pub(crate) fn switch(
         };
         shutdown.run_until_cancelled(copying).await;
     });
-    Response::from_parts(head, Answer::text(""))
+    Response::from_parts(head, ClientBody::text(""))
 }

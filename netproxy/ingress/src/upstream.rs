@@ -19,14 +19,14 @@ use kontiki_api::ingress::annotations::{Protocol, Settings};
 use kontiki_base::tasks::Tasks;
 
 use crate::{
-    backend::{Backend, Endpoint, UnderWay},
+    backend::{Backend, Endpoint, InFlight},
     body::RequestBody,
     connection::{Stream, connect},
     deadline::Deadline,
+    error_response::{ErrorResponse, NO_POD},
     failure::Failure,
     http1::Http1,
     http2,
-    refusal::{NO_POD, Refusal},
     request::PodRequest,
 };
 
@@ -46,7 +46,7 @@ impl Upstream<'_> {
         &self,
         request: &PodRequest<'_>,
         mut body: RequestBody,
-    ) -> Result<Response<ResponseBody>, Refusal> {
+    ) -> Result<Response<ResponseBody>, ErrorResponse> {
         let reads = matches!(request.head.method, Method::GET | Method::HEAD | Method::OPTIONS);
         let may_repeat = reads && body.is_end_stream();
         let mut tried: Vec<SocketAddr> = Vec::new();
@@ -131,7 +131,7 @@ fn unreachable(pod: &Endpoint, error: &std::io::Error) -> Failure {
 /// The body of a pod's response. It returns the connection to its endpoint when it is dropped.
 pub(crate) struct ResponseBody {
     source: Source,
-    endpoint: UnderWay,
+    endpoint: InFlight,
 }
 
 #[derive(Default)]

@@ -19,7 +19,7 @@ use super::{
     interfaces::{self, Interface},
     link::Link,
     packet::{self, Packet},
-    state::Held,
+    state::HeldAddresses,
 };
 use crate::metrics::METRICS;
 
@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Announces addresses on the networks of this host.
 #[derive(Debug, Default)]
 pub struct Announcer {
-    held: Mutex<Held>,
+    held: Mutex<HeldAddresses>,
     links: Mutex<BTreeMap<u32, (Arc<Link>, CancellationToken)>>,
     changed: Notify,
 }
@@ -39,7 +39,7 @@ impl Announcer {
     pub async fn run(self: Arc<Self>, tasks: Tasks) {
         let shutdown = tasks.shutdown();
         shutdown.run_until_cancelled(self.announce()).await;
-        *self.held.lock() = Held::default();
+        *self.held.lock() = HeldAddresses::default();
     }
 
     /// The addresses that this host announces.

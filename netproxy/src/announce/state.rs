@@ -25,22 +25,22 @@ const DEFENCE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The addresses that a node announces.
 #[derive(Debug, Default)]
-pub struct Held {
-    addresses: BTreeMap<IpAddr, Holding>,
+pub struct HeldAddresses {
+    addresses: BTreeMap<IpAddr, HeldAddress>,
     /// The highest term of a leader, and when it last answered.
     term: u64,
-    told: Option<Instant>,
+    confirmed_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Holding {
+struct HeldAddress {
     since: Instant,
     /// How many of [`REPEATS`] are done.
     announced: usize,
     defended: Option<Instant>,
 }
 
-impl Held {
+impl HeldAddresses {
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.addresses.keys().copied().collect()
     }
@@ -56,14 +56,14 @@ impl Held {
         if term < self.term {
             return false;
         }
-        (self.term, self.told) = (term, Some(now));
+        (self.term, self.confirmed_at) = (term, Some(now));
         let before = self.addresses.len();
         self.addresses.retain(|address, _| addresses.contains(address));
         let mut changed = self.addresses.len() != before;
         for address in addresses {
             self.addresses.entry(*address).or_insert_with(|| {
                 changed = true;
-                Holding { since: now, announced: 0, defended: None }
+                HeldAddress { since: now, announced: 0, defended: None }
             });
         }
         changed
@@ -78,7 +78,7 @@ impl Held {
     /// announced again. A node that is cut off gives it up. Returns whether anything has changed.
     pub fn heard_elsewhere(&mut self, address: IpAddr, now: Instant) -> bool {
         let Some(holding) = self.addresses.get_mut(&address) else { return false };
-        if self.told.is_none_or(|told| now.duration_since(told) > VALID) {
+        if self.confirmed_at.is_none_or(|confirmed_at| now.duration_since(confirmed_at) > VALID) {
             self.addresses.remove(&address);
             return true;
         }
@@ -86,7 +86,7 @@ impl Held {
         if holding.defended.is_some_and(is_early) {
             return false;
         }
-        *holding = Holding { since: now, announced: 0, defended: Some(now) };
+        *holding = HeldAddress { since: now, announced: 0, defended: Some(now) };
         true
     }
 
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn new_address_is_announced_several_times() {
-        let (mut held, start) = (Held::default(), Instant::now());
+        let (mut held, start) = (HeldAddresses::default(), Instant::now());
         assert!(held.follow(1, &[A].into(), start));
         assert!(!held.follow(1, &[A].into(), start));
         let (mut now, mut times) = (start, Vec::new());
@@ -131,7 +131,7 @@ mod tests {
     fn only_a_node_that_is_cut_off_gives_an_address_up() {
         let start = Instant::now();
         let at = |millis: u64| start + Duration::from_millis(millis);
-        let mut held = Held::default();
+        let mut held = HeldAddresses::default();
         held.follow(1, &[A].into(), start);
         held.due(start);
         assert!(held.heard_elsewhere(A, at(500)), "it is defended");
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn former_leader_is_ignored() {
-        let (mut held, now) = (Held::default(), Instant::now());
+        let (mut held, now) = (HeldAddresses::default(), Instant::now());
         held.follow(2, &[A].into(), now);
         assert!(!held.follow(1, &BTreeSet::new(), now));
         assert!(held.contains(A));

@@ -69,7 +69,7 @@ impl Fallback {
             let ip = if family == Family::V4 { "ip" } else { "ip6" };
             let servers: Vec<IpAddr> =
                 self.servers.iter().copied().filter(|a| Family::of(*a) == family).collect();
-            let (all, own) = (of_family(&self.pods, family), of_family(&self.own, family));
+            let (all, own) = (in_family(&self.pods, family), in_family(&self.own, family));
             let Some(server) = servers.first().filter(|_| !own.is_empty()) else { continue };
             let at = |ranges: &[IpNet]| list(ranges.iter().map(IpNet::network));
             let (from, to) = (list(&own), list(&servers));
@@ -121,7 +121,7 @@ impl Fallback {
     }
 }
 
-fn of_family(ranges: &[IpNet], family: Family) -> Vec<IpNet> {
+fn in_family(ranges: &[IpNet], family: Family) -> Vec<IpNet> {
     let ranges = ranges.iter().filter(|range| Family::of(range.addr()) == family);
     ranges.map(IpNet::trunc).collect()
 }

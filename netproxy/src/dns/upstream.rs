@@ -50,10 +50,10 @@ impl Upstreams {
     /// avoid a loop.
     pub fn new(path: &Path, own: &[IpAddr], settings: settings::Shared) -> Upstreams {
         let files = [path.to_owned(), RESOLVED_FILE.into()];
-        Upstreams { settings, ..Upstreams::of_files(files, own) }
+        Upstreams { settings, ..Upstreams::from_files(files, own) }
     }
 
-    fn of_files(files: [PathBuf; 2], own: &[IpAddr]) -> Upstreams {
+    fn from_files(files: [PathBuf; 2], own: &[IpAddr]) -> Upstreams {
         Upstreams { files, own: own.to_vec(), ..Upstreams::default() }
     }
 
@@ -224,7 +224,7 @@ mod tests {
     async fn resolvers_are_reloaded_from_configuration() {
         let directory = tempfile::tempdir().unwrap();
         let files = ["resolv.conf", "resolved.conf"].map(|name| directory.path().join(name));
-        let upstreams = Upstreams::of_files(files.clone(), &[]);
+        let upstreams = Upstreams::from_files(files.clone(), &[]);
         let mut now = Instant::now();
         let mut check = async |written: &[&str], expected: &[&str]| {
             for (file, text) in files.iter().zip(written) {

@@ -23,7 +23,7 @@ pub struct Slots(Vec<Option<Endpoint>>);
 
 impl Slots {
     /// Slots with these endpoints, by number.
-    pub fn of(endpoints: &BTreeMap<u16, Endpoint>) -> Slots {
+    pub fn from_endpoints(endpoints: &BTreeMap<u16, Endpoint>) -> Slots {
         let last = endpoints.last_key_value().map(|(last, _)| *last);
         let all = last.into_iter().flat_map(|last| 0..=last);
         Slots(all.map(|slot| endpoints.get(&slot).copied()).collect())

@@ -21,15 +21,19 @@ pub(super) struct LinkChanges(AsyncFd<OwnedFd>);
 
 impl LinkChanges {
     pub(super) fn open() -> io::Result<LinkChanges> {
-        LinkChanges::of(libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR)
+        LinkChanges::subscribe(
+            libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR,
+        )
     }
 
     /// Reports changes of routing rules, not of links.
-    pub(super) fn of_rules() -> io::Result<LinkChanges> {
-        LinkChanges::of((1 << (libc::RTNLGRP_IPV4_RULE - 1)) | (1 << (libc::RTNLGRP_IPV6_RULE - 1)))
+    pub(super) fn for_rules() -> io::Result<LinkChanges> {
+        LinkChanges::subscribe(
+            (1 << (libc::RTNLGRP_IPV4_RULE - 1)) | (1 << (libc::RTNLGRP_IPV6_RULE - 1)),
+        )
     }
 
-    fn of(mask: libc::c_int) -> io::Result<LinkChanges> {
+    fn subscribe(mask: libc::c_int) -> io::Result<LinkChanges> {
         let protocol = Protocol::from(libc::NETLINK_ROUTE);
         let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(protocol))?;
         socket.bind(&groups(mask))?;

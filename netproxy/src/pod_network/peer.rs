@@ -32,7 +32,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn of(node: &Node) -> Peer {
+    pub(super) fn from_node(node: &Node) -> Peer {
         let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key);
         let networks = annotation(NETWORKS_ANNOTATION).map(|text| {
             text.split(',').filter_map(|network| network.trim().parse().ok()).collect()
@@ -82,7 +82,7 @@ mod tests {
                     {"type": "Hostname", "address": "n1"},
                 ]},
             });
-            Peer::of(&Node::from_value(node).expect("a Node"))
+            Peer::from_node(&Node::from_value(node).expect("a Node"))
         };
         let key = "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=";
         let good = peer("10.99.0.0/24, fd99::/64,nonsense", key);

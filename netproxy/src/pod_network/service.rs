@@ -105,7 +105,7 @@ impl Service {
         let wake = changed.clone();
         self.nodes.on_change(move |change| {
             // Nodes often report their status, but their networks rarely change.
-            let peer = |node: &Option<Arc<Node>>| node.as_deref().map(Peer::of);
+            let peer = |node: &Option<Arc<Node>>| node.as_deref().map(Peer::from_node);
             if peer(&change.old) != peer(&change.new) {
                 wake.notify_one();
             }
@@ -117,7 +117,7 @@ impl Service {
     }
 
     async fn follow(&mut self, changed: &Notify, annotations: &[Annotation; 2]) {
-        let (links, rules) = (LinkChanges::open(), LinkChanges::of_rules());
+        let (links, rules) = (LinkChanges::open(), LinkChanges::for_rules());
         if let Err(error) = &links {
             tracing::warn!("changes of interfaces are noticed late: {error}");
         }
@@ -198,7 +198,8 @@ impl Service {
     ) {
         let Options { mode, node_name, cluster_cidrs, .. } = &self.options;
         let mode = *mode;
-        let mut peers: Vec<Peer> = self.nodes.list().iter().map(|node| Peer::of(node)).collect();
+        let mut peers: Vec<Peer> =
+            self.nodes.list().iter().map(|node| Peer::from_node(node)).collect();
         peers.sort_by(|a, b| a.name.cmp(&b.name));
         let own = peers.iter().find(|peer| peer.name == *node_name).cloned();
         let ranges = own.as_ref().map(|own| own.ranges.clone()).unwrap_or_default();

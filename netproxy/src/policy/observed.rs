@@ -132,7 +132,7 @@ impl Observed {
         let (key, addresses) = (ObjectKey::of(pod), addresses.to_vec());
         let source = pod.metadata.annotations.as_ref().and_then(|all| all.get(SOURCE));
         let is_static = source.is_some_and(|source| source == "file");
-        let pod = PodInfo::of(pod);
+        let pod = PodInfo::from_pod(pod);
         async move {
             let mut written = observed.written.subscribe();
             let wait = async {

@@ -56,7 +56,7 @@ impl Labels for LabelText {
 }
 
 impl PodInfo {
-    pub fn of(pod: &k8s_openapi::api::core::v1::Pod) -> PodInfo {
+    pub fn from_pod(pod: &k8s_openapi::api::core::v1::Pod) -> PodInfo {
         PodInfo::read(&pod.to_value()).expect("a complete pod has the same fields")
     }
 

@@ -40,13 +40,13 @@ pub(super) fn permissions<'a>(
     let mut permissions = None;
     for rules in rules {
         let all: &mut Vec<Permission> = permissions.get_or_insert_with(Vec::new);
-        all.extend(rules.iter().flat_map(|rule| of_rule(rule, pod, direction)));
+        all.extend(rules.iter().flat_map(|rule| from_rule(rule, pod, direction)));
     }
     let is_unrestricted = |p: &Permission| p.members.is_none() && p.ports.is_none();
     permissions.filter(|all| !all.iter().any(is_unrestricted))
 }
 
-fn of_rule(rule: &Rule, pod: &PodInfo, direction: Direction) -> Vec<Permission> {
+fn from_rule(rule: &Rule, pod: &PodInfo, direction: Direction) -> Vec<Permission> {
     let members = |peers: &Arc<Peers>| {
         (**peers != Peers::Everyone).then(|| Members { peers: peers.clone(), port: None })
     };

@@ -74,7 +74,7 @@ impl Affinities {
 
     /// The slots that a frontend had.
     pub(super) fn slots(&self, group: Group, frontend: Frontend) -> Option<Slots> {
-        self.slots.get(&(group, frontend)).map(Slots::of)
+        self.slots.get(&(group, frontend)).map(Slots::from_endpoints)
     }
 
     /// The commands that restore the clients of endpoints which still have their slots.

@@ -26,7 +26,7 @@ impl Group {
     }
 
     /// The group that a frontend's elements are in.
-    pub fn of(frontend: Frontend, scope: ClientScope) -> Group {
+    pub fn new(frontend: Frontend, scope: ClientScope) -> Group {
         let is_node_port = matches!(frontend, Frontend::NodePort { .. });
         Group { is_node_port, scope, family: frontend.family() }
     }

@@ -270,7 +270,7 @@ fn assign_slots(
         let same =
             |p: &&SlottedRoute| p.route.frontend == route.frontend && p.route.scope == route.scope;
         let known = before.iter().find(same).map(|placed| placed.slots.clone());
-        let group = Group::of(route.frontend, route.scope);
+        let group = Group::new(route.frontend, route.scope);
         let known = known.or_else(|| affinities.slots(group, route.frontend));
         let slots = match &route.backend {
             Backend::Endpoints { endpoints, affinity, .. } => {
@@ -290,7 +290,7 @@ fn assign_slots(
 /// The elements of a service.
 fn elements(routes: &[SlottedRoute]) -> impl Iterator<Item = (ElementId, Value)> {
     routes.iter().flat_map(|SlottedRoute { route, slots }| {
-        let group = Group::of(route.frontend, route.scope);
+        let group = Group::new(route.frontend, route.scope);
         let key = Key::Frontend(route.frontend);
         let mut elements = Vec::new();
         let family = route.frontend.family();

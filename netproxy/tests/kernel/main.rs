@@ -16,20 +16,20 @@ use std::time::{Duration, Instant};
 
 use kontiki_testkit::eventually_blocking;
 use socket2::{Domain, Socket, Type};
-use world::{Answer, World, inside, tell};
+use world::{Response, World, inside, print_measurement};
 
 const WEB: &str = r#"{"clusterIPs": ["10.43.0.1"], "ports": [{"port": 80, "nodePort": 30080}]}"#;
 const CLUSTER_IP: &str = "10.43.0.1:80";
 const NODE_PORT: &str = "10.99.0.11:30080";
 
-fn pods(answers: &[Answer]) -> Vec<&str> {
+fn pods(answers: &[Response]) -> Vec<&str> {
     let mut pods: Vec<&str> = answers.iter().map(|answer| answer.pod.as_str()).collect();
     pods.sort_unstable();
     pods.dedup();
     pods
 }
 
-fn sources(answers: &[Answer]) -> Vec<&str> {
+fn sources(answers: &[Response]) -> Vec<&str> {
     let mut sources: Vec<&str> = answers.iter().map(|answer| answer.source.as_str()).collect();
     sources.sort_unstable();
     sources.dedup();
@@ -392,7 +392,7 @@ fn change_among_ten_thousand_services_is_small() {
         let start = Instant::now();
         world.apply("web", WEB, &["10.42.0.3"]);
         let one = start.elapsed();
-        tell(&format!("10,000 services in {all:?}, one more in {one:?}"));
+        print_measurement(&format!("10,000 services in {all:?}, one more in {one:?}"));
         assert_eq!(pods(&world.ask_many("pod1", CLUSTER_IP, 3)), ["pod2"]);
     });
 }

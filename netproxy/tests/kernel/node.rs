@@ -17,7 +17,7 @@ use kontiki_json::{Value, json};
 use kontiki_netproxy::{Options, Service};
 use kontiki_testkit::Wait;
 
-use crate::world::{World, inside, tell, within};
+use crate::world::{World, inside, print_measurement, within};
 
 const DNS: &str = "10.43.0.10:53";
 const RESOLVER: &str = "10.99.0.11:53";
@@ -280,7 +280,7 @@ fn proxy_follows_api_and_works_without_it() {
         let took = until("packets go to the new endpoint", || {
             world.ask("pod1", "10.43.0.7:80").is_ok_and(|answer| answer.pod == "pod3")
         });
-        tell(&format!("endpoint change to packet: {took:?}"));
+        print_measurement(&format!("endpoint change to packet: {took:?}"));
         api.remove("/api/v1/nodes/n2");
         until("its route is gone", || routes().is_empty());
 

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::{
     node::{api_with, until},
-    world::{Answer, Connection, enter, inside, serve, within},
+    world::{Connection, Response, enter, inside, serve, within},
 };
 
 const PORT: u16 = 8080;
@@ -106,7 +106,7 @@ fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Receiver<Optio
     mtu
 }
 
-fn ask(from: &str, to: &str) -> std::io::Result<Answer> {
+fn ask(from: &str, to: &str) -> std::io::Result<Response> {
     Connection::open(from, &format!("{to}:{PORT}"))?.ask()
 }
 
@@ -142,7 +142,7 @@ fn pods_reach_each_other_across_segments() {
             ("n2", "[fd42:0:0:1::5]", "pod1 fd02::11"),
             ("pod2", "[fd01::11]", "n1 fd42:0:0:2::5"),
         ] {
-            let Answer { pod, source } =
+            let Response { pod, source } =
                 ask(from, to).unwrap_or_else(|e| panic!("{from} {to}: {e}"));
             assert_eq!(format!("{pod} {source}"), answer, "{from} {to}");
         }

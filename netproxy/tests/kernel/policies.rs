@@ -16,7 +16,7 @@ use crate::{
     cases::{self, Check, Step},
     node,
     policy_world::{PODS, PolicyWorld, address, connect, place, reaches, run},
-    world::{World, inside, nft, tell, within},
+    world::{World, inside, nft, print_measurement, within},
 };
 
 /// The flows that are not as expected.
@@ -67,7 +67,7 @@ fn flows_are_allowed_and_denied_as_in_kubernetes() {
             world.reset();
             world.commit();
         }
-        tell(&format!("{checks} matrices of {} flows", PODS.len() * PODS.len() * 2));
+        print_measurement(&format!("{checks} matrices of {} flows", PODS.len() * PODS.len() * 2));
         assert!(problems.is_empty(), "{}", problems.join("\n"));
     });
 }
@@ -266,9 +266,9 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         assert!(!reaches("pod3", "10.42.0.3:8080".parse().unwrap(), false, false));
         let starting = json!({"metadata": {"namespace": "default", "name": "pod3"}});
         let starting = Pod::from_value(starting).expect("a pod");
-        let begun = Instant::now();
+        let started = Instant::now();
         runtime.block_on(policies.prepare(&starting, &[[10, 42, 0, 4].into()])).expect("its rules");
-        tell(&format!("a pod waits for its rules: {:?}", begun.elapsed()));
+        print_measurement(&format!("a pod waits for its rules: {:?}", started.elapsed()));
         assert!(reaches("pod3", "10.42.0.3:8080".parse().unwrap(), false, false));
 
         api.remove("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/deny");

@@ -44,26 +44,26 @@ pub(crate) fn inside(body: impl FnOnce()) {
     assert!(output.status.success(), "inside (needs root):\n{text}\n{errors}");
     // A name that matches no test is a success for libtest, too.
     assert!(text.contains("test result: ok. 1 passed;"), "{test} has not run inside:\n{text}");
-    tell(&text);
+    print_measurement(&text);
 }
 
 /// Prints a measurement.
 #[expect(clippy::print_stdout, reason = "libtest keeps it unless it is asked for")]
-pub(crate) fn tell(text: &str) {
+pub(crate) fn print_measurement(text: &str) {
     println!("{text}");
 }
 
 /// The pod that responded, and the client address that it saw.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) pod: String,
     pub(crate) source: String,
 }
 
-impl Answer {
-    fn parse(line: &str) -> io::Result<Answer> {
+impl Response {
+    fn parse(line: &str) -> io::Result<Response> {
         let (pod, source) = line.trim().split_once(' ').ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(Answer { pod: pod.to_owned(), source: source.to_owned() })
+        Ok(Response { pod: pod.to_owned(), source: source.to_owned() })
     }
 }
 
@@ -214,11 +214,11 @@ impl World {
     }
 
     /// One request on a connection of its own.
-    pub(crate) fn ask(&self, from: &str, to: &str) -> io::Result<Answer> {
+    pub(crate) fn ask(&self, from: &str, to: &str) -> io::Result<Response> {
         self.connect(from, to)?.ask()
     }
 
-    pub(crate) fn ask_many(&self, from: &str, to: &str, count: usize) -> Vec<Answer> {
+    pub(crate) fn ask_many(&self, from: &str, to: &str, count: usize) -> Vec<Response> {
         let ask = |_| self.ask(from, to).unwrap_or_else(|error| panic!("{from} to {to}: {error}"));
         (0..count).map(ask).collect()
     }
@@ -250,22 +250,22 @@ impl Connection {
         Ok(Connection(BufReader::new(stream)))
     }
 
-    pub(crate) fn ask(&mut self) -> io::Result<Answer> {
+    pub(crate) fn ask(&mut self) -> io::Result<Response> {
         self.0.get_mut().write_all(b"\n")?;
         let mut line = String::new();
         self.0.read_line(&mut line)?;
-        Answer::parse(&line)
+        Response::parse(&line)
     }
 }
 
 pub(crate) struct Flow(UdpSocket, SocketAddr);
 
 impl Flow {
-    pub(crate) fn ask(&self) -> io::Result<Answer> {
+    pub(crate) fn ask(&self) -> io::Result<Response> {
         self.0.send_to(b"\n", self.1)?;
         let mut buffer = [0; 128];
         let (length, _) = self.0.recv_from(&mut buffer)?;
-        Answer::parse(&String::from_utf8_lossy(&buffer[..length]))
+        Response::parse(&String::from_utf8_lossy(&buffer[..length]))
     }
 }
 

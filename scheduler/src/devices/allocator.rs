@@ -23,7 +23,7 @@ use super::{
     pools::{Pool, State, consumption},
     requests::{Alternative, Class, Count, Request},
     selectors::Selector,
-    slices::{Device, DeviceId, Place, Slice},
+    slices::{Device, DeviceId, NodeScope, Slice},
     usage::Usage,
 };
 use crate::{node::NodeInfo, pod::ClaimKey};
@@ -46,7 +46,7 @@ pub(super) enum Failure {
 
 /// A claim with its key and the classes of its requests.
 #[derive(Clone)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ClaimRequest<'a> {
     pub(super) key: &'a ClaimKey,
     pub(super) claim: &'a Claim,
     /// A class for each alternative of each request.
@@ -55,7 +55,7 @@ pub(super) struct Wanted<'a> {
 
 /// A device that was chosen for a request.
 #[derive(Clone, Debug)]
-pub(super) struct Chosen<'a> {
+pub(super) struct SelectedDevice<'a> {
     /// The index of the claim.
     pub(super) claim: usize,
     pub(super) choice: Choice<'a>,
@@ -76,7 +76,7 @@ struct Candidate<'a> {
 }
 
 /// What an alternative of a request needs.
-struct Need<'a> {
+struct Requirement<'a> {
     request: &'a Alternative,
     class: &'a Class,
     /// How many devices it needs.
@@ -90,7 +90,7 @@ struct Need<'a> {
 /// A request of a claim.
 struct Step<'a> {
     claim: usize,
-    needs: Vec<Need<'a>>,
+    requirements: Vec<Requirement<'a>>,
 }
 
 /// A search on one node.
@@ -98,22 +98,22 @@ pub(super) struct Search<'a> {
     node: &'a NodeInfo,
     usage: &'a Usage,
     pools: &'a [Pool<'a>],
-    claims: &'a [Wanted<'a>],
+    claims: &'a [ClaimRequest<'a>],
     steps_left: &'a AtomicUsize,
     candidates: Vec<Candidate<'a>>,
     steps: Vec<Step<'a>>,
-    chosen: Vec<Chosen<'a>>,
+    chosen: Vec<SelectedDevice<'a>>,
 }
 
 /// Whether the rest was allocated.
-type Found = Result<bool, Failure>;
+type SearchResult = Result<bool, Failure>;
 
 impl<'a> Search<'a> {
     pub(super) fn new(
         node: &'a NodeInfo,
         usage: &'a Usage,
         pools: &'a [Pool<'a>],
-        claims: &'a [Wanted<'a>],
+        claims: &'a [ClaimRequest<'a>],
         steps_left: &'a AtomicUsize,
     ) -> Search<'a> {
         let mut candidates = Vec::new();
@@ -135,7 +135,7 @@ impl<'a> Search<'a> {
     }
 
     /// The devices of all claims, in the order of their requests.
-    pub(super) fn run(mut self) -> Result<Vec<Chosen<'a>>, Failure> {
+    pub(super) fn run(mut self) -> Result<Vec<SelectedDevice<'a>>, Failure> {
         for (index, wanted) in self.claims.iter().enumerate() {
             self.add_claim(index, wanted)?;
         }
@@ -148,13 +148,14 @@ impl<'a> Search<'a> {
     }
 
     /// Finds out how many devices the requests of a claim need.
-    fn add_claim(&mut self, claim: usize, wanted: &Wanted<'a>) -> Result<(), Failure> {
+    fn add_claim(&mut self, claim: usize, wanted: &ClaimRequest<'a>) -> Result<(), Failure> {
         let mut least = 0_usize;
         for (request, classes) in wanted.claim.requests.iter().zip(&wanted.classes) {
-            let needs = self.needs(claim, request, classes)?;
-            let fewest = needs.iter().map(|need| need.count).min().unwrap_or_default();
+            let requirements = self.requirements(claim, request, classes)?;
+            let fewest =
+                requirements.iter().map(|requirement| requirement.count).min().unwrap_or_default();
             least = least.saturating_add(fewest);
-            self.steps.push(Step { claim, needs });
+            self.steps.push(Step { claim, requirements });
         }
         let key = wanted.key;
         if least > DEVICES_MAX {
@@ -171,15 +172,15 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn needs(
+    fn requirements(
         &self,
         claim: usize,
         request: &'a Request,
         classes: &[&'a Class],
-    ) -> Result<Vec<Need<'a>>, Failure> {
-        let mut needs = Vec::with_capacity(request.alternatives.len());
+    ) -> Result<Vec<Requirement<'a>>, Failure> {
+        let mut requirements = Vec::with_capacity(request.alternatives.len());
         for (alternative, class) in request.alternatives.iter().zip(classes.iter().copied()) {
-            let mut need = Need {
+            let mut requirement = Requirement {
                 request: alternative,
                 class,
                 count: 0,
@@ -187,34 +188,40 @@ impl<'a> Search<'a> {
                 matches: vec![None; self.candidates.len()],
             };
             match &alternative.count {
-                Count::Exactly(count) => need.count = *count,
+                Count::Exactly(count) => requirement.count = *count,
                 Count::All => {
-                    let all = self.all_devices(claim, &mut need)?;
-                    need.count = all.len();
-                    need.all = Some(all);
+                    let all = self.all_devices(claim, &mut requirement)?;
+                    requirement.count = all.len();
+                    requirement.all = Some(all);
                 }
                 Count::Unknown(mode) => {
                     let problem = format!("unsupported count mode {mode}");
                     return Err(self.error(claim, alternative, &problem));
                 }
             }
-            needs.push(need);
+            requirements.push(requirement);
         }
-        Ok(needs)
+        Ok(requirements)
     }
 
     /// All devices that a request selects and that have enough capacity left.
-    fn all_devices(&self, claim: usize, need: &mut Need<'a>) -> Result<Vec<usize>, Failure> {
+    fn all_devices(
+        &self,
+        claim: usize,
+        requirement: &mut Requirement<'a>,
+    ) -> Result<Vec<usize>, Failure> {
         let unusable = self.pools.iter().find(|pool| pool.state != State::Usable);
         if let Some(Pool { id, state, .. }) = unusable {
             let why = if *state == State::Invalid { "invalid" } else { "being updated" };
             let problem =
                 format!("asks for all devices, but resource pool {id} is currently {why}");
-            return Err(self.error(claim, need.request, &problem));
+            return Err(self.error(claim, requirement.request, &problem));
         }
         let mut all = Vec::new();
         for index in 0..self.candidates.len() {
-            if self.matches(claim, need, index)? && self.amounts(need.request, index).is_some() {
+            if self.matches(claim, requirement, index)?
+                && self.amounts(requirement.request, index).is_some()
+            {
                 all.push(index);
             }
         }
@@ -228,12 +235,12 @@ impl<'a> Search<'a> {
     }
 
     /// Allocates the requests from an index on.
-    fn step(&mut self, step: usize) -> Found {
-        let Some(Step { claim, needs }) = self.steps.get(step) else { return Ok(true) };
-        let (claim, alternatives) = (*claim, needs.len());
+    fn step(&mut self, step: usize) -> SearchResult {
+        let Some(Step { claim, requirements }) = self.steps.get(step) else { return Ok(true) };
+        let (claim, alternatives) = (*claim, requirements.len());
         let taken = self.chosen.iter().filter(|chosen| chosen.claim == claim).count();
         for option in 0..alternatives {
-            let Need { count, all, .. } = &self.steps[step].needs[option];
+            let Requirement { count, all, .. } = &self.steps[step].requirements[option];
             let finds_none = all.is_some() && *count == 0;
             if !finds_none && taken + count <= DEVICES_MAX && self.devices(step, option, 0, 0)? {
                 return Ok(true);
@@ -244,8 +251,8 @@ impl<'a> Search<'a> {
 
     /// Allocates the remaining devices of a request, of candidates from an index on, and then the
     /// following requests.
-    fn devices(&mut self, step: usize, option: usize, taken: usize, from: usize) -> Found {
-        let Need { count, all, .. } = &self.steps[step].needs[option];
+    fn devices(&mut self, step: usize, option: usize, taken: usize, from: usize) -> SearchResult {
+        let Requirement { count, all, .. } = &self.steps[step].requirements[option];
         let needed = count - taken;
         if needed == 0 {
             return self.step(step + 1);
@@ -267,7 +274,7 @@ impl<'a> Search<'a> {
     }
 
     /// Goes on after a device was chosen, or gives it back.
-    fn rest(&mut self, step: usize, option: usize, taken: usize, candidate: usize) -> Found {
+    fn rest(&mut self, step: usize, option: usize, taken: usize, candidate: usize) -> SearchResult {
         let found = self.devices(step, option, taken + 1, candidate + 1)?;
         if !found {
             self.chosen.pop();
@@ -276,18 +283,18 @@ impl<'a> Search<'a> {
     }
 
     /// Chooses a device for a request, if it is free and the constraints allow it.
-    fn choose(&mut self, step: usize, option: usize, index: usize, must: bool) -> Found {
+    fn choose(&mut self, step: usize, option: usize, index: usize, must: bool) -> SearchResult {
         let left = self.steps_left.load(Ordering::Relaxed);
         if left == 0 {
             return Err(Failure::TimedOut);
         }
         self.steps_left.store(left - 1, Ordering::Relaxed);
         let claim = self.steps[step].claim;
-        let mut own = std::mem::take(&mut self.steps[step].needs[option].matches);
-        let Need { request, class, .. } = self.steps[step].needs[option];
+        let mut own = std::mem::take(&mut self.steps[step].requirements[option].matches);
+        let Requirement { request, class, .. } = self.steps[step].requirements[option];
         let matches = self.is_free(claim, request, index)
             && self.is_match(claim, request, class, &mut own, index)?;
-        self.steps[step].needs[option].matches = own;
+        self.steps[step].requirements[option].matches = own;
         if !matches {
             return Ok(false);
         }
@@ -312,7 +319,7 @@ impl<'a> Search<'a> {
         }
         let (id, pool) = (candidate.id.clone(), candidate.pool);
         let consumed = if device.is_shared { consumed } else { Vec::new() };
-        self.chosen.push(Chosen { claim, choice, class, id, consumed, pool, counts });
+        self.chosen.push(SelectedDevice { claim, choice, class, id, consumed, pool, counts });
         Ok(true)
     }
 
@@ -333,8 +340,19 @@ impl<'a> Search<'a> {
         self.usage.is_shared(id) || self.chosen.iter().any(|chosen| chosen.id == *id)
     }
 
-    fn matches(&self, claim: usize, need: &mut Need<'a>, index: usize) -> Result<bool, Failure> {
-        self.is_match(claim, need.request, need.class, &mut need.matches, index)
+    fn matches(
+        &self,
+        claim: usize,
+        requirement: &mut Requirement<'a>,
+        index: usize,
+    ) -> Result<bool, Failure> {
+        self.is_match(
+            claim,
+            requirement.request,
+            requirement.class,
+            &mut requirement.matches,
+            index,
+        )
     }
 
     /// Whether class and request select a device that the node can use.
@@ -355,7 +373,7 @@ impl<'a> Search<'a> {
             && select(&request.selectors, slice, device, &|| {
                 format!("claim {}", self.claims[claim].key)
             })?
-            && (!matches!(slice.place, Place::PerDevice)
+            && (!matches!(slice.place, NodeScope::PerDevice)
                 || slice.devices[device].place.includes(self.node));
         known[index] = Some(matches);
         Ok(matches)

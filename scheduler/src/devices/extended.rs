@@ -35,7 +35,7 @@ impl RequestMapping {
 }
 
 /// Devices of one request, which a container needs.
-struct Part {
+struct ContainerDevices {
     container: usize,
     request: Arc<str>,
     count: usize,
@@ -54,16 +54,16 @@ pub(super) fn requests(
             resource_name: (*resource).clone(),
             request_name: request.clone(),
         };
-        let parts: Vec<Part> = pod
+        let parts: Vec<ContainerDevices> = pod
             .extended
             .iter()
             .enumerate()
             .filter_map(|(index, container)| {
                 let (request, count) = own_request(index, container, resource)?;
-                Some(Part { container: index, request, count })
+                Some(ContainerDevices { container: index, request, count })
             })
             .collect();
-        let (early, lasting): (Vec<Part>, Vec<Part>) =
+        let (early, lasting): (Vec<ContainerDevices>, Vec<ContainerDevices>) =
             parts.into_iter().partition(|part| pod.extended[part.container].ends_early);
         mappings.extend(lasting.iter().map(|part| mapping(part.container, &part.request)));
         // One request serves all that need more, since they run one after the other.
@@ -89,7 +89,7 @@ pub(super) fn requests(
         }
         let lasting = lasting.into_iter().map(|part| (part.request, part.count));
         requests.extend(
-            most.into_iter().chain(lasting).map(|(name, count)| of_class(name, class, count)),
+            most.into_iter().chain(lasting).map(|(name, count)| class_request(name, class, count)),
         );
     }
     requests.sort_by(|one: &Request, other| one.name.cmp(&other.name));
@@ -107,7 +107,7 @@ fn own_request(
     Some((format!("container-{index}-request-{place}").into(), count))
 }
 
-fn of_class(name: Arc<str>, class: &Class, count: usize) -> Request {
+fn class_request(name: Arc<str>, class: &Class, count: usize) -> Request {
     let alternative = Alternative {
         name: name.clone(),
         class: class.name.clone(),

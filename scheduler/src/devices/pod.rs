@@ -7,7 +7,7 @@ use kontiki_api::k8s_openapi::jiff::SignedDuration;
 use super::{
     Devices,
     allocation::NewAllocation,
-    allocator::{Failure, Search, Wanted},
+    allocator::{ClaimRequest, Failure, Search},
     claims::{Claim, Preparation},
     extended::{self, RequestMapping},
     plan::{DevicePlan, PlannedClaim, PlannedExtendedClaim, PreparedClaims},
@@ -44,7 +44,7 @@ pub struct PodDevices<'a> {
     devices: &'a Devices,
     allocated: Vec<(&'a ClaimKey, &'a Arc<Claim>)>,
     unallocated: Vec<(&'a ClaimKey, &'a Arc<Claim>)>,
-    wanted: Vec<Wanted<'a>>,
+    wanted: Vec<ClaimRequest<'a>>,
     /// Extended resources with a DeviceClass.
     extended: Vec<(&'a Arc<str>, &'a Class)>,
     pod: &'a PodInfo,
@@ -87,7 +87,7 @@ impl Devices {
     }
 
     /// The claims of a pod, ready for nodes; or why no node can take it. `None` without claims.
-    pub fn of_pod<'a>(&'a self, pod: &'a PodInfo) -> Result<Option<PodDevices<'a>>, Reason> {
+    pub fn for_pod<'a>(&'a self, pod: &'a PodInfo) -> Result<Option<PodDevices<'a>>, Reason> {
         if pod.resource_claims.is_empty() && pod.extended.is_empty() {
             return Ok(None);
         }
@@ -104,7 +104,7 @@ impl Devices {
                 let why = format!("resource claim {key} is in the process of being allocated");
                 return Err(Reason::from(why));
             }
-            wanted.push(Wanted { key, claim, classes: self.classes_of(key, claim)? });
+            wanted.push(ClaimRequest { key, claim, classes: self.classes_of(key, claim)? });
         }
         let steps_left = AtomicUsize::new(STEPS_MAX);
         Ok(Some(PodDevices {
@@ -175,7 +175,7 @@ impl<'a> PodDevices<'a> {
         if let Some((claim, classes, _)) = &extended
             && !claim.requests.is_empty()
         {
-            wanted.push(Wanted { key: &key, claim, classes: classes.clone() });
+            wanted.push(ClaimRequest { key: &key, claim, classes: classes.clone() });
         }
         if wanted.is_empty() {
             return Ok(Vec::new());

@@ -11,7 +11,7 @@ use std::{
 use kontiki_api::quantity::Quantity;
 
 use super::{
-    slices::{Device, Place, PoolId, Slice},
+    slices::{Device, NodeScope, PoolId, Slice},
     usage::Usage,
 };
 use crate::node::NodeInfo;
@@ -103,7 +103,7 @@ impl Slices {
 
 fn node_of(slice: &Slice) -> Option<&Arc<str>> {
     match &slice.place {
-        Place::Node(node) if slice.counter_sets.is_empty() => Some(node),
+        NodeScope::Node(node) if slice.counter_sets.is_empty() => Some(node),
         _ => None,
     }
 }
@@ -125,7 +125,7 @@ fn remove_from<K: Eq + std::hash::Hash>(
 fn is_relevant(slice: &Slice, node: &NodeInfo) -> bool {
     match &slice.place {
         _ if !slice.counter_sets.is_empty() => true,
-        Place::PerDevice => slice.devices.iter().any(|device| device.place.includes(node)),
+        NodeScope::PerDevice => slice.devices.iter().any(|device| device.place.includes(node)),
         place => place.includes(node),
     }
 }

@@ -9,10 +9,10 @@ use kontiki_api::{
 
 use super::{
     allocation::{AllocatedDevice, Allocation, NewAllocation},
-    allocator::{Chosen, Wanted},
+    allocator::{ClaimRequest, SelectedDevice},
     claims::Claim,
     requests::{Class, Config},
-    slices::Place,
+    slices::NodeScope,
 };
 use crate::node::NodeInfo;
 
@@ -21,12 +21,13 @@ const ALTERNATIVES_MAX: usize = 8;
 
 /// One allocation for each claim.
 pub(super) fn allocations(
-    claims: &[Wanted<'_>],
-    chosen: &[Chosen<'_>],
+    claims: &[ClaimRequest<'_>],
+    chosen: &[SelectedDevice<'_>],
     node: &NodeInfo,
 ) -> Vec<NewAllocation> {
-    let of_claim = |(index, wanted): (usize, &Wanted<'_>)| {
-        let own: Vec<&Chosen<'_>> = chosen.iter().filter(|chosen| chosen.claim == index).collect();
+    let of_claim = |(index, wanted): (usize, &ClaimRequest<'_>)| {
+        let own: Vec<&SelectedDevice<'_>> =
+            chosen.iter().filter(|chosen| chosen.claim == index).collect();
         let term = node_term(&own, node);
         let allocation = Allocation {
             devices: own.iter().map(|chosen| device(chosen)).collect(),
@@ -43,7 +44,7 @@ pub(super) fn allocations(
     claims.iter().enumerate().map(of_claim).collect()
 }
 
-fn device(chosen: &Chosen<'_>) -> AllocatedDevice {
+fn device(chosen: &SelectedDevice<'_>) -> AllocatedDevice {
     AllocatedDevice {
         id: chosen.id.clone(),
         request: chosen.choice.request.name.clone(),
@@ -55,7 +56,7 @@ fn device(chosen: &Chosen<'_>) -> AllocatedDevice {
 }
 
 /// Configuration of the classes, each once, and then that of the claim.
-fn config(claim: &Claim, chosen: &[&Chosen<'_>]) -> Vec<(&'static str, Config)> {
+fn config(claim: &Claim, chosen: &[&SelectedDevice<'_>]) -> Vec<(&'static str, Config)> {
     let mut classes: Vec<(&Class, Vec<String>)> = Vec::new();
     let mut requests: Vec<&str> = Vec::new();
     for chosen in chosen {
@@ -87,22 +88,22 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>]) -> Vec<(&'static str, Config)> 
 }
 
 /// The nodes that can use all the devices; `None` are all nodes.
-fn node_term(chosen: &[&Chosen<'_>], node: &NodeInfo) -> Option<NodeSelectorTerm> {
+fn node_term(chosen: &[&SelectedDevice<'_>], node: &NodeInfo) -> Option<NodeSelectorTerm> {
     let mut all = NodeSelectorTerm::default();
     for chosen in chosen {
         let place = match &chosen.choice.slice.place {
-            Place::PerDevice => &chosen.choice.device.place,
+            NodeScope::PerDevice => &chosen.choice.device.place,
             place => place,
         };
         match place {
             _ if chosen.choice.device.binds_to_node => return Some(only(node)),
-            Place::Node(_) => return Some(only(node)),
-            Place::Selected(selected) => {
+            NodeScope::Node(_) => return Some(only(node)),
+            NodeScope::Selected(selected) => {
                 let (_, term) = &**selected;
                 add(&mut all.match_expressions, term.match_expressions.as_ref());
                 add(&mut all.match_fields, term.match_fields.as_ref());
             }
-            Place::Everywhere | Place::PerDevice | Place::Unknown => {}
+            NodeScope::Everywhere | NodeScope::PerDevice | NodeScope::Unknown => {}
         }
     }
     let is_restricted = all.match_expressions.is_some() || all.match_fields.is_some();

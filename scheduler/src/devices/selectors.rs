@@ -54,19 +54,19 @@ pub(super) fn compile(expression: &str) -> Arc<Selector> {
 
 /// Which devices of a slice selectors have selected.
 #[derive(Debug, Default)]
-pub(super) struct Answers(Mutex<HashMap<u64, Answer>>);
+pub(super) struct MatchCache(Mutex<HashMap<u64, Matches>>);
 
 /// Bits of devices by their place in the slice, which has at most 128.
 #[derive(Clone, Copy, Debug, Default)]
-struct Answer {
+struct Matches {
     known: u128,
     selected: u128,
 }
 
 /// A copy knows nothing, because it may be changed.
-impl Clone for Answers {
-    fn clone(&self) -> Answers {
-        Answers::default()
+impl Clone for MatchCache {
+    fn clone(&self) -> MatchCache {
+        MatchCache::default()
     }
 }
 
@@ -74,20 +74,20 @@ impl Selector {
     /// Whether it selects a device of a slice.
     pub(super) fn selects(&self, slice: &Slice, index: usize) -> Result<bool, String> {
         let bit = u32::try_from(index).ok().and_then(|index| 1_u128.checked_shl(index));
-        if let (Some(bit), Some(answer)) = (bit, slice.answers.0.lock().get(&self.number))
-            && answer.known & bit != 0
+        if let (Some(bit), Some(matches)) = (bit, slice.match_cache.0.lock().get(&self.number))
+            && matches.known & bit != 0
         {
-            return Ok(answer.selected & bit != 0);
+            return Ok(matches.selected & bit != 0);
         }
         let selects = self.evaluate(&slice.pool.driver, &slice.devices[index])?;
         if let Some(bit) = bit {
-            let mut answers = slice.answers.0.lock();
-            if answers.len() >= REMEMBERED_MAX && !answers.contains_key(&self.number) {
-                answers.clear();
+            let mut match_cache = slice.match_cache.0.lock();
+            if match_cache.len() >= REMEMBERED_MAX && !match_cache.contains_key(&self.number) {
+                match_cache.clear();
             }
-            let answer = answers.entry(self.number).or_default();
-            answer.known |= bit;
-            answer.selected |= if selects { bit } else { 0 };
+            let matches = match_cache.entry(self.number).or_default();
+            matches.known |= bit;
+            matches.selected |= if selects { bit } else { 0 };
         }
         Ok(selects)
     }

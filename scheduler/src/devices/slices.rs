@@ -15,7 +15,7 @@ use kontiki_api::{
     selector::NodeTerm,
 };
 
-use super::selectors::Answers;
+use super::selectors::MatchCache;
 use crate::node::NodeInfo;
 
 /// Driver and name of a pool.
@@ -55,12 +55,12 @@ pub struct Slice {
     /// How many slices this generation of the pool has.
     pub slices: usize,
     /// Where its devices can be used.
-    pub place: Place,
+    pub place: NodeScope,
     pub devices: Vec<Device>,
     /// Sets of counters by name.
     pub counter_sets: Vec<(Arc<str>, Counters)>,
     /// Which of its devices selectors have selected.
-    pub(super) answers: Answers,
+    pub(super) match_cache: MatchCache,
 }
 
 /// Amounts by name.
@@ -68,7 +68,7 @@ pub type Counters = Vec<(Arc<str>, Quantity)>;
 
 /// The nodes on which devices can be used.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub enum NodeScope {
     Node(Arc<str>),
     Everywhere,
     /// Nodes with some properties.
@@ -79,25 +79,29 @@ pub enum Place {
     Unknown,
 }
 
-impl Place {
-    fn new(node: Option<&String>, all: Option<bool>, selector: Option<&NodeSelector>) -> Place {
+impl NodeScope {
+    fn new(node: Option<&String>, all: Option<bool>, selector: Option<&NodeSelector>) -> NodeScope {
         let terms = selector.map(|selector| &selector.node_selector_terms[..]);
         match (node.filter(|name| !name.is_empty()), terms) {
-            (Some(name), _) => Place::Node(name.as_str().into()),
-            _ if all == Some(true) => Place::Everywhere,
+            (Some(name), _) => NodeScope::Node(name.as_str().into()),
+            _ if all == Some(true) => NodeScope::Everywhere,
             // The API server admits only selectors with one term.
-            (None, Some([term])) => Place::Selected(Box::new((NodeTerm::new(term), term.clone()))),
-            _ => Place::Unknown,
+            (None, Some([term])) => {
+                NodeScope::Selected(Box::new((NodeTerm::new(term), term.clone())))
+            }
+            _ => NodeScope::Unknown,
         }
     }
 
     /// Whether a node is among them.
     pub fn includes(&self, node: &NodeInfo) -> bool {
         match self {
-            Place::Node(name) => *name == node.name,
-            Place::Everywhere => true,
-            Place::Selected(selected) => selected.0.matches(&node.name, &node.attributes().labels),
-            Place::PerDevice | Place::Unknown => false,
+            NodeScope::Node(name) => *name == node.name,
+            NodeScope::Everywhere => true,
+            NodeScope::Selected(selected) => {
+                selected.0.matches(&node.name, &node.attributes().labels)
+            }
+            NodeScope::PerDevice | NodeScope::Unknown => false,
         }
     }
 }
@@ -113,7 +117,7 @@ pub struct Device {
     /// What it takes from sets of counters.
     pub consumes: Vec<(Arc<str>, Counters)>,
     /// Where it can be used, if its slice does not say.
-    pub place: Place,
+    pub place: NodeScope,
     pub taints: Vec<Taint>,
     /// Whether its claim can only be used on the node for which it was allocated.
     pub binds_to_node: bool,
@@ -177,7 +181,7 @@ impl Slice {
         let spec = &slice.spec;
         let sets = spec.shared_counters.iter().flatten();
         let place =
-            Place::new(spec.node_name.as_ref(), spec.all_nodes, spec.node_selector.as_ref());
+            NodeScope::new(spec.node_name.as_ref(), spec.all_nodes, spec.node_selector.as_ref());
         let is_per_device = spec.per_device_node_selection == Some(true);
         Slice {
             name: slice.name().into(),
@@ -188,14 +192,14 @@ impl Slice {
             generation: spec.pool.generation,
             slices: usize::try_from(spec.pool.resource_slice_count).unwrap_or_default(),
             place: match place {
-                Place::Unknown if is_per_device => Place::PerDevice,
+                NodeScope::Unknown if is_per_device => NodeScope::PerDevice,
                 place => place,
             },
             devices: spec.devices.iter().flatten().map(Device::new).collect(),
             counter_sets: sets
                 .map(|set| (set.name.as_str().into(), counters(&set.counters)))
                 .collect(),
-            answers: Answers::default(),
+            match_cache: MatchCache::default(),
         }
     }
 
@@ -233,7 +237,7 @@ impl Device {
             consumes: consumes
                 .map(|part| (part.counter_set.as_str().into(), counters(&part.counters)))
                 .collect(),
-            place: Place::new(
+            place: NodeScope::new(
                 device.node_name.as_ref(),
                 device.all_nodes,
                 device.node_selector.as_ref(),

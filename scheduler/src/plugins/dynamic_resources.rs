@@ -23,7 +23,7 @@ impl Plugin for DynamicResources {
 
 impl FilterPlugin for DynamicResources {
     fn filter<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot) -> PreFilter<'a> {
-        let devices = match snapshot.devices().of_pod(pod) {
+        let devices = match snapshot.devices().for_pod(pod) {
             Ok(None) => return PreFilter::Skip,
             Ok(Some(devices)) => devices,
             Err(reason) => return PreFilter::Reject(FilterStatus::unresolvable(reason)),
@@ -43,7 +43,7 @@ impl FilterPlugin for DynamicResources {
 
 impl ScorePlugin for DynamicResources {
     fn score<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
-        match snapshot.devices().of_pod(pod) {
+        match snapshot.devices().for_pod(pod) {
             Ok(Some(devices)) if devices.has_alternatives() => {
                 PreScore::Each(Box::new(move |node| devices.score(node)), Normalize::Highest)
             }

@@ -32,7 +32,7 @@ struct DomainCounts<'a> {
 
 impl<'a> DomainCounts<'a> {
     fn new(snapshot: &'a Snapshot, key: &str) -> DomainCounts<'a> {
-        let topology = snapshot.topologies().of(key);
+        let topology = snapshot.topologies().get(key);
         DomainCounts { topology, by_domain: vec![0; topology.len()] }
     }
 
@@ -58,14 +58,14 @@ impl<'a> DomainCounts<'a> {
 impl FilterPlugin for InterPodAffinity {
     fn filter<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot) -> PreFilter<'a> {
         let counts = snapshot.counts();
-        let query = |t: &AffinityTerm| counts.of_query(&t.query);
+        let query = |t: &AffinityTerm| counts.for_query(&t.query);
         let affinity_counts: Vec<DomainCounts<'a>> = match &pod.affinity.required_query {
             None => Vec::new(),
             Some(all) => pod
                 .affinity
                 .required
                 .iter()
-                .map(|t| DomainCounts::counting(snapshot, &t.topology_key, counts.of_query(all)))
+                .map(|t| DomainCounts::counting(snapshot, &t.topology_key, counts.for_query(all)))
                 .collect(),
         };
         let anti_affinity_counts: Vec<DomainCounts<'a>> = pod
@@ -149,7 +149,7 @@ impl ScorePlugin for InterPodAffinity {
         let mut all = Vec::new();
         for (weight, term) in &pod.affinity.preferred {
             let mut counts_by_domain = DomainCounts::new(snapshot, &term.topology_key);
-            counts_by_domain.add(snapshot.counts().of_query(&term.query), *weight);
+            counts_by_domain.add(snapshot.counts().for_query(&term.query), *weight);
             all.push(counts_by_domain);
         }
         for (held, by_slot) in snapshot.counts().existing_terms() {

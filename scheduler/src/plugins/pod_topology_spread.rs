@@ -80,9 +80,9 @@ fn count<'a>(
     all: &[&SpreadConstraint],
 ) -> Counted<'a> {
     let topologies: Vec<&Topology> =
-        all.iter().map(|c| snapshot.topologies().of(&c.topology_key)).collect();
-    let topology = snapshot.topologies().of(&constraint.topology_key);
-    let by_slot = snapshot.counts().of_query(&constraint.query);
+        all.iter().map(|c| snapshot.topologies().get(&c.topology_key)).collect();
+    let topology = snapshot.topologies().get(&constraint.topology_key);
+    let by_slot = snapshot.counts().for_query(&constraint.query);
     let is_eligible_slot = |slot: usize| {
         topologies.iter().all(|t| t.domain(slot).is_some())
             && is_counted(pod, constraint, snapshot.node(slot))
@@ -132,8 +132,8 @@ impl ScorePlugin for PodTopologySpread {
         let preferred: Vec<PreferredConstraint<'a>> = if let Some(owner) =
             pod.owner.as_ref().filter(|_| pod.spreads_by_default())
         {
-            let Some(by_slot) = snapshot.counts().of_owner(owner) else { return PreScore::Skip };
-            let zones = snapshot.topologies().of(ZONE);
+            let Some(by_slot) = snapshot.counts().for_owner(owner) else { return PreScore::Skip };
+            let zones = snapshot.topologies().get(ZONE);
             let hosts = PreferredConstraint {
                 topology: None,
                 by_domain: Vec::new(),
@@ -146,8 +146,8 @@ impl ScorePlugin for PodTopologySpread {
             let wished = pod.spread.iter().filter(|c| !c.required);
             wished
                 .map(|c| {
-                    let topology = snapshot.topologies().of(&c.topology_key);
-                    let by_slot = snapshot.counts().of_query(&c.query);
+                    let topology = snapshot.topologies().get(&c.topology_key);
+                    let by_slot = snapshot.counts().for_query(&c.query);
                     let counted = |slot| {
                         let node = snapshot.node(slot);
                         node.attributes.is_some() && is_counted(pod, c, node)

@@ -17,7 +17,7 @@ impl FilterPlugin for VolumeBinding {
         if pod.claims.is_empty() {
             return PreFilter::Skip;
         }
-        match snapshot.volumes().of_pod(pod) {
+        match snapshot.volumes().for_pod(pod) {
             Err(reason) => PreFilter::Reject(FilterStatus::unresolvable(reason)),
             Ok(volumes) => {
                 PreFilter::Check(Box::new(move |node: &NodeInfo| match volumes.on_node(node) {

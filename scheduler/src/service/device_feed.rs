@@ -18,22 +18,22 @@ use crate::{
 };
 
 impl Projection for Claim {
-    type Of = ResourceClaim;
-    fn of(claim: &ResourceClaim) -> Claim {
+    type Source = ResourceClaim;
+    fn project(claim: &ResourceClaim) -> Claim {
         Claim::new(claim)
     }
 }
 
 impl Projection for Class {
-    type Of = DeviceClass;
-    fn of(class: &DeviceClass) -> Class {
+    type Source = DeviceClass;
+    fn project(class: &DeviceClass) -> Class {
         Class::new(class)
     }
 }
 
 impl Projection for Slice {
-    type Of = ResourceSlice;
-    fn of(slice: &ResourceSlice) -> Slice {
+    type Source = ResourceSlice;
+    fn project(slice: &ResourceSlice) -> Slice {
         Slice::new(slice)
     }
 }

@@ -28,20 +28,20 @@ use crate::{node::NodeAttributes, pod::PodInfo, selector::Labels};
 /// The fields of a kind that scheduling needs.
 pub(super) trait Projection: Clone + Debug + Send + Sync + 'static {
     /// The API type.
-    type Of: Object;
-    fn of(object: &Self::Of) -> Self;
+    type Source: Object;
+    fn project(object: &Self::Source) -> Self;
 }
 
 impl Projection for PodInfo {
-    type Of = Pod;
-    fn of(pod: &Pod) -> PodInfo {
+    type Source = Pod;
+    fn project(pod: &Pod) -> PodInfo {
         PodInfo::new(pod)
     }
 }
 
 impl Projection for NodeAttributes {
-    type Of = Node;
-    fn of(node: &Node) -> NodeAttributes {
+    type Source = Node;
+    fn project(node: &Node) -> NodeAttributes {
         NodeAttributes::new(node)
     }
 }
@@ -50,8 +50,8 @@ impl Projection for NodeAttributes {
 pub(super) struct NamespaceInfo(pub(super) Labels);
 
 impl Projection for NamespaceInfo {
-    type Of = Namespace;
-    fn of(namespace: &Namespace) -> NamespaceInfo {
+    type Source = Namespace;
+    fn project(namespace: &Namespace) -> NamespaceInfo {
         NamespaceInfo(namespace.metadata.labels.clone().unwrap_or_default())
     }
 }
@@ -64,7 +64,7 @@ pub(super) struct Projected<P> {
 }
 
 impl<P: Projection> Projected<P> {
-    fn new(object: &P::Of) -> Projected<P> {
+    fn new(object: &P::Source) -> Projected<P> {
         let metadata = object.metadata();
         Projected {
             metadata: ObjectMeta {
@@ -74,23 +74,23 @@ impl<P: Projection> Projected<P> {
                 resource_version: metadata.resource_version.clone(),
                 ..ObjectMeta::default()
             },
-            value: Arc::new(P::of(object)),
+            value: Arc::new(P::project(object)),
         }
     }
 }
 
 impl<P: Projection> Object for Projected<P> {
-    const GROUP: &'static str = P::Of::GROUP;
-    const VERSION: &'static str = P::Of::VERSION;
-    const KIND: &'static str = P::Of::KIND;
-    const RESOURCE: &'static str = P::Of::RESOURCE;
-    const NAMESPACED: bool = P::Of::NAMESPACED;
+    const GROUP: &'static str = P::Source::GROUP;
+    const VERSION: &'static str = P::Source::VERSION;
+    const KIND: &'static str = P::Source::KIND;
+    const RESOURCE: &'static str = P::Source::RESOURCE;
+    const NAMESPACED: bool = P::Source::NAMESPACED;
 
     fn decode(json: &[u8]) -> Result<Self, DecodeError> {
-        P::Of::decode(json).map(|object| Projected::new(&object))
+        P::Source::decode(json).map(|object| Projected::new(&object))
     }
     fn read(value: &Value) -> Result<Self, DecodeError> {
-        P::Of::read(value).map(|object| Projected::new(&object))
+        P::Source::read(value).map(|object| Projected::new(&object))
     }
     fn encode(&self) -> Vec<u8> {
         self.to_value().to_vec()

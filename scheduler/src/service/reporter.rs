@@ -102,13 +102,13 @@ impl Reporter {
         nomination: Nomination,
     ) {
         self.events.record(regarding(pod), EventType::Warning, "FailedScheduling", &message);
-        let said = pod.unschedulable_message.as_deref() == Some(&message);
+        let is_reported = pod.unschedulable_message.as_deref() == Some(&message);
         let nomination_is_unchanged = match &nomination {
             Nomination::Keep => true,
             Nomination::Clear => pod.nominated.is_none(),
             Nomination::Set(node) => pod.nominated.as_ref() == Some(node),
         };
-        if said && nomination_is_unchanged && reason == "Unschedulable" {
+        if is_reported && nomination_is_unchanged && reason == "Unschedulable" {
             return;
         }
         let report = Report { pod: pod.clone(), reason, message, nomination };

@@ -22,8 +22,8 @@ use crate::{
 macro_rules! projections {
     ($($fields:ident of $object:ident;)*) => {$(
         impl Projection for $fields {
-            type Of = $object;
-            fn of(object: &$object) -> $fields {
+            type Source = $object;
+            fn project(object: &$object) -> $fields {
                 $fields::new(object)
             }
         }

@@ -61,12 +61,12 @@ pub struct Counts {
 
 impl Counts {
     /// Pods of a controller by node.
-    pub fn of_owner(&self, owner: &str) -> Option<&BySlot> {
+    pub fn for_owner(&self, owner: &str) -> Option<&BySlot> {
         self.owners.get(owner)
     }
 
     /// Pods that match a query by node. [`super::Snapshot::prepare`] must have been called for it.
-    pub fn of_query(&self, query: &Query) -> &BySlot {
+    pub fn for_query(&self, query: &Query) -> &BySlot {
         let counted = self.queries.get(query);
         &counted.expect("prepare() made the queries of the pod ready").by_slot
     }

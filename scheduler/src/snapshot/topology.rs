@@ -54,7 +54,7 @@ impl Topology {
 
 impl Topologies {
     /// The domains of a label. [`super::Snapshot::prepare`] must have been called for it.
-    pub fn of(&self, key: &str) -> &Topology {
+    pub fn get(&self, key: &str) -> &Topology {
         self.by_key.get(key).expect("prepare() made the topologies of the pod ready")
     }
 

@@ -11,7 +11,7 @@ type BySize = BTreeMap<i64, BTreeSet<Arc<str>>>;
 
 /// Where a volume is listed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum IndexKey {
     /// It is reserved for a claim or bound to it.
     Reserved(ClaimKey),
     /// Any claim may take it.
@@ -38,12 +38,12 @@ pub(super) struct VolumeIndex {
 }
 
 impl VolumeIndex {
-    pub(super) fn add(&mut self, place: Place, name: &Arc<str>) {
+    pub(super) fn add(&mut self, place: IndexKey, name: &Arc<str>) {
         match place {
-            Place::Reserved(claim) => {
+            IndexKey::Reserved(claim) => {
                 self.reserved.entry(claim).or_default().insert(name.clone());
             }
-            Place::Free { class, hostname, size } => {
+            IndexKey::Free { class, hostname, size } => {
                 let free = self.free.entry(class).or_default();
                 let by_size = match hostname {
                     None => &mut free.everywhere,
@@ -54,16 +54,16 @@ impl VolumeIndex {
         }
     }
 
-    pub(super) fn remove(&mut self, place: &Place, name: &str) {
+    pub(super) fn remove(&mut self, place: &IndexKey, name: &str) {
         match place {
-            Place::Reserved(claim) => {
+            IndexKey::Reserved(claim) => {
                 let Some(names) = self.reserved.get_mut(claim) else { return };
                 names.remove(name);
                 if names.is_empty() {
                     self.reserved.remove(claim);
                 }
             }
-            Place::Free { class, hostname, size } => {
+            IndexKey::Free { class, hostname, size } => {
                 let Some(free) = self.free.get_mut(class) else { return };
                 match hostname {
                     None => remove_from(&mut free.everywhere, *size, name),

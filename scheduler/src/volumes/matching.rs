@@ -43,7 +43,7 @@ pub struct PodVolumes<'a> {
 
 impl Volumes {
     /// The claims of a pod, or why no node can take it.
-    pub fn of_pod<'a>(&'a self, pod: &'a PodInfo) -> Result<PodVolumes<'a>, Reason> {
+    pub fn for_pod<'a>(&'a self, pod: &'a PodInfo) -> Result<PodVolumes<'a>, Reason> {
         let mut claims = Vec::with_capacity(pod.claims.len());
         for used in &pod.claims {
             claims.push((&used.key, self.usable_claim(pod, used)?));

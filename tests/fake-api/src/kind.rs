@@ -9,7 +9,7 @@ pub trait Kind: Copy + Ord + Send + Sync + 'static {
     /// `None` if the collection is not served.
     fn from_plural(plural: &str) -> Option<Self>;
 
-    fn plural(self) -> &'static str;
+    fn plural(self) -> String;
 }
 
 /// The plural of any built-in resource, such as `pods`.
@@ -19,7 +19,7 @@ impl Kind for &'static str {
         BUILTIN.resources().iter().map(|known| &*known.resource).find(|known| *known == plural)
     }
 
-    fn plural(self) -> &'static str {
-        self
+    fn plural(self) -> String {
+        self.to_owned()
     }
 }

@@ -17,7 +17,7 @@ fn fit(spec: &Value, node: &str) -> Fit {
     }});
     let set = DaemonSet::read(&set).unwrap();
     let cache = testing::cache(&format!("node n1 {node}"));
-    Requirements::of(&set).fit(cache.nodes.iter().next().unwrap())
+    Requirements::new(&set).fit(cache.nodes.iter().next().unwrap())
 }
 
 #[test]

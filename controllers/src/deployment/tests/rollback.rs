@@ -10,7 +10,7 @@ use crate::{
     cluster_cache::Kind,
     controller::{Controller, Query},
     deployment::DeploymentController,
-    documents::{Answer, Answers},
+    documents::{Response, Responses},
     replicaset::ReplicaSetController,
     testing::{Fake, context_at, key, render},
 };
@@ -66,18 +66,18 @@ impl Cluster {
     }
 
     fn plan(&self) -> Plan {
-        let mut answers = Answers::new();
+        let mut responses = Responses::new();
         if let Some(Query::Documents(documents)) =
             DeploymentController.query(&self.fake.cache, &key("web"))
         {
             let pods = self.fake.list(Kind::Pod);
             let bad = pods.into_iter().filter(|pod| pod["status"]["phase"] == "Pending");
             let list = json!({"items": bad.collect::<Vec<Value>>()});
-            answers.extend(documents.into_iter().map(|document| {
-                (document.uri, Answer { document: Ok(list.clone()), took: Duration::ZERO })
+            responses.extend(documents.into_iter().map(|document| {
+                (document.uri, Response { document: Ok(list.clone()), took: Duration::ZERO })
             }));
         }
-        let context = Context { answers: &answers, ..context_at(self.fake.moment()) };
+        let context = Context { responses: &responses, ..context_at(self.fake.moment()) };
         DeploymentController.plan(&self.fake.cache, &key("web"), context)
     }
 

@@ -45,7 +45,7 @@ impl Past<'_> {
             cache.scaling.recommend(&key, &[*size], ago(*seconds));
         }
         let history: &ScalingHistory = &cache.scaling;
-        history.of(&key).unwrap().clone()
+        history.get(&key).unwrap().clone()
     }
 }
 

@@ -10,7 +10,7 @@ use super::super::apis;
 use super::{check, controller, half_cpu, plan, pods, scaler, usage, web};
 use crate::{
     controller::{Controller, Query},
-    documents::{Answer, Answers, Document, Refusal},
+    documents::{Document, FetchError, Response, Responses},
     testing::{Fake, age, key, now, render},
 };
 
@@ -67,20 +67,20 @@ fn each_type_of_metric_is_requested_from_its_api() {
 
 #[test]
 fn server_that_does_not_answer_is_named_by_what_was_asked_for() {
-    let error = |document: Document, read: fn(&Answers, &Document) -> Option<String>| {
-        let answer = Answer { document: Err(Refusal::Unavailable), took: Duration::ZERO };
-        read(&Answers::from([(document.uri.clone(), answer)]), &document).unwrap()
+    let error = |document: Document, read: fn(&Responses, &Document) -> Option<String>| {
+        let response = Response { document: Err(FetchError::Unavailable), took: Duration::ZERO };
+        read(&Responses::from([(document.uri.clone(), response)]), &document).unwrap()
     };
     let metric = MetricIdentifier { name: "requests".to_owned(), selector: None };
     let pods = apis::pods_document("default", "app=web", &metric).unwrap();
     let external = apis::external_document("default", &metric).unwrap();
     assert_eq!(
-        error(pods, |answers, document| apis::pods_samples(answers, document).err()),
+        error(pods, |responses, document| apis::pods_samples(responses, document).err()),
         "unable to fetch metrics from custom metrics API: the server is currently unable to handle \
          the request (get pods.custom.metrics.k8s.io *)"
     );
     assert_eq!(
-        error(external, |answers, document| apis::external_value(answers, document).err()),
+        error(external, |responses, document| apis::external_value(responses, document).err()),
         "unable to fetch metrics from external metrics API: the server is currently unable to \
          handle the request (get requests.external.metrics.k8s.io)"
     );
@@ -89,10 +89,10 @@ fn server_that_does_not_answer_is_named_by_what_was_asked_for() {
 #[test]
 fn usage_is_read_with_its_time_and_window() {
     let document = apis::resource_document("default", "app=web");
-    let answer = Answer { document: Ok(usage(&[(1, 250, 3)])), took: Duration::ZERO };
-    let answers = Answers::from([(document.uri.clone(), answer)]);
+    let response = Response { document: Ok(usage(&[(1, 250, 3)])), took: Duration::ZERO };
+    let responses = Responses::from([(document.uri.clone(), response)]);
     let read = |resource, container| {
-        let samples = apis::resource_samples(&answers, &document, resource, container).unwrap();
+        let samples = apis::resource_samples(&responses, &document, resource, container).unwrap();
         samples.get("web-1").map(|sample| (sample.value, sample.time, sample.window.as_millis()))
     };
     assert_eq!(read("cpu", None), Some((250, now(), 15_100)));
@@ -156,10 +156,10 @@ fn external_metric_is_the_sum_of_its_series() {
         "target": average("30")});
     let metric = json!({"type": "External", "external": source});
     let cache = web(2) + &pods(2) + &scaler(&json!({ "metrics": [metric] }));
-    let answer = json!({"items": [{"value": "70"}, {"value": "50"}]});
+    let response = json!({"items": [{"value": "70"}, {"value": "50"}]});
     check(
         &cache,
-        &[("external.metrics.k8s.io", answer)],
+        &[("external.metrics.k8s.io", response)],
         &expect![[r#"
         scale Deployment web {spec:{replicas:4}}
           SuccessfulRescale: New size: 4; reason: external metric length(&LabelSelector{MatchLabels:map[string]string{queue: mail,},MatchExpressions:[]LabelSelectorRequirement{},}) above target

@@ -88,9 +88,9 @@ fn controller(cluster: &mut Cluster, random: &mut StdRng, seed: u64) -> bool {
     if random.random_bool(0.3) && is_busy {
         plan.steps.truncate(random.random_range(0..=plan.steps.len()));
     }
-    let mut before = Pods::of(&cluster.fake.cache);
+    let mut before = Pods::from_cache(&cluster.fake.cache);
     cluster.fake.apply(plan, |fake| {
-        let after = Pods::of(&fake.cache);
+        let after = Pods::from_cache(&fake.cache);
         before.check(&after, fake, seed);
         before = after;
     });
@@ -146,7 +146,7 @@ struct Pods {
 }
 
 impl Pods {
-    fn of(cache: &ClusterCache) -> Pods {
+    fn from_cache(cache: &ClusterCache) -> Pods {
         let (mut staying, mut ended, mut all) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         for pod in cache.pods.iter() {
             let name = pod.metadata.name.as_deref().expect("a name");
@@ -157,7 +157,7 @@ impl Pods {
             }
             if pod.metadata.deletion_timestamp.is_none() {
                 let is_available = pods::phase(pod) == "Running" && pods::is_ready(pod);
-                staying.insert(ordinal, (revision::of_pod(pod).to_owned(), is_available));
+                staying.insert(ordinal, (revision::from_pod(pod).to_owned(), is_available));
             }
         }
         Pods { staying, ended, all }

@@ -7,7 +7,6 @@ use kontiki_api::k8s_openapi::api::core::v1::ConfigMap;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::Body;
 
 fn event(kind: &str, name: &str, version: u64) -> Vec<u8> {
     format!(r#"{{"type":"{kind}","object":{}}}"#, object(name, version)).into_bytes()

@@ -24,7 +24,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{
     BoxError, Route,
-    patience::{Failure, LEVELS, Patience},
+    timeouts::{AdaptiveTimeouts, Failure, LEVELS},
 };
 
 /// How often an open connection is probed.
@@ -41,7 +41,7 @@ pub(super) type Pool = legacy::Client<Connector, Full<Bytes>>;
 pub(super) fn pool(
     tls: TlsConnector,
     route: Arc<Route>,
-    patience: Arc<Patience>,
+    timeouts: Arc<AdaptiveTimeouts>,
     level: usize,
 ) -> Pool {
     legacy::Client::builder(TokioExecutor::new())
@@ -51,7 +51,7 @@ pub(super) fn pool(
         .http2_keep_alive_interval(PROBE_INTERVAL)
         .http2_keep_alive_timeout(LEVELS[level].server)
         .http2_keep_alive_while_idle(true)
-        .build(Connector { tls, route, patience, level })
+        .build(Connector { tls, route, timeouts, level })
 }
 
 /// Opens TLS connections.
@@ -59,7 +59,7 @@ pub(super) fn pool(
 pub(super) struct Connector {
     tls: TlsConnector,
     route: Arc<Route>,
-    patience: Arc<Patience>,
+    timeouts: Arc<AdaptiveTimeouts>,
     level: usize,
 }
 
@@ -78,8 +78,8 @@ impl tower::Service<Uri> for Connector {
             let server = uri.authority().map(ToString::to_string).unwrap_or_default();
             let stream = this.open(&uri).await.inspect_err(|error| {
                 let failure =
-                    if error.is::<TooSlow>() { Failure::Silent } else { Failure::Refused };
-                this.patience.failed(&server, this.level, failure);
+                    if error.is::<ConnectTimeout>() { Failure::Silent } else { Failure::Refused };
+                this.timeouts.failed(&server, this.level, failure);
             })?;
             let stream = TokioIo::new(stream);
             Ok(Connection { stream, server, heard: Instant::now(), opened_by: this })
@@ -117,7 +117,7 @@ impl Connector {
 
 #[derive(Debug, thiserror::Error)]
 #[error("no connection within {0:?}")]
-struct TooSlow(Duration);
+struct ConnectTimeout(Duration);
 
 /// Runs one step of opening a connection, until `limit` after the start of the first step.
 async fn within<T, E: Into<BoxError>>(
@@ -126,7 +126,7 @@ async fn within<T, E: Into<BoxError>>(
     step: impl Future<Output = Result<T, E>>,
 ) -> Result<T, BoxError> {
     let outcome = tokio::time::timeout_at(start + limit, step).await;
-    outcome.map_err(|_| TooSlow(limit))?.map_err(Into::into)
+    outcome.map_err(|_| ConnectTimeout(limit))?.map_err(Into::into)
 }
 
 /// An open TLS connection.
@@ -141,10 +141,10 @@ pub(super) struct Connection {
 /// Hyper tells only the requests why it has closed a connection, and a watch has long had its response.
 impl Drop for Connection {
     fn drop(&mut self) {
-        let Connector { patience, level, route, .. } = &self.opened_by;
+        let Connector { timeouts, level, route, .. } = &self.opened_by;
         // Only HTTP/2 has probes.
         if route.is_direct() && self.heard.elapsed() >= LEVELS[0].server {
-            patience.failed(&self.server, *level, Failure::Silent);
+            timeouts.failed(&self.server, *level, Failure::Silent);
         }
     }
 }

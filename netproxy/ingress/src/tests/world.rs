@@ -19,7 +19,7 @@ use crate::{
     backend::Backend,
     certificates::{self, Certificates},
     listener::{self, Port},
-    live::Live,
+    live_target::LiveTarget,
     metrics::{Labels, Requests},
     plan::{BackendKey, Target},
     proxy::Proxy,
@@ -63,8 +63,8 @@ impl World {
         };
         let backend = Arc::new(Backend::new(setup.protocol));
         backend.update(&pods.iter().copied().collect());
-        let metrics = Arc::new(Requests::new(Labels::of(&target)));
-        let live = Arc::new(Live { target, backend: Some(backend.clone()), metrics });
+        let metrics = Arc::new(Requests::new(Labels::for_target(&target)));
+        let live = Arc::new(LiveTarget { target, backend: Some(backend.clone()), metrics });
         let mut routes = Routes::default();
         assert!(routes.add(&Host::parse("shop.example"), Path::prefix("/"), live));
         let (http, https) = (listener::bind(0).unwrap(), listener::bind(0).unwrap());

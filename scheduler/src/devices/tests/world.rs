@@ -169,7 +169,7 @@ impl World {
         });
         let pod = PodInfo::new(&Pod::from_value(pod).expect("a pod"));
         self.cluster.prepare(&pod);
-        let devices = match self.cluster.devices().of_pod(&pod) {
+        let devices = match self.cluster.devices().for_pod(&pod) {
             Ok(devices) => devices.expect("the pod has a claim"),
             Err(reason) => return reason.to_string(),
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kontiki_api::{Object, k8s_openapi::api::resource::v1::ResourceClaim, slim::Pod};
 use kontiki_base::errors::error_chain;
-use kontiki_client::{Client, DeleteOptions, Error, Patch, Store};
+use kontiki_client::{Client, DeleteOptions, Patch, Store};
 use kontiki_json::{Value, json};
 
 use super::{ClaimError, FINALIZER, WrittenClaims, object_key, reserve};

@@ -44,7 +44,7 @@ pub(super) enum Failure {
 }
 
 /// The level of time limits in use, and the failures that it follows from.
-pub(super) struct Patience {
+pub(super) struct AdaptiveTimeouts {
     servers: ServerList,
     state: Mutex<State>,
 }
@@ -56,10 +56,10 @@ struct State {
     failed: HashMap<String, Instant>,
 }
 
-impl Patience {
-    pub(super) fn new(servers: ServerList) -> Patience {
+impl AdaptiveTimeouts {
+    pub(super) fn new(servers: ServerList) -> AdaptiveTimeouts {
         let state = State { level: 0, calm_since: Instant::now(), failed: HashMap::new() };
-        Patience { servers, state: Mutex::new(state) }
+        AdaptiveTimeouts { servers, state: Mutex::new(state) }
     }
 
     /// The index in [`LEVELS`] for new requests.
@@ -97,8 +97,10 @@ impl Patience {
 mod tests {
     use super::{Failure::*, *};
 
-    fn patience(servers: &[&str]) -> Patience {
-        Patience::new(ServerList::new(servers.iter().map(|one| (*one).to_owned()).collect()))
+    fn timeouts(servers: &[&str]) -> AdaptiveTimeouts {
+        AdaptiveTimeouts::new(ServerList::new(
+            servers.iter().map(|one| (*one).to_owned()).collect(),
+        ))
     }
 
     #[tokio::test(start_paused = true)]
@@ -110,29 +112,29 @@ mod tests {
             (&[("a", 0, Silent), ("b", 0, Silent), ("a", 0, Silent), ("b", 0, Silent)], 1),
             (&[("a", 0, Silent), ("b", 0, Silent), ("a", 1, Silent), ("b", 1, Silent)], 2),
         ] {
-            let patience = patience(&["a", "b"]);
+            let timeouts = timeouts(&["a", "b"]);
             for (server, level, failure) in failures {
-                patience.failed(server, *level, *failure);
+                timeouts.failed(server, *level, *failure);
             }
-            assert_eq!(patience.level(), expected, "{failures:?}");
+            assert_eq!(timeouts.level(), expected, "{failures:?}");
         }
-        let patience = patience(&["a", "b"]);
-        patience.failed("a", 0, Silent);
+        let timeouts = timeouts(&["a", "b"]);
+        timeouts.failed("a", 0, Silent);
         tokio::time::advance(TOGETHER).await;
-        patience.failed("b", 0, Silent);
-        assert_eq!(patience.level(), 0);
+        timeouts.failed("b", 0, Silent);
+        assert_eq!(timeouts.level(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn limits_shrink_in_calm_times() {
-        let patience = patience(&["a"]);
+        let timeouts = timeouts(&["a"]);
         for expected in [2, 3, 4, 4] {
-            assert_eq!(patience.level(), expected);
-            patience.failed("a", expected, Silent);
+            assert_eq!(timeouts.level(), expected);
+            timeouts.failed("a", expected, Silent);
         }
         for expected in [3, 2, 2] {
             tokio::time::advance(CALM).await;
-            assert_eq!(patience.level(), expected);
+            assert_eq!(timeouts.level(), expected);
         }
     }
 }

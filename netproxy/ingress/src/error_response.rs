@@ -6,22 +6,22 @@ use crate::failure::Failure;
 
 /// A response of our own instead of a pod's.
 #[derive(Debug)]
-pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
+pub(crate) struct ErrorResponse(pub(crate) StatusCode, pub(crate) &'static str);
 
-pub(crate) const NO_HOST: Refusal =
-    Refusal(StatusCode::BAD_REQUEST, "the request has no valid Host header");
-pub(crate) const NO_TUNNEL: Refusal =
-    Refusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported");
-pub(crate) const NO_ROUTE: Refusal =
-    Refusal(StatusCode::NOT_FOUND, "no Ingress has this host and path");
-pub(crate) const NO_POD: Refusal =
-    Refusal(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready pod");
-pub(crate) const CLOSED: Refusal = Refusal(
+pub(crate) const NO_HOST: ErrorResponse =
+    ErrorResponse(StatusCode::BAD_REQUEST, "the request has no valid Host header");
+pub(crate) const NO_TUNNEL: ErrorResponse =
+    ErrorResponse(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported");
+pub(crate) const NO_ROUTE: ErrorResponse =
+    ErrorResponse(StatusCode::NOT_FOUND, "no Ingress has this host and path");
+pub(crate) const NO_POD: ErrorResponse =
+    ErrorResponse(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready pod");
+pub(crate) const CLOSED: ErrorResponse = ErrorResponse(
     StatusCode::SERVICE_UNAVAILABLE,
     "the Ingress restricts access in a way that is not supported; see its Events",
 );
 
-impl Refusal {
+impl ErrorResponse {
     /// The response that says so.
     pub(crate) fn response(self) -> Response<String> {
         let text = format!(
@@ -38,25 +38,25 @@ impl Refusal {
     }
 }
 
-impl From<Failure> for Refusal {
-    fn from(failure: Failure) -> Refusal {
-        let bad_gateway = |text| Refusal(StatusCode::BAD_GATEWAY, text);
+impl From<Failure> for ErrorResponse {
+    fn from(failure: Failure) -> ErrorResponse {
+        let bad_gateway = |text| ErrorResponse(StatusCode::BAD_GATEWAY, text);
         match failure {
             Failure::Unreachable => bad_gateway("no pod of the Service can be reached"),
             Failure::Closed => bad_gateway("the pod closed the connection without a response"),
             Failure::Invalid(_) => bad_gateway("the response of the pod is invalid"),
             Failure::Timeout => {
-                Refusal(StatusCode::GATEWAY_TIMEOUT, "the pod did not respond in time")
+                ErrorResponse(StatusCode::GATEWAY_TIMEOUT, "the pod did not respond in time")
             }
-            Failure::RequestTooLarge => Refusal(
+            Failure::RequestTooLarge => ErrorResponse(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the request is larger than its Ingress allows",
             ),
             Failure::RequestTimeout => {
-                Refusal(StatusCode::REQUEST_TIMEOUT, "the request did not arrive in time")
+                ErrorResponse(StatusCode::REQUEST_TIMEOUT, "the request did not arrive in time")
             }
             Failure::RequestIncomplete => {
-                Refusal(StatusCode::BAD_REQUEST, "the body of the request is incomplete")
+                ErrorResponse(StatusCode::BAD_REQUEST, "the body of the request is incomplete")
             }
         }
     }

@@ -11,7 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use crate::{access_log::Record, upstream::ResponseBody};
 
 /// The body of a response to a client. When it ends, the request is counted and logged.
-pub(crate) struct Answer {
+pub(crate) struct ClientBody {
     kind: Kind,
     record: Option<Record>,
 }
@@ -21,15 +21,15 @@ enum Kind {
     Proxied(ResponseBody),
 }
 
-impl Answer {
+impl ClientBody {
     /// A text of our own.
-    pub(crate) fn text(text: impl Into<Bytes>) -> Answer {
-        Answer { kind: Kind::Text(text.into()), record: None }
+    pub(crate) fn text(text: impl Into<Bytes>) -> ClientBody {
+        ClientBody { kind: Kind::Text(text.into()), record: None }
     }
 
     /// The body of a pod's response.
-    pub(crate) fn proxied(body: ResponseBody) -> Answer {
-        Answer { kind: Kind::Proxied(body), record: None }
+    pub(crate) fn proxied(body: ResponseBody) -> ClientBody {
+        ClientBody { kind: Kind::Proxied(body), record: None }
     }
 
     /// Adds the record that is written when the body has ended.
@@ -38,7 +38,7 @@ impl Answer {
     }
 }
 
-impl Body for Answer {
+impl Body for ClientBody {
     type Data = Bytes;
     type Error = <ResponseBody as Body>::Error;
 
