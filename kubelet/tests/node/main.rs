@@ -1,7 +1,6 @@
 //! A kubelet on a real containerd, against an API server in memory.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic anywhere")]
-#![expect(clippy::print_stderr, reason = "what a failed test has to say")]
 
 mod csi;
 mod devices;

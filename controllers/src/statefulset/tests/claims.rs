@@ -68,7 +68,7 @@ fn claims_follow_the_retention_policy() {
     assert_eq!(owners(&cluster, "data-web-1"), "StatefulSet/web");
     cluster.edit(&json!({"replicas": 1}));
     cluster.check(&expect![[r##"
-        patch PersistentVolumeClaim data-web-1 {metadata:{ownerReferences:[{apiVersion:v1 blockOwnerDeletion:true controller:true kind:Pod name:web-1 uid:Pod/"web-1"#109}]}}
+        patch PersistentVolumeClaim data-web-1 {metadata:{ownerReferences:[{apiVersion:v1 blockOwnerDeletion:true controller:true kind:Pod name:web-1 uid:pods-109}]}}
         delete Pod web-1
           SuccessfulDelete: Delete Pod web-1 in StatefulSet web successful"##]]);
     assert_eq!(owners(&cluster, "data-web-1"), "Pod/web-1");
