@@ -27,14 +27,11 @@ pub struct Connection {
 /// A complete answer.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// HTTP status.
     pub status: StatusCode,
-    /// The body.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// The body as JSON.
     pub fn json(&self) -> Result<Value> {
         Ok(serde_json::from_slice(&self.body)?)
     }
@@ -143,7 +140,6 @@ impl Connection {
         Ok(size)
     }
 
-    /// Creates an object.
     pub async fn create(&mut self, collection: &str, object: &Value) -> Result<Answer> {
         let body = Bytes::from(serde_json::to_vec(object)?);
         self.call(Method::POST, collection, Some(("application/json", body))).await

@@ -38,7 +38,7 @@ struct Case {
     tls: bool,
     path: &'static str,
     requests: u32,
-    /// Of h2load.
+    /// Further flags for h2load.
     flags: &'static str,
 }
 

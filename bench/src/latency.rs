@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-/// Latencies as they were measured.
 #[derive(Clone, Debug, Default)]
 pub struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    /// Adds one.
     pub fn record(&mut self, latency: Duration) {
         self.0.push(latency);
     }
@@ -17,12 +15,10 @@ impl Latencies {
         self.0.extend(other.0);
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -35,7 +31,6 @@ impl Latencies {
         sorted.get(rank - 1).copied().unwrap_or_default()
     }
 
-    /// The longest.
     pub fn max(&self) -> Duration {
         self.0.iter().copied().max().unwrap_or_default()
     }

@@ -17,11 +17,9 @@ use crate::{connection::Connection, latency::Latencies, target::Target};
 /// The result of a run of operations.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Of the operations that succeeded.
+    /// Only operations that succeeded are counted.
     pub latencies: Latencies,
-    /// How many failed.
     pub errors: usize,
-    /// The first error.
     pub first_error: Option<String>,
     /// From the first start to the last end.
     pub elapsed: Duration,

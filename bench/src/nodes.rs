@@ -25,7 +25,6 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 const UNTAINTED_MAX: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The nodes of a run.
 #[derive(Clone)]
 pub struct Nodes {
     client: Client,

@@ -6,7 +6,6 @@ use kontiki_json::{Value, json};
 /// A label on everything that is created, so that leftovers can be found.
 pub const LABEL: &str = "kontiki-bench";
 
-/// A namespace.
 pub fn namespace(name: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Namespace",
@@ -72,7 +71,6 @@ pub fn node(run: &str, index: usize) -> Value {
     })
 }
 
-/// The name of a node.
 pub fn node_name(run: &str, index: usize) -> String {
     format!("{run}-node-{index:05}")
 }

@@ -7,7 +7,6 @@ use anyhow::{Context, Result, bail};
 pub struct Process {
     /// What the report calls it.
     pub name: String,
-    /// Its id.
     pub pid: u32,
 }
 
@@ -22,7 +21,6 @@ impl std::str::FromStr for Process {
     }
 }
 
-/// What a process has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
     /// Seconds of CPU, user and system.
@@ -36,7 +34,6 @@ pub struct Usage {
 }
 
 impl Process {
-    /// Reads the process now.
     pub fn usage(&self) -> Result<Usage> {
         parse(&self.read("stat")?, &self.read("status")?, ticks_per_second())
     }
@@ -89,7 +86,6 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Starts measuring.
     pub fn start(processes: &[Process]) -> Result<Meter> {
         let before: Result<Vec<Usage>> = processes.iter().map(Process::usage).collect();
         Ok(Meter { processes: processes.to_vec(), before: before? })

@@ -21,7 +21,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// The report of a generator.
     pub fn new(bench: &'static str) -> Report {
         Report { bench, rows: Vec::new() }
     }
@@ -31,18 +30,15 @@ impl Report {
         self.rows.push(Row { key: key.to_owned(), value, unit });
     }
 
-    /// Adds a duration in milliseconds.
     pub fn add_ms(&mut self, key: &str, value: Duration) {
         self.add(key, value.as_secs_f64() * 1e3, "ms");
     }
 
-    /// Adds a count.
     pub fn add_count(&mut self, key: &str, value: usize) {
         let value = u32::try_from(value).map_or(f64::MAX, f64::from);
         self.add(key, value, "");
     }
 
-    /// All figures as one JSON object.
     #[expect(clippy::cast_possible_truncation, reason = "counts are far below 2^52")]
     pub fn json(&self) -> Value {
         let entries = self.rows.iter().map(|row| {
@@ -73,7 +69,7 @@ impl Report {
         self.rows.iter().map(line).collect()
     }
 
-    /// Prints both.
+    /// Prints the table and the JSON object.
     pub fn print(&self) -> Result<()> {
         write!(std::io::stderr().lock(), "{}", self.table())?;
         writeln!(std::io::stdout().lock(), "{}", self.json())?;
@@ -104,7 +100,6 @@ pub fn side_by_side(reports: &[(String, Report)]) -> String {
     text
 }
 
-/// Bytes in MiB.
 pub(crate) fn mebibytes(bytes: u64) -> f64 {
     f64::from(u32::try_from(bytes >> 10).unwrap_or(u32::MAX)) / 1024.0
 }

@@ -110,7 +110,6 @@ async fn join(client: &Client, node: &str) -> Result<Options> {
     })
 }
 
-/// How many tunnels the server has.
 async fn open_tunnels(client: &Client) -> Result<f64> {
     let metrics = client.call(Method::GET, "/metrics", None).await?;
     let text = String::from_utf8_lossy(&metrics.body);

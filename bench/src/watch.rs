@@ -76,7 +76,6 @@ impl Watch {
         Ok(Some((when, fields.map(|field| first_text(&line, field)))))
     }
 
-    /// The next event as JSON.
     pub async fn next_json(&mut self) -> Result<Option<(Instant, Value)>> {
         match self.next().await? {
             None => Ok(None),

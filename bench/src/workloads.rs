@@ -67,7 +67,6 @@ pub struct WorkloadArgs {
     pub pids: Vec<Process>,
 }
 
-/// A kind of workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum WorkloadKind {
     /// ReplicaSets.

@@ -67,7 +67,6 @@ pub struct Move {
     pub silence: Duration,
 }
 
-/// The moves of one run.
 #[derive(Clone, Debug)]
 pub struct Moves {
     /// A Service's address, whose host is powered off.

@@ -62,7 +62,6 @@ impl Balancer {
         Ok(Balancer { address, shutdown, thread: Some(thread) })
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -11,7 +11,6 @@ use anyhow::{Result, ensure};
 
 use crate::{cluster::Cluster, lab::Lab};
 
-/// Its name.
 pub const IMAGE: &str = "kontiki.dev/busybox:1";
 /// The default command of its containers: waits for SIGTERM.
 const IDLE: &str =

@@ -28,7 +28,6 @@ const DATA_DIR: &str = "/var/lib/kontiki";
 /// The same folder on the host's disk.
 const DATA_ON_DISK: &str = "var-lib-kontiki";
 
-/// A cluster in a lab.
 pub struct Cluster {
     lab: Lab,
     binary: PathBuf,
@@ -63,17 +62,14 @@ impl Cluster {
         })
     }
 
-    /// The lab it runs in.
     pub fn lab(&self) -> &Lab {
         &self.lab
     }
 
-    /// Names of the control nodes' hosts.
     pub fn servers(&self) -> &[String] {
         &self.servers
     }
 
-    /// Names of the workers' hosts.
     pub fn workers(&self) -> &[String] {
         &self.workers
     }
@@ -259,7 +255,6 @@ fn behind_balancer(kubeconfig: &str, balancer: SocketAddr) -> String {
     text
 }
 
-/// Whether this machine has a `kubectl`.
 pub fn has_kubectl() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join("kubectl").exists())

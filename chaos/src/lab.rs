@@ -47,7 +47,6 @@ pub const SHARED_DISK: [&str; 2] = ["--eviction-hard=", "--image-gc-high-thresho
 /// Process 1 of every host, built by this crate's build script.
 const INIT_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/lab-init"));
 
-/// Options of a lab.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Names of its hosts; the first gets 10.99.0.11 and fd99::11, and so on.
@@ -135,7 +134,6 @@ impl Lab {
         &self.hosts
     }
 
-    /// A host by name.
     pub fn host(&self, name: &str) -> anyhow::Result<&Host> {
         let found = self.hosts.iter().find(|host| host.name() == name);
         found.with_context(|| format!("the lab has no host {name}"))

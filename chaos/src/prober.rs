@@ -28,11 +28,9 @@ const OUTSTANDING_MAX: usize = 4_096;
 pub struct Options {
     /// Addresses, used in turn.
     pub targets: Vec<SocketAddr>,
-    /// Path of the request.
     pub path: String,
     /// Time between the starts of two requests.
     pub interval: Duration,
-    /// Timeout of a request.
     pub timeout: Duration,
 }
 
@@ -47,11 +45,9 @@ impl Options {
 /// One request.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// When it started.
     pub start: Instant,
     /// How long it took to be answered, or to fail.
     pub took: Duration,
-    /// Its target.
     pub target: SocketAddr,
     /// The answer's body, or what went wrong.
     pub outcome: Result<String, String>,
@@ -60,7 +56,6 @@ pub struct Record {
 /// What happened to the requests of a period.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Requests made.
     pub requests: usize,
     /// Requests not answered with status 200 in time.
     pub failed: usize,
@@ -135,7 +130,6 @@ impl Drop for Prober {
     }
 }
 
-/// Summarises records.
 pub fn summarise<'a>(records: impl IntoIterator<Item = &'a Record>) -> Summary {
     let mut summary = Summary::default();
     for record in records {

@@ -25,7 +25,6 @@ impl Progress {
         let _ = writeln!(std::io::stderr(), "\n{title}");
     }
 
-    /// Prints an event.
     pub fn log(&self, text: &str) {
         let seconds = self.start.elapsed().as_secs_f64();
         let _ = writeln!(std::io::stderr(), "  {seconds:7.1} s  {text}");
@@ -42,9 +41,7 @@ impl Progress {
 /// The result that `--check` prints. Steps that did not run leave their figures out.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Figures {
-    /// Control nodes of the cluster.
     pub control_nodes: usize,
-    /// Workers of the cluster.
     pub workers: usize,
     /// From the first server's start until it says that it is ready.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -91,7 +88,6 @@ pub struct Figures {
     pub failures: Vec<String>,
 }
 
-/// Whole milliseconds.
 pub fn milliseconds(time: Duration) -> Option<u64> {
     u64::try_from(time.as_millis()).ok()
 }

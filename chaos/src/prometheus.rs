@@ -27,7 +27,6 @@ const QUERY_MAX: Duration = Duration::from_secs(30);
 /// Which Prometheus to run, and how.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Its program.
     pub program: PathBuf,
     /// Find targets with `kubernetes_sd_configs`, which Debian's build lacks.
     pub kubernetes_discovery: bool,
@@ -44,7 +43,6 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Its value.
     pub fn value(&self) -> f64 {
         self.value.1.parse().unwrap_or(f64::NAN)
     }
@@ -101,7 +99,6 @@ impl Prometheus {
         lab.lan().spawn("prometheus", &mut command).context("is the package prometheus installed?")
     }
 
-    /// What it has logged.
     pub fn log(&self) -> String {
         fs::read_to_string(self.folder.with_extension("log")).unwrap_or_default()
     }

@@ -33,9 +33,7 @@ use crate::{
     view::View,
 };
 
-/// The hosts of the demonstration.
 pub const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
-/// Its workers.
 pub const WORKERS: [&str; 2] = ["w1", "w2"];
 
 /// The namespace of everything that is deployed.
@@ -47,7 +45,6 @@ const NODE_PORT: u16 = 30080;
 /// A step that takes longer has failed, also on a slow machine.
 const STEP_MAX: Duration = Duration::from_secs(120);
 
-/// How the demonstration runs.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Where the hosts' disks are.
@@ -112,7 +109,6 @@ impl Stage {
 pub struct Demonstration {
     /// The cluster; dropping it removes everything.
     pub cluster: Arc<Cluster>,
-    /// What was measured.
     pub figures: Figures,
     /// Whether Ctrl-C has ended the steps.
     pub is_interrupted: bool,

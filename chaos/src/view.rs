@@ -22,7 +22,6 @@ use tokio::{
 /// The objects that scenarios look at.
 #[derive(Clone)]
 pub struct View {
-    /// Nodes.
     pub nodes: Store<Node>,
     /// Pods of all namespaces.
     pub pods: Store<Pod>,
@@ -30,7 +29,6 @@ pub struct View {
     pub deployments: Store<Deployment>,
     /// EndpointSlices of all namespaces.
     pub slices: Store<EndpointSlice>,
-    /// VolumeAttachments.
     pub attachments: Store<VolumeAttachment>,
     changed: Arc<Notify>,
 }
@@ -88,7 +86,6 @@ impl View {
         of_app.collect()
     }
 
-    /// A Deployment.
     pub fn deployment(&self, namespace: &str, name: &str) -> anyhow::Result<Arc<Deployment>> {
         let found = self.deployments.get(&ObjectKey::new(namespace, name));
         found.with_context(|| format!("there is no deployment {namespace}/{name}"))
@@ -122,7 +119,6 @@ pub fn is_ready(pod: &Pod) -> bool {
     conditions.into_iter().any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
-/// Whether a node is ready.
 pub fn is_node_ready(node: &Node) -> bool {
     let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.into_iter().any(|c| c.type_ == "Ready" && c.status == "True")

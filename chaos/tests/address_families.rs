@@ -149,7 +149,6 @@ impl Bed {
         })
     }
 
-    /// Waits until all pods are ready.
     fn pods_are_ready(&self) -> Result<()> {
         self.until("the pods are ready", || {
             let pods = self.0.kontiki(&["get", "pods"])?;
@@ -172,7 +171,6 @@ impl Bed {
         self.run(pod, &format!("timeout 5 wget -qO- '{url}'"))
     }
 
-    /// Asks from outside of the cluster.
     fn ask_from_outside(&self, url: &str) -> Result<String> {
         self.0.lab().lan().run(&["timeout", "5", "busybox", "wget", "-qO-", url])
     }

@@ -24,7 +24,7 @@ use std::thread;
 use kontiki_testkit::programs::{Kubectl, kubectls};
 use stage::Stage;
 
-/// Independent of one another.
+/// Transcripts that do not affect each other.
 const SIDE_BY_SIDE: [(&str, &str); 10] = [
     ("reading", include_str!("kubectl/commands/reading.txt")),
     ("creating", include_str!("kubectl/commands/creating.txt")),

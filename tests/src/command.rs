@@ -10,14 +10,11 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_testkit::programs;
 
-/// The result of a command.
 #[derive(Clone, Debug)]
 pub struct Finished {
     /// The exit code; `None` if it was killed.
     pub code: Option<i32>,
-    /// Its data.
     pub stdout: String,
-    /// Everything else.
     pub stderr: String,
 }
 

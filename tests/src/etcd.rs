@@ -74,7 +74,6 @@ impl RealEtcd {
         &self.address
     }
 
-    /// A connection.
     pub fn channel(&self) -> Result<Channel> {
         Ok(self.endpoint()?.connect_lazy())
     }
@@ -83,7 +82,6 @@ impl RealEtcd {
         Ok(Endpoint::from_shared(self.address.clone())?)
     }
 
-    /// What it logged.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }

@@ -55,7 +55,6 @@ impl Server {
         }
     }
 
-    /// Adds flags.
     pub fn with(mut self, flags: &[&str]) -> Server {
         self.extra.extend(flags.iter().map(|flag| (*flag).to_owned()));
         self
@@ -66,12 +65,10 @@ impl Server {
         self.extra.retain(|given| given != flag);
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its data folder.
     pub fn data_dir(&self) -> PathBuf {
         self.folder.path().join("data")
     }
@@ -91,7 +88,6 @@ impl Server {
         format!("127.0.0.1:{}", self.store_port)
     }
 
-    /// Port of its peers.
     pub fn peer_port(&self) -> u16 {
         self.peer_port
     }
@@ -205,12 +201,10 @@ impl Server {
         eventually("a token", || async { Ok(fs::read_to_string(&path)?.trim().to_owned()) }).await
     }
 
-    /// The id of the process.
     pub fn pid(&self) -> Result<u32> {
         Ok(self.child.as_ref().with_context(|| format!("{} does not run", self.name))?.id())
     }
 
-    /// Sends a signal to the process.
     pub fn signal(&self, signal: &str) -> Result<()> {
         let status =
             Command::new("kill").arg(format!("-{signal}")).arg(self.pid()?.to_string()).status()?;
@@ -251,7 +245,6 @@ impl Server {
         self.folder.path().join("log")
     }
 
-    /// What it has logged.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
@@ -267,7 +260,6 @@ impl Drop for Server {
     }
 }
 
-/// The mode bits of a file.
 pub fn mode(path: &Path) -> Result<u32> {
     use std::os::unix::fs::PermissionsExt;
     Ok(fs::metadata(path)?.permissions().mode() & 0o777)

@@ -61,7 +61,6 @@ fn measure(product: &Path, arguments: &[String]) -> Result<()> {
     }
 }
 
-/// The whole report.
 fn report(product: &Path, generator: impl Fn() -> Command) -> Result<()> {
     let server = Server::start(Command::new(product))?;
     let ready = server.wait_until_ready()?;

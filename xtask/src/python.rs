@@ -9,7 +9,6 @@ use crate::{
     packages,
 };
 
-/// A virtual environment.
 pub(crate) struct Venv {
     /// Its folder in the cache.
     name: &'static str,

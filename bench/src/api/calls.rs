@@ -19,7 +19,6 @@ mod proto {
 const PREFIX_BYTES: usize = 5;
 const MANAGER: &str = "bench";
 
-/// How requests are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
     Http,
@@ -105,7 +104,6 @@ pub(super) enum Events {
 }
 
 impl Events {
-    /// Waits for the next event.
     pub(super) async fn next(&mut self) -> Result<()> {
         let received = match self {
             Events::Http(watch) => watch.next().await?.is_some(),

@@ -29,7 +29,6 @@ use crate::{
 const IDLE: Duration = Duration::from_secs(10);
 /// How long servers may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(60);
-/// Interval of polling.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which servers to start.

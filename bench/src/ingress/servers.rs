@@ -32,7 +32,6 @@ pub(super) fn pinned(core: &str, program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// A running server.
 pub(super) struct Server {
     pub(super) process: Process,
     pub(super) http: u16,

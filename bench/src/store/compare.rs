@@ -59,7 +59,7 @@ pub struct ProductArgs {
 }
 
 impl ProductArgs {
-    /// Ours first.
+    /// Kontiki comes first.
     pub(super) fn products(&self) -> Vec<Product> {
         let ours =
             Product::Kontiki { program: self.kontiki.clone(), flags: self.kontiki_flags.clone() };
@@ -83,7 +83,6 @@ struct Memory {
     anonymous: f64,
 }
 
-/// Runs the comparison and prints it.
 pub async fn run(args: &CompareArgs, tasks: &Tasks) -> Result<()> {
     let rows = rows::chosen(&args.rows)?;
     let folder = args.products.folder();

@@ -139,7 +139,6 @@ where
 pub(super) struct Requests(SendStream<Bytes>);
 
 impl Requests {
-    /// Sends another message.
     pub(super) fn send(&mut self, message: &impl Message) -> Result<()> {
         Ok(self.0.send_data(frame(message), false)?)
     }

@@ -15,7 +15,7 @@ use crate::latency::Latencies;
 
 /// Synced writes that tell how fast the disk is.
 const PROBES: usize = 200;
-/// Bytes of each.
+/// Bytes of each write that probes the disk.
 const PROBE_BYTES: usize = 4_096;
 /// Bytes of a read that fills the page cache.
 const READ_BYTES: usize = 1 << 20;
@@ -90,7 +90,7 @@ pub(super) fn disk_bytes(folder: &Path) -> u64 {
 pub(super) enum PageCache {
     /// They are, as far as they fit.
     Warm,
-    /// They are not.
+    /// The store's files are not in the page cache.
     Cold,
 }
 

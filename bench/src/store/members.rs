@@ -28,11 +28,9 @@ use super::{
 };
 use crate::process::Process;
 
-/// How many members a cluster has.
 pub(super) const MEMBERS: usize = 3;
 /// How long a cluster may take to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
-/// Interval of polling.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What is started.
@@ -40,25 +38,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) enum Product {
     /// Ours, by its binary, with further flags.
     Kontiki {
-        /// The binary.
         program: PathBuf,
-        /// After the others.
+        /// Appended to the command line.
         flags: Vec<String>,
     },
     /// Our servers as they are, with all that a control node has in it but the node's own agent.
     Servers {
-        /// The binary.
         program: PathBuf,
-        /// After the others.
+        /// Appended to the command line.
         flags: Vec<String>,
-        /// How many.
         count: usize,
     },
     /// etcd, by its binary, with further flags.
     Etcd {
-        /// The binary.
         program: PathBuf,
-        /// After the others.
+        /// Appended to the command line.
         flags: Vec<String>,
     },
 }
@@ -86,7 +80,6 @@ impl Product {
         }
     }
 
-    /// How many members its cluster has.
     fn members(&self) -> usize {
         match self {
             Product::Servers { count, .. } => *count,
@@ -117,7 +110,6 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts the process.
     pub(super) fn start(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "the member runs already");
         fs::create_dir_all(&self.folder)?;
@@ -133,13 +125,11 @@ impl Member {
         Ok(())
     }
 
-    /// Its process.
     pub(crate) fn process(&self) -> Result<Process> {
         let child = self.child.as_ref().context("the member does not run")?;
         Ok(Process { name: self.folder.display().to_string(), pid: child.id() })
     }
 
-    /// Kills the process.
     pub(super) fn kill(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         child.kill()?;
@@ -279,7 +269,6 @@ impl Drop for Cluster {
     }
 }
 
-/// Free ports.
 fn free_ports(count: usize) -> Result<Vec<u16>> {
     let listeners: std::io::Result<Vec<TcpListener>> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();

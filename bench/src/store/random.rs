@@ -23,7 +23,6 @@ impl Random {
         Random(self.next() ^ Random(seed).next())
     }
 
-    /// The next number.
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;

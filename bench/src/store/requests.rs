@@ -23,7 +23,6 @@ const LOADERS: usize = 16;
 pub(super) struct Keys {
     /// Ends with `/`.
     pub(super) prefix: &'static str,
-    /// How many.
     pub(super) count: u64,
     /// Size of each value.
     pub(super) bytes: usize,
@@ -76,7 +75,6 @@ pub(super) async fn put_batch(
     Ok(())
 }
 
-/// Writes one key.
 pub(super) async fn put(grpc: &Grpc, key: Bytes, value: Bytes) -> Result<PutResponse> {
     let put = PutRequest { key, value, ..PutRequest::default() };
     grpc.call("/etcdserverpb.KV/Put", &put).await

@@ -104,23 +104,20 @@ pub(super) async fn load(side: &Side, rows: &[Row], values: &Values, tasks: &Tas
 /// One turn of a row on one side.
 #[derive(Clone, Debug)]
 pub(super) struct Turn {
-    /// The row's name.
     pub(super) row: &'static str,
-    /// The side's.
     pub(super) side: String,
     /// Requests per second; events, where watches are measured.
     pub(super) rate: f64,
-    /// Middle and 99th percentile of latencies in milliseconds.
+    /// Median of latencies in milliseconds.
     pub(super) p50_ms: f64,
-    /// The latter.
+    /// 99th percentile of latencies in milliseconds.
     pub(super) p99_ms: f64,
     /// Requests that failed, or events that are missing.
     pub(super) errors: usize,
-    /// The first of them.
     pub(super) first_error: Option<String>,
     /// Microseconds of the members' CPU for one request or event.
     pub(super) cpu_us: f64,
-    /// The generator's.
+    /// The load generator's own CPU time, in the same unit.
     pub(super) generator_us: f64,
     /// Fsyncs of all members' logs for one request or event.
     pub(super) fsyncs: Option<f64>,

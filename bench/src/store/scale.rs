@@ -76,7 +76,6 @@ struct Row<'a> {
     cpu_seconds: f64,
 }
 
-/// Runs it and prints a table.
 pub async fn run(args: &ScaleArgs, tasks: &Tasks) -> Result<()> {
     let (folder, mut out) = (args.products.folder(), std::io::stdout());
     writeln!(out, "{}. {CLIENTS} clients; values of 256 B.\n", host::describe(&folder)?)?;

@@ -27,7 +27,6 @@ pub(super) struct Side {
     pub(super) endpoints: Vec<String>,
     /// How to speak TLS to them; plain without.
     pub(super) tls: Option<Arc<ClientConfig>>,
-    /// The members' processes.
     pub(super) processes: Vec<Process>,
 }
 
@@ -42,7 +41,6 @@ impl Side {
         Ok(connections)
     }
 
-    /// Status of every member.
     pub(super) async fn statuses(&self, tasks: &Tasks) -> Result<Vec<StatusResponse>> {
         let mut statuses = Vec::new();
         for connection in self.connect(self.endpoints.len(), tasks).await? {
@@ -51,7 +49,6 @@ impl Side {
         Ok(statuses)
     }
 
-    /// Which of the members leads.
     pub(super) async fn leader(&self, tasks: &Tasks) -> Result<usize> {
         let statuses = self.statuses(tasks).await?;
         let leads = |s: &StatusResponse| s.header.as_ref().is_some_and(|h| h.member_id == s.leader);
@@ -87,7 +84,6 @@ impl Side {
     }
 }
 
-/// Status of one member.
 pub(super) async fn status(connection: &Grpc) -> Result<StatusResponse> {
     connection.call("/etcdserverpb.Maintenance/Status", &StatusRequest {}).await
 }

@@ -17,18 +17,15 @@ pub(crate) struct Gpus {
     unhealthy: BTreeSet<String>,
 }
 
-/// A GPU.
 pub(crate) struct Gpu {
     /// Its id, such as `gpu-3`.
     pub(crate) id: String,
-    /// Whether it can be used.
     pub(crate) is_healthy: bool,
     /// The half of the machine that it is in.
     pub(crate) numa_node: i64,
 }
 
 impl Gpus {
-    /// All of them.
     pub(crate) fn all(&self) -> impl Iterator<Item = Gpu> {
         (0..COUNT).map(|number| {
             let id = format!("gpu-{number}");

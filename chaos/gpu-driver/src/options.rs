@@ -2,12 +2,10 @@
 
 use std::path::PathBuf;
 
-/// Options of the driver.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Its name, which is also the domain of its devices.
     pub name: String,
-    /// The kubelet's directory.
     pub kubelet_dir: PathBuf,
     /// Where runtimes look for descriptions of devices.
     pub cdi_dir: PathBuf,

@@ -14,7 +14,6 @@ pub(crate) struct Socket {
     pub(crate) file: File,
 }
 
-/// The socket's file.
 pub(crate) struct File(PathBuf);
 
 impl File {

@@ -34,7 +34,6 @@ impl Daemon {
         *self.exit.borrow()
     }
 
-    /// Waits until it has ended.
     pub async fn wait(&self) -> ExitStatus {
         let mut exit = self.exit.clone();
         let status = exit.wait_for(Option::is_some).await.ok().and_then(|status| *status);
@@ -64,7 +63,6 @@ impl Daemon {
 pub enum Signal {
     /// Go on after [`Signal::Stop`].
     Continue,
-    /// Die at once.
     Kill,
     /// Hang.
     Stop,

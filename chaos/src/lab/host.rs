@@ -31,7 +31,6 @@ const DISK_BINDS: [(&str, &str); 6] = [
     ("var-log-pods", "/var/log/pods"),
 ];
 
-/// A host of the lab.
 #[derive(Debug)]
 pub struct Host {
     name: String,
@@ -84,12 +83,10 @@ impl Host {
         format!("/{}", self.full_name)
     }
 
-    /// The cgroup for this host's pods.
     pub fn pods_cgroup(&self) -> String {
         format!("{}/kubepods", self.cgroup())
     }
 
-    /// Whether it is powered on.
     pub fn is_on(&self) -> bool {
         self.lock().is_some()
     }
@@ -151,7 +148,6 @@ impl Host {
         self.run(&["sh", "-c", "kill -STOP -1"]).map(drop)
     }
 
-    /// Lets a paused host go on.
     pub fn resume(&self) -> anyhow::Result<()> {
         self.run(&["sh", "-c", "kill -CONT -1"]).map(drop)
     }

@@ -18,7 +18,6 @@ use super::host::Host;
 /// The bridge, and the outside world's own port on it.
 const BRIDGE: &str = "br0";
 
-/// The bridge of the second segment.
 const SECOND_BRIDGE: &str = "br1";
 
 const ROUTER: &str = "

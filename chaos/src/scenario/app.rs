@@ -63,7 +63,6 @@ pub(super) fn start_prober(stage: &mut Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The app's pods that are ready.
 pub(super) fn ready_pods(view: &View) -> Vec<std::sync::Arc<Pod>> {
     let mut pods = view.app_pods(NAMESPACE, APP);
     pods.retain(|pod| is_ready(pod));

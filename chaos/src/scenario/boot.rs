@@ -27,7 +27,6 @@ const SERVER_SETTINGS: [&str; 9] = [
 ];
 const AGENT_SETTINGS: [&str; 1] = ["--node-status-update-frequency=500ms"];
 
-/// Interval of polling.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts the first server and waits until it is ready; returns the time of its start.
@@ -100,7 +99,6 @@ pub(super) fn leader(cluster: &Cluster) -> anyhow::Result<String> {
     Ok(name.context("the leader is no member")?.to_owned())
 }
 
-/// How many members vote.
 pub(super) fn voters(cluster: &Cluster) -> anyhow::Result<usize> {
     let list = members(cluster)?;
     let entries = list["members"].as_array().context("a list of members")?;

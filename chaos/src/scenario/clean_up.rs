@@ -11,7 +11,7 @@ use crate::view::View;
 /// A node clears up behind a pod on its own time.
 const TIDY_MAX: Duration = Duration::from_secs(60);
 
-/// Requests under way may be finished.
+/// Long enough for a service to finish its requests.
 const STOP_MAX: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {

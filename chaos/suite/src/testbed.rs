@@ -44,7 +44,6 @@ pub(crate) struct Options {
     pub(crate) interrupted: CancellationToken,
 }
 
-/// A running cluster.
 pub(crate) struct Testbed {
     pub(crate) options: Options,
     pub(crate) servers: Vec<String>,
@@ -129,7 +128,6 @@ impl Testbed {
         }
     }
 
-    /// Runs a program on a host.
     pub(crate) fn run(&self, host: &str, words: &[&str]) -> Result<String> {
         self.lab.host(host)?.run(words)
     }

@@ -29,7 +29,6 @@ const WORKER: &str = "w1";
 /// Timeout of starting the cluster, on a busy machine.
 const START_MAX: Duration = Duration::from_secs(120);
 
-/// The cluster, ready.
 pub(crate) struct Stage {
     /// Runs the drivers of the worker's pretended GPUs. It ends before their host does.
     _drivers: Runtime,

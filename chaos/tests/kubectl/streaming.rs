@@ -35,7 +35,7 @@ pub(crate) fn all(place: &Place) {
     });
 }
 
-/// What they talk to.
+/// The pods that the streaming commands connect to.
 pub(crate) const PODS: &str = r#"
 apiVersion: v1
 kind: Pod

@@ -39,7 +39,6 @@ pub fn python() -> Result<PathBuf> {
 /// A kubectl of this machine.
 #[derive(Clone, Debug)]
 pub struct Kubectl {
-    /// Its file.
     pub program: PathBuf,
     /// Such as `1.33`.
     pub version: String,

@@ -15,7 +15,6 @@ pub(crate) fn plain(header: &mut Option<ResponseHeader>) {
     }
 }
 
-/// Of a transaction.
 pub(crate) fn plain_txn(txn: &mut TxnResponse) {
     plain(&mut txn.header);
     for ResponseOp { response } in &mut txn.responses {
@@ -58,7 +57,6 @@ fn key_value(kv: &KeyValue) -> String {
     format!("{key}={value}({create_revision},{mod_revision},{version},{lease})")
 }
 
-/// One event.
 pub(crate) fn event(event: &Event) -> String {
     let kv = event.kv.as_ref().map(key_value).unwrap_or_default();
     let previous = event.prev_kv.as_ref().map(|kv| format!(" was {}", key_value(kv)));

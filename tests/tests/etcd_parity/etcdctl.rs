@@ -59,7 +59,6 @@ impl Store {
 }
 
 impl Watching {
-    /// The next lines.
     fn lines(&mut self, count: usize) -> Vec<String> {
         let mut lines = Vec::new();
         for _ in 0..count {

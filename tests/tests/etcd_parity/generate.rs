@@ -20,7 +20,6 @@ const LEASES: [i64; 5] = [7, 8, 9, 1 << 40, 77];
 /// More operations than a transaction may have.
 const TOO_MANY: usize = 130;
 
-/// Generates requests.
 pub(crate) struct Generator {
     rng: StdRng,
     /// The store's latest known revision.

@@ -7,7 +7,6 @@ use super::{
     step::{Request, Step},
 };
 
-/// Both sides.
 pub(crate) struct Pair {
     pub(crate) ours: Side,
     pub(crate) theirs: Side,
@@ -17,7 +16,6 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// Starts both.
     pub(crate) async fn start() -> Pair {
         let etcd = RealEtcd::start().await.unwrap();
         let theirs = (0..3).map(|_| etcd.channel().unwrap()).collect();

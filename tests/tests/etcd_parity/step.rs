@@ -13,7 +13,6 @@ pub(crate) struct Step {
     pub(crate) request: Request,
 }
 
-/// Requests.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     Range(RangeRequest),

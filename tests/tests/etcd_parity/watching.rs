@@ -18,7 +18,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The id of the first watch of every stream.
 const QUIET: i64 = 1_000;
 
-/// One stream.
 pub(crate) struct Stream {
     requests: mpsc::Sender<WatchRequest>,
     frames: Streaming<WatchResponse>,

@@ -68,7 +68,6 @@ const READ_BY_NODES: &[&str] = &[
 ];
 const CONCURRENCY: usize = 8;
 
-/// The outcome of a comparison.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Questions and writes that were compared.

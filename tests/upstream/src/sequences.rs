@@ -52,7 +52,6 @@ pub struct Finding {
     pub example: String,
 }
 
-/// The outcome of a comparison.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Writes that were compared.

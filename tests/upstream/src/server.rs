@@ -39,7 +39,6 @@ pub struct Server {
     client: Client,
 }
 
-/// A request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) method: Method,

@@ -1,3 +1,5 @@
+//! Adds a server to the cluster.
+//!
 //! The new server runs on the host of the clients, which no other fault touches.
 
 use std::{fs, time::Duration};

@@ -1,3 +1,5 @@
+//! Limits a host's bandwidth.
+//!
 //! A token bucket on the interface of the host.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Damages a file of a member's store.
+//!
 //! The member may stop or go on, but must not serve wrong data. Then it is replaced.
 
 use std::fs;

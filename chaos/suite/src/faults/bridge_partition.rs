@@ -1,3 +1,5 @@
+//! Splits the servers into two sides that overlap.
+//!
 //! Each side has a majority together with the servers that see both.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Makes certificates be renewed.
+//!
 //! Certificates are renewed when they are about to expire, so the fault makes them look old: a
 //! server's by its clock, an agent's by replacing it with one that expires within seconds.
 

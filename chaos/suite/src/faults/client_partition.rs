@@ -1,3 +1,5 @@
+//! Cuts a server off from its clients.
+//!
 //! The server stays a healthy member, and may stay the leader.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Lets the wall clocks of servers drift.
+//!
 //! Each server has a rate of its own. Monotonic clocks keep theirs.
 
 use std::time::Duration;

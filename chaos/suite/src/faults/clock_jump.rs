@@ -1,3 +1,5 @@
+//! Sets a server's clock to a distant time.
+//!
 //! Certificates are not valid at that time; connections that are open stay open.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Gives a server's clock an offset.
+//!
 //! Only the wall clock of the server process changes.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Deletes a node's record of pod addresses.
+//!
 //! Pods keep running with addresses that the CNI plugin has forgotten. No new pod may get one.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Compacts the store's history again and again.
+//!
 //! Watches that are behind, also those of the API servers, have to list again.
 
 use std::time::Duration;

@@ -1,3 +1,5 @@
+//! Drops new connections, as a full conntrack table does.
+//!
 //! The limit of the table is one for the whole machine, so only its effect is imitated.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Kills the containers of a worker.
+//!
 //! The kubelet has to notice, and restart them.
 
 use anyhow::{Result, ensure};

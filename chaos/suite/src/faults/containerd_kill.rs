@@ -1,3 +1,5 @@
+//! Kills containerd.
+//!
 //! Containers outlive containerd, and the agent starts it again.
 
 use std::time::Duration;

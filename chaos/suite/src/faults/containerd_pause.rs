@@ -1,3 +1,5 @@
+//! Pauses containerd.
+//!
 //! Calls of the kubelet hang instead of failing.
 
 use anyhow::{Result, ensure};

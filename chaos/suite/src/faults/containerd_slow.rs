@@ -1,3 +1,5 @@
+//! Slows containerd down.
+//!
 //! It is stopped most of the time, so calls of the kubelet are late but succeed.
 
 use std::time::Duration;

@@ -1,3 +1,5 @@
+//! Delays a host's packets.
+//!
 //! Packets wait in a netfilter queue, because not every kernel has netem.
 
 use std::{

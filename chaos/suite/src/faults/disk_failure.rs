@@ -1,3 +1,5 @@
+//! Makes a server's disk fail.
+//!
 //! The server keeps running on a file system that is shut down.
 
 use anyhow::Result;

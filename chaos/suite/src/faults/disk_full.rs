@@ -1,3 +1,5 @@
+//! Fills a server's disk.
+//!
 //! Blocks are allocated but not written, so the sparse image takes no space on the machine.
 
 use anyhow::Result;

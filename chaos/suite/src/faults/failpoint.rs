@@ -1,3 +1,5 @@
+//! Triggers a failpoint of the store.
+//!
 //! Failpoints are read at the start of a process, so the server is restarted first.
 
 use anyhow::{Context, Result};

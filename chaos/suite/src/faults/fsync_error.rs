@@ -1,3 +1,5 @@
+//! Makes a server's syncs fail.
+//!
 //! A member that cannot sync must not acknowledge, and has to come back when it can.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Drops the packets of established connections.
+//!
 //! As after the restart of a firewall. Neither side is told, so both have to notice by probes.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Kills a server or agent with SIGKILL.
+//!
 //! The kernel closes the connections, and keeps what was written but not synced.
 
 use anyhow::Result;

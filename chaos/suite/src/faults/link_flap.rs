@@ -1,3 +1,5 @@
+//! Takes a host's link down and up repeatedly.
+//!
 //! The times are around the election timeout.
 
 use std::time::Duration;

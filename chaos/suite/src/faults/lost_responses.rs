@@ -1,3 +1,5 @@
+//! Drops the leader's responses to its followers.
+//!
 //! The leader commits the writes that followers forward, and they cannot know it: they repeat them.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Transfers the leadership repeatedly.
+//!
 //! Scheduler and controllers move with it.
 
 use std::time::Duration;

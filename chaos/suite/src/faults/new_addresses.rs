@@ -1,3 +1,5 @@
+//! Gives the hosts new addresses.
+//!
 //! The procedure of the manual: servers get `--peers`, agents `--join` with a new address.
 
 use anyhow::Result;

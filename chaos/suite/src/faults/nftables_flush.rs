@@ -1,3 +1,5 @@
+//! Deletes a node's nftables rules.
+//!
 //! This is what reloading a firewall does.
 
 use anyhow::Result;

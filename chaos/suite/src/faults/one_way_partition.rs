@@ -1,3 +1,5 @@
+//! Cuts a server off in one direction.
+//!
 //! Connections that the server accepts work, those that it opens do not, or the reverse.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Lets a container exceed its memory limit.
+//!
 //! The kubelet has to report the reason. Other pods must not notice.
 
 use anyhow::{Result, ensure};

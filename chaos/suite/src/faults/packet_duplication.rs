@@ -1,3 +1,5 @@
+//! Duplicates a host's packets.
+//!
 //! netfilter makes the copies, because not every kernel has netem.
 
 use anyhow::Result;

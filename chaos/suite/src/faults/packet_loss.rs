@@ -1,3 +1,5 @@
+//! Drops a share of a host's packets.
+//!
 //! Retransmissions make a server late at random.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Cuts hosts off from the servers.
+//!
 //! Clients and agents still reach a server that is cut off from its peers.
 
 use anyhow::Result;

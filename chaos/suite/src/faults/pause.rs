@@ -1,3 +1,5 @@
+//! Pauses a server or agent with SIGSTOP.
+//!
 //! A leader that continues after a pause still believes that it leads.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Cuts a host's power.
+//!
 //! Peers are left with half-open connections.
 
 use anyhow::Result;

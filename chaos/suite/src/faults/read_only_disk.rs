@@ -1,3 +1,5 @@
+//! Makes a server's disk read-only.
+//!
 //! This is what `errors=remount-ro` does. Files that are open cannot be written either.
 
 use anyhow::Result;

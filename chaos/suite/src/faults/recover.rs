@@ -1,3 +1,5 @@
+//! Recovers the cluster from one surviving server.
+//!
 //! The procedure of the manual. Only writes that the survivor lacks may be lost.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Replaces a member with an empty one.
+//!
 //! The procedure of the manual for a damaged disk.
 
 use anyhow::Result;

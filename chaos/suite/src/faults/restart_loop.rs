@@ -1,3 +1,5 @@
+//! Kills a process again and again while it starts.
+//!
 //! Interrupts the recovery from the previous crash.
 
 use std::time::Duration;

@@ -1,3 +1,5 @@
+//! Restores the cluster from a backup.
+//!
 //! The procedure of the manual. Writes after the backup are lost, and watchers have to notice.
 
 use std::time::Duration;

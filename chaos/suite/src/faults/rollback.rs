@@ -1,3 +1,5 @@
+//! Takes back an incomplete upgrade.
+//!
 //! The procedure of the manual: until the last server is upgraded, the others can go back.
 
 use std::mem::replace;

@@ -1,3 +1,5 @@
+//! Restarts the hosts' processes one after the other.
+//!
 //! The procedure of the manual for an upgrade. No pod may notice it.
 
 use anyhow::{Context, Result};

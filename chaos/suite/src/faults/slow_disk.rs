@@ -1,3 +1,5 @@
+//! Delays a server's syncs.
+//!
 //! The delays are below, around and far above the election timeout.
 
 use anyhow::Result;

@@ -1,3 +1,5 @@
+//! Starves the streams of a connection.
+//!
 //! Watches that are never read use up the HTTP/2 window of the connection that they share with
 //! those of the workloads. These fall behind, and their history is compacted meanwhile.
 

@@ -1,3 +1,5 @@
+//! Stops a server or agent with SIGTERM.
+//!
 //! A shutdown with requests under way, also without a quorum. It has to end with success.
 
 use std::thread;

@@ -1,3 +1,5 @@
+//! Cuts off the end of a member's log.
+//!
 //! A disk that reported a sync and lost the data. The member is replaced afterwards.
 
 use anyhow::Result;

@@ -31,7 +31,6 @@ pub(crate) struct Item {
 /// Versions by key.
 pub(crate) type Items = BTreeMap<String, Item>;
 
-/// What a client asks for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Get {
@@ -91,7 +90,6 @@ impl Request {
     }
 }
 
-/// The response to a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     Written(Revision),

@@ -16,7 +16,6 @@ const OBJECTS: [&str; 3] = [
 const DEFINITION: &str = include_str!("../../objects/definition.yaml");
 const CUSTOM_GROUP: &str = "compare.example.com";
 
-/// A kind of object.
 pub(super) struct Kind {
     pub(super) name: String,
     pub(super) versions: Vec<Version>,
