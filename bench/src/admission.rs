@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use http::{Method, StatusCode};
 use kontiki_base::tasks::Tasks;
 use kontiki_json::{Value, json};
+use kontiki_testkit::Wait;
 
 use crate::{
     connection::Connection,
@@ -137,16 +138,15 @@ async fn wait_until_refused(
     run: &str,
     collection: &str,
 ) -> Result<()> {
-    let began = std::time::Instant::now();
-    while began.elapsed() < APPLIED_WAIT_MAX {
+    let wait = Wait::new(format!("the policy {NAME} applies"), APPLIED_WAIT_MAX);
+    loop {
         let answer =
             connection.create(collection, &objects::config_map(run, "forbidden", 1)).await?;
         if answer.status == StatusCode::UNPROCESSABLE_ENTITY {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.again(answer.status).await?;
     }
-    bail!("the policy {NAME} does not apply")
 }
 
 fn rule(resource: &str) -> Value {

@@ -3,10 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use http::Method;
 use kontiki_base::tasks::Tasks;
 use kontiki_json::{Map, Value, json};
+use kontiki_testkit::Wait;
 
 use crate::{
     api::{add_load_figures, create, servers},
@@ -169,14 +170,15 @@ async fn measure_definitions(
 }
 
 async fn wait_until_served(connection: &mut Connection, collection: &str) -> Result<()> {
-    let began = Instant::now();
-    while began.elapsed() < ESTABLISHED_WAIT_MAX {
-        if connection.call(Method::GET, collection, None).await?.status.is_success() {
+    let wait = Wait::new(format!("{collection} is served"), ESTABLISHED_WAIT_MAX)
+        .every(Duration::from_millis(20));
+    loop {
+        let status = connection.call(Method::GET, collection, None).await?.status;
+        if status.is_success() {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.again(status).await?;
     }
-    bail!("{collection} is not served")
 }
 
 /// A definition with groups of fields of several types.

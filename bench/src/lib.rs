@@ -15,6 +15,7 @@ pub mod admission;
 pub mod api;
 pub mod connection;
 pub mod custom;
+mod grpc_framing;
 pub mod ingress;
 pub mod kubelets;
 pub mod latency;

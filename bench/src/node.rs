@@ -14,8 +14,8 @@ use std::{
 use anyhow::{Context, Result};
 use http::Method;
 use kontiki_base::tasks::Tasks;
-use kontiki_chaos::cluster::Cluster;
 use kontiki_json::{Value, json};
+use kontiki_lab::cluster::Cluster;
 use tokio::time::{sleep, timeout};
 
 use self::{floor::Floor, hosts::WORKER};
@@ -56,7 +56,7 @@ pub struct NodeArgs {
 
 /// Starts a server and an agent, and measures the agent.
 pub async fn run(args: &NodeArgs, tasks: &Tasks) -> Result<Report> {
-    let cluster = hosts::start(args).await?;
+    let cluster = hosts::start(args)?;
     let mut connection = hosts::connect(&cluster, tasks).await?;
     let pid = cluster.daemon(WORKER).context("the agent was not started")?.pid;
     let agent = Process { name: "agent".to_owned(), pid };

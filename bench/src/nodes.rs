@@ -1,8 +1,8 @@
 //! Nodes that exist only as objects: a Node and a Lease each, renewed like kubelets do.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use kontiki_api::{
     Object,
@@ -15,6 +15,7 @@ use kontiki_api::{
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, DeleteOptions, Informer, ListOptions, ObjectKey, Patch};
 use kontiki_json::json;
+use kontiki_testkit::Wait;
 
 use crate::objects;
 
@@ -58,18 +59,14 @@ impl Nodes {
 
     /// Waits until the control plane has removed the taint that new nodes get.
     pub async fn until_untainted(&self) -> Result<()> {
-        let deadline = Instant::now() + UNTAINTED_MAX;
+        let wait = Wait::new("no node is tainted", UNTAINTED_MAX).every(POLL_INTERVAL);
         for name in &self.names {
             loop {
                 let node: Node = self.client.get("", name).await?;
                 if node.spec.and_then(|spec| spec.taints).is_none_or(|taints| taints.is_empty()) {
                     break;
                 }
-                ensure!(
-                    Instant::now() < deadline,
-                    "{name} is still tainted after {UNTAINTED_MAX:?}"
-                );
-                tokio::time::sleep(POLL_INTERVAL).await;
+                wait.again(format!("{name} is")).await?;
             }
         }
         Ok(())

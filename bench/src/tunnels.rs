@@ -4,7 +4,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use http::Method;
 use kontiki_base::{
     pki::signing_request,
@@ -17,7 +17,8 @@ use kontiki_base::{
 };
 use kontiki_client::Client;
 use kontiki_json::{Value, json};
-use tokio::{sync::watch, time::Instant};
+use kontiki_testkit::Wait;
+use tokio::sync::watch;
 
 use crate::{
     process::{Meter, Process},
@@ -65,12 +66,9 @@ pub async fn run(target: &Target, args: &TunnelArgs, run: &str, tasks: &Tasks) -
         let service = Service::new(options)?.run(list.clone(), agents.clone());
         agents.spawn_infallible(AGENT, service);
     }
-    let deadline = Instant::now() + CONNECT_MAX;
+    let wait = Wait::new("all agents have a tunnel", CONNECT_MAX).every(Duration::from_millis(100));
     while open_tunnels(&client).await? < before + f64::from(args.agents) {
-        if Instant::now() > deadline {
-            bail!("not all agents have a tunnel after {CONNECT_MAX:?}");
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        wait.again("some have none").await?;
     }
     let meter = Meter::start(&args.pids)?;
     tokio::time::sleep(args.idle).await;

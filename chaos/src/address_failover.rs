@@ -1,29 +1,29 @@
 //! Makes the address of a Service, and that of the API, leave the host that has them.
 
 use std::{
-    fs,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use http::Method;
 use kontiki_base::{
     tasks::Tasks,
     tls::{Identity, Roots},
 };
 use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_lab::{
+    cluster::{API_PORT, Cluster},
+    prober::{
+        Prober, {self},
+    },
+    view::{View, is_ready},
+};
+use kontiki_testkit::Wait;
 use tokio::{
     net::TcpStream,
-    time::{Instant, sleep, timeout},
-};
-
-use crate::{
-    cluster::{API_PORT, Cluster},
-    lab::{Lab, Options, SHARED_DISK},
-    prober::{self, Prober},
-    view::{View, is_ready},
+    time::{Instant, timeout},
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -79,20 +79,24 @@ pub struct Moves {
 
 /// Runs `product` on six hosts, and waits until each address answers from another one.
 pub fn run(product: PathBuf) -> Result<Moves> {
-    let hosts = SERVERS.into_iter().chain(WORKERS).map(str::to_owned).collect();
-    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
-    let cluster = Cluster::new(lab, product, &SERVERS, &WORKERS)?;
+    let cluster = Cluster::builder()
+        .binary(product)
+        .servers(SERVERS.len())
+        .workers(WORKERS.len())
+        .server_flags(&["--node-monitor-grace-period=3s", &format!("--vip={API}"), POOL])
+        // The servers' grace period needs heartbeats this often.
+        .node_flags(&["--node-status-update-frequency=500ms"])
+        // The address of the API is good for joining, too.
+        .workers_join(&API.to_string())
+        .start()?;
     cluster.run(move_addresses)
 }
 
 async fn move_addresses(cluster: &Cluster) -> Result<Moves> {
-    start(cluster).await?;
     let client = cluster.client(&SERVERS)?;
     let tasks = Tasks::new();
     let view = View::start(&client, &tasks);
-    let manifest = cluster.lab().folder().join("web.yaml");
-    fs::write(&manifest, MANIFEST)?;
-    cluster.kontiki(&["apply", "-f", &manifest.display().to_string()])?;
+    cluster.apply(MANIFEST)?;
     let all_ready = |view: &View| {
         let pods = view.app_pods("default", "web");
         (pods.iter().filter(|pod| is_ready(pod)).count() == WORKERS.len()).then_some(())
@@ -129,57 +133,6 @@ async fn move_api(cluster: &Cluster, depose: impl FnOnce(&str) -> Result<()>) ->
     Ok(Move { from, to, silence })
 }
 
-async fn start(cluster: &Cluster) -> Result<()> {
-    let grace = "--node-monitor-grace-period=3s";
-    let settings =
-        ["--no-agent".to_owned(), grace.to_owned(), format!("--vip={API}"), POOL.to_owned()];
-    let first = ["server".to_owned()].into_iter().chain(settings.clone());
-    cluster.start(SERVERS[0], &first.collect::<Vec<_>>())?;
-    let server_token = token(cluster, &["token", "create", "--server"]).await?;
-    let agent_token = token(cluster, &["token", "create"]).await?;
-    let join = format!("--join={}", cluster.lab().host(SERVERS[0])?.address());
-    for name in &SERVERS[1..] {
-        let words = ["server".to_owned(), join.clone(), format!("--token={server_token}")];
-        cluster.start(name, &words.into_iter().chain(settings.clone()).collect::<Vec<_>>())?;
-    }
-    // The address of the API is good for joining, too.
-    let join = format!("--join={API}");
-    for name in WORKERS {
-        let group = cluster.lab().host(name)?.pods_cgroup();
-        let words = ["agent".to_owned(), join.clone(), format!("--token={agent_token}")];
-        // The servers' grace period needs heartbeats this often.
-        let beats = "--node-status-update-frequency=500ms".to_owned();
-        let more = [format!("--cgroup-root={group}"), beats]
-            .into_iter()
-            .chain(SHARED_DISK.map(str::to_owned));
-        cluster.start(name, &words.into_iter().chain(more).collect::<Vec<_>>())?;
-    }
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        let list = cluster.kontiki(&["member", "list", "-o", "json"])?;
-        let list: kontiki_json::Value = serde_json::from_str(&list)?;
-        let members = list["members"].as_array().context("a list of members")?;
-        if members.iter().filter(|member| member["voter"] == true).count() == SERVERS.len() {
-            return Ok(());
-        }
-        cluster.check_alive()?;
-        ensure!(Instant::now() < deadline, "not all servers vote: {list}");
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-async fn token(cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        match cluster.kontiki(words) {
-            Ok(token) => return Ok(token.trim().to_owned()),
-            Err(error) => ensure!(Instant::now() < deadline, "there is no token: {error:#}"),
-        }
-        cluster.check_alive()?;
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
 /// The host that answers for an address, as its neighbours see it.
 fn host_at(cluster: &Cluster, address: IpAddr, hosts: &[&str]) -> Result<String> {
     let lan = cluster.lab().lan();
@@ -203,7 +156,7 @@ fn host_at(cluster: &Cluster, address: IpAddr, hosts: &[&str]) -> Result<String>
 
 /// Waits for several answers after `since`; returns the longest time without one.
 async fn answered(prober: &Prober, since: Instant) -> Result<Duration> {
-    let deadline = Instant::now() + STEP_MAX;
+    let wait = Wait::new("requests are answered", STEP_MAX).every(POLL_INTERVAL);
     loop {
         let records = prober.records();
         let good = records.iter().filter(|one| one.start >= since && one.outcome.is_ok());
@@ -213,8 +166,7 @@ async fn answered(prober: &Prober, since: Instant) -> Result<Duration> {
             let gaps = before.zip(starts).map(|(before, after)| after.duration_since(before));
             return Ok(gaps.max().unwrap_or_default());
         }
-        ensure!(Instant::now() < deadline, "no answers: {:?}", records.last());
-        sleep(POLL_INTERVAL).await;
+        wait.again(format!("{:?}", records.last())).await?;
     }
 }
 
@@ -225,6 +177,7 @@ async fn api_gap(cluster: &Cluster, since: Instant, former: &str) -> Result<(Str
     let identity = Identity::load(&pki.join("admin.crt"), &pki.join("admin.key"))?;
     let roots = Roots::load(&pki.join("ca.crt"))?;
     let (mut last, mut longest) = (since, Duration::ZERO);
+    let wait = Wait::new("the API's address moves", STEP_MAX).every(Duration::from_millis(20));
     loop {
         // A client each: the connection of an earlier one may be to the former leader.
         let client = Client::remote(ConnectOptions {
@@ -244,7 +197,6 @@ async fn api_gap(cluster: &Cluster, since: Instant, former: &str) -> Result<(Str
                 }
             }
         }
-        ensure!(start.duration_since(since) < STEP_MAX, "the API's address does not move");
-        sleep(Duration::from_millis(20)).await;
+        wait.again(format!("no host but {former} has answered")).await?;
     }
 }

@@ -5,10 +5,10 @@
 use std::{io::Write, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, bail};
-use kontiki_chaos::{
-    progress::Progress,
-    scenario::{self, Demonstration, Options},
+use kontiki_chaos::scenario::{
+    Demonstration, Options, {self},
 };
+use kontiki_lab::progress::Progress;
 
 fn main() -> ExitCode {
     match run() {
@@ -53,7 +53,7 @@ fn run() -> anyhow::Result<ExitCode> {
     let Demonstration { cluster, mut figures, .. } = demonstration;
     let (name, disks) = (cluster.lab().name().to_owned(), cluster.lab().folder().to_owned());
     drop(cluster);
-    figures.failures.extend(kontiki_chaos::lab::left_behind(&name));
+    figures.failures.extend(kontiki_lab::left_behind(&name));
     if keep_disks {
         let _ = writeln!(std::io::stderr(), "the hosts' disks are in {}", disks.display());
     }

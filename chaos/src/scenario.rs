@@ -22,16 +22,11 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use kontiki_base::tasks::Tasks;
 use kontiki_client::Client;
+use kontiki_lab::{cluster::Cluster, prober::Prober, progress::Progress, view::View};
 use tokio::time::Instant;
 
 pub use self::{picture::take_picture, stay::hand_over};
-use crate::{
-    cluster::{self, Cluster},
-    lab::{Lab, Options as LabOptions},
-    prober::Prober,
-    progress::{Figures, Progress},
-    view::View,
-};
+use crate::measurements::Figures;
 
 pub const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 pub const WORKERS: [&str; 2] = ["w1", "w2"];
@@ -122,14 +117,11 @@ struct Interrupted;
 /// Runs the scenario. Returns the cluster and the figures also if a step failed.
 pub fn run(options: &Options) -> anyhow::Result<Demonstration> {
     let progress = Progress::default();
-    let lab = Lab::start(&LabOptions {
-        hosts: SERVERS.iter().chain(&WORKERS).map(|name| (*name).to_owned()).collect(),
-        folder: options.folder.clone(),
-        keep_disks: options.keep_disks,
-    })?;
+    let builder = boot::builder().disks_in(&options.folder).keep_disks(options.keep_disks);
+    let cluster = Arc::new(builder.build()?);
+    let lab = cluster.lab();
     progress.heading(&format!("Five hosts and the outside world, in {}", lab.folder().display()));
     let network = lab.lan().network()?;
-    let cluster = Arc::new(Cluster::new(lab, cluster::product()?, &SERVERS, &WORKERS)?);
     let mut figures =
         Figures { control_nodes: SERVERS.len(), workers: WORKERS.len(), ..Figures::default() };
     let stage_cluster = cluster.clone();

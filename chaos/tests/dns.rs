@@ -1,23 +1,23 @@
 //! Pods resolve names while the agent of their node is killed, stopped and started again.
 
-use std::{fs, net::SocketAddr, path::PathBuf, process::Command, time::Duration};
+use std::{fs, net::SocketAddr, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::Tasks;
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{Lab, Options, SHARED_DISK, Signal},
+use kontiki_lab::{
+    Signal,
+    cluster::Cluster,
     prober,
     progress::Progress,
     view::{View, is_ready},
 };
-use tokio::time::{Instant, sleep};
+use kontiki_testkit::eventually;
+use tokio::time::Instant;
 
 const SERVER: &str = "s1";
 const WORKERS: [&str; 2] = ["w1", "w2"];
 /// Timeout of each step, on a busy machine.
 const STEP_MAX: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How many names are resolved while no agent runs.
 const LOOKUPS: usize = 100;
 
@@ -68,19 +68,13 @@ done
 
 #[test]
 fn pods_resolve_names_while_their_agent_is_gone() -> Result<()> {
-    let hosts = [SERVER].into_iter().chain(WORKERS).map(str::to_owned).collect();
-    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
-    let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
-    cluster.run(run)
+    Cluster::builder().workers(WORKERS.len()).start()?.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {
-    let agents = start(cluster).await?;
     let tasks = Tasks::new();
     let view = View::start(&cluster.client(&[SERVER])?, &tasks);
-    let manifest = cluster.lab().folder().join("web.yaml");
-    fs::write(&manifest, MANIFEST)?;
-    cluster.kontiki(&["apply", "-f", &manifest.display().to_string()])?;
+    cluster.apply(MANIFEST)?;
     let all_ready = |view: &View| {
         let pods = view.app_pods("default", "web");
         (pods.iter().filter(|pod| is_ready(pod)).count() == WORKERS.len()).then_some(())
@@ -89,8 +83,8 @@ async fn run(cluster: &Cluster) -> Result<()> {
 
     let host = cluster.lab().host(WORKERS[0])?;
     let has_fallback =
-        || host.run(&["nft", "list", "chain", "inet", "kontiki-dns", "other-nodes"]).is_ok();
-    until("another node can answer", has_fallback).await?;
+        async || host.run(&["nft", "list", "chain", "inet", "kontiki-dns", "other-nodes"]).is_ok();
+    eventually("another node can answer", STEP_MAX, has_fallback).await?;
     let pod = host.run(&["pgrep", "--exact", "demo-web"])?;
     let pod = pod.split_whitespace().next().context("the pod has a process")?.to_owned();
     let mut resolve = Command::new("nsenter");
@@ -98,7 +92,7 @@ async fn run(cluster: &Cluster) -> Result<()> {
     host.spawn("lookups", &mut resolve)?;
     let log = host.disk().join("lookups.log");
     let count = || fs::read_to_string(&log).unwrap_or_default().lines().count();
-    until("names are resolved", || count() > LOOKUPS / 10).await?;
+    eventually("names are resolved", STEP_MAX, async || count() > LOOKUPS / 10).await?;
 
     let progress = Progress::default();
     for signal in [Signal::Kill, Signal::Terminate] {
@@ -106,15 +100,18 @@ async fn run(cluster: &Cluster) -> Result<()> {
         agent.signal(signal);
         agent.wait().await;
         let ended = count();
-        until("names are resolved without the agent", || count() > ended + LOOKUPS).await?;
-        cluster.start(WORKERS[0], &agents)?;
+        eventually("names are resolved without the agent", STEP_MAX, async || {
+            count() > ended + LOOKUPS
+        })
+        .await?;
+        cluster.start_again(WORKERS[0])?;
         let health = SocketAddr::new(host.address(), 10256);
         let answers = || {
             let network = host.network().ok()?;
             let text = prober::get(&network, health, "/metrics", Duration::from_secs(1)).ok()?;
             text.contains("coredns_dns_responses_total{rcode=\"NOERROR\"}").then_some(())
         };
-        until("the next agent answers", || answers().is_some()).await?;
+        eventually("the next agent answers", STEP_MAX, async || answers().is_some()).await?;
         let text = fs::read_to_string(&log)?;
         let lookups: Vec<(&str, u64)> = text
             .lines()
@@ -131,40 +128,5 @@ async fn run(cluster: &Cluster) -> Result<()> {
         ensure!(failed == 0, "{failed} of {} look-ups failed", lookups.len());
     }
     tasks.stop().await;
-    Ok(())
-}
-
-/// Starts a server and its workers. Returns the agents' arguments.
-async fn start(cluster: &Cluster) -> Result<Vec<String>> {
-    cluster.start(SERVER, &["server", "--no-agent"].map(str::to_owned))?;
-    let deadline = Instant::now() + STEP_MAX;
-    let token = loop {
-        match cluster.kontiki(&["token", "create"]) {
-            Ok(token) => break token,
-            Err(error) => ensure!(Instant::now() < deadline, "there is no token: {error:#}"),
-        }
-        sleep(POLL_INTERVAL).await;
-    };
-    let mut first = Vec::new();
-    for name in WORKERS.into_iter().rev() {
-        let host = cluster.lab().host(name)?;
-        first = vec![
-            "agent".to_owned(),
-            format!("--join={}", cluster.lab().host(SERVER)?.address()),
-            format!("--token={}", token.trim()),
-            format!("--cgroup-root={}", host.pods_cgroup()),
-        ];
-        first.extend(SHARED_DISK.map(str::to_owned));
-        cluster.start(name, &first)?;
-    }
-    Ok(first)
-}
-
-async fn until(what: &str, mut reached: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + STEP_MAX;
-    while !reached() {
-        ensure!(Instant::now() < deadline, "timeout waiting until {what}");
-        sleep(POLL_INTERVAL).await;
-    }
     Ok(())
 }

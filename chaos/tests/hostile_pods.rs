@@ -6,19 +6,15 @@
 mod client;
 mod stage;
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{fs, time::Duration};
 
 use anyhow::{Result, ensure};
 use kontiki_api::{k8s_openapi::api::core::v1::Pod, typed::Object};
 use kontiki_base::tasks::Tasks;
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{Lab, Options},
-    view::is_ready,
-};
+use kontiki_lab::{cluster::Cluster, view::is_ready};
+use kontiki_testkit::eventually;
+use stage::{SERVER, STEP_MAX, Stage, WORKER, number};
 use tokio::time::sleep;
-
-use stage::{SERVER, Stage, WORKER, number, poll};
 
 /// Node, pod, what it does, the resource for which it is evicted, the taint.
 const EVICTED: [[&str; 5]; 7] = [
@@ -33,11 +29,7 @@ const EVICTED: [[&str; 5]; 7] = [
 
 #[test]
 fn nodes_withstand_hostile_pods() -> Result<()> {
-    let lab = Lab::start(&Options {
-        folder: PathBuf::from("/var/tmp"),
-        ..Options::new([SERVER, WORKER])
-    })?;
-    let cluster = Cluster::new(lab, product()?, &[SERVER], &[WORKER])?;
+    let cluster = Cluster::builder().agents_on(&[SERVER]).workers(1).own_disks().build()?;
     let network = cluster.lab().lan().network()?;
     let outcome = network.run(|| Ok(network.runtime(1)?.block_on(run(&cluster))))?;
     for host in cluster.lab().hosts() {
@@ -102,7 +94,7 @@ async fn is_evicted(
         status["reason"] == "Evicted" && status["message"].to_string().contains(&expected),
         "{status}"
     );
-    poll(|| {
+    eventually("the node is tainted", STEP_MAX, async || {
         let nodes = stage.nodes.lock().expect("no panics");
         let versions = nodes[earlier..].iter().filter(|one| one.name() == node);
         let mut taints = versions.filter_map(|one| one.spec.as_ref()?.taints.as_ref()).flatten();
@@ -117,7 +109,7 @@ async fn logs_are_rotated(stage: &Stage<'_>, pod: &Pod) -> Result<String> {
     let (data, uid, mut peak) = (stage.data(WORKER)?, pod.uid(), 0);
     let done = data.join(format!("kubelet/pods/{uid}/volumes/kubernetes.io~empty-dir/data/done"));
     stage.release(pod)?;
-    poll(|| {
+    eventually("the pod has logged all", STEP_MAX, async || {
         let files = fs::read_dir(data.join(format!("logs/default_logs_{uid}/main")))?;
         peak =
             files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>().max(peak);
@@ -140,7 +132,7 @@ async fn connections_are_limited(stage: &Stage<'_>, pod: &Pod) -> Result<String>
     host.run(&["conntrack", "-F"])?;
     stage.release(pod)?;
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone()).unwrap_or_default();
-    poll(|| {
+    eventually("the pod is limited", STEP_MAX, async || {
         let log = fs::read_to_string(host.disk().join("kontiki.log"))?;
         ensure!(
             log.contains(&format!("new ones are dropped pod={address}")),

@@ -2,7 +2,8 @@
 //! silent is a limit of `kontiki-bench addresses`.
 
 use anyhow::Result;
-use kontiki_chaos::{address_failover, cluster::product};
+use kontiki_chaos::address_failover;
+use kontiki_lab::cluster::product;
 
 #[test]
 fn addresses_survive_the_loss_of_their_hosts() -> Result<()> {

@@ -4,17 +4,18 @@ mod load;
 mod reset;
 mod stage;
 
-use std::{fs, path::PathBuf};
+use std::fs;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use http::Method;
 use kontiki_base::tls::{Identity, Roots};
-use kontiki_chaos::lab::{Lab, Options, Signal};
 use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_lab::{Signal, cluster::Cluster};
+use kontiki_testkit::eventually;
 
 use self::{
     load::Load,
-    stage::{HOSTS, SERVERS, Stage, until},
+    stage::{HOSTS, SERVERS, STEP_MAX, Stage},
 };
 
 /// Binaries that tell their release, and fail as a service.
@@ -26,15 +27,19 @@ const QUICKLY: [&str; 3] = ["upgrade", "--settle=0s", "--timeout=60s"];
 
 #[test]
 fn a_cluster_is_upgraded_goes_back_from_broken_binaries_and_is_reset() -> Result<()> {
-    let hosts = HOSTS.map(str::to_owned).into();
-    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
-    let network = lab.lan().network()?;
-    network.run(|| Ok(network.runtime(2)?.block_on(run(lab))))?
+    let cluster = Cluster::builder()
+        .servers(3)
+        .agents_on(&["s1"])
+        .workers(2)
+        .server_flags(&["--pod-network=vxlan", "--node-monitor-grace-period=5m"])
+        .build()?;
+    let network = cluster.lab().lan().network()?;
+    network.run(|| Ok(network.runtime(2)?.block_on(run(cluster))))?
 }
 
-async fn run(lab: Lab) -> Result<()> {
-    let before = reset::prepare(&lab)?;
-    let stage = Stage::new(lab)?;
+async fn run(cluster: Cluster) -> Result<()> {
+    let before = reset::prepare(cluster.lab())?;
+    let stage = Stage::new(cluster)?;
     let steps = async {
         stage.start().await?;
         let load = Load::start(&stage).await?;
@@ -50,7 +55,7 @@ async fn run(lab: Lab) -> Result<()> {
         reset::leaves_hosts_as_they_were(&stage, &before).await?;
         undisturbed
     };
-    Box::pin(steps).await.with_context(|| stage.logs())
+    Box::pin(steps).await.map_err(|error| stage.with_logs(error))
 }
 
 async fn only_administrators_give_orders(stage: &Stage) -> Result<()> {
@@ -99,15 +104,21 @@ async fn crashed_host_goes_back_without_the_command(stage: &Stage) -> Result<()>
 
     stage.drop_cluster_version_flag()?;
     let command = stage.spawn("first", &QUICKLY)?;
-    until("w1 runs the new binary", || stage.log("w1", "kontiki").contains("to crash")).await?;
+    eventually("w1 runs the new binary", STEP_MAX, async || {
+        stage.log("w1", "kontiki").contains("to crash")
+    })
+    .await?;
     stage.fails("s2", &QUICKLY, "another upgrade is running")?;
     command.signal(Signal::Kill);
     command.wait().await;
     stage.expect(&SERVERS, &stage.new, &stage.old)?;
     stage.host("w1").run(&["touch", "/run/crash"])?;
-    until("w1 is back", || stage.expect(&["w1"], &stage.old, &stage.old).is_ok()).await?;
+    eventually("w1 is back", STEP_MAX, async || {
+        stage.expect(&["w1"], &stage.old, &stage.old).is_ok()
+    })
+    .await?;
     let synced = || stage.log("w1", "kontiki").matches("proxy caches have synced").count();
-    until("w1 has started", || synced() == 3).await?;
+    eventually("w1 has started", STEP_MAX, async || synced() == 3).await?;
     ensure!(stage.cluster_version()? == 2, "servers on trial have raised the cluster version");
     Ok(())
 }
@@ -121,7 +132,10 @@ async fn interrupted_upgrade_is_completed(stage: &Stage) -> Result<()> {
         let daemon = stage.daemon(server);
         ensure!(daemon.exit_status().is_none(), "{server} has another process id");
     }
-    until("the cluster version rises", || stage.cluster_version().is_ok_and(|now| now > 2)).await?;
+    eventually("the cluster version rises", STEP_MAX, async || {
+        stage.cluster_version().is_ok_and(|now| now > 2)
+    })
+    .await?;
     for host in HOSTS {
         ensure!(stage.processes(host, "upgrade watchdog").is_empty(), "{host} has a watchdog");
     }
@@ -146,7 +160,10 @@ async fn crash_on_the_last_host_takes_all_back(stage: &Stage) -> Result<()> {
     stage.expect(&HOSTS, &stage.old, &stage.old)?;
     let before = stage.service("w2")?;
     stage.host("w2").run(&["kill", &before])?;
-    until("w2 is restarted", || stage.service("w2").is_ok_and(|now| now != before)).await?;
+    eventually("w2 is restarted", STEP_MAX, async || {
+        stage.service("w2").is_ok_and(|now| now != before)
+    })
+    .await?;
     stage.expect(&["w2"], &stage.old, &stage.old)
 }
 
@@ -166,9 +183,12 @@ async fn restarted_pod_stops_the_upgrade(stage: &Stage) -> Result<()> {
     let again = stage.cluster.lab().folder().join("again");
     fs::copy(&stage.old, &again)?;
     stage.install(&["s1", "s2", "s3", "w2"], &again)?;
-    let command = stage.spawn("harm", &["upgrade", "--settle=2m", "--timeout=60s"])?;
-    let said = || fs::read_to_string(stage.cluster.lab().lan().disk().join("harm.log"));
-    until("w1 is ready", || said().is_ok_and(|said| said.contains("w1: ready"))).await?;
+    let command = stage.spawn("pod-restart", &["upgrade", "--settle=2m", "--timeout=60s"])?;
+    let said = || fs::read_to_string(stage.cluster.lab().lan().disk().join("pod-restart.log"));
+    eventually("w1 is ready", STEP_MAX, async || {
+        said().is_ok_and(|said| said.contains("w1: ready"))
+    })
+    .await?;
     let pod = stage.host("w1").run(&["pgrep", "--exact", "demo-web"])?;
     stage.host("w1").run(&["kill", "-KILL", pod.trim()])?;
     ensure!(!command.wait().await.success());

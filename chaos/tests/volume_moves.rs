@@ -1,7 +1,6 @@
 //! A pod and its volume, which one node at a time can have, leave a node that has lost power.
 
 use std::{
-    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
@@ -9,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use kontiki_api::{
     k8s_openapi::api::{
         core::v1::{Node, Pod},
@@ -18,23 +17,22 @@ use kontiki_api::{
     typed::Object,
 };
 use kontiki_base::tasks::Tasks;
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{Host, Lab, Options, SHARED_DISK},
+use kontiki_client::{Client, ObjectKey, Patch};
+use kontiki_csi_driver::Driver;
+use kontiki_json::{Value, json};
+use kontiki_lab::{
+    Host,
+    cluster::Cluster,
     prober,
     progress::Progress,
     view::{View, is_node_ready, is_ready, node_of},
 };
-use kontiki_client::{Client, ObjectKey, Patch};
-use kontiki_csi_driver::Driver;
-use kontiki_json::{Value, json};
 use tokio::time::Instant;
 
 const SERVER: &str = "s1";
 const WORKERS: [&str; 2] = ["w1", "w2"];
 /// Timeout of each step, on a busy machine.
 const STEP_MAX: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ATTACHER: &str = "external-attacher/csi-kontiki-test";
 
 /// A pod that writes numbered records, and refuses to start if some are missing.
@@ -88,16 +86,18 @@ fn csi_driver_of_a_host() {
 
 #[test]
 fn volume_moves_when_its_node_is_out_of_service() -> Result<()> {
-    let folder = PathBuf::from("/var/tmp");
-    let hosts = [SERVER].into_iter().chain(WORKERS).map(str::to_owned).collect();
-    let lab = Lab::start(&Options { hosts, folder, keep_disks: false })?;
-    let _devices = Devices(lab.folder().join("volumes"));
-    let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
+    let cluster = Cluster::builder()
+        .workers(WORKERS.len())
+        .server_flags(&["--node-monitor-grace-period=3s"])
+        .node_flags(&["--node-status-update-frequency=500ms"])
+        .build()?;
+    // In this order, the hosts end before the devices are removed.
+    let (_devices, cluster) = (Devices(cluster.lab().folder().join("volumes")), cluster);
     cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {
-    start(cluster).await?;
+    start(cluster)?;
     let client = cluster.client(&[SERVER])?;
     let tasks = Tasks::new();
     let view = View::start(&client, &tasks);
@@ -110,29 +110,12 @@ async fn run(cluster: &Cluster) -> Result<()> {
 }
 
 /// A server, and two workers with a driver whose volumes both can reach.
-async fn start(cluster: &Cluster) -> Result<()> {
+fn start(cluster: &Cluster) -> Result<()> {
     let (lab, volumes) = (cluster.lab(), cluster.lab().folder().join("volumes"));
-    let words = ["server", "--no-agent", "--node-monitor-grace-period=3s"].map(str::to_owned);
-    cluster.start(SERVER, &words)?;
-    let deadline = Instant::now() + STEP_MAX;
-    let token = loop {
-        match cluster.kontiki(&["token", "create"]) {
-            Ok(token) => break token,
-            Err(error) => ensure!(Instant::now() < deadline, "there is no token: {error:#}"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
+    cluster.start_first_server()?;
+    cluster.join_others()?;
     for name in WORKERS {
         let host = lab.host(name)?;
-        let mut words = vec![
-            "agent".to_owned(),
-            format!("--join={}", lab.host(SERVER)?.address()),
-            format!("--token={}", token.trim()),
-            format!("--cgroup-root={}", host.pods_cgroup()),
-            "--node-status-update-frequency=500ms".to_owned(),
-        ];
-        words.extend(SHARED_DISK.map(str::to_owned));
-        cluster.start(name, &words)?;
         let mut driver = Command::new(std::env::current_exe()?);
         driver.args(["--exact", "volume_moves::csi_driver_of_a_host"]);
         host.spawn("driver", driver.env("LAB_CSI_FOLDER", &volumes).env("LAB_CSI_NODE", name))?;
@@ -141,9 +124,7 @@ async fn start(cluster: &Cluster) -> Result<()> {
 }
 
 async fn lose_a_node(cluster: &Cluster, client: &Client, view: &View) -> Result<()> {
-    let manifest = cluster.lab().folder().join("ledger.yaml");
-    fs::write(&manifest, MANIFEST)?;
-    cluster.kontiki(&["apply", "-f", &manifest.display().to_string()])?;
+    cluster.apply(MANIFEST)?;
     let (pod, _) = view.until("the pod runs", Instant::now(), STEP_MAX, running).await?;
     let (lost, written) = (node_of(&pod).to_owned(), records(cluster, &pod)?);
 

@@ -9,29 +9,17 @@ pub mod etcd;
 pub mod etcdctl;
 pub mod server;
 
-use std::{
-    future::Future,
-    time::{Duration, Instant},
-};
+use std::{future::Future, time::Duration};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 
 /// Timeout of commands and of waiting, on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Retries until `look` succeeds. After a timeout its last error is returned.
-pub async fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> Result<T>
+/// [`kontiki_testkit::eventually`] with [`TIMEOUT`] as its limit.
+pub async fn eventually<T, F>(what: &str, mut observe: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match look().await {
-            Ok(found) => return Ok(found),
-            Err(reason) if Instant::now() > deadline => {
-                bail!("{what}: not within {TIMEOUT:?}: {reason:#}");
-            }
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+    kontiki_testkit::eventually(what, TIMEOUT, async || observe().await).await
 }

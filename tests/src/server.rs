@@ -1,18 +1,21 @@
 //! One `kontiki server` process.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use http::Method;
 use kontiki_base::tls::{Identity, Roots};
 use kontiki_client::{Client, ConnectOptions, ServerList};
 use kontiki_json::Value;
+use kontiki_testkit::Wait;
 use tempfile::TempDir;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
@@ -136,7 +139,8 @@ impl Server {
 
     /// Waits until `/readyz` says ok.
     pub async fn ready(&mut self) -> Result<()> {
-        let deadline = Instant::now() + TIMEOUT;
+        let wait =
+            Wait::new(format!("{} is ready", self.name), TIMEOUT).every(Duration::from_millis(50));
         loop {
             if let Some(status) = self.exited()? {
                 bail!("{} ended with {status}:\n{}", self.name, self.log());
@@ -145,10 +149,7 @@ impl Server {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
             };
-            if Instant::now() > deadline {
-                bail!("{} is not ready: {reason:#}\n{}", self.name, self.log());
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait.again(reason).await.map_err(|error| anyhow!("{error}\n{}", self.log()))?;
         }
     }
 

@@ -4,7 +4,9 @@
 //! installs from them and needs no network.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     path::Path,
     process::Command,
 };
@@ -16,7 +18,7 @@ use crate::{
     packages::{RUN_DEPENDENCIES, is_root},
 };
 
-/// Folder in the cache. `chaos/tests/package.rs` looks for it there.
+/// Folder in the cache. `tests/lab/tests/package.rs` looks for it there.
 const FOLDER: &str = "bare-root";
 
 /// Makes the folder, unless it is there.

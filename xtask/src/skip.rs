@@ -25,7 +25,7 @@ const NEEDS: &[(Need, &str, &str)] = &[
     (
         Need::Root,
         "root",
-        "binary(/^(lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration)",
+        "binary(/^(faults|lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration)",
     ),
 ];
 

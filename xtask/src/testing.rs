@@ -19,8 +19,9 @@ use crate::{
 
 /// Crates whose tests start binaries of other crates, with those crates.
 const BLACK_BOX: &[(&str, &[&str])] = &[
-    ("kontiki-chaos", &["kontiki-cli", "xtask"]),
+    ("kontiki-chaos", &["kontiki-cli"]),
     ("kontiki-chaos-suite", &["kontiki-cli"]),
+    ("kontiki-lab", &["kontiki-cli", "xtask"]),
     ("kontiki-tests", &["kontiki-bench", "kontiki-chaos", "kontiki-cli"]),
 ];
 

@@ -1,13 +1,17 @@
 //! The same requests for pods, as JSON over HTTP or as calls of `kontiki.v1`.
 
 use anyhow::{Context, Result, ensure};
-use bytes::{Buf, Bytes, BytesMut};
-use http::{HeaderMap, Method};
+use bytes::Bytes;
+use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::Message;
 
-use crate::{connection::Connection, watch::Watch};
+use crate::{
+    connection::Connection,
+    grpc_framing::{Frames, check_status, frame},
+    watch::Watch,
+};
 
 #[allow(clippy::all, clippy::allow_attributes_without_reason, reason = "generated")]
 #[allow(dead_code, unreachable_pub, reason = "the generator needs a part of the API")]
@@ -15,8 +19,6 @@ mod proto {
     include!(concat!(env!("OUT_DIR"), "/kontiki.v1.rs"));
 }
 
-/// The flag for compression and the length of a message.
-const PREFIX_BYTES: usize = 5;
 const MANAGER: &str = "bench";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +119,7 @@ impl Events {
 /// The response of a call. Its messages are not decoded, and neither is JSON over HTTP.
 pub(super) struct Call {
     body: Incoming,
-    buffer: BytesMut,
+    frames: Frames,
 }
 
 impl Call {
@@ -126,23 +128,20 @@ impl Call {
         method: &str,
         request: &impl Message,
     ) -> Result<Call> {
-        let mut message = vec![0];
-        message.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
-        request.encode(&mut message)?;
-        let (uri, body) = (format!("/kontiki.v1.Objects/{method}"), message.into());
+        let (uri, body) = (format!("/kontiki.v1.Objects/{method}"), frame(request));
         let response =
             connection.send(Method::POST, &uri, Some(("application/grpc", body))).await?;
         ensure!(response.status().is_success(), "{uri}: {}", response.status());
         if response.headers().contains_key("grpc-status") {
-            check(response.headers())?;
+            check_status(response.headers())?;
         }
-        Ok(Call { body: response.into_body(), buffer: BytesMut::new() })
+        Ok(Call { body: response.into_body(), frames: Frames::default() })
     }
 
     /// The next bytes; `None` when the call has ended well.
     async fn data(&mut self) -> Result<Option<Bytes>> {
         let frame = self.body.frame().await.context("the call has no status")??;
-        frame.trailers_ref().map(check).transpose()?;
+        frame.trailers_ref().map(check_status).transpose()?;
         Ok(frame.into_data().ok())
     }
 
@@ -153,22 +152,10 @@ impl Call {
 
     /// Reads one message; false at the end of the call.
     async fn skip_message(&mut self) -> Result<bool> {
-        loop {
-            if let Some(mut length) = self.buffer.get(1..PREFIX_BYTES) {
-                let whole = PREFIX_BYTES + length.get_u32() as usize;
-                if self.buffer.len() >= whole {
-                    self.buffer.advance(whole);
-                    return Ok(true);
-                }
-            }
+        while self.frames.take()?.is_none() {
             let Some(data) = self.data().await? else { return Ok(false) };
-            self.buffer.extend_from_slice(&data);
+            self.frames.push(data);
         }
+        Ok(true)
     }
-}
-
-fn check(headers: &HeaderMap) -> Result<()> {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    ensure!(text("grpc-status") == "0", "status {}: {}", text("grpc-status"), text("grpc-message"));
-    Ok(())
 }

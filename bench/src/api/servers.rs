@@ -2,22 +2,20 @@
 //!
 //! Each cluster is new and idles before it is measured. The figures are in one table.
 
-use std::{
-    fs,
-    io::Write,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{fs, io::Write, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use http::{Method, StatusCode};
+use http::Method;
 use kontiki_base::tasks::Tasks;
+use kontiki_testkit::eventually;
 
 use super::ApiArgs;
 use crate::{
     connection::Connection,
     process::{Process, Usage},
-    report::{self, Report, mebibytes},
+    report::{
+        Report, mebibytes, {self},
+    },
     store::{
         host,
         members::{Cluster, Product},
@@ -29,7 +27,6 @@ use crate::{
 const IDLE: Duration = Duration::from_secs(10);
 /// How long servers may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which servers to start.
 #[derive(Clone, Debug, clap::Args)]
@@ -106,31 +103,18 @@ pub(crate) fn memory(report: &mut Report, when: &str, pids: &[Process]) -> Resul
 
 /// Waits for a file that exists once the first server is ready.
 async fn appears(path: PathBuf) -> Result<PathBuf> {
-    let began = Instant::now();
-    while !path.exists() {
-        ensure!(began.elapsed() < READY_MAX, "{} does not appear", path.display());
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    eventually(format!("{} exists", path.display()), READY_MAX, async || path.exists()).await?;
     Ok(path)
 }
 
 /// Waits until every server is ready.
 async fn ready(target: &Target, tasks: &Tasks) -> Result<()> {
-    let began = Instant::now();
     for server in &target.servers {
-        loop {
-            let asked = async {
-                let mut connection = Connection::open(server, &target.tls, tasks).await?;
-                connection.call(Method::GET, "/readyz", None).await
-            };
-            let reason = match asked.await {
-                Ok(answer) if answer.status == StatusCode::OK => break,
-                Ok(answer) => answer.status.to_string(),
-                Err(error) => format!("{error:#}"),
-            };
-            ensure!(began.elapsed() < READY_MAX, "{server} is not ready: {reason}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        eventually(format!("{server} is ready"), READY_MAX, async || {
+            let mut connection = Connection::open(server, &target.tls, tasks).await?;
+            connection.call(Method::GET, "/readyz", None).await?.success()
+        })
+        .await?;
     }
     Ok(())
 }

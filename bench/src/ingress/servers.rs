@@ -1,13 +1,13 @@
 //! The processes of the comparison: the pod, and both proxies.
 
-use std::{ffi::OsStr, fs, net::TcpListener, path::Path, time::Duration};
+use std::{ffi::OsStr, fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use kontiki_base::pki::Authority;
+use kontiki_testkit::{eventually, ports};
 use tokio::{
     net::TcpStream,
     process::{Child, Command},
-    time::{sleep, timeout},
 };
 
 use crate::process::Process;
@@ -57,7 +57,7 @@ impl Server {
     }
 
     pub(super) async fn ours(program: &Path, pod: &Server) -> Result<Server> {
-        let ports = free_ports()?;
+        let ports = ports::reserve::<2>()?;
         let mut command = pinned(PROXY_CORE, program);
         command.args(ports.map(|port| port.to_string())).arg(format!("127.0.0.1:{}", pod.http));
         Server::start("kontiki", command, ports).await
@@ -73,7 +73,7 @@ impl Server {
     ) -> Result<Server> {
         let Authority { certificate_pem, key_pem } = Authority::generate(name)?;
         fs::write(folder.join(format!("{name}.pem")), certificate_pem + &key_pem)?;
-        let [http, https] = free_ports()?;
+        let [http, https] = ports::reserve::<2>()?;
         let configuration = format!(
             "daemon off; master_process off; pid {name}.pid; error_log stderr;
             events {{ worker_connections 4096; multi_accept on; }}
@@ -96,22 +96,16 @@ impl Server {
     async fn start(name: &str, mut command: Command, ports: [u16; 2]) -> Result<Server> {
         let mut child = command.spawn().context("cannot run taskset")?;
         let process = Process { name: name.to_owned(), pid: child.id().unwrap_or_default() };
-        let listening = async {
+        let listening = eventually(format!("{name} listens"), START_MAX, async || {
             for port in ports {
-                while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-                    sleep(Duration::from_millis(10)).await;
-                }
+                TcpStream::connect(("127.0.0.1", port)).await?;
             }
-        };
+            anyhow::Ok(())
+        });
         tokio::select! { biased;
             status = child.wait() => bail!("{name} ended: {}", status?),
-            open = timeout(START_MAX, listening) => open.context(format!("{name} does not listen"))?,
+            outcome = listening => outcome?,
         }
         Ok(Server { process, http: ports[0], https: ports[1], _child: child })
     }
-}
-
-fn free_ports() -> Result<[u16; 2]> {
-    let (one, other) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
-    Ok([one.local_addr()?.port(), other.local_addr()?.port()])
 }

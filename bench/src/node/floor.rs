@@ -4,8 +4,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use k8s_cri::v1::{self as cri, runtime_service_client::RuntimeServiceClient};
-use kontiki_chaos::cluster::Cluster;
+use k8s_cri::v1::{
+    runtime_service_client::RuntimeServiceClient,
+    {self as cri},
+};
+use kontiki_lab::cluster::Cluster;
 use tonic::transport::Channel;
 
 use super::{IMAGE, hosts::WORKER};

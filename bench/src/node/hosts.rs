@@ -1,19 +1,12 @@
 //! A server and an agent in a lab.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_base::tasks::Tasks;
-use kontiki_chaos::{
-    cluster::Cluster,
-    lab::{Lab, Options, SHARED_DISK},
-};
 use kontiki_json::Value;
+use kontiki_lab::cluster::Cluster;
 
 use super::NodeArgs;
 use crate::{
@@ -21,32 +14,26 @@ use crate::{
     target::{Target, TargetArgs},
 };
 
-const SERVER: &str = "s1";
 pub(super) const WORKER: &str = "w1";
-/// How long each of them may take to start.
+/// How long the worker may take to start.
 const START_MAX: Duration = Duration::from_secs(60);
 /// The default of `--max-pods`.
 const DEFAULT_MAX_PODS: usize = 110;
 
 /// Starts both. Dropping the cluster removes all that they have made.
-pub(super) async fn start(args: &NodeArgs) -> Result<Cluster> {
-    let lab = Lab::start(&Options { folder: "/var/tmp".into(), ..Options::new([SERVER, WORKER]) })?;
-    let binary = lab.folder().join("kontiki");
+pub(super) fn start(args: &NodeArgs) -> Result<Cluster> {
+    let mut cluster = Cluster::builder().binary(&args.kontiki).workers(1).build()?;
+    let binary = cluster.lab().folder().join("kontiki");
     install(&args.kontiki, &binary)?;
-    let cluster = Cluster::new(lab, binary.clone(), &[SERVER], &[WORKER])?;
-    cluster.start(SERVER, &["server", "--no-agent"].map(str::to_owned))?;
-    let token = retry(&cluster, async || cluster.kontiki(&["token", "create"])).await?;
-    let mut agent = vec![
-        "agent".to_owned(),
-        format!("--join={}", cluster.lab().host(SERVER)?.address()),
-        format!("--token={}", token.trim()),
-        format!("--cgroup-root={}", cluster.lab().host(WORKER)?.pods_cgroup()),
-    ];
-    agent.extend(SHARED_DISK.map(str::to_owned));
-    agent.extend((args.pods > DEFAULT_MAX_PODS).then(|| format!("--max-pods={}", args.pods)));
+    cluster.set_binary(binary.clone());
+    cluster.start_first_server()?;
+    let token = cluster.create_token(WORKER)?;
+    if args.pods > DEFAULT_MAX_PODS {
+        cluster.add_flags(WORKER, &[&format!("--max-pods={}", args.pods)]);
+    }
     fs::remove_file(&binary)?;
     install(&args.kontiki, &binary)?;
-    cluster.start(WORKER, &agent)?;
+    cluster.join(WORKER, &token)?;
     Ok(cluster)
 }
 
@@ -69,12 +56,12 @@ pub(super) async fn connect(cluster: &Cluster, tasks: &Tasks) -> Result<Connecti
         key: None,
     })?;
     let mut connection = Connection::open(target.server(0), &target.tls, tasks).await?;
-    retry(cluster, async || {
+    let check = async || {
         let node = connection.call(Method::GET, &format!("/api/v1/nodes/{WORKER}"), None).await?;
         ensure!(is_ready(&node.json()?), "the worker is not ready");
         Ok(())
-    })
-    .await?;
+    };
+    cluster.eventually("the worker is ready", START_MAX, check).await?;
     Ok(connection)
 }
 
@@ -82,16 +69,4 @@ pub(super) async fn connect(cluster: &Cluster, tasks: &Tasks) -> Result<Connecti
 pub(super) fn is_ready(object: &Value) -> bool {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
-}
-
-async fn retry<T>(cluster: &Cluster, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        cluster.check_alive()?;
-        let outcome = attempt().await;
-        if outcome.is_ok() || started.elapsed() > START_MAX {
-            return outcome;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use kontiki_base::tasks::Tasks;
 use kontiki_json::json;
+use kontiki_testkit::Wait;
 
 use super::{
     compare::ProductArgs,
@@ -252,9 +253,9 @@ async fn kill(cluster: &mut Cluster, load: &Load, tasks: &Tasks) -> Result<Durat
         ensure!(load.first_above.get().is_none(), "the leader changed before it was killed");
         cluster.members[leader].kill()?;
         let killed = Instant::now();
+        let wait = Wait::new("writes resume", OUTAGE_MAX).every(Duration::from_millis(1));
         while load.first_above.get().is_none() {
-            ensure!(killed.elapsed() < OUTAGE_MAX, "no write was acknowledged again");
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            wait.again("none was acknowledged").await?;
         }
         let (_, when) = load.first_above.get().context("checked above")?;
         Ok(when - killed)

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use h2::{
     RecvStream, SendStream,
     client::{ResponseFuture, SendRequest},
 };
 use http::{
-    HeaderMap, HeaderValue, Request, Uri,
+    HeaderValue, Request, Uri,
     header::{CONTENT_TYPE, TE},
     uri::{Authority, PathAndQuery, Scheme},
 };
@@ -26,13 +26,11 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
+use crate::grpc_framing::{Frames, check_status, frame};
+
 /// Large enough that a range of 10,000 keys never waits for a window.
 const STREAM_WINDOW: u32 = 16 << 20;
 const CONNECTION_WINDOW: u32 = 64 << 20;
-/// The compressed flag and the length that precede a message.
-const PREFIX: usize = 5;
-/// Refuses lengths that no answer of ours has.
-const ANSWER_MAX: usize = 512 << 20;
 
 /// A connection to one member. Clones share it.
 #[derive(Clone)]
@@ -157,7 +155,7 @@ impl Answers {
         if let Some(response) = self.response.take() {
             let (head, body) = response.await?.into_parts();
             if head.headers.contains_key("grpc-status") {
-                check(&head.headers)?;
+                check_status(&head.headers)?;
             }
             if !head.status.is_success() {
                 bail!("HTTP status {}", head.status);
@@ -175,107 +173,7 @@ impl Answers {
             self.frames.push(chunk);
         }
         let trailers = body.trailers().await?.context("the answer has no status")?;
-        check(&trailers)?;
+        check_status(&trailers)?;
         Ok(None)
-    }
-}
-
-/// What has come of an answer. A message that came in one piece is not copied.
-#[derive(Debug, Default)]
-struct Frames {
-    ready: Bytes,
-    partial: BytesMut,
-}
-
-impl Frames {
-    fn push(&mut self, chunk: Bytes) {
-        if self.partial.is_empty() && self.ready.is_empty() {
-            self.ready = chunk;
-            return;
-        }
-        if self.partial.is_empty() {
-            let left = std::mem::take(&mut self.ready);
-            self.partial.reserve(message_length(&left).max(left.len() + chunk.len()));
-            self.partial.extend_from_slice(&left);
-        }
-        self.partial.extend_from_slice(&chunk);
-        if self.partial.len() >= message_length(&self.partial) {
-            self.ready = std::mem::take(&mut self.partial).freeze();
-        }
-    }
-
-    /// Takes one message off the front, if it is all there.
-    fn take(&mut self) -> Result<Option<Bytes>> {
-        if !self.partial.is_empty() || self.ready.len() < PREFIX {
-            return Ok(None);
-        }
-        let size = message_length(&self.ready);
-        if self.ready[0] != 0 || size > ANSWER_MAX {
-            bail!("an answer that is compressed or has {size} bytes");
-        }
-        if self.ready.len() < size {
-            return Ok(None);
-        }
-        self.ready.advance(PREFIX);
-        Ok(Some(self.ready.split_to(size - PREFIX)))
-    }
-}
-
-/// How many bytes the first message of a buffer needs, if its length is there.
-fn message_length(read: &[u8]) -> usize {
-    match read.get(1..PREFIX) {
-        Some(mut length) => usize::try_from(length.get_u32()).unwrap_or(usize::MAX) + PREFIX,
-        None => PREFIX,
-    }
-}
-
-fn frame(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(PREFIX + length);
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(length).expect("a request is far below 4 GiB"));
-    message.encode(&mut frame).expect("the buffer has room");
-    frame.freeze()
-}
-
-/// The call's outcome, from the trailers or, when there was no message, from the head.
-fn check(headers: &HeaderMap) -> Result<()> {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    match text("grpc-status") {
-        "0" => Ok(()),
-        code => bail!("status {code}: {}", text("grpc-message")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::store::messages::PutRequest;
-
-    #[test]
-    fn messages_are_taken_off_whole_however_they_come() {
-        let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
-        let three = Bytes::from([frame(&put), frame(&put), frame(&put)].concat());
-        for size in 1..=three.len() {
-            let (mut frames, mut whole) = (Frames::default(), 0);
-            for from in (0..three.len()).step_by(size) {
-                frames.push(three.slice(from..three.len().min(from + size)));
-                while let Some(message) = frames.take().unwrap() {
-                    assert_eq!(PutRequest::decode(message).unwrap(), put);
-                    whole += 1;
-                }
-            }
-            assert_eq!(whole, 3, "in pieces of {size}");
-        }
-    }
-
-    #[test]
-    fn a_status_other_than_zero_is_an_error() {
-        let mut headers = HeaderMap::new();
-        headers.insert("grpc-status", HeaderValue::from_static("14"));
-        headers.insert("grpc-message", HeaderValue::from_static("no leader"));
-        assert_eq!(check(&headers).unwrap_err().to_string(), "status 14: no leader");
-        headers.insert("grpc-status", HeaderValue::from_static("0"));
-        assert!(check(&headers).is_ok());
     }
 }

@@ -4,20 +4,24 @@
 //! the same disk, and nothing tuned but what keeps a long run from stopping (etcd's quota).
 
 use std::{
-    fs::{self, File},
-    net::TcpListener,
+    fs::{
+        File, {self},
+    },
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::Tasks,
-    tls::{self, Identity, Roots},
+    tls::{
+        Identity, Roots, {self},
+    },
 };
+use kontiki_testkit::{Wait, ports};
 use rustix::process::{Pid, Signal, kill_process};
 use rustls::ClientConfig;
 
@@ -194,7 +198,7 @@ impl Cluster {
     /// Starts the members below a folder and waits until each of them serves.
     pub(crate) async fn start(product: &Product, folder: &Path, tasks: &Tasks) -> Result<Cluster> {
         let count = product.members();
-        let ports = free_ports(count * 3)?;
+        let ports = (0..count).map(|_| ports::reserve::<3>()).collect::<Result<Vec<_>>>()?.concat();
         let port = ports.first().context("a cluster needs a member")?;
         let folder = folder.join(format!("{}-{}-{port}", product.name(), std::process::id()));
         fs::create_dir_all(&folder)?;
@@ -238,7 +242,7 @@ impl Cluster {
 
     /// Waits until every member has caught up with a leader that all of them name.
     pub(super) async fn ready(&mut self, tasks: &Tasks) -> Result<()> {
-        let began = Instant::now();
+        let wait = Wait::new("the cluster is ready", READY_MAX).every(POLL_INTERVAL);
         loop {
             for member in &mut self.members {
                 member.check()?;
@@ -254,8 +258,7 @@ impl Cluster {
                 }
                 Err(error) => format!("{error:#}"),
             };
-            ensure!(began.elapsed() < READY_MAX, "the cluster is not ready: {reason}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.again(reason).await?;
         }
     }
 }
@@ -267,12 +270,6 @@ impl Drop for Cluster {
             tracing::warn!("cannot remove {}: {error}", self.folder.display());
         }
     }
-}
-
-fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let listeners: std::io::Result<Vec<TcpListener>> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    listeners?.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
 /// The ports of a member: clients, peers, the API.
@@ -335,28 +332,26 @@ async fn serves(
     member: &mut Member,
     tasks: &Tasks,
 ) -> Result<()> {
-    let began = Instant::now();
+    let wait = Wait::new(format!("{endpoint} answers"), READY_MAX).every(POLL_INTERVAL);
     loop {
         member.check()?;
         let answer = async { status(&Grpc::connect(endpoint, Some(tls), tasks).await?).await };
         match tokio::time::timeout(READY_MAX, answer).await? {
             Ok(_) => return Ok(()),
-            Err(error) => ensure!(began.elapsed() < READY_MAX, "no answer: {error:#}"),
+            Err(error) => wait.again(error).await?,
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The text of a file that a member writes when it is ready for others.
 async fn appears(path: &Path, member: &mut Member) -> Result<String> {
-    let began = Instant::now();
+    let wait = Wait::new(format!("{} is written", path.display()), READY_MAX).every(POLL_INTERVAL);
     loop {
         match fs::read_to_string(path) {
             Ok(text) if text.ends_with('\n') => return Ok(text),
             _ => member.check()?,
         }
-        ensure!(began.elapsed() < READY_MAX, "{} does not appear", path.display());
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.again("it is missing or incomplete").await?;
     }
 }
 

@@ -14,17 +14,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use kontiki_base::tasks::Tasks;
 use kontiki_json::json;
+use kontiki_testkit::Wait;
 
 use super::{
     compare::ProductArgs,
     drive,
-    host::{self, PageCache},
+    host::{
+        PageCache, {self},
+    },
     members::{Cluster, Member},
     random::{Random, Values},
-    requests::{self, Keys},
+    requests::{
+        Keys, {self},
+    },
     side::Side,
 };
 use crate::{
@@ -214,6 +219,7 @@ async fn restart(cluster: &mut Cluster, tasks: &Tasks) -> Result<Duration> {
     cluster.members[follower].start()?;
     let side = cluster.side()?;
     let alone = Side { endpoints: vec![side.endpoints[follower].clone()], ..side };
+    let wait = Wait::new("the member is back", RESTART_MAX).every(Duration::from_millis(5));
     loop {
         let read = async {
             let connection = alone.connect(1, tasks).await?.pop().context("one")?;
@@ -221,10 +227,7 @@ async fn restart(cluster: &mut Cluster, tasks: &Tasks) -> Result<Duration> {
         };
         match tokio::time::timeout(RESTART_MAX, read).await? {
             Ok(()) => return Ok(began.elapsed()),
-            Err(error) => {
-                ensure!(began.elapsed() < RESTART_MAX, "the member does not come back: {error:#}");
-            }
+            Err(error) => wait.again(error).await?,
         }
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -4,13 +4,15 @@ use std::{fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, bail};
 use kontiki_api::{k8s_openapi::api::core::v1::Pod, typed::Object};
-
-use super::{APP, NAMESPACE, NODE_PORT, Stage, WORKERS};
-use crate::{
+use kontiki_lab::{
     cluster::Cluster,
-    prober::{self, Prober},
+    prober::{
+        Prober, {self},
+    },
     view::{View, is_ready, node_of},
 };
+
+use super::{APP, NAMESPACE, NODE_PORT, Stage, WORKERS};
 
 const WEB: &str = include_str!("manifests/web.yaml");
 /// Port of each node for HTTP requests to Ingresses.

@@ -1,9 +1,9 @@
 //! An autoscaler follows the load of an app up and down.
 
+use kontiki_lab::view::{View, is_ready};
 use tokio::time::Instant;
 
 use super::{NAMESPACE, Stage, app};
-use crate::view::{View, is_ready};
 
 const MANIFEST: &str = include_str!("manifests/busy.yaml");
 const NAME: &str = "busy";

@@ -3,10 +3,11 @@
 use std::{fs, path::Path, time::Duration};
 
 use kontiki_api::k8s_openapi::api::core::v1::Namespace;
-use tokio::time::{Instant, sleep};
+use kontiki_lab::view::View;
+use kontiki_testkit::Wait;
+use tokio::time::Instant;
 
 use super::{NAMESPACE, Stage, WORKERS};
-use crate::view::View;
 
 /// A node clears up behind a pod on its own time.
 const TIDY_MAX: Duration = Duration::from_secs(60);
@@ -25,8 +26,8 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let ((), took) = stage.until("all pods are gone", start, gone).await?;
     stage.progress.log(&format!("all pods are gone after {took:.1?}"));
     let mut left = left_on_workers(stage)?;
-    while !left.is_empty() && start.elapsed() < TIDY_MAX {
-        sleep(Duration::from_millis(200)).await;
+    let wait = Wait::new("the workers are empty", TIDY_MAX.saturating_sub(took));
+    while !left.is_empty() && wait.next_try().await {
         left = left_on_workers(stage)?;
     }
     stage.expect(left.is_empty(), &format!("nothing is left on the workers {left:?}"));

@@ -1,16 +1,18 @@
 //! An app is deployed, inspected, and gets requests from outside and from a pod.
 
 use anyhow::Context;
+use kontiki_lab::{cluster::has_kubectl, view::is_rolled_out};
+use kontiki_testkit::Wait;
 use tokio::time::Instant;
 
 use super::{APP, NAMESPACE, Stage, WORKERS, app};
-use crate::{cluster::has_kubectl, progress::milliseconds, view::is_rolled_out};
+use crate::measurements::milliseconds;
 
 pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.progress.heading("2. An app of three replicas behind a Service");
     let start = Instant::now();
     stage.progress.output(&app::apply(&stage.cluster, "v1", 3)?);
-    let rolled_out = |view: &crate::view::View| {
+    let rolled_out = |view: &kontiki_lab::view::View| {
         view.deployment(NAMESPACE, APP).ok().filter(|deployment| is_rolled_out(deployment))
     };
     let (_, took) = stage.until("the app is rolled out", start, rolled_out).await?;
@@ -29,21 +31,19 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         let prober = stage.prober.as_ref().context("the prober runs")?;
         anyhow::Ok(prober.summary(asked, Instant::now()).answers.len())
     };
-    while answered(stage)? < pods && asked.elapsed() < super::STEP_MAX {
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    let wait = Wait::new("all pods answer", super::STEP_MAX);
+    while answered(stage)? < pods && wait.next_try().await {}
     stage.expect(answered(stage)? == pods, "answers come from all pods");
     let ingress = stage.cluster.kontiki(&["get", "ingress", APP, "-n", NAMESPACE])?;
     let address = stage.cluster.lab().host(WORKERS[0])?.address().to_string();
     stage.expect(ingress.contains(&address), "the Ingress shows the addresses of the workers");
-    let client_ready = |view: &crate::view::View| {
+    let client_ready = |view: &kontiki_lab::view::View| {
         view.deployment(NAMESPACE, "client").ok().filter(|deployment| is_rolled_out(deployment))
     };
     stage.until("the client pod runs", asked, client_ready).await?;
     // The client needs a moment for its first requests.
     let mut counts = app::pod_counts(stage)?;
-    while counts.answers < pods && asked.elapsed() < super::STEP_MAX {
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    while counts.answers < pods && wait.next_try().await {
         counts = app::pod_counts(stage)?;
     }
     let what = format!("a pod reaches all pods by the Service's name ({} requests)", counts.sent);

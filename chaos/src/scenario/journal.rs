@@ -6,13 +6,14 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use anyhow::Context;
 use kontiki_api::typed::Object;
 use kontiki_json::{Value, json};
-use tokio::time::{Instant, sleep};
-
-use super::{NAMESPACE, STEP_MAX, Stage, app};
-use crate::{
+use kontiki_lab::{
     prober,
     view::{View, is_ready, node_of},
 };
+use kontiki_testkit::Wait;
+use tokio::time::Instant;
+
+use super::{NAMESPACE, STEP_MAX, Stage, app};
 
 const MANIFEST: &str = include_str!("manifests/journal.yaml");
 const NAME: &str = "journal";
@@ -42,13 +43,12 @@ async fn ask_for_growth(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 async fn expect_growth(stage: &mut Stage) -> anyhow::Result<()> {
-    let start = Instant::now();
+    let wait = Wait::new("the volume has grown", STEP_MAX);
     let mut capacity = String::new();
-    while capacity != "64Mi" && start.elapsed() < STEP_MAX {
+    while capacity != "64Mi" && wait.next_try().await {
         let answer = stage.client.call(http::Method::GET, CLAIM, None).await?;
         let claim: Value = serde_json::from_slice(&answer.body)?;
         capacity = claim["status"]["capacity"]["storage"].as_str().unwrap_or_default().to_owned();
-        sleep(Duration::from_millis(50)).await;
     }
     stage.expect(capacity == "64Mi", &format!("a volume of 32Mi has grown to {capacity}"));
     Ok(())

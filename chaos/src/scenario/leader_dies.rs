@@ -10,10 +10,12 @@ use kontiki_api::{
 };
 use kontiki_client::{Client, DeleteOptions, ObjectKey};
 use kontiki_json::json;
+use kontiki_lab::view::node_of;
+use kontiki_testkit::Wait;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{NAMESPACE, Stage, boot};
-use crate::{progress::milliseconds, view::node_of};
+use crate::measurements::milliseconds;
 
 /// Timeout of one attempt to write.
 const ATTEMPT_MAX: Duration = Duration::from_millis(500);
@@ -98,8 +100,9 @@ async fn first_success<'a, F: Future<Output = bool>>(
 }
 
 async fn bound(clients: &[Client], pod: &str) -> anyhow::Result<String> {
-    let start = Instant::now();
-    while start.elapsed() < super::STEP_MAX {
+    let wait =
+        Wait::new(format!("pod {pod} is bound"), super::STEP_MAX).every(Duration::from_millis(5));
+    loop {
         for client in clients {
             let found = timeout(ATTEMPT_MAX, client.get::<Pod>(NAMESPACE, pod)).await;
             if let Ok(Ok(pod)) = found
@@ -108,9 +111,8 @@ async fn bound(clients: &[Client], pod: &str) -> anyhow::Result<String> {
                 return Ok(node_of(&pod).to_owned());
             }
         }
-        sleep(Duration::from_millis(5)).await;
+        wait.again("it has no node").await?;
     }
-    anyhow::bail!("pod {pod} was bound to no node in {:?}", super::STEP_MAX)
 }
 
 fn config_map(name: &str) -> anyhow::Result<ConfigMap> {

@@ -5,10 +5,10 @@ use std::{path::Path, process::Command, time::Duration};
 use anyhow::{Context, Result};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kontiki_json::{Value, json};
+use kontiki_lab::{Host, cluster::Cluster};
 use tokio::net::TcpStream;
 
-use super::boot::until;
-use crate::{cluster::Cluster, lab::Host};
+use super::STEP_MAX;
 
 const PROXY: &str = "127.0.0.1:8001";
 const DRIVER: &str = "127.0.0.1:9515";
@@ -25,10 +25,10 @@ pub fn take_picture(cluster: &Cluster, file: &Path) -> Result<()> {
     let mut driver = Command::new("chromedriver");
     lan.spawn("driver", driver.arg("--port=9515")).context("the picture needs chromedriver")?;
     cluster.run(async |cluster| {
-        let listen = || async {
+        let listen = async || {
             TcpStream::connect(PROXY).await.is_ok() && TcpStream::connect(DRIVER).await.is_ok()
         };
-        until("the proxy and the driver listen", cluster, listen).await
+        cluster.eventually("the proxy and the driver listen", STEP_MAX, listen).await
     })?;
     let profile = format!("--user-data-dir={}", lan.disk().join("browser").display());
     let arguments = [

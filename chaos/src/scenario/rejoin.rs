@@ -3,10 +3,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context;
-use tokio::time::{Instant, sleep};
+use kontiki_lab::view::{View, is_node_ready, node_of};
+use kontiki_testkit::Wait;
+use tokio::time::Instant;
 
 use super::{SERVERS, STEP_MAX, Stage, WORKERS, boot};
-use crate::view::{View, is_node_ready, node_of};
 
 pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let server = stage.dead_server.take().context("a server is off")?;
@@ -17,10 +18,8 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let start = Instant::now();
     stage.cluster.power_on(&server)?;
     stage.cluster.power_on(&worker)?;
-    boot::until("the server is ready again", &stage.cluster, || async {
-        client.call(http::Method::GET, "/readyz", None).await.is_ok()
-    })
-    .await?;
+    let is_ready = async || boot::check_ready(&client).await;
+    boot::until("the server is ready again", &stage.cluster, is_ready).await?;
     stage.progress.log(&format!("{server} is ready again after {:.1?}", start.elapsed()));
     let all_ready = |view: &View| {
         let ready = view.nodes.list().iter().filter(|node| is_node_ready(node)).count();
@@ -46,13 +45,8 @@ async fn compare_states(stage: &Stage) -> anyhow::Result<bool> {
     };
     // A member that is behind returns an error, and one that has just started may answer late.
     let insist = async |server: &str, query: &str| {
-        let start = Instant::now();
-        loop {
-            match ask(server, query).await {
-                Err(_) if start.elapsed() <= STEP_MAX => sleep(Duration::from_millis(50)).await,
-                answer => return answer,
-            }
-        }
+        let hash = async || ask(server, query).await;
+        stage.cluster.eventually("a member gives its hash", STEP_MAX, hash).await
     };
     let (revision, _) = insist(SERVERS[0], "").await?;
     let mut hashes = BTreeSet::new();
@@ -66,21 +60,17 @@ async fn compare_states(stage: &Stage) -> anyhow::Result<bool> {
 
 /// The containers of before the power cut must go: their pods are elsewhere now.
 async fn left_over_containers(stage: &mut Stage, worker: &str) -> anyhow::Result<()> {
-    let start = Instant::now();
+    let wait = Wait::new("old containers are gone", Duration::from_secs(60));
     loop {
         let pods = stage.view.pods.list();
         let here = pods.iter().filter(|pod| node_of(pod) == worker).count();
         // Each pod has its sandbox and one container.
         let containers = stage.cluster.containers(worker)?.len();
-        if containers == 2 * here {
-            stage.expect(true, &format!("{worker} has {containers} containers for {here} pods"));
+        let is_clean = containers == 2 * here;
+        if is_clean || !wait.next_try().await {
+            stage
+                .expect(is_clean, &format!("{worker} has {containers} containers for {here} pods"));
             return Ok(());
         }
-        if start.elapsed() > Duration::from_secs(60) {
-            let what = format!("{worker} has {containers} containers for {here} pods");
-            stage.expect(false, &what);
-            return Ok(());
-        }
-        sleep(Duration::from_millis(200)).await;
     }
 }

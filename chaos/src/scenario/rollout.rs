@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use kontiki_lab::{
+    Signal,
+    prober::Summary,
+    send,
+    view::{View, is_ready, is_rolled_out},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{APP, NAMESPACE, Stage, app};
-use crate::{
-    lab::{Signal, send},
-    prober::Summary,
-    progress::milliseconds,
-    view::{View, is_ready, is_rolled_out},
-};
+use crate::measurements::milliseconds;
 
 const REPLICAS: usize = 6;
 /// How long the pods are watched after a broken version has started.

@@ -1,6 +1,6 @@
 //! Leaves the cluster to the user, wherever the steps have ended.
 
-use crate::cluster::Cluster;
+use kontiki_lab::cluster::Cluster;
 
 /// Powers on the hosts that a failed step has left off, and returns the commands to look around with.
 pub fn hand_over(cluster: &Cluster) -> anyhow::Result<String> {

@@ -2,9 +2,9 @@
 
 use http::Method;
 use kontiki_client::Client;
+use kontiki_lab::{cluster::has_kubectl, view::node_of};
 
 use super::{APP, NAMESPACE, Stage};
-use crate::{cluster::has_kubectl, view::node_of};
 
 /// A server, and a client of it alone.
 pub(super) type Server = (&'static str, Client);

@@ -2,13 +2,11 @@
 
 use anyhow::Context;
 use kontiki_api::typed::Object;
+use kontiki_lab::view::{View, is_node_ready, node_of};
 use tokio::time::Instant;
 
 use super::{APP, NAMESPACE, Stage, WORKERS, app, tunnels};
-use crate::{
-    progress::milliseconds,
-    view::{View, is_node_ready, node_of},
-};
+use crate::measurements::milliseconds;
 
 pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let counts = app::pod_counts(stage)?;

@@ -19,10 +19,11 @@ use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, thread, time::Dur
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks};
-use kontiki_chaos::{
+use kontiki_lab::{
     cluster,
-    lab::{self, Lab},
-    prometheus::{self, Prometheus},
+    prometheus::{
+        Prometheus, {self},
+    },
 };
 use parking_lot::Mutex;
 
@@ -35,7 +36,7 @@ use self::{
 use crate::{
     report::Verdict,
     requirements,
-    testbed::{Options, Testbed},
+    testbed::{Options, Testbed, build_cluster},
 };
 
 /// The faults of a step are injected at the same time. The last steps leave hosts off.
@@ -104,13 +105,10 @@ impl Arguments {
             label: None,
             interrupted,
         };
-        let hosts = ["s1", "s2", "s3", "w1", "w2"];
-        // A real disk, and short paths: sockets are in there.
-        let lab =
-            Lab::start(&lab::Options { folder: "/var/tmp".into(), ..lab::Options::new(hosts) })?;
-        let network = lab.lan().network()?;
+        let cluster = build_cluster(3, 2, &options.binary)?;
+        let network = cluster.lab().lan().network()?;
         let runtime = network.runtime(2)?;
-        let testbed = Arc::new(Testbed::new(lab, 3, options, runtime.handle().clone()));
+        let testbed = Arc::new(Testbed::new(cluster, options, runtime.handle().clone()));
         let mut report = Report::new(&rules, faults());
         let outcome = network.run(|| {
             let (_context, tasks) = (runtime.enter(), Tasks::new());
@@ -125,7 +123,7 @@ impl Arguments {
         for host in testbed.hosts() {
             fs::write(self.report.join(format!("{host}.log")), testbed.log(host))?;
         }
-        let log = fs::read(testbed.lab.lan().disk().join("prometheus.log")).unwrap_or_default();
+        let log = fs::read(testbed.lab().lan().disk().join("prometheus.log")).unwrap_or_default();
         fs::write(self.report.join("prometheus.log"), log)?;
         report.save(&self.report.join("report.md"))?;
         outcome.map(|()| report.verdict())
@@ -164,13 +162,13 @@ impl Arguments {
     /// Starts the cluster, Prometheus, and a healthy application.
     fn set_up<'a>(&self, testbed: &'a Testbed, rules: &Rules) -> Result<Stage<'a>> {
         testbed.boot_with(&SERVER_FLAGS, None)?;
-        let (lab, first) = (&testbed.lab, &testbed.servers[0]);
+        let (lab, first) = (testbed.lab(), &testbed.servers[0]);
         testbed.until("all members and nodes", || {
             let nodes = testbed.kontiki(first, &["get", "nodes"])?;
             ensure!(nodes.matches(" Ready").count() == testbed.workers.len(), "{nodes}");
             testbed.servers.iter().try_for_each(|server| testbed.until_ready(server))
         })?;
-        kontiki_chaos::busybox::import_into(lab, &["w1", "w2"])?;
+        kontiki_lab::busybox::import_into(lab, &["w1", "w2"])?;
         trial::with_manifest(testbed, "apply", prometheus::RBAC)?;
         let options = prometheus::Options {
             program: self.prometheus.clone(),

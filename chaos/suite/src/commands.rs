@@ -11,15 +11,19 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args, Parser};
 use kontiki_base::CancellationToken;
-use kontiki_chaos::{cluster, progress::Progress};
+use kontiki_lab::{cluster, progress::Progress};
 use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     alerts, faults, invariants,
-    report::{self, Report, Summary, Verdict},
+    report::{
+        Report, Summary, Verdict, {self},
+    },
     requirements,
-    run::{self, Plan},
+    run::{
+        Plan, {self},
+    },
     scenario::{BUILT_IN, Scenario},
     testbed::Options,
 };

@@ -4,17 +4,18 @@ use std::{collections::BTreeMap, fs, path::Path, sync::Arc, thread, time::Durati
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks};
-use kontiki_chaos::lab::{self, Lab};
 use rand::{SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     cleanup,
-    faults::{self, Injection},
+    faults::{
+        Injection, {self},
+    },
     history::{History, Injected},
     recovery::recovered,
     scenario::{Planned, Scenario},
-    testbed::{Options, Testbed, bounded},
+    testbed::{Options, Testbed, bounded, build_cluster},
     workloads,
 };
 
@@ -31,17 +32,10 @@ pub(crate) struct Plan {
 /// Runs a plan and saves the logs of its hosts. Also returns why it ended early, if it did.
 pub(crate) fn run(plan: &Plan, options: &Options, folder: &Path) -> Result<(History, Result<()>)> {
     let Scenario { servers, workers, .. } = plan.scenario;
-    let hosts =
-        (1..=servers).map(|n| format!("s{n}")).chain((1..=workers).map(|n| format!("w{n}")));
-    // A real disk, and short paths: sockets are in there.
-    let lab = Lab::start(&lab::Options {
-        hosts: hosts.collect(),
-        folder: "/var/tmp".into(),
-        keep_disks: false,
-    })?;
-    let network = lab.lan().network()?;
+    let cluster = build_cluster(servers, workers, &options.binary)?;
+    let network = cluster.lab().lan().network()?;
     let runtime = network.runtime(2)?;
-    let testbed = Arc::new(Testbed::new(lab, servers, options.clone(), runtime.handle().clone()));
+    let testbed = Arc::new(Testbed::new(cluster, options.clone(), runtime.handle().clone()));
     let outcome = network.run(|| {
         let _context = runtime.enter();
         let tasks = Tasks::new();

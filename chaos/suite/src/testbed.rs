@@ -18,12 +18,16 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::CancellationToken;
-use kontiki_chaos::lab::Lab;
+use kontiki_lab::{Lab, cluster::Cluster};
+use kontiki_testkit::Wait;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
 use self::progress::Progress;
-pub(crate) use self::{boot::NODE_PORTS, clients::bounded};
+pub(crate) use self::{
+    boot::{NODE_PORTS, build_cluster},
+    clients::bounded,
+};
 use crate::history::{History, RESTORE_INCREMENT, Seconds};
 
 /// The data folder of a server, on its own disk.
@@ -54,14 +58,15 @@ pub(crate) struct Testbed {
     clients: clients::Clients,
     history: Mutex<History>,
     start: Instant,
-    pub(crate) lab: Lab,
+    /// Gives the hosts and their command lines. The processes belong to the supervisor.
+    cluster: Cluster,
 }
 
 impl Testbed {
-    /// The first hosts of the lab are servers, the others workers. Nothing is started yet.
-    pub(crate) fn new(lab: Lab, servers: usize, options: Options, runtime: Handle) -> Testbed {
-        let names: Vec<String> = lab.hosts().iter().map(|host| host.name().to_owned()).collect();
-        let (servers, workers) = (names[..servers].to_vec(), names[servers..].to_vec());
+    /// Nothing is started yet.
+    pub(crate) fn new(cluster: Cluster, options: Options, runtime: Handle) -> Testbed {
+        let (servers, workers) = (cluster.servers().to_vec(), cluster.workers().to_vec());
+        let names = [cluster.servers(), cluster.workers()].concat();
         let history =
             History { servers: servers.clone(), workers: workers.clone(), ..History::default() };
         Testbed {
@@ -74,8 +79,12 @@ impl Testbed {
             clients: clients::Clients::default(),
             history: Mutex::new(history),
             start: Instant::now(),
-            lab,
+            cluster,
         }
+    }
+
+    pub(crate) fn lab(&self) -> &Lab {
+        self.cluster.lab()
     }
 
     pub(crate) fn now(&self) -> Seconds {
@@ -114,22 +123,24 @@ impl Testbed {
 
     /// Repeats an attempt until it succeeds. Reaching the limit for recovery is a violation.
     pub(crate) fn until<T>(&self, what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-        let (start, limit) = (Instant::now(), self.options.recovery_limit);
+        let limit = self.options.recovery_limit;
+        let wait = Wait::new(what, limit).every(POLL_INTERVAL);
         loop {
-            match attempt() {
+            let error = match attempt() {
                 Ok(value) => return Ok(value),
-                Err(_) if start.elapsed() < limit => self.sleep(POLL_INTERVAL)?,
-                Err(error) => {
-                    let error = error.context(format!("waited {limit:?} for {what}"));
-                    self.history().timeouts.push((self.now(), format!("{error:#}")));
-                    return Err(error);
-                }
+                Err(error) => error,
+            };
+            let pause = self.options.interrupted.run_until_cancelled(wait.next_try());
+            if !self.runtime.block_on(pause).context("interrupted")? {
+                let error = error.context(format!("waited {limit:?} for {what}"));
+                self.history().timeouts.push((self.now(), format!("{error:#}")));
+                return Err(error);
             }
         }
     }
 
     pub(crate) fn run(&self, host: &str, words: &[&str]) -> Result<String> {
-        self.lab.host(host)?.run(words)
+        self.lab().host(host)?.run(words)
     }
 
     /// Runs `kontiki` on a server as the administrator.
@@ -142,7 +153,7 @@ impl Testbed {
 
     /// A path of a host, as this process reaches it.
     pub(crate) fn path(&self, host: &str, path: &str) -> Result<PathBuf> {
-        Ok(format!("/proc/{}/root{path}", self.lab.host(host)?.init_pid()?).into())
+        Ok(format!("/proc/{}/root{path}", self.lab().host(host)?.init_pid()?).into())
     }
 
     /// Cuts the power of hosts. Servers lose what they have not synced.
@@ -153,14 +164,14 @@ impl Testbed {
             if self.is_server(host) {
                 disk::shut_down(self, host)?;
             }
-            self.lab.power_off(host)?;
+            self.lab().power_off(host)?;
         }
         Ok(())
     }
 
     /// Boots a host and starts its process.
     pub(crate) fn power_on(&self, host: &str) -> Result<()> {
-        self.lab.power_on(host)?;
+        self.lab().power_on(host)?;
         if self.is_server(host) {
             disk::mount(self, host)?;
         }

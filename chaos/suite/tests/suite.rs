@@ -16,7 +16,7 @@ fn chaos(folder: &Path, arguments: &str) -> Result<(i32, String)> {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let lab = format!("kontiki-lab-{}-", child.id());
     let output = child.wait_with_output()?;
-    assert_eq!(kontiki_chaos::lab::left_behind(&lab), [""; 0]);
+    assert_eq!(kontiki_lab::left_behind(&lab), [""; 0]);
     let text = String::from_utf8([output.stderr, output.stdout].concat())?;
     Ok((output.status.code().unwrap_or(-1), text))
 }

@@ -15,24 +15,22 @@ use kontiki_api::{
     typed::Object,
 };
 use kontiki_base::{CancellationToken, tasks::Tasks};
-use kontiki_chaos::{
-    cluster::Cluster,
-    lab::Host,
-    view::{View, is_node_ready, is_ready},
-};
 use kontiki_client::{Change, Client, DeleteOptions, ObjectKey};
 use kontiki_json::{Value, json};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
+use kontiki_lab::{
+    Host,
+    cluster::Cluster,
+    view::{View, is_node_ready, is_ready},
 };
+use kontiki_testkit::eventually;
+use tokio::{task::spawn_blocking, time::Instant};
 
 pub(crate) const SERVER: &str = "s1";
 pub(crate) const WORKER: &str = "w1";
 /// Where the disks are mounted.
 pub(crate) const DATA: &str = "/var/lib/kontiki";
 const IMAGE: &str = "kontiki.dev/demo-web:v1";
-const STEP_MAX: Duration = Duration::from_secs(90);
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(90);
 const MEMORY_OF_PODS: u64 = 768 << 20;
 
 pub(crate) struct Stage<'a> {
@@ -157,17 +155,6 @@ impl Stage<'_> {
     }
 }
 
-/// Waits for something that has no event.
-pub(crate) async fn poll<T>(mut look: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        match look() {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(50)).await,
-            outcome => return outcome,
-        }
-    }
-}
-
 /// The number after `prefix` in a text.
 pub(crate) fn number(text: &str, prefix: &str) -> Result<u64> {
     let word = text.split_once(prefix).and_then(|(_, rest)| rest.split_whitespace().next());
@@ -187,10 +174,11 @@ fn compile(folder: &Path) -> Result<()> {
 async fn start_hosts(cluster: &Cluster) -> Result<()> {
     let (server, worker) = (cluster.lab().host(SERVER)?, cluster.lab().host(WORKER)?);
     // The store's disk is protected without any threshold.
-    start_host(cluster, server, "server --eviction-hard=")?;
+    prepare_host(cluster, server, "--eviction-hard=")?;
+    cluster.start_first_server()?;
     let copy =
         format!("cp -r {DATA}/pki {DATA}/admin.kubeconfig {}", cluster.data(SERVER)?.display());
-    let token = poll(|| {
+    let token = eventually("there is a token", STEP_MAX, async || {
         server.run(&["sh", "-c", &copy]).and_then(|_| cluster.kontiki(&["token", "create"]))
     })
     .await?;
@@ -199,16 +187,15 @@ async fn start_hosts(cluster: &Cluster) -> Result<()> {
     let pids = read("sys/kernel/pid_max", "")?.min(read("sys/kernel/threads-max", "")?)
         - read("loadavg", "/")?;
     let flags = format!(
-        "agent --join={} --token={} --eviction-hard=memory.available<100Mi,nodefs.available<10%,\
+        "--eviction-hard=memory.available<100Mi,nodefs.available<10%,\
          nodefs.inodesFree<5%,imagefs.available<15%,pid.available<{}",
-        server.address(),
-        token.trim(),
         pids - 1500
     );
-    start_host(cluster, worker, &flags)
+    prepare_host(cluster, worker, &flags)?;
+    cluster.join(WORKER, token.trim())
 }
 
-fn start_host(cluster: &Cluster, host: &Host, flags: &str) -> Result<()> {
+fn prepare_host(cluster: &Cluster, host: &Host, flags: &str) -> Result<()> {
     let image = host.disk().join("disk.img").display().to_string();
     host.run(&["mkfs.ext4", "-q", "-m", "0", "-N", "20000", &image, "1G"])?;
     // Otherwise the disk would also hide the folder that is bound here.
@@ -220,10 +207,10 @@ fn start_host(cluster: &Cluster, host: &Host, flags: &str) -> Result<()> {
     host.run(&["mount", "--bind", &kubelet, "/var/lib/kubelet"])?;
     let memory = number(&fs::read_to_string("/proc/meminfo")?, "MemTotal:")? << 10;
     let flags = format!(
-        "{flags} --cgroup-root={} --system-reserved=memory={} --pod-max-pids=2500 \
+        "{flags} --system-reserved=memory={} --pod-max-pids=2500 \
          --pod-logs-dir={DATA}/logs --eviction-pressure-transition-period=2s",
-        host.pods_cgroup(),
         memory - MEMORY_OF_PODS
     );
-    cluster.start(host.name(), &flags.split(' ').map(str::to_owned).collect::<Vec<_>>())
+    cluster.add_flags(host.name(), &Vec::from_iter(flags.split(' ')));
+    Ok(())
 }

@@ -9,14 +9,17 @@ use std::{
 use anyhow::{Result, ensure};
 use http::Method;
 use kontiki_base::tasks::{TaskKind, Tasks};
-use kontiki_chaos::{
-    prober::{self, Prober},
-    progress::Progress,
-};
 use kontiki_client::{Client, Error};
 use kontiki_json::json;
+use kontiki_lab::{
+    prober::{
+        Prober, {self},
+    },
+    progress::Progress,
+};
+use kontiki_testkit::eventually;
 
-use super::stage::{NODES, SERVERS, Stage, until};
+use super::stage::{NODES, SERVERS, STEP_MAX, Stage};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The limit of a request, on a busy machine.
@@ -35,7 +38,10 @@ impl Load {
         let network = stage.cluster.lab().lan().network()?;
         let answers =
             |target: &SocketAddr| prober::get(&network, *target, "/", INTERVAL * 10).is_ok();
-        until("the Service answers", || targets.repeat(10).iter().all(answers)).await?;
+        eventually("the Service answers", STEP_MAX, async || {
+            targets.repeat(10).iter().all(answers)
+        })
+        .await?;
         let options =
             prober::Options { timeout: REQUEST_MAX, ..prober::Options::new(targets.into()) };
         let (tasks, outcomes) = (Tasks::new(), Arc::new(Mutex::new(Vec::new())));

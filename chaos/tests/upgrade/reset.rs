@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use kontiki_chaos::lab::{Host, Lab, Signal};
+use kontiki_lab::{Host, Lab, Signal};
+use kontiki_testkit::eventually;
 
-use super::stage::{NODES, Stage, until};
+use super::stage::{NODES, STEP_MAX, Stage};
 
 /// What is not ours: a firewall, a table, a route, and files that pods mount.
 const FOREIGN: &str = "
@@ -64,7 +65,8 @@ pub(crate) async fn leaves_hosts_as_they_were(stage: &Stage, before: &States) ->
     stage.daemon("w2").wait().await;
     for node in NODES {
         stage.host(node).run(&["kill", &stage.service(node)?])?;
-        until("the service has stopped", || stage.service(node).is_err()).await?;
+        eventually("the service has stopped", STEP_MAX, async || stage.service(node).is_err())
+            .await?;
     }
 
     stage.fails("w1", &["reset"], "run this again with --yes")?;

@@ -12,20 +12,19 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::{
+use kontiki_json::Value;
+use kontiki_lab::{
+    Daemon, Host,
     cluster::{Cluster, product},
-    lab::{Daemon, Host, Lab, SHARED_DISK},
     progress::Progress,
 };
-use kontiki_json::Value;
-use tokio::time::{Instant, sleep};
+use kontiki_testkit::eventually;
 
 pub(crate) const HOSTS: [&str; 5] = ["s1", "s2", "s3", "w1", "w2"];
 pub(crate) const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 /// The hosts with a worker.
 pub(crate) const NODES: [&str; 3] = ["s1", "w1", "w2"];
-const STEP_MAX: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(120);
 /// Starts the service again and again, and tells it so as systemd does.
 const MANAGER: &str =
     r#"while :; do sh -c 'SYSTEMD_EXEC_PID=$$ exec "$0" "$@"' "$0" "$@"; sleep 0.5; done"#;
@@ -40,13 +39,13 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    pub(crate) fn new(lab: Lab) -> Result<Stage> {
+    pub(crate) fn new(cluster: Cluster) -> Result<Stage> {
+        let lab = cluster.lab();
         let (old, new) = (lab.folder().join("old"), lab.folder().join("new"));
         // Every host reads all of it, several times.
         ensure!(Command::new("strip").arg(product()?).arg("-o").arg(&old).status()?.success());
         fs::copy(&old, &new)?;
         fs::File::options().append(true).open(&new)?.write_all(b"\0")?;
-        let cluster = Cluster::new(lab, product()?, &SERVERS, &HOSTS[3..])?;
         let stage =
             Stage { cluster, old, new, daemons: Mutex::default(), progress: Progress::default() };
         stage.install(&HOSTS[..4], &stage.old)?;
@@ -60,25 +59,26 @@ impl Stage {
         fs::write(self.servers_config(), "cluster-version: 2\n")?;
         self.start_service("s1", &[])?;
         let token = |role: &str| fs::read_to_string(self.cluster.data("s1").ok()?.join(role)).ok();
-        until("there are tokens", || token("server-token").and(token("agent-token")).is_some())
-            .await?;
+        eventually("there are tokens", STEP_MAX, async || {
+            token("server-token").and(token("agent-token")).is_some()
+        })
+        .await?;
         for name in &HOSTS[1..] {
             let token = token(if SERVERS.contains(name) { "server-token" } else { "agent-token" });
-            let join = format!("--join={}", self.host("s1").address());
-            self.start_service(
-                name,
-                &[join, format!("--token={}", token.context("no token")?.trim())],
-            )?;
+            let token = token.context("no token")?;
+            self.start_service(name, &self.cluster.join_flags(name, token.trim())?)?;
         }
-        let apps = self.cluster.lab().folder().join("apps.yaml");
-        fs::write(&apps, include_str!("apps.yaml"))?;
-        let apply = ["apply", "-f", &apps.display().to_string()];
-        until("the apps are applied", || self.cluster.kontiki(&apply).is_ok()).await?;
+        let apply = async || self.cluster.apply(include_str!("apps.yaml"));
+        eventually("the apps are applied", STEP_MAX, apply).await?;
         let count = |words: &[&str], text| {
             self.cluster.kontiki(words).map_or(0, |s| s.matches(text).count())
         };
-        until("all servers vote", || count(&["member", "list"], "voter") == 2).await?;
-        until("all pods are ready", || count(&["get", "pods"], "1/1") == NODES.len() + 1).await
+        eventually("all servers vote", STEP_MAX, async || count(&["member", "list"], "voter") == 2)
+            .await?;
+        eventually("all pods are ready", STEP_MAX, async || {
+            count(&["get", "pods"], "1/1") == NODES.len() + 1
+        })
+        .await
     }
 
     fn start_service(&self, name: &str, join: &[String]) -> Result<()> {
@@ -87,18 +87,9 @@ impl Stage {
             command = Command::new("sh");
             command.args(["-c", MANAGER]).arg(self.installed(name));
         }
+        command.args(self.cluster.arguments(name)?);
         if SERVERS.contains(&name) {
-            command.args(["server", "--pod-network=vxlan", "--node-monitor-grace-period=5m"]);
             command.arg("--config").arg(self.servers_config());
-        } else {
-            command.arg("agent");
-        }
-        if NODES.contains(&name) {
-            command
-                .arg(format!("--cgroup-root={}", self.host(name).pods_cgroup()))
-                .args(SHARED_DISK);
-        } else {
-            command.arg("--no-agent");
         }
         let daemon = self.host(name).spawn("kontiki", command.args(join))?;
         self.daemons.lock().expect("no panics").insert(name.to_owned(), daemon);
@@ -213,23 +204,9 @@ impl Stage {
         fs::read_to_string(host.disk().join(format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// The ends of all logs.
-    pub(crate) fn logs(&self) -> String {
-        let logs = HOSTS.map(|host| (host, "kontiki")).into_iter();
-        let end = |(host, name)| {
-            let log = self.log(host, name);
-            let lines: Vec<&str> = log.lines().collect();
-            format!("{host}, {name}:\n{}\n", lines[lines.len().saturating_sub(20)..].join("\n"))
-        };
-        logs.chain([("lan", "first"), ("lan", "harm")]).map(end).collect()
+    /// Adds the logs of the hosts, and those of the commands that ran in the background.
+    pub(crate) fn with_logs(&self, error: anyhow::Error) -> anyhow::Error {
+        let tail = |name| format!("{name}:\n{}\n", self.cluster.lab().lan().log_tail(name));
+        self.cluster.with_logs(error.context(["first", "pod-restart"].map(tail).concat()))
     }
-}
-
-pub(crate) async fn until(what: &str, mut reached: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + STEP_MAX;
-    while !reached() {
-        ensure!(Instant::now() < deadline, "timeout waiting until {what}");
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
 }

@@ -59,6 +59,11 @@ impl Wait {
         Ok(())
     }
 
+    /// Pauses like [`Wait::again`]. False if the time is over, for a caller that goes on regardless.
+    pub async fn next_try(&self) -> bool {
+        self.again("").await.is_ok()
+    }
+
     pub fn again_blocking(&self, seen: impl Display) -> Result<()> {
         self.pause(&seen).map(std::thread::sleep)
     }

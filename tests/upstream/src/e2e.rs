@@ -11,18 +11,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{self, Lab, SHARED_DISK},
-};
 use kontiki_json::json;
-use tokio::time::{Instant, sleep};
+use kontiki_lab::cluster::Cluster;
 
 use self::outside::Images;
 use crate::say;
 
-const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
-const WORKERS: [&str; 2] = ["w1", "w2"];
 const REGISTRY_PORT: u16 = 5000;
 const START_MAX: Duration = Duration::from_mins(2);
 
@@ -58,8 +52,12 @@ pub fn run(options: &Options) -> Result<bool> {
     }
     fs::create_dir_all(&options.results).context("--results")?;
     let results = options.results.canonicalize()?;
-    let lab = Lab::start(&lab::Options::new(SERVERS.into_iter().chain(WORKERS)))?;
-    let cluster = Cluster::new(lab, product()?, &SERVERS, &WORKERS)?;
+    let cluster = Cluster::builder()
+        .servers(3)
+        .workers(2)
+        .disks_in(std::env::temp_dir())
+        .node_flags(&["--disable-default-registry-endpoint"])
+        .build()?;
     let outcome = cluster.run(async |cluster| {
         let lan = cluster.lab().lan();
         let registry = lan.listen(SocketAddr::new(lan.address(), REGISTRY_PORT))?;
@@ -82,22 +80,12 @@ pub fn run(options: &Options) -> Result<bool> {
 
 /// Starts servers and agents with their default settings, as far as the lab allows.
 async fn boot(cluster: &Cluster) -> Result<()> {
-    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let lab = cluster.lab();
     let outside = lab.lan().address();
-    let server = words(&["server", "--no-agent", &format!("--tls-san={outside}")]);
-    cluster.start(SERVERS[0], &server)?;
-    let token = async |words: &[&str]| {
-        let token = until(cluster, || cluster.kontiki(words)).await?;
-        anyhow::Ok(format!("--token={}", token.trim()))
-    };
-    let join = format!("--join={}", lab.host(SERVERS[0])?.address());
-    let for_servers = token(&["token", "create", "--server"]).await?;
-    for name in &SERVERS[1..] {
-        cluster.start(name, &[server.clone(), words(&[&join, &for_servers])].concat())?;
+    for name in cluster.servers() {
+        cluster.add_flags(name, &[&format!("--tls-san={outside}")]);
     }
-    let for_agents = token(&["token", "create"]).await?;
-    for name in WORKERS {
+    for name in cluster.workers() {
         let host = lab.host(name)?;
         let [registries, resolvers] =
             ["registries.yaml", "resolv.conf"].map(|n| host.disk().join(n));
@@ -108,36 +96,15 @@ async fn boot(cluster: &Cluster) -> Result<()> {
         fs::write(&registries, mirrors.to_vec())?;
         fs::write(&resolvers, format!("nameserver {outside}\n"))?;
         host.run(&["mount", "--bind", &resolvers.to_string_lossy(), "/etc/resolv.conf"])?;
-        let agent = words(&[
-            "agent",
-            &join,
-            &for_agents,
-            &format!("--cgroup-root={}", host.pods_cgroup()),
-            &format!("--private-registry={}", registries.display()),
-            "--disable-default-registry-endpoint",
-        ]);
-        cluster.start(name, &[agent, words(&SHARED_DISK)].concat())?;
+        cluster.add_flags(name, &[&format!("--private-registry={}", registries.display())]);
     }
-    until(cluster, || {
-        let voters = cluster.kontiki(&["member", "list"])?;
-        let nodes = cluster.kontiki(&["get", "nodes"])?;
-        let is_whole = !voters.contains("learner") && SERVERS.iter().all(|n| voters.contains(n));
-        ensure!(is_whole && nodes.matches(" Ready ").count() == WORKERS.len(), "{voters}{nodes}");
-        Ok(())
-    })
-    .await?;
+    cluster.start_first_server()?;
+    cluster.join_others()?;
+    // This wait must not block: the registry and the resolver run on the same task.
+    cluster
+        .eventually("the cluster has formed", START_MAX, async || cluster.check_formed())
+        .await?;
     cluster.balance().map(drop)
-}
-
-async fn until<T>(cluster: &Cluster, attempt: impl Fn() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + START_MAX;
-    loop {
-        cluster.check_alive()?;
-        match attempt() {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(200)).await,
-            outcome => return outcome.context("the cluster has not started"),
-        }
-    }
 }
 
 fn ginkgo(cluster: &Cluster, options: &Options, programs: &Path, results: &Path) -> Command {

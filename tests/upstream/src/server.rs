@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use http::{Method, header};
 use http_body_util::{BodyExt, Full};
@@ -10,7 +10,7 @@ use kontiki_bench::target::{Target, TargetArgs};
 use kontiki_client::{Body, Client};
 use kontiki_json::Value;
 use kontiki_resources::protobuf;
-use tokio::time::{Instant, sleep};
+use kontiki_testkit::Wait;
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -120,15 +120,13 @@ impl Server {
         request: &Request,
         is_wanted: impl Fn(&Answer) -> bool,
     ) -> Result<Answer> {
-        let deadline = Instant::now() + SETTLE_MAX;
+        let wait = Wait::new(format!("{} {}", request.method, request.path), SETTLE_MAX);
         loop {
             let answer = self.send(request).await?;
             if is_wanted(&answer) {
                 return Ok(answer);
             }
-            let Request { method, path, .. } = request;
-            ensure!(Instant::now() < deadline, "{method} {path}: {} {}", answer.code, answer.body);
-            sleep(Duration::from_millis(100)).await;
+            wait.again(format!("{} {}", answer.code, answer.body)).await?;
         }
     }
 

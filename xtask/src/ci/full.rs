@@ -7,7 +7,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::{linting, tests, timings::Timings};
 use crate::{
-    build::{self, Profile},
+    build::{
+        Profile, {self},
+    },
     deny,
     environment::{Environment, run as run_command},
     fuzz, pgo,
@@ -15,7 +17,7 @@ use crate::{
 };
 
 /// The tests that start `kontiki`, without the one that needs its failpoints.
-const BLACK_BOX: &str = "binary(/^(black_box|lab|suite)$/) - test(deliberate_bug)";
+const BLACK_BOX: &str = "binary(/^(black_box|faults|lab|suite)$/) - test(deliberate_bug)";
 const REGRESSIONS: &str = "chaos/suite/regressions";
 const FUZZ_SECONDS: u64 = 10;
 

@@ -3,8 +3,8 @@
 use std::{fs, path::PathBuf, time::UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use kontiki_chaos::prometheus::Prometheus;
 use kontiki_json::Value;
+use kontiki_lab::prometheus::Prometheus;
 
 use super::rules::with_short_ranges;
 use crate::history::Seconds;

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use kontiki_base::pki::LEAF_LIFETIME;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::trial::{Fault, Trial};
 use crate::{
     faults::processes,
     testbed::{
         Testbed,
-        preload::{self, Setting},
+        preload::{
+            Setting, {self},
+        },
     },
 };
 
@@ -111,9 +113,9 @@ fn certificates(trial: &mut Trial<'_>) -> Result<()> {
     let usual = testbed.service(host).environment.clone();
     preload::install(testbed, host)?;
     restart(testbed, host)?;
-    let health = format!("{}:10256", testbed.lab.host(host)?.address()).parse()?;
-    let network = testbed.lab.lan().network()?;
-    let ask = || kontiki_chaos::prober::get(&network, health, "/healthz", Duration::from_secs(2));
+    let health = format!("{}:10256", testbed.lab().host(host)?.address()).parse()?;
+    let network = testbed.lab().lan().network()?;
+    let ask = || kontiki_lab::prober::get(&network, health, "/healthz", Duration::from_secs(2));
     testbed.until("the agent to start", ask)?;
     testbed.run(host, &["mount", "--bind", "-o", "ro", PKI, PKI])?;
     let ahead = (LEAF_LIFETIME - Duration::from_hours(3 * 24)).as_millis().try_into()?;

@@ -9,9 +9,9 @@ use kontiki_base::{
     pki::{Authority, CertificateRequest},
     tls::Roots,
 };
-use kontiki_chaos::cluster::API_PORT;
 use kontiki_client::{Client, ConnectOptions, ServerList};
 use kontiki_json::{Value, json};
+use kontiki_lab::cluster::API_PORT;
 
 use super::trial::{Fault, Trial, with_manifest};
 use crate::testbed::{DATA_DIR, Testbed, bounded};
@@ -217,7 +217,7 @@ fn old_client_certificate(trial: &mut Trial<'_>) -> Result<()> {
     let authority = Authority { certificate_pem: read("ca.crt")?, key_pem: read("ca.key")? };
     let (request, lifetime) = (CertificateRequest::client("jane", None), Duration::from_hours(12));
     let identity = Some(authority.issue(&CertificateRequest { lifetime, ..request })?);
-    let address = format!("{}:{API_PORT}", testbed.lab.host(server)?.address());
+    let address = format!("{}:{API_PORT}", testbed.lab().host(server)?.address());
     let (servers, roots) = (ServerList::new(vec![address]), Roots::load(&pki.join("ca.crt"))?);
     let _context = testbed.runtime.enter();
     let client = Client::remote(ConnectOptions { servers, roots, identity })?;

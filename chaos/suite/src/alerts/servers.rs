@@ -6,14 +6,16 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::join_all;
 use http::Method;
-use kontiki_chaos::lab::{Cut, Signal};
 use kontiki_json::json;
+use kontiki_lab::{Cut, Signal};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fstatvfs, openat};
 
 use super::trial::{Fault, Trial};
 use crate::testbed::{
     Testbed, bounded, disk,
-    preload::{self, Setting},
+    preload::{
+        Setting, {self},
+    },
 };
 
 pub(super) const LEADER_MOVES: Fault = Fault {
@@ -39,8 +41,8 @@ pub(super) const CUT_FROM_PROMETHEUS: Fault = Fault {
         "KubeSchedulerInstanceUnreachable",
     ],
     inject: |trial| {
-        trial.testbed.lab.cut(Cut::ToHost("s3"))?;
-        trial.hold().and(trial.testbed.lab.heal())
+        trial.testbed.lab().cut(Cut::ToHost("s3"))?;
+        trial.hold().and(trial.testbed.lab().heal())
     },
 };
 
@@ -171,6 +173,6 @@ fn all_down(trial: &mut Trial<'_>) -> Result<()> {
     testbed.servers.iter().for_each(|server| testbed.stop(server, Signal::Kill));
     let former = stage.daemon.lock().clone();
     testbed.runtime.block_on(former.stop(Duration::from_secs(30)));
-    *stage.daemon.lock() = stage.prometheus.start(&testbed.lab)?;
+    *stage.daemon.lock() = stage.prometheus.start(testbed.lab())?;
     trial.hold()
 }

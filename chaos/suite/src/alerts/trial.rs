@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use kontiki_chaos::{lab::Daemon, prometheus::Prometheus};
+use kontiki_lab::{Daemon, prometheus::Prometheus};
 use parking_lot::Mutex;
 
 use super::{report::Outcome, rules::Rules};
@@ -116,7 +116,7 @@ impl<'a> Trial<'a> {
 pub(super) fn with_manifest(testbed: &Testbed, verb: &str, manifest: &str) -> Result<()> {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let path =
-        testbed.lab.folder().join(format!("{}.yaml", NUMBER.fetch_add(1, Ordering::Relaxed)));
+        testbed.lab().folder().join(format!("{}.yaml", NUMBER.fetch_add(1, Ordering::Relaxed)));
     fs::write(&path, manifest)?;
     let path = path.to_string_lossy();
     let mut words = vec![verb, "-f", &path];

@@ -21,13 +21,13 @@ pub(super) const FAULT: Fault = Fault {
 const NAME: &str = "added";
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
-    let (testbed, server, lan) = (fault.testbed, &fault.hosts[0], fault.testbed.lab.lan());
+    let (testbed, server, lan) = (fault.testbed, &fault.hosts[0], fault.testbed.lab().lan());
     let create = || testbed.kontiki(server, &["token", "create", "--server"]);
     let token = testbed.until("a join token", create)?;
     let mut command = testbed.service(server).command();
     command.env_remove("LD_PRELOAD").env_remove("KONTIKI_PEERS").envs([
         ("KONTIKI_ADVERTISE_ADDRESS", lan.address().to_string().as_str()),
-        ("KONTIKI_JOIN", &testbed.lab.host(server)?.address().to_string()),
+        ("KONTIKI_JOIN", &testbed.lab().host(server)?.address().to_string()),
         ("KONTIKI_NODE_NAME", NAME),
         ("KONTIKI_TOKEN", token.trim()),
     ]);

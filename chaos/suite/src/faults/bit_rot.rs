@@ -5,7 +5,7 @@
 use std::fs;
 
 use anyhow::{Context, Result};
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
 use walkdir::WalkDir;
 

@@ -11,14 +11,19 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_base::{
     pki::{Authority, CertificateRequest},
-    tls::{self, peer::Validity},
+    tls::{
+        peer::Validity,
+        {self},
+    },
 };
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{Fault, Injection, Scope, Target, rolling_restart};
 use crate::testbed::{
     DATA_DIR, Testbed,
-    preload::{self, Setting},
+    preload::{
+        Setting, {self},
+    },
 };
 
 pub(super) const FAULT: Fault = Fault {

@@ -3,7 +3,7 @@
 //! Pods keep running with addresses that the CNI plugin has forgotten. No new pod may get one.
 
 use anyhow::Result;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{Fault, Injection, Scope, WORKERS, rolling_restart};
 

@@ -27,7 +27,7 @@ static NEXT_QUEUE: AtomicU16 = AtomicU16::new(0);
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let longest = fault.choose(&[20, 100, 400], "ms").unsigned_abs();
-    let mut queue = fault.testbed.lab.host(&fault.hosts[0])?.network()?.run(nfq::Queue::open)?;
+    let mut queue = fault.testbed.lab().host(&fault.hosts[0])?.network()?.run(nfq::Queue::open)?;
     let number = NEXT_QUEUE.fetch_add(1, Ordering::Relaxed);
     queue.bind(number).context("the kernel needs the module nfnetlink_queue")?;
     queue.set_nonblocking(true);

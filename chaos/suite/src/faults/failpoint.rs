@@ -3,7 +3,7 @@
 //! Failpoints are read at the start of a process, so the server is restarted first.
 
 use anyhow::{Context, Result};
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 use rand::Rng;
 
 use super::{Fault, Injection, ONE_SERVER, Scope};

@@ -7,7 +7,9 @@ use rand::{rngs::StdRng, seq::IndexedRandom};
 
 use crate::testbed::{
     Testbed,
-    preload::{self, Setting},
+    preload::{
+        Setting, {self},
+    },
 };
 
 /// One use of a fault.
@@ -103,7 +105,7 @@ impl<'a> Injection<'a> {
             "table bridge chaos {{ {} }}",
             ["input", "forward", "output"].map(chain).concat()
         );
-        let lan = self.testbed.lab.lan();
+        let lan = self.testbed.lab().lan();
         lan.run(&["nft", &table])?;
         self.hold()?;
         lan.run(&["nft", "delete table bridge chaos"]).map(drop)

@@ -3,7 +3,7 @@
 //! The kernel closes the connections, and keeps what was written but not synced.
 
 use anyhow::Result;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{ANY_HOSTS, Fault, Injection, Scope};
 use crate::{history::Effect, testbed::Testbed};

@@ -22,7 +22,7 @@ pub(super) const FAULT: Fault = Fault {
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     fault.repeat(|fault| {
         [false, true].into_iter().try_for_each(|up| {
-            fault.each(|testbed, host| testbed.lab.set_link(host, up))?;
+            fault.each(|testbed, host| testbed.lab().set_link(host, up))?;
             fault.testbed.sleep(Duration::from_millis(fault.random.random_range(100..1200)))
         })
     })

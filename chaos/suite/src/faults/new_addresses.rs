@@ -21,8 +21,8 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let all: Vec<String> = testbed.hosts().cloned().collect();
     testbed.power_off(&all)?;
     fault.hold()?;
-    all.iter().try_for_each(|host| testbed.lab.move_to_other_segment(host))?;
-    let address = |server: &String| Ok(testbed.lab.host(server)?.address().to_string());
+    all.iter().try_for_each(|host| testbed.lab().move_to_other_segment(host))?;
+    let address = |server: &String| Ok(testbed.lab().host(server)?.address().to_string());
     let addresses = testbed.servers.iter().map(address).collect::<Result<Vec<_>>>()?;
     for host in &all {
         let (name, value) = if testbed.is_server(host) {

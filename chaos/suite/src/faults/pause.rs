@@ -3,7 +3,7 @@
 //! A leader that continues after a pause still believes that it leads.
 
 use anyhow::Result;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{ANY_HOSTS, Fault, Injection, Scope};
 use crate::history::Effect;

@@ -3,7 +3,7 @@
 //! The procedure of the manual. Only writes that the survivor lacks may be lost.
 
 use anyhow::Result;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{Fault, Injection, Scope, Target, restore};
 use crate::{

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 use rand::Rng;
 
 use super::{ANY_HOSTS, Fault, Injection, Scope};

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{Fault, Injection, Scope, Target};
 use crate::{

@@ -3,7 +3,7 @@
 //! The procedure of the manual for an upgrade. No pod may notice it.
 
 use anyhow::{Context, Result};
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{Fault, Injection, Scope, Target};
 use crate::testbed::Testbed;

@@ -5,7 +5,7 @@
 use std::thread;
 
 use anyhow::Result;
-use kontiki_chaos::lab::Signal;
+use kontiki_lab::Signal;
 
 use super::{ANY_HOSTS, Fault, Injection, Scope};
 use crate::{history::Effect, testbed::Testbed};

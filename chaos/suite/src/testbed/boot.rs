@@ -1,9 +1,9 @@
 //! Forms the cluster, and lets servers join it again.
 
-use std::{fs, ops::RangeInclusive};
+use std::{fs, ops::RangeInclusive, path::Path};
 
 use anyhow::Result;
-use kontiki_chaos::lab::{SHARED_DISK, Signal};
+use kontiki_lab::{Signal, cluster::Cluster};
 
 use super::{DATA_DIR, Testbed, disk, preload};
 
@@ -11,14 +11,22 @@ use super::{DATA_DIR, Testbed, disk, preload};
 pub(crate) const NODE_PORTS: RangeInclusive<u16> = 30080..=30085;
 
 /// Half of the default times for nodes, so that scenarios are short.
-const SERVER_FLAGS: [&str; 5] = [
-    "server",
-    "--no-agent",
-    "--node-monitor-grace-period=20s",
-    "--node-monitor-period=2s",
-    "--service-cidr=10.43.0.0/27",
-];
-const AGENT_FLAGS: [&str; 2] = ["agent", "--node-status-update-frequency=5s"];
+const SERVER_FLAGS: [&str; 3] =
+    ["--node-monitor-grace-period=20s", "--node-monitor-period=2s", "--service-cidr=10.43.0.0/27"];
+const AGENT_FLAGS: [&str; 1] = ["--node-status-update-frequency=5s"];
+
+/// Powers the hosts on, for [`Testbed::new`].
+pub(crate) fn build_cluster(servers: usize, workers: usize, binary: &Path) -> Result<Cluster> {
+    let ports = format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end());
+    Cluster::builder()
+        .binary(binary)
+        .servers(servers)
+        .workers(workers)
+        .server_flags(&SERVER_FLAGS)
+        .server_flags(&[&format!("--data-dir={DATA_DIR}"), &ports])
+        .node_flags(&AGENT_FLAGS)
+        .build()
+}
 
 impl Testbed {
     /// Starts all servers and agents.
@@ -28,30 +36,21 @@ impl Testbed {
 
     /// The same with further flags for the servers.
     pub(crate) fn boot_with(&self, flags: &[&str], mutation: Option<&str>) -> Result<()> {
-        self.lab.add_segment()?;
+        self.lab().add_segment()?;
         for host in self.hosts() {
             let binary = self.options.upgrade_from.as_ref().unwrap_or(&self.options.binary);
             self.service(host).binary.clone_from(binary);
+            self.service(host).arguments = self.cluster.arguments(host)?;
         }
         for server in &self.servers {
             disk::create(self, server)?;
             preload::install(self, server)?;
             let mut service = self.service(server);
-            service.arguments =
-                SERVER_FLAGS.iter().chain(flags).map(|&flag| flag.to_owned()).collect();
-            service.arguments.extend([
-                format!("--data-dir={DATA_DIR}"),
-                format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end()),
-            ]);
+            service.arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
             service.environment.extend(mutation.map(|name| ("KONTIKI_MUTATION", name.into())));
         }
         let first = &self.servers[0];
         self.start_as_first(first)?;
-        for worker in &self.workers {
-            let cgroup = format!("--cgroup-root={}", self.lab.host(worker)?.pods_cgroup());
-            let flags = AGENT_FLAGS.into_iter().chain(SHARED_DISK).map(str::to_owned);
-            self.service(worker).arguments = flags.chain([cgroup]).collect();
-        }
         self.hosts().skip(1).try_for_each(|host| self.join(host, first))
     }
 
@@ -75,7 +74,7 @@ impl Testbed {
         let mut words = vec!["token", "create"];
         words.extend(self.is_server(host).then_some("--server"));
         let token = self.until("a join token", || self.kontiki(server, &words))?;
-        let address = self.lab.host(server)?.address().to_string();
+        let address = self.lab().host(server)?.address().to_string();
         let variables = [("KONTIKI_JOIN", address.into()), ("KONTIKI_TOKEN", token.trim().into())];
         self.service(host).environment.extend(variables);
         self.start(host)

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, fs, net::IpAddr, sync::OnceLock, time::Duration
 use anyhow::{Context, Result};
 use http::Method;
 use kontiki_base::tls::{Identity, Roots};
-use kontiki_chaos::cluster::API_PORT;
 use kontiki_client::{Client, ConnectOptions, ServerList, client::Reply};
 use kontiki_json::Value;
+use kontiki_lab::cluster::API_PORT;
 use parking_lot::Mutex;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
@@ -48,7 +48,7 @@ impl Testbed {
     }
 
     pub(crate) fn kubernetes(&self, server: &str, connection: usize) -> Result<Client> {
-        let address = self.lab.host(server)?.address();
+        let address = self.lab().host(server)?.address();
         if let Some(client) = self.clients.kubernetes.lock().get(&(address, connection)) {
             return Ok(client.clone());
         }
@@ -64,7 +64,7 @@ impl Testbed {
         server: &str,
         connection: usize,
     ) -> Result<Box<etcd_client::Client>> {
-        let address = self.lab.host(server)?.address();
+        let address = self.lab().host(server)?.address();
         if let Some(client) = self.clients.etcd.lock().get(&(address, connection)) {
             return Ok(Box::new(client.clone()));
         }

@@ -2,7 +2,9 @@
 //! releases the mount and the loop device with the host, also if the suite is killed.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     io,
     os::fd::AsRawFd,
     path::{Path, PathBuf},
@@ -16,7 +18,7 @@ pub(crate) const MOUNT_POINT: &str = "/var/lib/kontiki";
 const SIZE: u64 = 1 << 30;
 
 fn image(testbed: &Testbed, server: &str) -> Result<String> {
-    Ok(testbed.lab.host(server)?.disk().join("disk.img").display().to_string())
+    Ok(testbed.lab().host(server)?.disk().join("disk.img").display().to_string())
 }
 
 pub(super) fn create(testbed: &Testbed, server: &str) -> Result<()> {
@@ -44,7 +46,7 @@ pub(super) fn mount(testbed: &Testbed, server: &str) -> Result<()> {
 pub(crate) fn open(testbed: &Testbed, server: &str) -> Result<File> {
     let root = File::open(testbed.path(server, MOUNT_POINT)?)?;
     let backing = fs::read_to_string(device(&root)?.join("loop/backing_file"));
-    let own = format!("{}/{server}/disk.img", testbed.lab.name());
+    let own = format!("{}/{server}/disk.img", testbed.lab().name());
     ensure!(
         backing.is_ok_and(|file| file.trim_end().ends_with(&own)),
         "the disk of {server} is not mounted"

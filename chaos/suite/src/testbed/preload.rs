@@ -2,7 +2,9 @@
 //! nothing outside of the process: the machine's clock is never set.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     os::unix::fs::FileExt,
 };
 
@@ -22,7 +24,7 @@ pub(crate) enum Setting {
 }
 
 pub(crate) fn install(testbed: &Testbed, server: &str) -> Result<()> {
-    let folder = testbed.lab.host(server)?.disk();
+    let folder = testbed.lab().host(server)?.disk();
     let (library, settings) = (folder.join("preload.so"), folder.join(SETTINGS_FILE));
     fs::write(&library, LIBRARY)?;
     fs::write(&settings, [0; size_of::<[i64; 3]>()])?;
@@ -33,6 +35,6 @@ pub(crate) fn install(testbed: &Testbed, server: &str) -> Result<()> {
 
 pub(crate) fn set(testbed: &Testbed, server: &str, setting: Setting, value: i64) -> Result<()> {
     let file =
-        File::options().write(true).open(testbed.lab.host(server)?.disk().join(SETTINGS_FILE))?;
+        File::options().write(true).open(testbed.lab().host(server)?.disk().join(SETTINGS_FILE))?;
     Ok(file.write_all_at(&value.to_ne_bytes(), setting as u64 * 8)?)
 }

@@ -1,6 +1,6 @@
 //! What a run prints while it lasts.
 
-use kontiki_chaos::progress;
+use kontiki_lab::progress;
 
 /// Lines begin with the time, and with the run's name if others run at the same time.
 pub(crate) struct Progress {

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::Result;
-use kontiki_chaos::lab::{Daemon, Signal};
+use kontiki_lab::{Daemon, Signal};
 use parking_lot::MutexGuard;
 
 use super::{POLL_INTERVAL, Testbed};
@@ -62,7 +62,7 @@ impl Testbed {
 
     fn spawn(&self, host: &str, service: &mut Service) -> Result<()> {
         let mut command = service.command();
-        service.state = State::Running(self.lab.host(host)?.spawn("kontiki", &mut command)?);
+        service.state = State::Running(self.lab().host(host)?.spawn("kontiki", &mut command)?);
         Ok(())
     }
 
@@ -133,7 +133,8 @@ impl Testbed {
 
     /// What all processes of a host have printed; empty if none was started.
     pub(crate) fn log(&self, host: &str) -> String {
-        let bytes = fs::read(self.lab.folder().join(host).join("kontiki.log")).unwrap_or_default();
+        let bytes =
+            fs::read(self.lab().folder().join(host).join("kontiki.log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 

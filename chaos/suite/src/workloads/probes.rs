@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result};
-use kontiki_chaos::{lab::Host, prober};
+use kontiki_lab::{Host, prober};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::Workload;
@@ -16,11 +16,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn node_port(mut workload: Workload, worker: String) {
     let testbed = workload.testbed.clone();
-    let host = testbed.lab.host(&worker).expect("workers are hosts");
+    let host = testbed.lab().host(&worker).expect("workers are hosts");
     loop {
         workload.pause(200).await;
         let began = testbed.now();
-        let response = get(testbed.lab.lan(), (host.address(), *NODE_PORTS.start()).into()).await;
+        let response = get(testbed.lab().lan(), (host.address(), *NODE_PORTS.start()).into()).await;
         let probe = Probe {
             began,
             ended: testbed.now(),
@@ -93,7 +93,7 @@ async fn ask<T: DeserializeOwned>(
         .and_then(|all| all.pods.iter().find(|pod| is_wanted(pod)).cloned());
     let pod = pod.context("there is no such pod")?;
     let body =
-        get(testbed.lab.host(&pod.node)?, SocketAddr::new(pod.address.parse()?, 8080)).await?;
+        get(testbed.lab().host(&pod.node)?, SocketAddr::new(pod.address.parse()?, 8080)).await?;
     Ok(serde_json::from_str(&body)?)
 }
 

@@ -6,7 +6,9 @@
 //! which is one for the whole machine, and the last puts it back.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     io,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU32, Ordering},
@@ -14,8 +16,9 @@ use std::{
 };
 
 use anyhow::Context;
+use kontiki_testkit::eventually_blocking;
 
-use super::daemon::{Signal, send};
+use crate::daemon::{Signal, send};
 
 const REGISTRY: &str = "/run/kontiki-labs";
 const INOTIFY_LIMIT: &str = "/proc/sys/fs/inotify/max_user_instances";
@@ -24,12 +27,12 @@ const INOTIFY_LIMIT_WANTED: u32 = 8192;
 
 /// A lab's entry in the registry, from before it makes anything until it has removed everything.
 #[derive(Debug)]
-pub(super) struct Registration {
+pub(crate) struct Registration {
     name: String,
 }
 
 impl Registration {
-    pub(super) fn new(folder: &Path, keep_disks: bool) -> anyhow::Result<Registration> {
+    pub(crate) fn new(folder: &Path, keep_disks: bool) -> anyhow::Result<Registration> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let pid = std::process::id();
         let name = format!("kontiki-lab-{pid}-{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -47,7 +50,7 @@ impl Registration {
         Ok(Registration { name })
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 }
@@ -161,16 +164,13 @@ fn kill_hosts(lab: &str) {
 
 /// Polls, because the process is not a child of this one.
 fn wait_until_gone(pid: u32) {
-    for _ in 0..500 {
-        if start_time(pid).is_none() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let is_gone = || start_time(pid).is_none();
+    // A process that is stuck in the kernel must not keep the next lab from starting.
+    let _ = eventually_blocking("the host has ended", Duration::from_secs(5), is_gone);
 }
 
 /// Removes the cgroups called `prefix`, or beginning with it and a dot, in every hierarchy.
-pub(super) fn remove_cgroups(prefix: &str) -> io::Result<()> {
+pub(crate) fn remove_cgroups(prefix: &str) -> io::Result<()> {
     let root = Path::new("/sys/fs/cgroup");
     let with_dot = format!("{prefix}.");
     // Version 1 has a folder per hierarchy; version 2 is the root itself.

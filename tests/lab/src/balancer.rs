@@ -27,7 +27,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-use crate::lab::Network;
+use crate::namespaces::Network;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Far above a connection's time on one machine, far below what a client notices.

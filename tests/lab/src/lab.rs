@@ -17,12 +17,6 @@
 //! this one dies without doing so. Labs do not see one another: names are unique, and the addresses
 //! are the same in each because no two share a network.
 
-mod daemon;
-mod host;
-mod namespaces;
-mod registry;
-mod wire;
-
 use std::{
     fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -32,17 +26,13 @@ use std::{
 
 use anyhow::{Context, ensure};
 
-pub use self::{
-    daemon::{Daemon, Signal, send},
+use crate::{
     host::Host,
-    namespaces::Network,
-    registry::left_behind,
-    wire::Cut,
+    registry,
+    wire::{
+        Cut, {self},
+    },
 };
-
-/// Flags for agents: the hosts of a lab share the machine's disk, and how full it is says nothing
-/// about any of them.
-pub const SHARED_DISK: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
 
 /// Process 1 of every host, built by this crate's build script.
 const INIT_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/lab-init"));

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use kontiki_base::pki::{Authority, CertificateRequest, Usage};
 use kontiki_json::json;
 
-use super::Bed;
+use super::{Fixture, STEP_MAX};
 
 const INGRESS: &str = "
 apiVersion: networking.k8s.io/v1
@@ -21,12 +21,12 @@ spec:
 ";
 const URL: &str = "https://shop.example/hostname";
 
-impl Bed {
+impl Fixture {
     /// An expired certificate is served until its Secret gets a new one.
     pub(super) fn check_https(&self) -> Result<()> {
         let authority = Authority::generate("shops")?;
         fs::write(self.0.lab().folder().join("ca.pem"), &authority.certificate_pem)?;
-        self.apply(INGRESS)?;
+        self.0.apply(INGRESS)?;
         self.issue(&authority, Duration::ZERO)?;
         self.curl_says(&[URL], "certificate has expired")?;
         self.issue(&authority, Duration::from_secs(3600))?;
@@ -45,7 +45,7 @@ impl Bed {
             "metadata": {"name": "shop", "namespace": "default"},
             "stringData": {"tls.crt": identity.chain_pem, "tls.key": identity.key_pem},
         });
-        self.apply(&secret.to_string())
+        self.0.apply(&secret.to_string()).map(drop)
     }
 
     /// Waits until the response, or curl's error, contains a text.
@@ -57,7 +57,7 @@ impl Bed {
             let curl = ["curl", "-sSim5", "--noproxy", "*", "--cacert", &roots];
             let curl =
                 [&curl, &["--connect-to", &to[0], "--connect-to", &to[1]][..], words].concat();
-            self.until(expected, || {
+            self.0.eventually_blocking(expected, STEP_MAX, || {
                 let said = lab.lan().run(&curl).unwrap_or_else(|error| format!("{error:#}"));
                 ensure!(said.contains(expected), "{address}: {said}");
                 Ok(())

@@ -1,42 +1,8 @@
-//! What a scenario prints while it runs, and what it measured.
+//! What the demonstration measures.
 
-use std::{
-    io::Write,
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 use serde::Serialize;
-
-/// Prints progress with the time since the start on stderr. The result is on stdout.
-#[derive(Clone, Copy, Debug)]
-pub struct Progress {
-    start: Instant,
-}
-
-impl Default for Progress {
-    fn default() -> Progress {
-        Progress { start: Instant::now() }
-    }
-}
-
-impl Progress {
-    /// Begins a step.
-    pub fn heading(&self, title: &str) {
-        let _ = writeln!(std::io::stderr(), "\n{title}");
-    }
-
-    pub fn log(&self, text: &str) {
-        let seconds = self.start.elapsed().as_secs_f64();
-        let _ = writeln!(std::io::stderr(), "  {seconds:7.1} s  {text}");
-    }
-
-    /// Prints the output of a program, indented.
-    pub fn output(&self, text: &str) {
-        for line in text.lines() {
-            let _ = writeln!(std::io::stderr(), "             | {line}");
-        }
-    }
-}
 
 /// The result that `--check` prints. Steps that did not run leave their figures out.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -88,6 +54,6 @@ pub struct Figures {
     pub failures: Vec<String>,
 }
 
-pub fn milliseconds(time: Duration) -> Option<u64> {
+pub(crate) fn milliseconds(time: Duration) -> Option<u64> {
     u64::try_from(time.as_millis()).ok()
 }

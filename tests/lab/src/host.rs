@@ -16,10 +16,14 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 
-use super::{
+use crate::{
     daemon::{Daemon, Signal, send},
-    namespaces::{self, Network, Scope},
+    namespaces::{
+        Network, Scope, {self},
+    },
 };
+
+const LOG_TAIL_LINES: usize = 20;
 
 /// Folders that programs insist on, each bound to a folder of the host's own disk.
 const DISK_BINDS: [(&str, &str); 6] = [
@@ -91,6 +95,13 @@ impl Host {
         self.lock().is_some()
     }
 
+    /// The last lines of `NAME.log` on its disk; empty if there is none.
+    pub fn log_tail(&self, name: &str) -> String {
+        let log = fs::read_to_string(self.disk.join(format!("{name}.log"))).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
+    }
+
     /// Process 1 of the host, for `nsenter --target`.
     pub fn init_pid(&self) -> anyhow::Result<u32> {
         let guard = self.lock();
@@ -121,7 +132,7 @@ impl Host {
     pub fn run(&self, words: &[&str]) -> anyhow::Result<String> {
         let [program, arguments @ ..] = words else { bail!("no program to run") };
         let output = self.output(Command::new(program).args(arguments))?;
-        said(&format!("{} on {}", words.join(" "), self.name), &output)
+        stdout_of(&format!("{} on {}", words.join(" "), self.name), &output)
     }
 
     /// Starts a daemon in the host; what it prints goes to `NAME.log` on the host's disk.
@@ -139,7 +150,7 @@ impl Host {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let output = self.start(&mut command, Scope::Network)?.wait_with_output()?;
-        said(&format!("{} in the network of {}", words.join(" "), self.name), &output)
+        stdout_of(&format!("{} in the network of {}", words.join(" "), self.name), &output)
     }
 
     /// Hangs every process of the host, containers included, at one instant.
@@ -197,7 +208,7 @@ impl Host {
 }
 
 /// The standard output of a program that succeeded, or what it complained about.
-fn said(what: &str, output: &Output) -> anyhow::Result<String> {
+fn stdout_of(what: &str, output: &Output) -> anyhow::Result<String> {
     let text = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
         return Ok(text.into_owned());

@@ -7,17 +7,15 @@ use std::{
     path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Result, ensure};
-use kontiki_base::pki::{self, Authority};
-use kontiki_chaos::{
-    busybox,
-    cluster::{self, Cluster},
-    lab::{Lab, Options, SHARED_DISK},
+use kontiki_base::pki::{
+    Authority, {self},
 };
 use kontiki_gpu_driver as gpu;
+use kontiki_lab::{busybox, cluster::Cluster};
 use kontiki_testkit::programs::Kubectl;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -26,8 +24,8 @@ use tokio::runtime::Runtime;
 const SERVER: &str = "s1";
 /// The node that pods are put on.
 const WORKER: &str = "w1";
-/// Timeout of starting the cluster, on a busy machine.
-const START_MAX: Duration = Duration::from_secs(120);
+/// How long a new namespace may lack its service account, on a busy machine.
+const ACCOUNT_MAX: Duration = Duration::from_secs(120);
 
 pub(crate) struct Stage {
     /// Runs the drivers of the worker's pretended GPUs. It ends before their host does.
@@ -42,31 +40,12 @@ impl Stage {
     }
 
     fn try_start() -> Result<Stage> {
-        let folder = PathBuf::from("/var/tmp");
-        let hosts = [SERVER, WORKER].map(str::to_owned).to_vec();
-        let lab = Lab::start(&Options { hosts, folder, keep_disks: false })?;
-        let cluster = Cluster::new(lab, cluster::product()?, &[SERVER], &[WORKER])?;
-        let common = |host: &str| -> Result<Vec<String>> {
-            let group = cluster.lab().host(host)?.pods_cgroup();
-            let frequency = "--node-status-update-frequency=500ms".to_owned();
-            let mut words = vec![format!("--cgroup-root={group}"), frequency];
-            words.extend(SHARED_DISK.map(str::to_owned));
-            Ok(words)
-        };
-        let mut words = vec!["server".to_owned(), "--tls-san=10.99.0.1,127.0.0.1".to_owned()];
-        words.extend(common(SERVER)?);
-        cluster.start(SERVER, &words)?;
-        let token = until("a token", || cluster.kontiki(&["token", "create"]))?;
-        let join = format!("--join={}", cluster.lab().host(SERVER)?.address());
-        let token = format!("--token={}", token.trim());
-        let mut words = vec!["agent".to_owned(), join, token];
-        words.extend(common(WORKER)?);
-        cluster.start(WORKER, &words)?;
-        until("two ready nodes", || {
-            let nodes = cluster.kontiki(&["get", "nodes"])?;
-            ensure!(nodes.matches(" Ready ").count() == 2, "{nodes}");
-            Ok(())
-        })?;
+        let cluster = Cluster::builder()
+            .agents_on(&[SERVER])
+            .workers(1)
+            .server_flags(&["--tls-san=10.99.0.1,127.0.0.1"])
+            .node_flags(&["--node-status-update-frequency=500ms"])
+            .start()?;
         cluster.balance()?;
         let folder = tempfile::Builder::new().prefix("kontiki-kubectl-").tempdir()?;
         let drivers = offer_gpus(&cluster)?;
@@ -97,12 +76,14 @@ impl Stage {
         fs::write(place.folder.join("blob"), noise).expect("a file");
         let made = place.run(&["create", "namespace", &place.namespace]);
         assert_eq!(made.code, 0, "{}", made.output);
-        let token = || {
-            let progress = place.run(&["get", "serviceaccount", "default"]);
-            ensure!(progress.code == 0, "{}", progress.output);
+        let has_account = || {
+            let account = place.run(&["get", "serviceaccount", "default"]);
+            ensure!(account.code == 0, "{}", account.output);
             Ok(())
         };
-        until("the namespace's service progress", token).expect("controllers run");
+        self.cluster
+            .eventually_blocking("there is a service account", ACCOUNT_MAX, has_account)
+            .expect("controllers run");
         place
     }
 }
@@ -306,18 +287,4 @@ fn finish(mut command: Command, input: &str) -> Finished {
     let _ = writer.join();
     let text = [output.stdout, output.stderr].map(|o| String::from_utf8_lossy(&o).into_owned());
     Finished { code: output.status.code().unwrap_or(-1), output: text.concat() }
-}
-
-/// Retries until it succeeds.
-pub(crate) fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + START_MAX;
-    loop {
-        match attempt() {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() > deadline => {
-                return Err(error.context(format!("{what}: not in {START_MAX:?}")));
-            }
-            Err(_) => thread::sleep(Duration::from_millis(50)),
-        }
-    }
 }

@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
-use crate::lab::Network;
+use crate::namespaces::Network;
 
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 /// At the rates the scenarios use, a minute of unanswered requests.

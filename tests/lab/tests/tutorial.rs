@@ -1,21 +1,11 @@
 //! Runs the commands of the tutorial as they stand, on three hosts of the lab.
 
-use std::{
-    collections::HashMap,
-    fs,
-    path::PathBuf,
-    process::Command,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, fs, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{Lab, Options, SHARED_DISK},
-};
+use kontiki_lab::cluster::{Cluster, product};
 
-const PAGE: &str = include_str!("../../docs/tutorial.md");
+const PAGE: &str = include_str!("../../../docs/tutorial.md");
 const HOSTS: [&str; 3] = ["one", "two", "three"];
 /// How long a reader repeats a command whose output differs.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -30,8 +20,7 @@ struct Reader {
 
 #[test]
 fn the_tutorial_works_as_it_is_written() -> Result<()> {
-    let lab = Lab::start(&Options { folder: PathBuf::from("/var/tmp"), ..Options::new(HOSTS) })?;
-    let cluster = Cluster::new(lab, product()?, &HOSTS, &[])?;
+    let cluster = Cluster::builder().named_servers(&HOSTS).build()?;
     let mut reader = Reader { cluster, exports: HashMap::new(), last_output: String::new() };
     let mut commands = 0;
     for block in PAGE.split("```").skip(1).step_by(2) {
@@ -80,20 +69,16 @@ impl Reader {
         let exports = self.exports.get(name).unwrap_or(&":");
         let script =
             format!("cd {}; PATH={folder}:$PATH; {exports}; {command}", lab.folder().display());
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        self.last_output = self.cluster.eventually_blocking("the output fits", PATIENCE, || {
             let mut shell = Command::new("timeout");
             shell.args(["100", "sh", "-c", &script]).env_remove("KUBECONFIG").env("no_proxy", "*");
             let output = lab.host(name)?.output(&mut shell)?;
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            if output.status.success() && shows(&text, expected) {
-                self.last_output = text;
-                return Ok(());
-            }
-            self.cluster.check_alive()?;
-            ensure!(Instant::now() < deadline, "{text}{}", String::from_utf8_lossy(&output.stderr));
-            sleep(Duration::from_millis(500));
-        }
+            let errors = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success() && shows(&text, expected), "{text}{errors}");
+            Ok(text)
+        })?;
+        Ok(())
     }
 
     /// The hosts of a lab share the machine's cgroups and disk, which takes a few more flags.
@@ -103,9 +88,9 @@ impl Reader {
             self.cluster.lab().power_on(name)?;
         }
         let command = command.replace("TOKEN", self.last_output.trim());
-        let cgroup = format!("--cgroup-root={}", host.pods_cgroup());
-        let words = command.split(' ').skip(1).chain([cgroup.as_str()]).chain(SHARED_DISK);
-        self.cluster.start(name, &words.map(str::to_owned).collect::<Vec<_>>())
+        let mut words: Vec<String> = command.split(' ').skip(1).map(str::to_owned).collect();
+        words.extend(self.cluster.node_flags(name)?);
+        self.cluster.start(name, &words)
     }
 }
 

@@ -1,26 +1,25 @@
 //! Prometheus, with the configuration of the manual, gets the series that the public rules and
 //! dashboards use: each of them once, also after the leader has changed.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{fs, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use kontiki_api::k8s_openapi::api::core::v1::Secret;
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{Lab, Options, SHARED_DISK},
-    prometheus::{self, Prometheus},
+use kontiki_lab::{
+    cluster::Cluster,
+    prometheus::{
+        Prometheus, {self},
+    },
 };
-use tokio::time::{Instant, sleep};
+use kontiki_testkit::eventually;
 
 /// The last is a node too.
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
-const WORKER: &str = "w1";
 /// Five jobs for each server, four for each node.
 const TARGETS: usize = 3 * 5 + 2 * 4;
 /// Timeout of each step, on a busy machine.
 const STEP_MAX: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Queries that must have a result.
 const SERIES: &str = include_str!("prometheus/series.txt");
@@ -32,23 +31,24 @@ const REPEATED: &str = r#"count by (__name__) (count by (__name__, job) ({
 
 #[test]
 fn prometheus_gets_every_series_once() -> Result<()> {
-    let hosts = SERVERS.into_iter().chain([WORKER]).map(str::to_owned).collect();
-    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
-    let cluster = Cluster::new(lab, product()?, &SERVERS, &[WORKER])?;
+    let cluster = Cluster::builder().servers(3).agents_on(&SERVERS[2..]).workers(1).build()?;
+    cluster.add_flags(SERVERS[2], &["--metrics-bind-address=0.0.0.0"]);
+    // All hosts are there before Prometheus, which looks for targets once a minute.
+    cluster.form()?;
     cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {
-    start_cluster(cluster).await?;
     let prometheus = start_prometheus(cluster).await?;
     let all_up = async || {
         ensure!(prometheus.targets_up()? == TARGETS, "targets are missing: {}", prometheus.log());
         Ok(())
     };
-    until("all targets are up", all_up).await?;
-    apply(cluster, MANIFEST)?;
-    until("an etcd client is served", async || etcdctl(cluster, &["get", "a"])).await?;
-    until("all series are there", async || {
+    eventually("all targets are up", STEP_MAX, all_up).await?;
+    cluster.apply(MANIFEST)?;
+    eventually("an etcd client is served", STEP_MAX, async || etcdctl(cluster, &["get", "a"]))
+        .await?;
+    eventually("all series are there", STEP_MAX, async || {
         let queries = SERIES.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let is_missing = |query: &&str| !prometheus.query(query).is_ok_and(|all| !all.is_empty());
         let missing = Vec::from_iter(queries.filter(is_missing));
@@ -60,12 +60,15 @@ async fn run(cluster: &Cluster) -> Result<()> {
     ensure!(repeated.is_empty(), "sums would count these several times: {repeated:?}");
     for leader in [SERVERS[2], SERVERS[0]] {
         let move_leader = async || cluster.kontiki(&["member", "move-leader", leader]);
-        until("the leader has moved", move_leader).await?;
-        until("only the leader reports", async || reports(cluster, &prometheus, leader)).await?;
+        eventually("the leader has moved", STEP_MAX, move_leader).await?;
+        eventually("only the leader reports", STEP_MAX, async || {
+            reports(cluster, &prometheus, leader)
+        })
+        .await?;
     }
     ports_of_components_have_their_own_metrics(cluster)?;
     hung_scrapes_are_ended(cluster).await?;
-    until("all targets are still up", all_up).await?;
+    eventually("all targets are still up", STEP_MAX, all_up).await?;
     access_follows_rbac(cluster, &prometheus).await
 }
 
@@ -124,7 +127,7 @@ async fn access_follows_rbac(cluster: &Cluster, prometheus: &Prometheus) -> Resu
     ensure!(text.contains(r#"secret="password""#) && data["key"].0 == b"swordfish");
     ensure!(!text.contains("swordfish") && !text.contains("c3dvcmRmaXNo"), "a Secret shows");
     cluster.kontiki(&["delete", "clusterrolebinding", "prometheus-servers"])?;
-    until("servers refuse the account without its role", async || {
+    eventually("servers refuse the account without its role", STEP_MAX, async || {
         let data = prometheus.get("targets", &[("state", "active")])?.to_string();
         ensure!(data.matches("403 Forbidden").count() == 3 * 5, "{data}");
         Ok(())
@@ -132,39 +135,9 @@ async fn access_follows_rbac(cluster: &Cluster, prometheus: &Prometheus) -> Resu
     .await
 }
 
-async fn start_cluster(cluster: &Cluster) -> Result<()> {
-    let words = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
-    cluster.start(SERVERS[0], &words("server --no-agent"))?;
-    let for_servers =
-        until("the API serves", async || cluster.kontiki(&["token", "create", "--server"])).await?;
-    let for_agents = cluster.kontiki(&["token", "create"])?;
-    let first = cluster.lab().host(SERVERS[0])?.address();
-    for (name, command, token) in [
-        (SERVERS[1], "server --no-agent", &for_servers),
-        (SERVERS[2], "server --metrics-bind-address=0.0.0.0", &for_servers),
-        (WORKER, "agent", &for_agents),
-    ] {
-        let (token, cgroup) = (token.trim(), cluster.lab().host(name)?.pods_cgroup());
-        let mut words =
-            words(&format!("{command} --join={first} --token={token} --cgroup-root={cgroup}"));
-        words.extend(SHARED_DISK.map(str::to_owned));
-        cluster.start(name, &words)?;
-    }
-    // Prometheus looks for targets once a minute.
-    until("both nodes are ready", async || {
-        cluster.check_alive()?;
-        let nodes = cluster.kontiki(&["get", "nodes"])?;
-        ensure!(nodes.matches(" Ready").count() == 2, "{nodes}");
-        let members = cluster.kontiki(&["member", "list"])?;
-        ensure!(SERVERS.iter().all(|server| members.contains(server)), "{members}");
-        Ok(())
-    })
-    .await
-}
-
 /// `PROMETHEUS_WITH_KUBERNETES` may name a build that has `kubernetes_sd_configs`, to test those.
 async fn start_prometheus(cluster: &Cluster) -> Result<Prometheus> {
-    apply(cluster, prometheus::RBAC)?;
+    cluster.apply(prometheus::RBAC)?;
     let other = std::env::var_os("PROMETHEUS_WITH_KUBERNETES");
     let options = prometheus::Options {
         kubernetes_discovery: other.is_some(),
@@ -174,15 +147,9 @@ async fn start_prometheus(cluster: &Cluster) -> Result<Prometheus> {
     let (lab, client) = (cluster.lab(), cluster.client(&SERVERS)?);
     let server = lab.host(SERVERS[0])?.address();
     let install = async || Prometheus::install(lab, &options, server, &client).await;
-    let prometheus = until("the account has a token", install).await?;
+    let prometheus = eventually("the account has a token", STEP_MAX, install).await?;
     prometheus.start(lab)?;
     Ok(prometheus)
-}
-
-fn apply(cluster: &Cluster, manifest: &str) -> Result<()> {
-    let path = cluster.lab().folder().join("manifest.yaml");
-    fs::write(&path, manifest)?;
-    cluster.kontiki(&["apply", "-f", &path.display().to_string()]).map(drop)
 }
 
 fn etcdctl(cluster: &Cluster, words: &[&str]) -> Result<String> {
@@ -192,14 +159,4 @@ fn etcdctl(cluster: &Cluster, words: &[&str]) -> Result<String> {
         command.push(format!("--{flag}=/var/lib/kontiki/pki/store/{file}"));
     }
     host.run(&Vec::from_iter(command.iter().map(String::as_str).chain(words.iter().copied())))
-}
-
-async fn until<T>(what: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-            outcome => return outcome.with_context(|| format!("waited until {what}")),
-        }
-    }
 }

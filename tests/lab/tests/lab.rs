@@ -2,18 +2,20 @@
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener, TcpStream},
     process::{Command, Stdio},
     time::Duration,
 };
 
-use kontiki_chaos::{
+use kontiki_lab::{
+    Cut, Host, Lab, Options,
     balancer::{Balancer, reachable},
     cluster::Cluster,
-    lab::{Cut, Host, Lab, Options},
-    prober::{self, Prober},
-    scenario,
+    prober::{
+        Prober, {self},
+    },
 };
+use kontiki_testkit::eventually;
 use tokio::time::Instant;
 
 fn lab(hosts: &[&str]) -> Lab {
@@ -64,18 +66,10 @@ async fn until_asked(prober: &Prober, from: Instant, count: usize) {
 }
 
 async fn until_reachable(lab: &Lab, address: SocketAddr) {
-    for _ in 0..200 {
-        let network = lab.lan().network().expect("the outside world is on");
-        let up = network.run(|| {
-            let timeout = Duration::from_millis(200);
-            Ok(std::net::TcpStream::connect_timeout(&address, timeout).is_ok())
-        });
-        if up.expect("threads start") {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
-    panic!("nothing listens on {address}");
+    let network = lab.lan().network().expect("the outside world is on");
+    let connect = || TcpStream::connect_timeout(&address, Duration::from_millis(200));
+    let listens = eventually(address, Duration::from_secs(30), async || network.run(connect));
+    listens.await.expect("a server listens");
 }
 
 #[test]
@@ -167,7 +161,7 @@ async fn balancer_stops_using_a_stopped_server() {
     let network = lab.lan().network().unwrap();
     let balancer = Balancer::start(listener, network, backends.clone()).unwrap();
     assert_eq!(reachable(&[balancer.address()]).await, [true]);
-    let home = kontiki_chaos::lab::Network::of_process(std::process::id()).unwrap();
+    let home = kontiki_lab::Network::of_process(std::process::id()).unwrap();
     let options = prober::Options::new(vec![balancer.address()]);
     let start = Instant::now();
     let prober = Prober::start(home, options).unwrap();
@@ -247,12 +241,13 @@ fn next_lab_removes_the_lab_of_a_killed_owner() {
 }
 
 #[test]
-fn demo_hands_over_a_cluster_whose_first_server_is_off() {
-    let cluster = Cluster::new(lab(&["s1"]), "/bin/sleep".into(), &["s1"], &[]).unwrap();
-    cluster.start("s1", &["1000".to_owned()]).unwrap();
-    cluster.lab().power_off("s1").unwrap();
-    let commands = scenario::hand_over(&cluster).unwrap();
-    let init = cluster.lab().host("s1").unwrap().init_pid().unwrap();
-    assert_eq!(commands, format!("nsenter --target {init} --all    # on s1"));
-    assert_eq!(cluster.daemon("s1").unwrap().exit_status(), None);
+fn a_service_that_exits_ends_a_wait_with_the_logs() {
+    let cluster = Cluster::builder().binary("/bin/echo").build().unwrap();
+    cluster.start_first_server().unwrap();
+    let limit = Duration::from_secs(60);
+    let outcome =
+        cluster.run(async |cluster| cluster.eventually("never", limit, async || false).await);
+    let error = format!("{:#}", outcome.unwrap_err());
+    assert!(error.contains("kontiki on s1 ended"), "{error}");
+    assert_eq!(error.matches("s1:\nserver --no-agent\n").count(), 1, "{error}");
 }

@@ -19,6 +19,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use kontiki_testkit::Wait;
+
 use super::stage::{Finished, Place};
 
 /// How long a step with `~` is retried.
@@ -112,7 +114,8 @@ impl<'a> Step<'a> {
     fn run(&self, place: &Place) -> Result<(), String> {
         let (variables, words) = split(self.command);
         let start = Instant::now();
-        let deadline = start + RETRY_MAX;
+        // kubectl itself takes long enough to be the pause.
+        let wait = Wait::new(self.command, RETRY_MAX).every(Duration::ZERO);
         loop {
             let finished = place.kubectl(&variables, &words, &self.input);
             let Err(problem) = self.check(&finished) else {
@@ -123,10 +126,9 @@ impl<'a> Step<'a> {
                 }
                 return Ok(());
             };
-            if self.ending != Ending::Eventually || Instant::now() > deadline {
+            if self.ending != Ending::Eventually || wait.again_blocking(&problem).is_err() {
                 return Err(problem);
             }
-            // There is nothing to wait for but kubectl itself, which takes a while.
         }
     }
 

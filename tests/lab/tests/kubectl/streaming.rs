@@ -161,7 +161,7 @@ fn ports_are_forwarded(place: &Place) {
 /// The Python client's `stream`, which speaks `v4.channel.k8s.io`.
 fn python_client_can_exec(place: &Place) {
     let python = kontiki_testkit::programs::python().expect("Python");
-    let flows = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/python/flows.py");
+    let flows = concat!(env!("CARGO_MANIFEST_DIR"), "/../python/flows.py");
     let namespace = &place.namespace;
     let output = place.shell(&format!("{} {flows} exec {namespace} web", python.display()));
     assert!(output.code == 0 && output.output.contains("all is well"), "{}", output.output);

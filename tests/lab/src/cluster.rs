@@ -1,5 +1,9 @@
 //! A cluster in the lab: servers and agents as processes on its hosts, and clients outside of them.
 
+mod builder;
+mod formation;
+mod wait;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -15,10 +19,9 @@ use futures::future::join_all;
 use kontiki_base::tls::{Identity, Roots};
 use kontiki_client::{Client, ConnectOptions, ServerList};
 
-use crate::{
-    balancer::Balancer,
-    lab::{Daemon, Host, Lab, Network},
-};
+pub use self::builder::Builder;
+use self::formation::Flags;
+use crate::{balancer::Balancer, daemon::Daemon, lab::Lab, namespaces::Network};
 
 /// Port of the API on every server, and of the balancer in front of them.
 pub const API_PORT: u16 = 6443;
@@ -33,6 +36,7 @@ pub struct Cluster {
     binary: PathBuf,
     servers: Vec<String>,
     workers: Vec<String>,
+    flags: Flags,
     command_lines: Mutex<BTreeMap<String, Vec<String>>>,
     daemons: Mutex<BTreeMap<String, Daemon>>,
     balancers: Mutex<Vec<Balancer>>,
@@ -41,25 +45,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The product at `binary` for the hosts of `lab`; nothing is started yet.
-    pub fn new(
-        lab: Lab,
-        binary: PathBuf,
-        servers: &[&str],
-        workers: &[&str],
-    ) -> anyhow::Result<Cluster> {
-        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        Ok(Cluster {
-            lab,
-            binary,
-            servers: names(servers),
-            workers: names(workers),
-            command_lines: Mutex::default(),
-            daemons: Mutex::default(),
-            balancers: Mutex::default(),
-            machine: Network::of_process(std::process::id())
-                .context("open the machine's network")?,
-        })
+    /// One server without an agent and no workers, unless the builder is given more.
+    pub fn builder() -> Builder {
+        Builder::new()
+    }
+
+    /// Replaces the binary for all later commands, such as by a copy in the lab's own directory.
+    pub fn set_binary(&mut self, binary: PathBuf) {
+        self.binary = binary;
     }
 
     pub fn lab(&self) -> &Lab {
@@ -86,7 +79,8 @@ impl Cluster {
         self.start_again(host)
     }
 
-    fn start_again(&self, host: &str) -> anyhow::Result<()> {
+    /// Starts a service that has ended, with the arguments that it had.
+    pub fn start_again(&self, host: &str) -> anyhow::Result<()> {
         let lines = self.command_lines.lock().expect("no panics");
         let arguments = lines.get(host).with_context(|| format!("{host} runs no service"))?;
         let mut command = self.command();
@@ -109,11 +103,15 @@ impl Cluster {
     ) -> anyhow::Result<T> {
         let network = self.lab.lan().network()?;
         let outcome = network.run(|| Ok(network.runtime(2)?.block_on(scenario(self))))?;
-        outcome.with_context(|| {
-            let hosts = self.lab.hosts().iter();
-            let ends = hosts.map(|host| format!("{}:\n{}\n", host.name(), end_of_log(host)));
-            format!("the scenario has failed; the logs end with\n{}", ends.collect::<String>())
-        })
+        outcome.map_err(|error| self.with_logs(error))
+    }
+
+    /// Stops the service of a host, which has to end with success.
+    pub async fn stop_service(&self, host: &str, grace: Duration) -> anyhow::Result<()> {
+        let daemon = self.daemons.lock().expect("no panics").remove(host);
+        let status = daemon.with_context(|| format!("{host} runs no service"))?.stop(grace).await;
+        ensure!(status.success(), "kontiki on {host} ended with {status}");
+        Ok(())
     }
 
     /// Stops every service; returns those that failed.
@@ -132,7 +130,7 @@ impl Cluster {
         for (name, daemon) in daemons {
             let host = self.lab.host(&name)?;
             if let (true, Some(status)) = (host.is_on(), daemon.exit_status()) {
-                bail!("kontiki on {name} ended with {status}:\n{}", end_of_log(host));
+                bail!("kontiki on {name} ended with {status}:\n{}", host.log_tail("kontiki"));
             }
         }
         Ok(())
@@ -196,6 +194,13 @@ impl Cluster {
         stdout_of(&format!("kontiki {}", words.join(" ")), &self.lab.lan().output(&mut command)?)
     }
 
+    /// Runs `kontiki apply` with this text as its file.
+    pub fn apply(&self, manifest: &str) -> anyhow::Result<String> {
+        let file = tempfile::Builder::new().suffix(".yaml").tempfile_in(self.lab.folder())?;
+        fs::write(&file, manifest)?;
+        self.kontiki(&["apply", "-f", &file.path().to_string_lossy()])
+    }
+
     /// Runs the machine's `kubectl`, or `kontiki` if there is none: both have the same commands.
     pub fn kubectl_or_kontiki(&self, words: &[&str]) -> anyhow::Result<String> {
         if has_kubectl() { self.kubectl(words) } else { self.kontiki(words) }
@@ -227,12 +232,6 @@ impl Cluster {
         command.env_remove("KUBECONFIG").env("HOME", DATA_DIR);
         command
     }
-}
-
-fn end_of_log(host: &Host) -> String {
-    let log = fs::read_to_string(host.disk().join("kontiki.log")).unwrap_or_default();
-    let lines: Vec<&str> = log.lines().collect();
-    lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
 /// A server's kubeconfig with the balancer as its only server: the others' addresses, which

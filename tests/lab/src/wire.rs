@@ -11,9 +11,10 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, bail};
+use anyhow::Context;
+use kontiki_testkit::Wait;
 
-use super::host::Host;
+use crate::host::Host;
 
 /// The bridge, and the outside world's own port on it.
 const BRIDGE: &str = "br0";
@@ -53,7 +54,7 @@ table bridge faults {
 ";
 
 /// Makes the bridge in the outside world.
-pub(super) fn build(lan: &Host) -> anyhow::Result<()> {
+pub(crate) fn build(lan: &Host) -> anyhow::Result<()> {
     lan.plumb(&["ip", "link", "set", "lo", "up"])?;
     lan.plumb(&["ip", "link", "add", BRIDGE, "type", "bridge", "forward_delay", "0"])?;
     add_addresses(lan, BRIDGE)?;
@@ -62,7 +63,7 @@ pub(super) fn build(lan: &Host) -> anyhow::Result<()> {
 }
 
 /// Makes the second segment, with the outside world as its router.
-pub(super) fn add_segment(lan: &Host) -> anyhow::Result<()> {
+pub(crate) fn add_segment(lan: &Host) -> anyhow::Result<()> {
     let address = format!("{}/24", in_other_segment(lan.address()));
     lan.plumb(&["ip", "link", "add", SECOND_BRIDGE, "type", "bridge", "forward_delay", "0"])?;
     lan.plumb(&["ip", "addr", "add", &address, "dev", SECOND_BRIDGE])?;
@@ -73,7 +74,7 @@ pub(super) fn add_segment(lan: &Host) -> anyhow::Result<()> {
 
 /// The address with the same end in the other segment: 10.99.0.0/24 is the first, 10.98.0.0/24 the
 /// second.
-pub(super) fn in_other_segment(address: IpAddr) -> IpAddr {
+pub(crate) fn in_other_segment(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(address) => {
             let [a, segment, c, d] = address.octets();
@@ -97,7 +98,7 @@ fn segment(lan: &Host, host: &Host) -> (&'static str, Vec<IpAddr>) {
 }
 
 /// Connects a host that has just booted.
-pub(super) fn connect(lan: &Host, host: &Host) -> anyhow::Result<()> {
+pub(crate) fn connect(lan: &Host, host: &Host) -> anyhow::Result<()> {
     let (bridge, routers) = segment(lan, host);
     let (port, pid) = (host.name(), host.init_pid()?.to_string());
     // The process id is the machine's: plumbing runs outside the process namespaces.
@@ -131,14 +132,15 @@ fn add_addresses(host: &Host, interface: &str) -> anyhow::Result<()> {
 
 /// The kernel enables a bridge port some time after its link is up, without an event.
 fn until_forwarding(lan: &Host, port: &str) -> anyhow::Result<()> {
-    for _ in 0..200 {
+    let wait = Wait::new(format!("the bridge forwards to {port}"), Duration::from_secs(30))
+        .every(Duration::from_millis(10));
+    loop {
         let link = lan.plumb(&["ip", "-d", "link", "show", "dev", port])?;
         if link.contains("state forwarding") {
             return Ok(());
         }
-        std::thread::sleep(Duration::from_millis(10));
+        wait.again_blocking(link)?;
     }
-    bail!("the bridge does not forward to {port}")
 }
 
 /// A locally administered hardware address that follows from the host's.
@@ -154,7 +156,7 @@ fn hardware_address(address: IpAddr) -> String {
 }
 
 /// Removes a host's link.
-pub(super) fn disconnect(lan: &Host, host: &Host) -> anyhow::Result<()> {
+pub(crate) fn disconnect(lan: &Host, host: &Host) -> anyhow::Result<()> {
     // The kernel may have removed the link of a killed host already.
     match lan.plumb(&["ip", "link", "del", host.name()]) {
         Err(error) if !error.to_string().contains("Cannot find device") => Err(error),
@@ -163,12 +165,12 @@ pub(super) fn disconnect(lan: &Host, host: &Host) -> anyhow::Result<()> {
 }
 
 /// Sets the carrier of a host's link; addresses and routes in the host stay.
-pub(super) fn set_link(lan: &Host, host: &Host, up: bool) -> anyhow::Result<()> {
+pub(crate) fn set_link(lan: &Host, host: &Host, up: bool) -> anyhow::Result<()> {
     let state = if up { "up" } else { "down" };
     lan.plumb(&["ip", "link", "set", host.name(), state]).map(drop)
 }
 
-pub(super) fn cut(lan: &Host, cut: Cut<'_>) -> anyhow::Result<()> {
+pub(crate) fn cut(lan: &Host, cut: Cut<'_>) -> anyhow::Result<()> {
     let (set, element) = match cut {
         Cut::Between(from, to) => ("between", format!("\"{from}\" . \"{to}\"")),
         Cut::FromHost(host) => ("from", format!("\"{host}\"")),
@@ -177,7 +179,7 @@ pub(super) fn cut(lan: &Host, cut: Cut<'_>) -> anyhow::Result<()> {
     lan.plumb(&["nft", &format!("add element bridge faults {set} {{ {element} }}")]).map(drop)
 }
 
-pub(super) fn heal(lan: &Host) -> anyhow::Result<()> {
+pub(crate) fn heal(lan: &Host) -> anyhow::Result<()> {
     let flush = ["between", "from", "to"].map(|set| format!("flush set bridge faults {set}\n"));
     lan.plumb(&["nft", &flush.concat()]).map(drop)
 }

@@ -3,23 +3,19 @@
 mod https;
 
 use std::{
-    fs,
     io::{Read, Write},
-    path::PathBuf,
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::{
-    busybox,
-    cluster::{Cluster, product},
-    lab::{Lab, Options, SHARED_DISK},
-};
 use kontiki_json::Value;
+use kontiki_lab::{
+    busybox,
+    cluster::{Builder, Cluster},
+};
 
 const STEP_MAX: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A port of the outside world that answers with the client's address.
 const MIRROR: u16 = 9000;
 
@@ -79,53 +75,11 @@ spec:
 "#;
 
 /// A cluster, and what its objects say.
-struct Bed(Cluster);
+struct Fixture(Cluster);
 
-impl Bed {
-    fn new(hosts: &[&str], lab: fn(&Options) -> Result<Lab>) -> Result<Bed> {
-        let hosts: Vec<String> = hosts.iter().map(|name| (*name).to_owned()).collect();
-        let options = Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false };
-        Ok(Bed(Cluster::new(lab(&options)?, product()?, &["s1"], &["w1"])?))
-    }
-
-    /// Starts a service, in place of an earlier one.
-    fn start(&self, host: &str, words: &[&str]) -> Result<()> {
-        if let Some(daemon) = self.0.daemon(host) {
-            let runtime = tokio::runtime::Runtime::new()?;
-            let status = runtime.block_on(daemon.stop(STEP_MAX));
-            ensure!(status.success(), "kontiki on {host} ended with {status}");
-        }
-        let cgroup = format!("--cgroup-root={}", self.0.lab().host(host)?.pods_cgroup());
-        let frequency = "--node-status-update-frequency=500ms";
-        let more = [&[&*cgroup, frequency], &SHARED_DISK[..]].concat();
-        let words: Vec<String> = words.iter().chain(&more).map(|word| (*word).to_owned()).collect();
-        self.0.start(host, &words)
-    }
-
-    fn until<T>(&self, what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-        let deadline = Instant::now() + STEP_MAX;
-        loop {
-            match attempt() {
-                Ok(value) => return Ok(value),
-                Err(error) if Instant::now() > deadline => {
-                    return Err(error.context(format!("{what}: not in {STEP_MAX:?}")));
-                }
-                Err(_) => self.0.check_alive()?,
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    fn token(&self, words: &[&str]) -> Result<String> {
-        let words = [&["token", "create"], words].concat();
-        let token = self.until("a token", || self.0.kontiki(&words))?;
-        Ok(format!("--token={}", token.trim()))
-    }
-
-    fn apply(&self, manifest: &str) -> Result<()> {
-        let path = self.0.lab().folder().join("manifest.yaml");
-        fs::write(&path, manifest)?;
-        self.0.kontiki(&["apply", "-f", &path.display().to_string()]).map(drop)
+impl Fixture {
+    fn stop(&self, host: &str) -> Result<()> {
+        tokio::runtime::Runtime::new()?.block_on(self.0.stop_service(host, STEP_MAX))
     }
 
     fn get(&self, kind: &str, name: &str) -> Result<Value> {
@@ -135,7 +89,7 @@ impl Bed {
 
     /// Waits until both nodes are ready with so many addresses and ranges.
     fn nodes_have(&self, families: usize) -> Result<()> {
-        self.until("the nodes have their ranges", || {
+        self.0.eventually_blocking("the nodes have their ranges", STEP_MAX, || {
             for name in ["s1", "w1"] {
                 let node = self.get("node", name)?;
                 let addresses = node["status"]["addresses"].as_array().map_or(0, Vec::len);
@@ -150,7 +104,7 @@ impl Bed {
     }
 
     fn pods_are_ready(&self) -> Result<()> {
-        self.until("the pods are ready", || {
+        self.0.eventually_blocking("the pods are ready", STEP_MAX, || {
             let pods = self.0.kontiki(&["get", "pods"])?;
             ensure!(pods.matches("1/1").count() == 3, "{pods}");
             Ok(())
@@ -205,7 +159,8 @@ impl Bed {
         for address in self.0.lab().host("s1")?.addresses() {
             for port in [30080, 80] {
                 let url = url(&address.to_string(), port);
-                let answer = self.until(&url, || self.ask_from_outside(&url))?;
+                let answer =
+                    self.0.eventually_blocking(&url, STEP_MAX, || self.ask_from_outside(&url))?;
                 ensure!(answer.trim() == "web", "{url}: {answer}");
             }
         }
@@ -236,12 +191,12 @@ impl Bed {
 
     /// A policy applies to every address.
     fn check_policy(&self) -> Result<()> {
-        self.apply(POLICY)?;
+        self.0.apply(POLICY)?;
         let web = self.get("pod", "web")?;
         for address in texts(&web["status"]["podIPs"], |entry| &entry["ip"]) {
             let url = url(&address, 8080);
             let denied = format!("timeout 1 wget -qO- '{url}' || echo denied");
-            self.until(&format!("near is denied at {url}"), || {
+            self.0.eventually_blocking(&format!("near is denied at {url}"), STEP_MAX, || {
                 let answer = self.run("near", &denied)?;
                 ensure!(answer.contains("denied"), "{answer}");
                 Ok(())
@@ -250,6 +205,13 @@ impl Bed {
         }
         Ok(())
     }
+}
+
+fn two_nodes() -> Builder {
+    Cluster::builder()
+        .agents_on(&["s1"])
+        .workers(1)
+        .node_flags(&["--node-status-update-frequency=500ms"])
 }
 
 fn url(address: &str, port: u16) -> String {
@@ -266,58 +228,47 @@ fn texts(list: &Value, text: fn(&Value) -> &Value) -> Vec<String> {
 
 #[test]
 fn cluster_works_with_ipv6_alone() -> Result<()> {
-    let bed = Bed::new(&["s1", "w1", "s2", "s3"], Lab::start_ipv6)?;
-    bed.start("s1", &["server", "--cluster-cidr=fd42::/56", "--service-cidr=fd43::/112"])?;
-    let (server_token, agent_token) = (bed.token(&["--server"])?, bed.token(&[])?);
-    for name in ["s2", "s3"] {
-        bed.start(name, &["server", "--no-agent", "--join=fd99::11", &server_token])?;
-    }
-    bed.start("w1", &["agent", "--join=[fd99::11]:6443", &agent_token])?;
-    bed.until("all servers vote", || {
-        let members = bed.0.kontiki(&["member", "list", "-o", "json"])?;
-        let members: Value = serde_json::from_str(&members)?;
-        let members = members["members"].as_array().context("members")?;
-        ensure!(members.iter().filter(|member| member["voter"] == true).count() == 3);
-        Ok(())
-    })?;
-    bed.nodes_have(1)?;
-    busybox::import(&bed.0, &["s1", "w1"])?;
-    bed.apply(PODS)?;
-    bed.pods_are_ready()?;
-    bed.check_ways(1)?;
-    bed.check_policy()
+    let cluster = two_nodes().servers(3).ipv6_only().workers_join("[fd99::11]:6443").build()?;
+    cluster.add_flags("s1", &["--cluster-cidr=fd42::/56", "--service-cidr=fd43::/112"]);
+    cluster.form()?;
+    let fixture = Fixture(cluster);
+    fixture.nodes_have(1)?;
+    busybox::import(&fixture.0, &["s1", "w1"])?;
+    fixture.0.apply(PODS)?;
+    fixture.pods_are_ready()?;
+    fixture.check_ways(1)?;
+    fixture.check_policy()
 }
 
 #[test]
 fn second_address_family_can_be_added() -> Result<()> {
-    let bed = Bed::new(&["s1", "w1"], Lab::start)?;
-    bed.start("s1", &["server"])?;
-    let token = bed.token(&[])?;
-    let agent = ["agent", "--join=10.99.0.11", &token];
-    bed.start("w1", &agent)?;
-    bed.nodes_have(1)?;
+    let fixture = Fixture(two_nodes().start()?);
+    fixture.nodes_have(1)?;
     let old = PODS.split("---").nth(3).context("the Service")?;
     let old = old.replace("name: web", "name: old").replace("30080", "30081");
-    bed.apply(&old)?;
+    fixture.0.apply(&old)?;
 
     let ranges =
         ["--cluster-cidr=10.42.0.0/16,fd42::/56", "--service-cidr=10.43.0.0/16,fd43::/112"];
-    bed.start("s1", &[&["server"], &ranges[..]].concat())?;
-    bed.until("the server answers", || bed.get("node", "s1"))?;
-    bed.start("w1", &agent)?;
-    bed.nodes_have(2)?;
-    busybox::import(&bed.0, &["s1", "w1"])?;
-    bed.apply(PODS)?;
-    bed.pods_are_ready()?;
-    bed.check_ways(2)?;
-    bed.check_https()?;
-    bed.check_policy()?;
+    fixture.stop("s1")?;
+    fixture.0.add_flags("s1", &ranges);
+    fixture.0.start_first_server()?;
+    fixture.0.eventually_blocking("the server answers", STEP_MAX, || fixture.get("node", "s1"))?;
+    fixture.stop("w1")?;
+    fixture.0.start_again("w1")?;
+    fixture.nodes_have(2)?;
+    busybox::import(&fixture.0, &["s1", "w1"])?;
+    fixture.0.apply(PODS)?;
+    fixture.pods_are_ready()?;
+    fixture.check_ways(2)?;
+    fixture.check_https()?;
+    fixture.check_policy()?;
     // The next change of a Service gives it a second address, if it prefers one.
     for families in 1..=2 {
-        let service = bed.get("service", "old")?;
+        let service = fixture.get("service", "old")?;
         let addresses = texts(&service["spec"]["clusterIPs"], |entry| entry);
         ensure!(addresses.len() == families, "{service}");
-        bed.apply(&old.replace("port: 80,", "port: 81,"))?;
+        fixture.0.apply(&old.replace("port: 80,", "port: 81,"))?;
     }
     Ok(())
 }

@@ -1,25 +1,17 @@
 //! `kontiki why` on containers that really fail, and `kontiki doctor` and `kontiki support` on a worker.
 
-use std::{
-    fs,
-    path::PathBuf,
-    process::Command,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{process::Command, time::Duration};
 
-use anyhow::{Result, bail, ensure};
-use kontiki_chaos::{
+use anyhow::{Result, ensure};
+use kontiki_lab::{
     busybox,
     cluster::{Cluster, product},
-    lab::{Lab, Options, SHARED_DISK},
 };
 
 const SERVER: &str = "s1";
 const WORKER: &str = "w1";
 /// Timeout of each step, on a busy machine.
 const STEP_MAX: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Pods by name, with fields of their container and of their spec, and what `why` has to say.
 const PODS: [(&str, &str, &str, &[&str]); 7] = [
@@ -64,9 +56,7 @@ const PODS: [(&str, &str, &str, &[&str]); 7] = [
 
 #[test]
 fn failures_on_a_worker_are_explained() -> Result<()> {
-    let hosts = [SERVER, WORKER].map(str::to_owned).to_vec();
-    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
-    let cluster = Cluster::new(lab, product()?, &[SERVER], &[WORKER])?;
+    let cluster = Cluster::builder().workers(1).build()?;
     let token = start(&cluster)?;
     let manifests = PODS.map(|(name, container, spec, _)| {
         format!(
@@ -75,11 +65,9 @@ fn failures_on_a_worker_are_explained() -> Result<()> {
             busybox::IMAGE
         )
     });
-    let file = cluster.lab().folder().join("pods.yaml");
-    fs::write(&file, manifests.join("---\n"))?;
-    until(&["created"], || cluster.kontiki(&["apply", "-f", &file.display().to_string()]))?;
+    expect_output(&cluster, &["created"], || cluster.apply(&manifests.join("---\n")))?;
     for (name, _, _, expected) in PODS {
-        until(expected, || cluster.kontiki(&["why", "pod", name]))?;
+        expect_output(&cluster, expected, || cluster.kontiki(&["why", "pod", name]))?;
     }
 
     let (worker, binary) = (cluster.lab().host(WORKER)?, product()?.display().to_string());
@@ -90,7 +78,7 @@ fn failures_on_a_worker_are_explained() -> Result<()> {
     };
     let passed = ["process", "programs", "cgroups", "network", "certificates", "servers"];
     let passed = passed.map(|check| format!("ok       {check}\n"));
-    until(&passed.each_ref().map(String::as_str), doctor)?;
+    expect_output(&cluster, &passed.each_ref().map(String::as_str), doctor)?;
 
     let (archive, home) =
         ("/var/lib/kontiki/support.tar.gz", format!("HOME={}", worker.disk().display()));
@@ -112,35 +100,29 @@ fn failures_on_a_worker_are_explained() -> Result<()> {
     ensure!(!contents.contains(token.rsplit('.').next().unwrap_or_default()), "it has the token");
 
     cluster.lab().power_off(SERVER)?;
-    until(&["error    servers: cannot reach"], doctor)?;
+    expect_output(&cluster, &["error    servers: cannot reach"], doctor)?;
     Ok(())
 }
 
 /// Returns the worker's token.
 fn start(cluster: &Cluster) -> Result<String> {
-    cluster.start(SERVER, &["server", "--no-agent"].map(str::to_owned))?;
-    let token = until(&[], || cluster.kontiki(&["token", "create"]))?.trim().to_owned();
-    let mut agent = vec![
-        "agent".to_owned(),
-        format!("--join={}", cluster.lab().host(SERVER)?.address()),
-        format!("--token={token}"),
-        format!("--cgroup-root={}", cluster.lab().host(WORKER)?.pods_cgroup()),
-    ];
-    agent.extend(SHARED_DISK.map(str::to_owned));
-    cluster.start(WORKER, &agent)?;
-    until(&["node/w1 is ready."], || cluster.kontiki(&["why", "node", WORKER]))?;
+    cluster.start_first_server()?;
+    let token = cluster.create_token(WORKER)?;
+    cluster.join(WORKER, &token)?;
+    expect_output(cluster, &["node/w1 is ready."], || cluster.kontiki(&["why", "node", WORKER]))?;
     busybox::import(cluster, &[WORKER])?;
     Ok(token)
 }
 
 /// Repeats a command until its output has all parts.
-fn until(parts: &[&str], command: impl Fn() -> Result<String>) -> Result<String> {
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        match command() {
-            Ok(text) if parts.iter().all(|part| text.contains(part)) => return Ok(text),
-            last if Instant::now() > deadline => bail!("expected {parts:?}, but: {}", last?),
-            _ => sleep(POLL_INTERVAL),
-        }
-    }
+fn expect_output(
+    cluster: &Cluster,
+    parts: &[&str],
+    command: impl Fn() -> Result<String>,
+) -> Result<()> {
+    cluster.eventually_blocking(&format!("the output has {parts:?}"), STEP_MAX, || {
+        let text = command()?;
+        ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
+        Ok(())
+    })
 }

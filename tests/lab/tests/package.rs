@@ -1,22 +1,13 @@
 //! The Debian package, installed into a minimal system, starts a cluster of one node.
 
-use std::{
-    fs,
-    path::PathBuf,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::{
-    cluster::product,
-    lab::{Host, Lab, Options, left_behind},
-};
-use kontiki_testkit::programs;
+use kontiki_lab::{Host, Lab, Options, cluster::product, left_behind};
+use kontiki_testkit::{eventually_blocking, programs};
 
 /// How long the node may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The environment of a service under systemd.
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const KUBECONFIG: &str = "KUBECONFIG=/var/lib/kontiki/admin.kubeconfig";
@@ -85,17 +76,14 @@ impl<'a> Machine<'a> {
 
     /// Repeats a command until it prints `expected`.
     fn wait_for(&self, words: &[&str], expected: &str) {
-        let start = Instant::now();
-        loop {
-            let output = self.run(words);
-            if output.as_ref().is_ok_and(|text| text.contains(expected)) {
-                return;
-            }
-            if start.elapsed() > READY_MAX {
-                let log = fs::read_to_string(self.host.disk().join("kontiki.log"));
-                panic!("no {expected:?} in {output:?}; the log is {}", log.unwrap_or_default());
-            }
-            std::thread::sleep(POLL_INTERVAL);
+        let outcome =
+            eventually_blocking(format!("{words:?} prints {expected:?}"), READY_MAX, || {
+                let output = self.run(words)?;
+                ensure!(output.contains(expected), "{output}");
+                Ok(())
+            });
+        if let Err(error) = outcome {
+            panic!("{error}; the log ends with\n{}", self.host.log_tail("kontiki"));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Pods of nodes on two segments, with a router between them that drops packets of pods.
 
-use std::{collections::BTreeSet, fs, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::{
@@ -8,21 +8,19 @@ use kontiki_api::{
     typed::Object,
 };
 use kontiki_base::tasks::Tasks;
-use kontiki_chaos::{
-    cluster::{Cluster, product},
-    lab::{Lab, Options, SHARED_DISK},
+use kontiki_json::json;
+use kontiki_lab::{
+    cluster::Cluster,
     prober,
     progress::Progress,
     view::{View, is_ready, node_of},
 };
-use kontiki_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const SERVER: &str = "s1";
 /// The last one is on the second segment.
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 const STEP_MAX: Duration = Duration::from_secs(90);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// With three pods, one is missed by a chance of one in ten million.
 const REQUESTS_MAX: usize = 40;
@@ -32,24 +30,25 @@ const CONTAINERD: &str = "/var/lib/kontiki/kubelet/containerd/containerd.sock";
 
 #[test]
 fn pods_reach_each_other_on_any_segment() -> Result<()> {
-    let hosts = [SERVER].into_iter().chain(WORKERS).map(str::to_owned).collect();
-    let lab = Lab::start(&Options { hosts, folder: PathBuf::from("/var/tmp"), keep_disks: false })?;
+    let cluster = Cluster::builder()
+        .workers(WORKERS.len())
+        .server_flags(&["--node-monitor-grace-period=3s"])
+        .node_flags(&["--node-status-update-frequency=500ms"])
+        .build()?;
+    let lab = cluster.lab();
     lab.add_segment()?;
     lab.power_off(WORKERS[2])?;
     lab.move_to_other_segment(WORKERS[2])?;
     lab.power_on(WORKERS[2])?;
-    let cluster = Cluster::new(lab, product()?, &[SERVER], &WORKERS)?;
+    cluster.form()?;
     cluster.run(run)
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {
-    start(cluster).await?;
     let (progress, tasks) = (Progress::default(), Tasks::new());
     let client = cluster.client(&[SERVER])?;
     let view = View::start(&client, &tasks);
-    let manifest = cluster.lab().folder().join("web.json");
-    fs::write(&manifest, manifests().to_string())?;
-    cluster.kontiki(&["apply", "-f", &manifest.display().to_string()])?;
+    cluster.apply(&manifests().to_string())?;
     let service = client.get::<Service>("default", "web").await?;
     let service = service.spec.and_then(|spec| spec.cluster_ip).context("a cluster IP")?;
 
@@ -88,74 +87,31 @@ async fn check_policy(cluster: &Cluster, view: &View) -> Result<()> {
         "metadata": {"name": "web", "namespace": "default"},
         "spec": {"podSelector": {}, "ingress": [{"from": [{"ipBlock": {"cidr": block}}]}]},
     });
-    let manifest = cluster.lab().folder().join("policy.json");
-    fs::write(&manifest, policy.to_string())?;
-    cluster.kontiki(&["apply", "-f", &manifest.display().to_string()])?;
+    cluster.apply(&policy.to_string())?;
     let pods = view.app_pods("default", "web");
     let pod = pods.iter().find(|pod| node_of(pod) == "w3").context("a pod on w3")?;
     let target = SocketAddr::new(address(pod)?.parse()?, 8080);
     let ask = |from: &str| {
         prober::get(&cluster.lab().host(from)?.network()?, target, "/", Duration::from_secs(1))
     };
-    let deadline = Instant::now() + STEP_MAX;
-    while ask("w2").is_ok() {
-        ensure!(Instant::now() < deadline, "w2 is still allowed");
-        sleep(POLL_INTERVAL).await;
-    }
+    cluster.eventually("w2 is denied", STEP_MAX, async || ask("w2").is_err()).await?;
     ask("w1").map(drop).context("w1 is allowed")
-}
-
-/// A server and the workers.
-async fn start(cluster: &Cluster) -> Result<()> {
-    let words = ["server", "--no-agent", "--node-monitor-grace-period=3s"].map(str::to_owned);
-    cluster.start(SERVER, &words)?;
-    let deadline = Instant::now() + STEP_MAX;
-    let token = loop {
-        match cluster.kontiki(&["token", "create"]) {
-            Ok(token) => break token,
-            Err(error) => ensure!(Instant::now() < deadline, "there is no token: {error:#}"),
-        }
-        sleep(POLL_INTERVAL).await;
-    };
-    for name in WORKERS {
-        let mut words = vec![
-            "agent".to_owned(),
-            format!("--join={}", cluster.lab().host(SERVER)?.address()),
-            format!("--token={}", token.trim()),
-            format!("--cgroup-root={}", cluster.lab().host(name)?.pods_cgroup()),
-            "--node-status-update-frequency=500ms".to_owned(),
-        ];
-        words.extend(SHARED_DISK.map(str::to_owned));
-        cluster.start(name, &words)?;
-    }
-    Ok(())
 }
 
 /// Waits until everything reaches everything.
 async fn until_connected(cluster: &Cluster, view: &View, service: &str) -> Result<()> {
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        let outcome = check(cluster, view, service);
-        if outcome.is_ok() || Instant::now() >= deadline {
-            return outcome;
-        }
-        cluster.check_alive()?;
-        sleep(POLL_INTERVAL).await;
-    }
+    cluster.eventually("all are connected", STEP_MAX, async || check(cluster, view, service)).await
 }
 
 /// Waits until new pods of w3 get this MTU.
 async fn until_mtu(cluster: &Cluster, mtu: u32) -> Result<()> {
     let path = cluster.data("w3")?.join("kubelet/cni/net.d/10-kontiki.conflist");
-    let deadline = Instant::now() + STEP_MAX;
-    loop {
-        let text = fs::read_to_string(&path).unwrap_or_default();
-        if text.contains(&format!("\"mtu\": {mtu}")) {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "the MTU is not {mtu}: {text}");
-        sleep(POLL_INTERVAL).await;
-    }
+    let has_mtu = async || {
+        let text = fs::read_to_string(&path)?;
+        ensure!(text.contains(&format!("\"mtu\": {mtu}")), "{text}");
+        Ok(())
+    };
+    cluster.eventually(&format!("the MTU is {mtu}"), STEP_MAX, has_mtu).await
 }
 
 /// Requests between all pairs of pods, to the Service, to nodes and from nodes.

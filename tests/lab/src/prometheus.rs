@@ -16,11 +16,11 @@ use kontiki_client::Client;
 use kontiki_json::Value;
 use serde::Deserialize;
 
-use crate::lab::{Daemon, Lab, Network};
+use crate::{daemon::Daemon, lab::Lab, namespaces::Network};
 
 /// The account that Prometheus needs.
-pub const RBAC: &str = include_str!("../../docs/operations/prometheus/rbac.yaml");
-const CONFIGURATION: &str = include_str!("../../docs/operations/prometheus/prometheus.yml");
+pub const RBAC: &str = include_str!("../../../docs/operations/prometheus/rbac.yaml");
+const CONFIGURATION: &str = include_str!("../../../docs/operations/prometheus/prometheus.yml");
 const ADDRESS: &str = "127.0.0.1:9090";
 const QUERY_MAX: Duration = Duration::from_secs(30);
 
@@ -110,9 +110,8 @@ impl Prometheus {
 
     /// The `data` of a path below `/api/v1/`.
     pub fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-        let escaped = |text: &str| String::from_iter(text.bytes().map(|b| format!("%{b:02x}")));
-        let parameters = parameters.iter().map(|(name, value)| [*name, &escaped(value)].join("="));
-        let query = Vec::from_iter(parameters).join("&");
+        let query =
+            form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
         let mut stream = self.network.run(|| TcpStream::connect(ADDRESS)).context("Prometheus")?;
         stream.set_read_timeout(Some(QUERY_MAX))?;
         stream.write_all(format!("GET /api/v1/{path}?{query} HTTP/1.0\r\n\r\n").as_bytes())?;
