@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, client::conn::http2::SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -24,20 +24,20 @@ pub struct Connection {
     server: String,
 }
 
-/// A complete answer.
+/// A response with its whole body.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: StatusCode,
     pub body: Bytes,
 }
 
-impl Answer {
+impl Response {
     pub fn json(&self) -> Result<Value> {
         Ok(serde_json::from_slice(&self.body)?)
     }
 
     /// The answer, unless it is an error.
-    pub fn success(self) -> Result<Answer> {
+    pub fn success(self) -> Result<Response> {
         if self.status.is_success() {
             return Ok(self);
         }
@@ -81,7 +81,7 @@ impl Connection {
         method: Method,
         uri: &str,
         body: Option<(&str, Bytes)>,
-    ) -> Result<Response<Incoming>> {
+    ) -> Result<http::Response<Incoming>> {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("https://{}{uri}", self.server))
@@ -103,11 +103,11 @@ impl Connection {
         method: Method,
         uri: &str,
         body: Option<(&str, Bytes)>,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         let exchange = async {
             let response = self.send(method, uri, body).await?;
             let status = response.status();
-            Ok(Answer { status, body: response.into_body().collect().await?.to_bytes() })
+            Ok(Response { status, body: response.into_body().collect().await?.to_bytes() })
         };
         tokio::time::timeout(REQUEST_TIMEOUT, exchange)
             .await
@@ -127,7 +127,7 @@ impl Connection {
         Connection::size_of(uri, self.sender.send_request(request).await?).await
     }
 
-    async fn size_of(uri: &str, response: Response<Incoming>) -> Result<usize> {
+    async fn size_of(uri: &str, response: http::Response<Incoming>) -> Result<usize> {
         let status = response.status();
         let mut body = response.into_body();
         let mut size = 0;
@@ -140,7 +140,7 @@ impl Connection {
         Ok(size)
     }
 
-    pub async fn create(&mut self, collection: &str, object: &Value) -> Result<Answer> {
+    pub async fn create(&mut self, collection: &str, object: &Value) -> Result<Response> {
         let body = Bytes::from(serde_json::to_vec(object)?);
         self.call(Method::POST, collection, Some(("application/json", body))).await
     }

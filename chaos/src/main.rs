@@ -50,16 +50,16 @@ fn run() -> anyhow::Result<ExitCode> {
     } else if !is_check && !demonstration.is_interrupted {
         stay(&demonstration)?;
     }
-    let Demonstration { cluster, mut figures, .. } = demonstration;
+    let Demonstration { cluster, mut measurements, .. } = demonstration;
     let (name, disks) = (cluster.lab().name().to_owned(), cluster.lab().folder().to_owned());
     drop(cluster);
-    figures.failures.extend(kontiki_lab::left_behind(&name));
+    measurements.failures.extend(kontiki_lab::left_behind(&name));
     if keep_disks {
         let _ = writeln!(std::io::stderr(), "the hosts' disks are in {}", disks.display());
     }
-    let line = serde_json::to_string(&figures).context("write the figures")?;
+    let line = serde_json::to_string(&measurements).context("write the figures")?;
     writeln!(std::io::stdout(), "{line}")?;
-    Ok(if figures.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if measurements.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Says how to look around, and waits for Ctrl-C.

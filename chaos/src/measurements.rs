@@ -6,7 +6,7 @@ use serde::Serialize;
 
 /// The result that `--check` prints. Steps that did not run leave their figures out.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Figures {
+pub struct Measurements {
     pub control_nodes: usize,
     pub workers: usize,
     /// From the first server's start until it says that it is ready.

@@ -26,7 +26,7 @@ use kontiki_lab::{cluster::Cluster, prober::Prober, progress::Progress, view::Vi
 use tokio::time::Instant;
 
 pub use self::{picture::take_picture, stay::hand_over};
-use crate::measurements::Figures;
+use crate::measurements::Measurements;
 
 pub const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 pub const WORKERS: [&str; 2] = ["w1", "w2"];
@@ -56,7 +56,7 @@ pub struct Options {
 struct Stage {
     cluster: Arc<Cluster>,
     progress: Progress,
-    figures: Figures,
+    measurements: Measurements,
     view: View,
     /// A client of all servers.
     client: Client,
@@ -78,7 +78,7 @@ impl Stage {
             self.progress.log(&format!("ok: {what}"));
         } else {
             self.progress.log(&format!("FAILED: {what}"));
-            self.figures.failures.push(what.to_owned());
+            self.measurements.failures.push(what.to_owned());
         }
     }
 
@@ -104,7 +104,7 @@ impl Stage {
 pub struct Demonstration {
     /// The cluster; dropping it removes everything.
     pub cluster: Arc<Cluster>,
-    pub figures: Figures,
+    pub measurements: Measurements,
     /// Whether Ctrl-C has ended the steps.
     pub is_interrupted: bool,
 }
@@ -122,37 +122,40 @@ pub fn run(options: &Options) -> anyhow::Result<Demonstration> {
     let lab = cluster.lab();
     progress.heading(&format!("Five hosts and the outside world, in {}", lab.folder().display()));
     let network = lab.lan().network()?;
-    let mut figures =
-        Figures { control_nodes: SERVERS.len(), workers: WORKERS.len(), ..Figures::default() };
+    let mut measurements = Measurements {
+        control_nodes: SERVERS.len(),
+        workers: WORKERS.len(),
+        ..Measurements::default()
+    };
     let stage_cluster = cluster.clone();
     // Every thread of the scenario is outside of the hosts, as clients are.
     let outcome = network.run(|| {
         let runtime = network.runtime(2)?;
-        let steps = run_steps(stage_cluster, progress, &mut figures, options);
+        let steps = run_steps(stage_cluster, progress, &mut measurements, options);
         Ok(runtime.block_on(steps))
     })?;
     let is_interrupted = outcome.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
     if let Err(error) = outcome {
         progress.log(&format!("FAILED: {error:#}"));
-        figures.failures.push(format!("{error:#}"));
+        measurements.failures.push(format!("{error:#}"));
     }
-    Ok(Demonstration { cluster, figures, is_interrupted })
+    Ok(Demonstration { cluster, measurements, is_interrupted })
 }
 
 async fn run_steps(
     cluster: Arc<Cluster>,
     progress: Progress,
-    figures: &mut Figures,
+    measurements: &mut Measurements,
     options: &Options,
 ) -> anyhow::Result<()> {
     let tasks = Tasks::new();
-    let start = boot::first_server(&cluster, progress, figures).await?;
+    let start = boot::first_server(&cluster, progress, measurements).await?;
     let client = cluster.client(&SERVERS)?;
     let view = View::start(&client, &tasks);
     let mut stage = Stage {
         cluster,
         progress,
-        figures: std::mem::take(figures),
+        measurements: std::mem::take(measurements),
         view,
         client,
         prober: None,
@@ -168,7 +171,7 @@ async fn run_steps(
     };
     drop(stage.prober.take());
     stage.tasks.stop().await;
-    *figures = stage.figures;
+    *measurements = stage.measurements;
     outcome
 }
 
@@ -190,7 +193,7 @@ async fn steps(stage: &mut Stage, start: Instant, options: &Options) -> anyhow::
     rejoin::run(stage).await?;
     journal::verify(stage, "a worker's power-off").await?;
     if let Some(prober) = stage.prober.take() {
-        stage.figures.requests = prober.stop().len();
+        stage.measurements.requests = prober.stop().len();
     }
     if options.clean_up {
         clean_up::run(stage).await?;

@@ -125,8 +125,11 @@ async fn crashed_host_goes_back_without_the_command(stage: &Stage) -> Result<()>
 
 async fn interrupted_upgrade_is_completed(stage: &Stage) -> Result<()> {
     stage.install(&["w1"], &stage.new)?;
-    let said = stage.succeeds("s2", &QUICKLY)?;
-    ensure!(said.matches("restarting").count() == 2 && said.contains("upgraded 5 hosts"), "{said}");
+    let printed = stage.succeeds("s2", &QUICKLY)?;
+    ensure!(
+        printed.matches("restarting").count() == 2 && printed.contains("upgraded 5 hosts"),
+        "{printed}"
+    );
     stage.expect(&HOSTS, &stage.new, &stage.new)?;
     for server in SERVERS {
         let daemon = stage.daemon(server);
@@ -147,16 +150,16 @@ async fn interrupted_upgrade_is_completed(stage: &Stage) -> Result<()> {
 }
 
 fn complete_upgrade_is_rolled_back(stage: &Stage) -> Result<()> {
-    let said = stage.succeeds("s2", &["upgrade", "--rollback"])?;
-    ensure!(said.contains("rolled back 5 hosts"), "{said}");
+    let printed = stage.succeeds("s2", &["upgrade", "--rollback"])?;
+    ensure!(printed.contains("rolled back 5 hosts"), "{printed}");
     stage.expect(&HOSTS, &stage.old, &stage.old)
 }
 
 /// The others still have the new binary from before the rollback.
 async fn crash_on_the_last_host_takes_all_back(stage: &Stage) -> Result<()> {
     stage.install(&["w2"], &stage.script("crashes", CRASHES)?)?;
-    let said = stage.fails("s2", &QUICKLY, "old binary again: w2: the new binary has failed")?;
-    ensure!(said.matches("going back").count() == 4, "{said}");
+    let printed = stage.fails("s2", &QUICKLY, "old binary again: w2: the new binary has failed")?;
+    ensure!(printed.matches("going back").count() == 4, "{printed}");
     stage.expect(&HOSTS, &stage.old, &stage.old)?;
     let before = stage.service("w2")?;
     stage.host("w2").run(&["kill", &before])?;
@@ -172,9 +175,9 @@ fn file_that_cannot_run_restarts_nothing(stage: &Stage) -> Result<()> {
     fs::write(&half, b"\x7fELF\0")?;
     stage.install(&["w2"], &half)?;
     stage.fails("s2", &["upgrade", "--dry-run"], "on w2 is broken")?;
-    let said =
+    let printed =
         stage.fails("s2", &QUICKLY, "nothing was restarted, and the old binary is installed")?;
-    ensure!(!said.contains("restarting"), "{said}");
+    ensure!(!printed.contains("restarting"), "{printed}");
     stage.expect(&HOSTS, &stage.old, &stage.old)
 }
 
@@ -184,16 +187,16 @@ async fn restarted_pod_stops_the_upgrade(stage: &Stage) -> Result<()> {
     fs::copy(&stage.old, &again)?;
     stage.install(&["s1", "s2", "s3", "w2"], &again)?;
     let command = stage.spawn("pod-restart", &["upgrade", "--settle=2m", "--timeout=60s"])?;
-    let said = || fs::read_to_string(stage.cluster.lab().lan().disk().join("pod-restart.log"));
+    let printed = || fs::read_to_string(stage.cluster.lab().lan().disk().join("pod-restart.log"));
     eventually("w1 is ready", STEP_MAX, async || {
-        said().is_ok_and(|said| said.contains("w1: ready"))
+        printed().is_ok_and(|printed| printed.contains("w1: ready"))
     })
     .await?;
     let pod = stage.host("w1").run(&["pgrep", "--exact", "demo-web"])?;
     stage.host("w1").run(&["kill", "-KILL", pod.trim()])?;
     ensure!(!command.wait().await.success());
-    let said = said()?;
-    ensure!(said.contains("old binary again: w1: the pod default/web-"), "{said}");
-    ensure!(said.matches("restarting").count() == 1, "{said}");
+    let printed = printed()?;
+    ensure!(printed.contains("old binary again: w1: the pod default/web-"), "{printed}");
+    ensure!(printed.matches("restarting").count() == 1, "{printed}");
     stage.expect(&HOSTS, &stage.old, &stage.old)
 }

@@ -19,8 +19,8 @@ pub struct Etcdctl {
 }
 
 impl Etcdctl {
-    /// Of all the servers, with the credentials of the first.
-    pub fn of(servers: &[Server]) -> Result<Etcdctl> {
+    /// Talks to all these servers, with the credentials of the first.
+    pub fn new(servers: &[Server]) -> Result<Etcdctl> {
         let first = servers.first().context("no servers")?;
         let file = |name: &str| first.data_dir().join("pki/store").join(name).display().to_string();
         let endpoints: Vec<String> =

@@ -5,11 +5,11 @@
 
 mod administrator;
 mod browser;
+mod fixture;
 mod kubelet;
 mod left_open;
 mod many_pods;
 mod objects;
 mod other_origins;
-mod site;
 mod tokens;
 mod webdriver;

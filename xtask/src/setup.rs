@@ -10,7 +10,7 @@ use crate::{
     kubectl, lint,
     packages::{self, Package},
     prebuilt, python,
-    skip::{Need, Skipped},
+    skip::{Requirement, Skipped},
 };
 
 /// `cargo xtask setup [--skip NEED]`
@@ -28,19 +28,19 @@ pub(crate) fn for_builds(environment: &Environment, further: &[&[Package]]) -> R
 /// Everything that tests and checks need.
 pub(crate) fn for_tests(environment: &Environment, skipped: &Skipped) -> Result<()> {
     with_libraries(environment, || {
-        let browser = if skipped.has(Need::Browser) { &[] } else { packages::BROWSER };
+        let browser = if skipped.has(Requirement::Browser) { &[] } else { packages::BROWSER };
         packages::ensure(
             &[packages::NODE, packages::PEERS, packages::PACKAGING, browser].concat(),
         )?;
         python::CARGO_TOOLS.ensure(environment)?;
         lint::ensure_tools(environment)?;
-        if !skipped.has(Need::Python) {
+        if !skipped.has(Requirement::Python) {
             python::CLIENTS.ensure(environment)?;
         }
-        if !skipped.has(Need::Kubectl) {
+        if !skipped.has(Requirement::Kubectl) {
             kubectl::ensure_installed(environment)?;
         }
-        if !skipped.has(Need::Root) {
+        if !skipped.has(Requirement::Root) {
             bare_root::ensure(environment)?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 
 /// Something that not every machine has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum Requirement {
     Advisories,
     Browser,
     Kubectl,
@@ -13,17 +13,21 @@ pub(crate) enum Need {
 }
 
 /// Each need with its name, and nextest's filter for the tests that have it.
-const NEEDS: &[(Need, &str, &str)] = &[
-    (Need::Advisories, "advisories", "none()"),
-    (Need::Browser, "browser", "binary(black_box) & test(/^ui::/) | binary(suite)"),
+const REQUIREMENTS: &[(Requirement, &str, &str)] = &[
+    (Requirement::Advisories, "advisories", "none()"),
+    (Requirement::Browser, "browser", "binary(black_box) & test(/^ui::/) | binary(suite)"),
     (
-        Need::Kubectl,
+        Requirement::Kubectl,
         "kubectl",
         "kind(test) & test(/kubectl|demonstration|drain_respects|certificates_are_approved/)",
     ),
-    (Need::Python, "python", "kind(test) & test(/python|^grpc::|::s3::|streaming_commands/)"),
     (
-        Need::Root,
+        Requirement::Python,
+        "python",
+        "kind(test) & test(/python|^grpc::|::s3::|streaming_commands/)",
+    ),
+    (
+        Requirement::Root,
         "root",
         "binary(/^(faults|lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration)",
     ),
@@ -31,7 +35,7 @@ const NEEDS: &[(Need, &str, &str)] = &[
 
 /// The needs that the user has asked to skip.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Skipped(Vec<Need>);
+pub(crate) struct Skipped(Vec<Requirement>);
 
 impl Skipped {
     /// Takes each `--skip NEED[,NEED]` out of the arguments, and returns the others.
@@ -54,8 +58,9 @@ impl Skipped {
                 },
             };
             for name in names.split(',') {
-                let Some((need, ..)) = NEEDS.iter().find(|(_, known, _)| *known == name) else {
-                    let known: Vec<&str> = NEEDS.iter().map(|(_, name, _)| *name).collect();
+                let Some((need, ..)) = REQUIREMENTS.iter().find(|(_, known, _)| *known == name)
+                else {
+                    let known: Vec<&str> = REQUIREMENTS.iter().map(|(_, name, _)| *name).collect();
                     bail!("cannot skip {name:?}; --skip takes {}", known.join(", "));
                 };
                 skipped.push(*need);
@@ -64,7 +69,7 @@ impl Skipped {
         Ok((Skipped(skipped), rest))
     }
 
-    pub(crate) fn has(&self, need: Need) -> bool {
+    pub(crate) fn has(&self, need: Requirement) -> bool {
         self.0.contains(&need)
     }
 
@@ -78,8 +83,8 @@ impl Skipped {
         self.rows().fold(format!("({chosen})"), |all, (.., tests)| format!("{all} - ({tests})"))
     }
 
-    fn rows(&self) -> impl Iterator<Item = &'static (Need, &'static str, &'static str)> {
-        NEEDS.iter().filter(|(need, ..)| self.has(*need))
+    fn rows(&self) -> impl Iterator<Item = &'static (Requirement, &'static str, &'static str)> {
+        REQUIREMENTS.iter().filter(|(need, ..)| self.has(*need))
     }
 }
 

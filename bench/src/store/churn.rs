@@ -78,7 +78,7 @@ async fn churn(cluster: &Cluster, args: &ChurnArgs, tasks: &Tasks) -> Result<()>
     let keys = Keys { prefix: "bench/churn/", count: args.keys, bytes: 256 };
     let (values, written, began) = (Values::default(), Cell::new(0u64), Instant::now());
     let writing = drive::all(&connections, CLIENTS, args.writes / BATCH, async |grpc, batch| {
-        let mut random = Random::of(CLIENTS, batch);
+        let mut random = Random::new(CLIENTS, batch);
         // Any hundred neighbours: no key twice in a transaction, which the API forbids.
         let first = random.below(keys.count.saturating_sub(BATCH));
         let salted = Keys { bytes: 128 + usize::try_from(random.below(256))?, ..keys };

@@ -10,7 +10,7 @@ use super::{
     host,
     members::{Cluster, Product},
     random::Values,
-    rows::{self, Row, Turn},
+    rows::{self, Row, Sample},
     side::Side,
     table,
 };
@@ -123,7 +123,7 @@ async fn take_turns(
     turns: usize,
     during: Duration,
     tasks: &Tasks,
-) -> Result<Vec<Turn>> {
+) -> Result<Vec<Sample>> {
     let mut measured = Vec::new();
     for row in rows {
         for _ in 0..turns {
@@ -156,7 +156,7 @@ async fn remember(when: &'static str, sides: &[Side], tasks: &Tasks) -> Result<V
 
 fn print(
     heading: &str,
-    turns: &[Turn],
+    turns: &[Sample],
     sides: &[Side],
     memory: &[Memory],
     clusters: &[Cluster],

@@ -63,7 +63,7 @@ where
         }
         let turn = usize::try_from(number).unwrap_or_default();
         let connection = &connections[(client + turn) % connections.len()];
-        match operation(connection, Random::of(client, number)).await {
+        match operation(connection, Random::new(client, number)).await {
             Ok(()) => {
                 outcome.latencies.record(start.elapsed());
                 errors_in_a_row = 0;

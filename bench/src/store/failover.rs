@@ -185,7 +185,7 @@ impl Load {
     async fn once(&self, connection: &Grpc) {
         let number = self.written.get();
         self.written.set(number + 1);
-        let mut random = Random::of(0, number);
+        let mut random = Random::new(0, number);
         let key = KEYS.key(random.below(KEYS.count));
         let value = self.values.cut(KEYS.bytes, &mut random);
         let answer = tokio::time::timeout(ANSWER_MAX, put(connection, key, value)).await;

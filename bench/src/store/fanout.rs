@@ -17,7 +17,7 @@ use kontiki_base::tasks::Tasks;
 use tokio::sync::Notify;
 
 use super::{
-    grpc::{Answers, Grpc, Requests},
+    grpc::{Grpc, Requests, Responses},
     messages::{
         WatchCreateRequest, WatchRequest, WatchResponse, mvccpb::event::EventType,
         watch_request::RequestUnion,
@@ -55,7 +55,7 @@ pub(super) struct Watchers {
 struct Stream {
     // Held, because a stream ends when either direction does.
     _requests: Requests,
-    answers: Answers,
+    answers: Responses,
 }
 
 impl Watchers {
@@ -177,7 +177,7 @@ async fn write(
         let number = acknowledged.len();
         let mut value = BytesMut::with_capacity(VALUE_BYTES);
         value.put_u64(u64::try_from(number)?);
-        let mut random = Random::of(number, 0);
+        let mut random = Random::new(number, 0);
         value.extend_from_slice(&values.cut(VALUE_BYTES - 8, &mut random));
         put(writer, Bytes::from(KEY), value.freeze()).await?;
         acknowledged.push(Instant::now());

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use h2::{
     RecvStream, SendStream,
     client::{ResponseFuture, SendRequest},
@@ -73,9 +73,9 @@ impl Grpc {
         path: &'static str,
         message: &impl Message,
     ) -> Result<A> {
-        let mut answers = self.start(path, message, true).await?.1;
-        let answer = answers.next().await?.ok_or_else(|| anyhow!("{path}: an empty answer"))?;
-        ensure!(answers.next::<A>().await?.is_none(), "{path}: more than one answer");
+        let mut responses = self.start(path, message, true).await?.1;
+        let answer = responses.next().await?.ok_or_else(|| anyhow!("{path}: an empty answer"))?;
+        ensure!(responses.next::<A>().await?.is_none(), "{path}: more than one answer");
         Ok(answer)
     }
 
@@ -84,7 +84,7 @@ impl Grpc {
         &self,
         path: &'static str,
         first: &impl Message,
-    ) -> Result<(Requests, Answers)> {
+    ) -> Result<(Requests, Responses)> {
         self.start(path, first, false).await
     }
 
@@ -93,13 +93,13 @@ impl Grpc {
         path: &'static str,
         first: &impl Message,
         only: bool,
-    ) -> Result<(Requests, Answers)> {
+    ) -> Result<(Requests, Responses)> {
         let mut sender = self.sender.clone().ready().await?;
         let (response, mut body) = sender.send_request(self.head(path)?, false)?;
         body.send_data(frame(first), only)?;
         Ok((
             Requests(body),
-            Answers { response: Some(response), body: None, frames: Frames::default() },
+            Responses { response: Some(response), body: None, frames: Frames::default() },
         ))
     }
 
@@ -143,13 +143,13 @@ impl Requests {
 }
 
 /// The direction of a call that comes from the server.
-pub(super) struct Answers {
+pub(super) struct Responses {
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
     frames: Frames,
 }
 
-impl Answers {
+impl Responses {
     /// The next message; `None` when the server has ended the call well.
     pub(super) async fn next<A: Message + Default>(&mut self) -> Result<Option<A>> {
         if let Some(response) = self.response.take() {

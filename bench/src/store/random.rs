@@ -11,7 +11,7 @@ pub(super) struct Random(u64);
 
 impl Random {
     /// The sequence of one operation of one client.
-    pub(super) fn of(client: usize, operation: u64) -> Random {
+    pub(super) fn new(client: usize, operation: u64) -> Random {
         let client = u64::try_from(client).unwrap_or(u64::MAX);
         let mut random = Random(client.wrapping_mul(0xA076_1D64_78BD_642F) ^ operation);
         random.next();
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn the_same_operation_writes_the_same() {
         let values = Values::default();
-        let value = |client, operation| values.cut(256, &mut Random::of(client, operation));
+        let value = |client, operation| values.cut(256, &mut Random::new(client, operation));
         assert_eq!(value(3, 7), value(3, 7));
         assert_ne!(value(3, 7), value(7, 3));
         assert_eq!(value(0, 0).len(), 256);
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn seeds_share_no_numbers() {
-        let number = |(seed, operation)| Random::of(1, operation).mixed_with(seed).next();
+        let number = |(seed, operation)| Random::new(1, operation).mixed_with(seed).next();
         let all = (0..20).flat_map(|seed| (0..20).map(move |operation| (seed, operation)));
         assert_eq!(all.map(number).collect::<std::collections::HashSet<_>>().len(), 400);
     }

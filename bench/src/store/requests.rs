@@ -65,7 +65,7 @@ pub(super) async fn put_batch(
     numbers: impl Iterator<Item = u64>,
 ) -> Result<()> {
     let puts = numbers.map(|number| {
-        let value = values.cut(keys.bytes, &mut Random::of(usize::MAX, number));
+        let value = values.cut(keys.bytes, &mut Random::new(usize::MAX, number));
         let put = PutRequest { key: keys.key(number), value, ..PutRequest::default() };
         RequestOp { request: Some(request_op::Request::RequestPut(put)) }
     });

@@ -103,7 +103,7 @@ pub(super) async fn load(side: &Side, rows: &[Row], values: &Values, tasks: &Tas
 
 /// One turn of a row on one side.
 #[derive(Clone, Debug)]
-pub(super) struct Turn {
+pub(super) struct Sample {
     pub(super) row: &'static str,
     pub(super) side: String,
     /// Requests per second; events, where watches are measured.
@@ -125,7 +125,7 @@ pub(super) struct Turn {
     pub(super) won: Option<f64>,
 }
 
-impl Turn {
+impl Sample {
     /// A line for machines.
     pub(super) fn json(&self) -> Value {
         let round = |value: f64| (value * 1e4).round() / 1e4;
@@ -209,7 +209,7 @@ pub(super) async fn turn(
     values: &Values,
     during: Duration,
     tasks: &Tasks,
-) -> Result<Turn> {
+) -> Result<Sample> {
     let mut session = Session::open(row, side, values, tasks).await?;
     session.load(during / 5).await?;
     let won = session.contention.won();
@@ -220,7 +220,7 @@ pub(super) async fn turn(
     let won = usize::try_from(session.contention.won() - won)?;
     let generator = after.generator_cpu_seconds - before.generator_cpu_seconds;
     let fsyncs = before.fsyncs.zip(after.fsyncs).map(|(before, after)| after - before);
-    Ok(Turn {
+    Ok(Sample {
         row: row.name,
         side: side.name.clone(),
         rate: outcome.rate(),

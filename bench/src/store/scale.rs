@@ -223,7 +223,7 @@ async fn restart(cluster: &mut Cluster, tasks: &Tasks) -> Result<Duration> {
     loop {
         let read = async {
             let connection = alone.connect(1, tasks).await?.pop().context("one")?;
-            requests::get_any(&connection, &keys_of(1), false, Random::of(0, 0)).await
+            requests::get_any(&connection, &keys_of(1), false, Random::new(0, 0)).await
         };
         match tokio::time::timeout(RESTART_MAX, read).await? {
             Ok(()) => return Ok(began.elapsed()),

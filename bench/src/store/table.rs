@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::rows::Turn;
+use super::rows::Sample;
 use crate::report::figure;
 
 /// The middle one of some figures; the mean of the middle two if their number is even.
@@ -26,12 +26,12 @@ struct Medians {
     errors: usize,
 }
 
-fn medians(turns: &[Turn], row: &str, side: &str) -> Option<Medians> {
-    let turns: Vec<&Turn> = turns.iter().filter(|t| t.row == row && t.side == side).collect();
+fn medians(turns: &[Sample], row: &str, side: &str) -> Option<Medians> {
+    let turns: Vec<&Sample> = turns.iter().filter(|t| t.row == row && t.side == side).collect();
     if turns.is_empty() {
         return None;
     }
-    let of = |figure: fn(&Turn) -> f64| median(turns.iter().map(|turn| figure(turn)).collect());
+    let of = |figure: fn(&Sample) -> f64| median(turns.iter().map(|turn| figure(turn)).collect());
     Some(Medians {
         rate: of(|turn| turn.rate),
         p50_ms: of(|turn| turn.p50_ms),
@@ -44,7 +44,7 @@ fn medians(turns: &[Turn], row: &str, side: &str) -> Option<Medians> {
 
 /// A markdown table with a line for each row. `x` is the ratio of both sides; ours is better if it is
 /// above 1.
-pub(super) fn markdown(turns: &[Turn], sides: &[String]) -> String {
+pub(super) fn markdown(turns: &[Sample], sides: &[String]) -> String {
     let mut rows: Vec<&str> = Vec::new();
     for turn in turns {
         if !rows.contains(&turn.row) {
@@ -57,7 +57,7 @@ pub(super) fn markdown(turns: &[Turn], sides: &[String]) -> String {
     }
 }
 
-fn comparison(turns: &[Turn], rows: &[&str], ours: &str, peer: &str) -> String {
+fn comparison(turns: &[Sample], rows: &[&str], ours: &str, peer: &str) -> String {
     let mut text = format!(
         "| row | {ours} /s | {peer} /s | x | p50 ms | {peer} | p99 ms | {peer} | x | CPU us/op | \
          {peer} | x | fsyncs/op | {peer} | errors | {peer} |\n|---{}|\n",
@@ -90,7 +90,7 @@ fn comparison(turns: &[Turn], rows: &[&str], ours: &str, peer: &str) -> String {
     text
 }
 
-fn single(turns: &[Turn], rows: &[&str], side: &str) -> String {
+fn single(turns: &[Sample], rows: &[&str], side: &str) -> String {
     let mut text = format!(
         "| row | {side} /s | p50 ms | p99 ms | CPU us/op | fsyncs/op | errors |\n|---{}|\n",
         "|---:".repeat(6)
@@ -115,8 +115,8 @@ mod tests {
 
     use super::*;
 
-    fn turn(side: &str, rate: f64, p99_ms: f64, cpu_us: f64) -> Turn {
-        Turn {
+    fn turn(side: &str, rate: f64, p99_ms: f64, cpu_us: f64) -> Sample {
+        Sample {
             row: "put",
             side: side.to_owned(),
             rate,

@@ -13,7 +13,7 @@ use kontiki_testkit::Wait;
 use tokio::time::Instant;
 
 use super::{SERVERS, STEP_MAX, Stage, WORKERS};
-use crate::measurements::{Figures, milliseconds};
+use crate::measurements::{Measurements, milliseconds};
 
 /// Short thresholds, so that faults take effect within seconds.
 const SERVER_SETTINGS: [&str; 8] = [
@@ -42,7 +42,7 @@ pub(super) fn builder() -> Builder {
 pub(super) async fn first_server(
     cluster: &Cluster,
     progress: Progress,
-    figures: &mut Figures,
+    measurements: &mut Measurements,
 ) -> anyhow::Result<Instant> {
     progress.heading("1. The first server starts alone, the others join with its token");
     let start = Instant::now();
@@ -51,7 +51,7 @@ pub(super) async fn first_server(
     // Its files come before its port.
     let is_ready = async || check_ready(&cluster.client(&[first])?).await;
     until("the first server is ready", cluster, is_ready).await?;
-    figures.api_ready_ms = milliseconds(start.elapsed());
+    measurements.api_ready_ms = milliseconds(start.elapsed());
     progress.log(&format!("{first} is ready after {:.1?}", start.elapsed()));
     Ok(start)
 }
@@ -67,7 +67,7 @@ pub(super) async fn join_others(stage: &mut Stage, start: Instant) -> anyhow::Re
         (ready == WORKERS.len()).then_some(())
     };
     let ((), took) = stage.until("both workers are ready", start, all_ready).await?;
-    stage.figures.cluster_ready_ms = milliseconds(took);
+    stage.measurements.cluster_ready_ms = milliseconds(took);
     stage.progress.log(&format!("both workers are ready after {took:.1?}"));
     stage.cluster.balance()?;
     stage.progress.output(&stage.cluster.kontiki(&["member", "list"])?);

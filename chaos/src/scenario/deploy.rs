@@ -16,7 +16,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         view.deployment(NAMESPACE, APP).ok().filter(|deployment| is_rolled_out(deployment))
     };
     let (_, took) = stage.until("the app is rolled out", start, rolled_out).await?;
-    stage.figures.rollout_ms = milliseconds(took);
+    stage.measurements.rollout_ms = milliseconds(took);
     stage.progress.log(&format!("rolled out after {took:.1?}"));
     inspect(stage)?;
 

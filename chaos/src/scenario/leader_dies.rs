@@ -45,7 +45,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
     let wrote = killed.elapsed();
-    stage.figures.leader_kill_write_ms = milliseconds(wrote);
+    stage.measurements.leader_kill_write_ms = milliseconds(wrote);
     stage.progress.log(&format!("a write succeeded after {wrote:.1?}"));
 
     let name = "after-the-leader";
@@ -58,7 +58,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     .await?;
     let bound_to = bound(&survivors, name).await?;
     let bound = killed.elapsed();
-    stage.figures.leader_kill_bind_ms = milliseconds(bound);
+    stage.measurements.leader_kill_bind_ms = milliseconds(bound);
     stage.progress.log(&format!("a new pod was bound to {bound_to} after {bound:.1?}"));
     stage.progress.log(&format!("{} leads now", boot::leader(&stage.cluster)?));
     // With an unchanged kubeconfig.
@@ -68,7 +68,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     sleep(OBSERVED.saturating_sub(killed.elapsed())).await;
     let prober = stage.prober.as_ref().context("the prober runs")?;
     let summary = prober.summary(killed - Duration::from_secs(1), killed + OBSERVED);
-    stage.figures.requests_failed_leader_kill = Some(summary.failed);
+    stage.measurements.requests_failed_leader_kill = Some(summary.failed);
     let what = format!("none of {} requests failed {:?}", summary.requests, summary.failures);
     stage.expect(summary.failed == 0 && summary.requests > 0, &what);
     let key = ObjectKey::new(NAMESPACE, name);

@@ -28,7 +28,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let ((), took) = stage.until("the worker is ready again", start, all_ready).await?;
     stage.progress.log(&format!("{worker} is ready again after {took:.1?}"));
     let is_equal = compare_states(stage).await?;
-    stage.figures.rejoin_hash_equal = Some(is_equal);
+    stage.measurements.rejoin_hash_equal = Some(is_equal);
     stage.expect(is_equal, "all members have the same state at one revision");
     left_over_containers(stage, &worker).await
 }

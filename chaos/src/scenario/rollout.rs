@@ -58,7 +58,7 @@ async fn crash(stage: &mut Stage) -> anyhow::Result<()> {
         (status.restart_count > 0 && is_ready(pod)).then_some(status.restart_count)
     };
     let (count, took) = stage.until("the container is restarted", killed, restarted).await?;
-    stage.figures.container_restart_ms = milliseconds(took);
+    stage.measurements.container_restart_ms = milliseconds(took);
     stage.progress.log(&format!("{name}: killed, ready again after {took:.1?} ({count} restart)"));
     // Requests that the killed process was serving have failed.
     let after = app::pod_counts(stage)?;
@@ -74,7 +74,7 @@ async fn new_version(stage: &mut Stage) -> anyhow::Result<()> {
     // Old pods go on serving until no node routes to them.
     sleep(Duration::from_secs(2)).await;
     let summary = summary(stage, start)?;
-    stage.figures.requests_failed_rollout = Some(summary.failed);
+    stage.measurements.requests_failed_rollout = Some(summary.failed);
     let what = format!(
         "version 2 after {took:.1?}, none of {} requests failed {:?}",
         summary.requests, summary.failures
@@ -110,7 +110,7 @@ async fn broken_version(stage: &mut Stage) -> anyhow::Result<()> {
     let (_, took) = stage.until("version 2 is back", start, rolled_out("v2")).await?;
     stage.progress.log(&format!("version 2 is back, {took:.1?} after version 3 was asked for"));
     let summary = summary(stage, start)?;
-    *stage.figures.requests_failed_rollout.get_or_insert(0) += summary.failed;
+    *stage.measurements.requests_failed_rollout.get_or_insert(0) += summary.failed;
     let what = format!("none of {} requests failed {:?}", summary.requests, summary.failures);
     stage.expect(summary.failed == 0, &what);
     Ok(())

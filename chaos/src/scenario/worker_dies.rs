@@ -11,8 +11,8 @@ use crate::measurements::milliseconds;
 pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let counts = app::pod_counts(stage)?;
     let failed = counts.failed - stage.failures_excused;
-    stage.figures.pod_requests = counts.sent;
-    stage.figures.pod_requests_failed = Some(failed);
+    stage.measurements.pod_requests = counts.sent;
+    stage.measurements.pod_requests_failed = Some(failed);
     let what = format!("a pod asked the Service {} times, {failed} failed", counts.sent);
     stage.expect(failed == 0, &what);
     if counts.failed > 0 {
@@ -39,7 +39,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         stage.until("its endpoints are gone", killed, endpoints_gone)
     );
     let ((), took) = gone?;
-    stage.figures.node_loss_endpoints_gone_ms = milliseconds(took);
+    stage.measurements.node_loss_endpoints_gone_ms = milliseconds(took);
     stage.progress.log(&format!("its endpoints are out of rotation after {took:.1?}"));
     for failure in &failures {
         stage.progress.log(failure);
@@ -52,7 +52,7 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         (living >= wanted).then_some(())
     };
     let ((), took) = stage.until("its pods are replaced", killed, replaced).await?;
-    stage.figures.node_loss_replaced_ms = milliseconds(took);
+    stage.measurements.node_loss_replaced_ms = milliseconds(took);
     stage.progress.log(&format!("its pods are replaced after {took:.1?}"));
     let node =
         stage.view.nodes.list().into_iter().find(|n| n.metadata.name.as_deref() == Some(victim));

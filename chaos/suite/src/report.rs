@@ -61,7 +61,7 @@ struct Percentiles {
 
 impl Percentiles {
     /// By the nearest rank.
-    fn of(values: impl Iterator<Item = Seconds>) -> Option<Percentiles> {
+    fn new(values: impl Iterator<Item = Seconds>) -> Option<Percentiles> {
         let mut values: Vec<Seconds> = values.collect();
         values.sort_by(f64::total_cmp);
         let (count, max) = (values.len(), *values.last()?);
@@ -103,7 +103,7 @@ impl<'a> Report<'a> {
                 .iter()
                 .filter(|other| other.fault == *fault)
                 .filter_map(|other| other.recovery);
-            Some((fault.as_str(), Percentiles::of(times)?))
+            Some((fault.as_str(), Percentiles::new(times)?))
         });
         let (error, operations) =
             (error.map(|error| format!("{error:#}")), history.operations.len());
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn percentiles_are_by_nearest_rank() {
-        let of = |count: u8| Percentiles::of((1..=count).rev().map(f64::from));
+        let of = |count: u8| Percentiles::new((1..=count).rev().map(f64::from));
         assert_eq!(of(0), None);
         assert_eq!(of(1), Some(Percentiles { count: 1, p50: 1.0, p99: 1.0, max: 1.0 }));
         assert_eq!(of(200), Some(Percentiles { count: 200, p50: 100.0, p99: 198.0, max: 200.0 }));

@@ -178,25 +178,28 @@ impl Stage {
 
     fn run(&self, host: &str, words: &[&str]) -> Result<(bool, String)> {
         let output = self.host(host).output(&mut self.command(words)?)?;
-        let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
         if matches!(words[0], "upgrade" | "reset") {
             self.progress.log(&format!("{host}: kontiki {}", words.join(" ")));
-            self.progress.output(&said);
+            self.progress.output(&printed);
         }
-        Ok((output.status.success(), said))
+        Ok((output.status.success(), printed))
     }
 
     /// Runs `kontiki WORDS` on a host, and returns all that it prints.
     pub(crate) fn succeeds(&self, host: &str, words: &[&str]) -> Result<String> {
-        let (has_succeeded, said) = self.run(host, words)?;
-        ensure!(has_succeeded, "{words:?} has failed: {said}");
-        Ok(said)
+        let (has_succeeded, printed) = self.run(host, words)?;
+        ensure!(has_succeeded, "{words:?} has failed: {printed}");
+        Ok(printed)
     }
 
     pub(crate) fn fails(&self, host: &str, words: &[&str], reason: &str) -> Result<String> {
-        let (has_succeeded, said) = self.run(host, words)?;
-        ensure!(!has_succeeded && said.contains(reason), "{words:?} lacks {reason:?}: {said}");
-        Ok(said)
+        let (has_succeeded, printed) = self.run(host, words)?;
+        ensure!(
+            !has_succeeded && printed.contains(reason),
+            "{words:?} lacks {reason:?}: {printed}"
+        );
+        Ok(printed)
     }
 
     pub(crate) fn log(&self, host: &str, name: &str) -> String {

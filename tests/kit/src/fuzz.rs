@@ -56,9 +56,9 @@ pub fn run(name: &'static str, ordinary: usize, target: impl Fn(u64)) {
     let (start, mut inputs) = (Instant::now(), 0);
     for seed in Plan::of_the_environment().seeds(ordinary) {
         let _case = Case(name, seed);
-        let begun = Instant::now();
+        let started = Instant::now();
         target(seed);
-        let took = begun.elapsed();
+        let took = started.elapsed();
         assert!(took < CASE_MAX, "{name} with seed {seed} took {took:?}");
         inputs += 1;
     }

@@ -112,7 +112,7 @@ impl Host {
     /// The host's network, for threads of this process that speak from inside it.
     pub fn network(&self) -> anyhow::Result<Network> {
         let pid = self.init_pid()?;
-        Network::of_process(pid).with_context(|| format!("open the network of {}", self.name))
+        Network::from_process(pid).with_context(|| format!("open the network of {}", self.name))
     }
 
     /// A socket listening inside the host.

@@ -84,7 +84,7 @@ pub struct Network(Arc<File>);
 
 impl Network {
     /// The network that process `pid` lives in.
-    pub fn of_process(pid: u32) -> io::Result<Network> {
+    pub fn from_process(pid: u32) -> io::Result<Network> {
         Ok(Network(Arc::new(File::open(format!("/proc/{pid}/ns/net"))?)))
     }
 

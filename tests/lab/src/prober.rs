@@ -189,7 +189,7 @@ pub fn get(
 ) -> anyhow::Result<String> {
     let answer = network.run(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { timeout(time_max, ask(target, path)).await? })
+        runtime.block_on(async { timeout(time_max, send_request(target, path)).await? })
     });
     let answer = answer.with_context(|| format!("ask {target} for {path}"))?;
     body(&answer).map_err(|problem| anyhow::anyhow!("{target}{path}: {problem}"))
@@ -197,7 +197,7 @@ pub fn get(
 
 async fn probe(target: SocketAddr, options: &Options) -> Record {
     let start = Instant::now();
-    let outcome = match timeout(options.timeout, ask(target, &options.path)).await {
+    let outcome = match timeout(options.timeout, send_request(target, &options.path)).await {
         Ok(Ok(answer)) => body(&answer),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no answer in {:?}", options.timeout)),
@@ -205,7 +205,7 @@ async fn probe(target: SocketAddr, options: &Options) -> Record {
     Record { start, took: start.elapsed(), target, outcome }
 }
 
-async fn ask(target: SocketAddr, path: &str) -> std::io::Result<String> {
+async fn send_request(target: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(target).await?;
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {target}\r\nUser-Agent: kontiki-prober\r\nConnection: close\r\n\r\n"

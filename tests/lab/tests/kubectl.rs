@@ -64,7 +64,7 @@ fn every_command_works_with_every_kubectl() {
 fn drive(stage: &Stage, kubectl: &Kubectl, (name, text): (&str, &str)) -> Vec<String> {
     let wanted = std::env::var("KONTIKI_TRANSCRIPTS").unwrap_or_default();
     if wanted.is_empty() || wanted.split(',').any(|wanted| wanted == name) {
-        return transcript::run(&stage.place(kubectl, name), name, text);
+        return transcript::run(&stage.session(kubectl, name), name, text);
     }
     Vec::new()
 }
@@ -76,9 +76,9 @@ fn streaming_commands_work_across_nodes_with_every_kubectl() {
     thread::scope(|scope| {
         for kubectl in &versions {
             scope.spawn(|| {
-                let place = stage.place(kubectl, "talks");
-                place.write("pods.yaml", &place.fill(streaming::PODS));
-                streaming::all(&place);
+                let session = stage.session(kubectl, "talks");
+                session.write("pods.yaml", &session.fill(streaming::PODS));
+                streaming::all(&session);
             });
         }
     });

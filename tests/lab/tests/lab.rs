@@ -161,7 +161,7 @@ async fn balancer_stops_using_a_stopped_server() {
     let network = lab.lan().network().unwrap();
     let balancer = Balancer::start(listener, network, backends.clone()).unwrap();
     assert_eq!(reachable(&[balancer.address()]).await, [true]);
-    let home = kontiki_lab::Network::of_process(std::process::id()).unwrap();
+    let home = kontiki_lab::Network::from_process(std::process::id()).unwrap();
     let options = prober::Options::new(vec![balancer.address()]);
     let start = Instant::now();
     let prober = Prober::start(home, options).unwrap();

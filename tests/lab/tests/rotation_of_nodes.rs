@@ -49,8 +49,11 @@ async fn run(cluster: &Cluster) -> Result<()> {
     eventually("all hosts have reported", STEP_MAX, async || current(cluster, &HOSTS)).await?;
 
     let old_key = file(first, "pki/kubelet.key")?;
-    let said = cluster.kontiki(&["rotate", "certificates"])?;
-    ensure!(said.contains("3 of 3 hosts") && file(first, "pki/kubelet.key")? != old_key, "{said}");
+    let printed = cluster.kontiki(&["rotate", "certificates"])?;
+    ensure!(
+        printed.contains("3 of 3 hosts") && file(first, "pki/kubelet.key")? != old_key,
+        "{printed}"
+    );
     serve_logs()?;
 
     // The command is interrupted while an agent is down.

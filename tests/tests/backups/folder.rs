@@ -140,8 +140,8 @@ async fn full_disk_keeps_the_store_and_earlier_backups() -> Result<()> {
     let other = tempfile::tempdir()?;
     let (_helper, full) = small_disk(other.path())?;
     fill(&full, 4 << 10)?;
-    let said = server.kontiki(&["snapshot", "save", &text(&full.join("saved"))])?.failure()?;
-    ensure!(said.contains("No space left") && files(&full)? == ["filler"], "{said}");
+    let printed = server.kontiki(&["snapshot", "save", &text(&full.join("saved"))])?.failure()?;
+    ensure!(printed.contains("No space left") && files(&full)? == ["filler"], "{printed}");
     Ok(())
 }
 
@@ -162,8 +162,8 @@ fn server_with_backups_that_cannot_work_does_not_start() -> Result<()> {
         (&["--backup-passphrase-file", &missing], "--backup-passphrase-file: cannot read"),
     ] {
         let server = Server::new("one")?.with(&["--backup-dir", &backups]).with(flags);
-        let said = run(server.command()?, None)?.failure()?;
-        ensure!(said.contains(expected), "{said}");
+        let printed = run(server.command()?, None)?.failure()?;
+        ensure!(printed.contains(expected), "{printed}");
     }
     Ok(())
 }

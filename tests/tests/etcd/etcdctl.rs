@@ -7,7 +7,7 @@ use kontiki_tests::{cluster::Cluster, etcdctl::Etcdctl, eventually};
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_of_etcdctl_work() -> Result<()> {
     let cluster = Cluster::start_store().await?;
-    let etcdctl = Etcdctl::of(&cluster.servers)?;
+    let etcdctl = Etcdctl::new(&cluster.servers)?;
     // A new store is empty: internal keys are hidden.
     assert_eq!(etcdctl.run(&["get", "", "--prefix"])?, "");
     assert_eq!(etcdctl.json(&["get", "a"])?["header"]["revision"], 1);
@@ -181,8 +181,8 @@ fn members(cluster: &Cluster, etcdctl: &Etcdctl) -> Result<()> {
     Ok(())
 }
 
-/// Of every endpoint, what it answers below `field`.
-fn of_endpoints(answers: &Value, part: &str, field: &str) -> Vec<Value> {
+/// The value of `field` in the response of each endpoint.
+fn endpoint_fields(answers: &Value, part: &str, field: &str) -> Vec<Value> {
     answers.as_array().into_iter().flatten().map(|answer| answer[part][field].clone()).collect()
 }
 
@@ -191,20 +191,20 @@ async fn maintenance(cluster: &Cluster, etcdctl: &Etcdctl) -> Result<()> {
     let healthy = health.as_array().into_iter().flatten().filter(|one| one["health"] == true);
     assert_eq!(healthy.count(), 3, "{health}");
     let status = etcdctl.json(&["endpoint", "status"])?;
-    let leaders = of_endpoints(&status, "Status", "leader");
+    let leaders = endpoint_fields(&status, "Status", "leader");
     assert!(leaders.len() == 3 && leaders.iter().all(|leader| *leader == leaders[0]), "{status}");
-    for version in of_endpoints(&status, "Status", "version") {
+    for version in endpoint_fields(&status, "Status", "version") {
         assert!(version.as_str().is_some_and(|version| version.starts_with("3.6.")), "{status}");
     }
     eventually("equal hashes", || async {
-        let hashes = of_endpoints(&etcdctl.json(&["endpoint", "hashkv"])?, "HashKV", "hash");
+        let hashes = endpoint_fields(&etcdctl.json(&["endpoint", "hashkv"])?, "HashKV", "hash");
         ensure!(hashes.len() == 3 && hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
         Ok(())
     })
     .await?;
     assert_eq!(etcdctl.run(&["alarm", "list"])?, "");
     assert_eq!(etcdctl.run(&["defrag"])?.matches("Finished defragmenting").count(), 3);
-    let one = Etcdctl::of(&cluster.servers[..1])?;
+    let one = Etcdctl::new(&cluster.servers[..1])?;
     let file = cluster.servers[0].data_dir().join("backup.db");
     let file = file.to_str().context("a path")?;
     let saved = one.run(&["snapshot", "save", file])?;
@@ -224,7 +224,7 @@ async fn leadership(cluster: &Cluster, etcdctl: &Etcdctl) -> Result<()> {
     };
     let successor = (leader + 1) % 3;
     let target = id_of(cluster.servers[successor].name())?;
-    let follower = Etcdctl::of(&cluster.servers[successor..=successor])?;
+    let follower = Etcdctl::new(&cluster.servers[successor..=successor])?;
     let error = follower.fail(&["move-leader", &target])?;
     assert!(error.contains("no leader endpoint given"), "{error}");
     let moved = etcdctl.run(&["move-leader", &target])?;

@@ -126,12 +126,12 @@ async fn elections(client: &Client) -> Result<()> {
     let late = first.proclaim("me again", Some(options())).await;
     assert_eq!(refusal(late), Some((2, "election: not leader".to_owned())));
     first.resign(Some(ResignOptions::new().with_leader(key))).await?;
-    let mut said = Vec::new();
-    while said.len() < 4 {
+    let mut printed = Vec::new();
+    while printed.len() < 4 {
         let seen = seen.message().await?.context("the observation ended")?;
-        said.push(String::from_utf8(seen.kv().context("no leader")?.value().to_vec())?);
+        printed.push(String::from_utf8(seen.kv().context("no leader")?.value().to_vec())?);
     }
-    assert_eq!(said, ["one", "two", "still me", "three"]);
+    assert_eq!(printed, ["one", "two", "still me", "three"]);
     first.lease_revoke(next.lease()).await?;
     let absent = first.leader("throne").await;
     assert_eq!(refusal(absent), Some((2, "election: no leader".to_owned())));
@@ -180,7 +180,7 @@ async fn keys_of_the_api_server_are_read_only() -> Result<()> {
     client.put("other/key", "mine", None).await?;
     assert_eq!(client.get("other/key", None).await?.kvs()[0].value(), b"mine");
 
-    let etcdctl = Etcdctl::of(std::slice::from_ref(&server))?;
+    let etcdctl = Etcdctl::new(std::slice::from_ref(&server))?;
     let error = etcdctl.fail(&["del", "/registry/", "--prefix"])?;
     assert!(error.contains("etcdserver: permission denied"), "{error}");
     let environment = std::fs::read_to_string(server.data_dir().join("etcdctl.env"))?;

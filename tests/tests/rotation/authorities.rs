@@ -19,8 +19,8 @@ pub(crate) async fn rotate_certificates(one: &Server, two: &Server, load: &Load)
         anyhow::Ok([file(server, "pki/admin.key")?, file(server, "pki/store/client.key")?])
     };
     let (before, old) = ([files(one)?, files(two)?].concat(), two.client()?);
-    let said = calls::rotate(one, &["certificates"])?;
-    ensure!(said.contains("2 of 3 hosts have new certificates"), "{said}");
+    let printed = calls::rotate(one, &["certificates"])?;
+    ensure!(printed.contains("2 of 3 hosts have new certificates"), "{printed}");
     ensure!([files(one)?, files(two)?].concat().iter().all(|key| !before.contains(key)));
     ensure!(code(&old).await? == 200 && code(&two.client()?).await? == 200);
     load.check().await

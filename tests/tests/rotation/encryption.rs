@@ -74,8 +74,11 @@ fn backup_shows(server: &Server, text: &str) -> Result<bool> {
 
 pub(crate) async fn turn_on_and_rotate(one: &Server, two: &Server, load: &Load) -> Result<()> {
     ensure!(stored_key_ids(one).await? == [0] && backup_shows(one, VALUE)?);
-    let said = rotate(two, &["encryption-key"])?;
-    ensure!(said.contains("encrypted with key 1") && said.contains("history until"), "{said}");
+    let printed = rotate(two, &["encryption-key"])?;
+    ensure!(
+        printed.contains("encrypted with key 1") && printed.contains("history until"),
+        "{printed}"
+    );
     ensure!(stored_key_ids(one).await? == [1]);
     let revision = check_list(one, "").await?;
     load.check().await?;
@@ -86,8 +89,8 @@ pub(crate) async fn turn_on_and_rotate(one: &Server, two: &Server, load: &Load) 
     ensure!(status(two)?["encryption"]["keys"] == json!([1, 2]));
     check_list(two, &format!("&resourceVersionMatch=Exact&resourceVersion={revision}")).await?;
 
-    let said = rotate(one, &["encryption-key", "--compact"])?;
-    ensure!(said.contains("older keys are dropped"), "{said}");
+    let printed = rotate(one, &["encryption-key", "--compact"])?;
+    ensure!(printed.contains("older keys are dropped"), "{printed}");
     ensure!(stored_key_ids(two).await? == [3] && status(two)?["encryption"]["keys"] == json!([3]));
     for server in [one, two] {
         check_secrets(server).await?;

@@ -71,8 +71,8 @@ async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()
 
     let (restored, notes) = restore(&encrypted, &["--new-keys"])?;
     let refusal = command::run(restored.command()?, None)?.failure()?;
-    for said in [notes, refusal] {
-        ensure!(said.contains("the keys in the `pki` folder do not decrypt them"), "{said}");
+    for printed in [notes, refusal] {
+        ensure!(printed.contains("the keys in the `pki` folder do not decrypt them"), "{printed}");
     }
     let mut restored = restored.with(&["--discard-encrypted-secrets"]);
     restored.start_ready().await?;

@@ -5,29 +5,29 @@ use kontiki_json::{Value, json};
 
 use super::{
     browser::{BACKSPACE, ENTER, ESCAPE, Imported},
+    fixture::{DEPLOYMENTS, Fixture, MARKUP, SHOP},
     objects, other_origins,
-    site::{DEPLOYMENTS, MARKUP, SHOP, Site},
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn administrator_finds_what_is_wrong_and_acts() -> Result<()> {
-    let site = Site::start(Imported::AdminCertificate, &["--anonymous-auth=false"]).await?;
-    site.warn(0, MARKUP).await?;
-    overview_has_members_and_problems(&site).await?;
-    nodes_have_their_load(&site).await?;
-    workloads_are_worst_first_and_live(&site).await?;
-    assert_eq!(site.browser.run(include_str!("model.js"))?, json!([]));
-    objects::have_events_history_and_yaml(&site).await?;
-    objects::secret_is_hidden_until_asked_for(&site).await?;
-    objects::of_custom_kinds_are_shown(&site).await?;
-    narrow_window_needs_no_sideways_scrolling(&site).await?;
-    keyboard_alone_scales_a_deployment(&site).await?;
-    actions_need_confirmation(&site).await?;
-    site.browser.check_quiet(&["/kontiki/history/"])?;
-    other_origins::cannot_use_the_certificate(&site).await
+    let fixture = Fixture::start(Imported::AdminCertificate, &["--anonymous-auth=false"]).await?;
+    fixture.warn(0, MARKUP).await?;
+    overview_has_members_and_problems(&fixture).await?;
+    nodes_have_their_load(&fixture).await?;
+    workloads_are_worst_first_and_live(&fixture).await?;
+    assert_eq!(fixture.browser.run(include_str!("model.js"))?, json!([]));
+    objects::have_events_history_and_yaml(&fixture).await?;
+    objects::secret_is_hidden_until_asked_for(&fixture).await?;
+    objects::custom_kinds_are_shown(&fixture).await?;
+    narrow_window_needs_no_sideways_scrolling(&fixture).await?;
+    keyboard_alone_scales_a_deployment(&fixture).await?;
+    actions_need_confirmation(&fixture).await?;
+    fixture.browser.check_quiet(&["/kontiki/history/"])?;
+    other_origins::cannot_use_the_certificate(&fixture).await
 }
 
-async fn overview_has_members_and_problems(Site { browser, .. }: &Site) -> Result<()> {
+async fn overview_has_members_and_problems(Fixture { browser, .. }: &Fixture) -> Result<()> {
     browser.visit(&format!("{}/ui", browser.origin))?;
     browser.sees("header", "admin").await?;
     browser.lists("[aria-label=Members] tbody tr", &["one Leader Reachable"]).await?;
@@ -39,30 +39,32 @@ async fn overview_has_members_and_problems(Site { browser, .. }: &Site) -> Resul
     browser.sees("[aria-label=Warnings]", MARKUP).await
 }
 
-async fn nodes_have_their_load(Site { browser, .. }: &Site) -> Result<()> {
+async fn nodes_have_their_load(Fixture { browser, .. }: &Fixture) -> Result<()> {
     browser.click("//nav/a[.='Nodes']").await?;
     let loaded = "w1 Ready 25% 1 of 4 cores 75% 6 GiB of 8 GiB 2% 2 of 100";
     browser.lists("tbody tr", &["w2 Not ready unknown unknown 0%", loaded]).await
 }
 
-async fn workloads_are_worst_first_and_live(site: &Site) -> Result<()> {
-    let browser = &site.browser;
+async fn workloads_are_worst_first_and_live(fixture: &Fixture) -> Result<()> {
+    let browser = &fixture.browser;
     browser.click("//nav/a[.='Workloads']").await?;
     browser
         .lists("tbody tr", &["web Deployment shop Unavailable", "api Deployment shop Ready"])
         .await?;
-    site.set_ready("web", true).await?;
+    fixture.set_ready("web", true).await?;
     browser.lists("tbody tr", &["api Deployment shop Ready", "web Deployment shop Ready"]).await?;
     // The focus stays on its row when that moves.
     browser.tab_to("web")?;
-    site.set_ready("web", false).await?;
+    fixture.set_ready("web", false).await?;
     browser.lists("tbody tr", &["web", "api"]).await?;
     browser.lists(":focus", &["web"]).await?;
     browser.click("//option[.='default']").await?;
     browser.sees("main", "No workloads in the namespace default.").await
 }
 
-async fn narrow_window_needs_no_sideways_scrolling(Site { browser, .. }: &Site) -> Result<()> {
+async fn narrow_window_needs_no_sideways_scrolling(
+    Fixture { browser, .. }: &Fixture,
+) -> Result<()> {
     let phone = json!({"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": false});
     browser.devtools("Emulation.setDeviceMetricsOverride", &phone)?;
     for (view, text) in [
@@ -99,8 +101,8 @@ async fn narrow_window_needs_no_sideways_scrolling(Site { browser, .. }: &Site) 
     Ok(())
 }
 
-async fn keyboard_alone_scales_a_deployment(site: &Site) -> Result<()> {
-    let browser = &site.browser;
+async fn keyboard_alone_scales_a_deployment(fixture: &Fixture) -> Result<()> {
+    let browser = &fixture.browser;
     browser.open("workloads")?;
     browser.lists("tbody tr", &["web", "api"]).await?;
     browser.press("/api")?;
@@ -112,15 +114,17 @@ async fn keyboard_alone_scales_a_deployment(site: &Site) -> Result<()> {
     browser.press(ENTER)?;
     browser.sees("dialog", "Scale the Deployment shop/api?").await?;
     browser.press(&format!("\u{e010}{BACKSPACE}7{ENTER}"))?;
-    site.stores(&format!("{DEPLOYMENTS}/api"), "/spec/replicas", |replicas| replicas == 7).await?;
+    fixture
+        .stores(&format!("{DEPLOYMENTS}/api"), "/spec/replicas", |replicas| replicas == 7)
+        .await?;
     browser.sees(".title", "Degraded").await?;
     browser.lists(":focus", &["Scale"]).await?;
     browser.command("/back", &json!({}))?;
     browser.lists("tbody tr", &["api Deployment shop Degraded 1/7"]).await
 }
 
-async fn actions_need_confirmation(site: &Site) -> Result<()> {
-    let browser = &site.browser;
+async fn actions_need_confirmation(fixture: &Fixture) -> Result<()> {
+    let browser = &fixture.browser;
     let confirm = async |action: &str| {
         browser.click(&format!("//main//button[.='{action}']")).await?;
         browser.click(&format!("//dialog//button[.='{action}']")).await?;
@@ -129,13 +133,13 @@ async fn actions_need_confirmation(site: &Site) -> Result<()> {
     browser.open("object/Deployment.apps/shop/web")?;
     confirm("Restart").await?;
     let restarted = "/spec/template/metadata/annotations/kubectl.kubernetes.io~1restartedAt";
-    site.stores(&format!("{DEPLOYMENTS}/web"), restarted, Value::is_string).await?;
+    fixture.stores(&format!("{DEPLOYMENTS}/web"), restarted, Value::is_string).await?;
 
     browser.open("object/Node/-/w1")?;
     confirm("Cordon").await?;
-    site.stores("/api/v1/nodes/w1", "/spec/unschedulable", |value| value == true).await?;
+    fixture.stores("/api/v1/nodes/w1", "/spec/unschedulable", |value| value == true).await?;
     confirm("Uncordon").await?;
-    site.stores("/api/v1/nodes/w1", "/spec/unschedulable", |value| value != true).await?;
+    fixture.stores("/api/v1/nodes/w1", "/spec/unschedulable", |value| value != true).await?;
 
     browser.click("//a[.='web-abc-1']").await?;
     // Enter is on Cancel at first.
@@ -146,9 +150,9 @@ async fn actions_need_confirmation(site: &Site) -> Result<()> {
         browser.lists("dialog", &[]).await?;
     }
     let pod = format!("{SHOP}/pods/web-abc-1");
-    site.stores(&pod, "/metadata/deletionTimestamp", Value::is_null).await?;
+    fixture.stores(&pod, "/metadata/deletionTimestamp", Value::is_null).await?;
     confirm("Delete").await?;
     browser.sees(".title", "Terminating").await?;
-    site.delete(&format!("{pod}?gracePeriodSeconds=0")).await?;
+    fixture.delete(&format!("{pod}?gracePeriodSeconds=0")).await?;
     browser.sees("main", "This Pod does not exist.").await
 }

@@ -5,10 +5,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Method;
 use kontiki_json::json;
 
-use super::site::{DEPLOYMENTS, MARKUP, SHOP, Site};
+use super::fixture::{DEPLOYMENTS, Fixture, MARKUP, SHOP};
 
-pub(crate) async fn have_events_history_and_yaml(site: &Site) -> Result<()> {
-    let browser = &site.browser;
+pub(crate) async fn have_events_history_and_yaml(fixture: &Fixture) -> Result<()> {
+    let browser = &fixture.browser;
     browser.open("object/Deployment.apps/shop/web")?;
     browser.sees(".facts", &format!("note={MARKUP}")).await?;
     browser.click("//a[.='web-abc-1']").await?;
@@ -21,13 +21,13 @@ pub(crate) async fn have_events_history_and_yaml(site: &Site) -> Result<()> {
     browser.sees("[aria-label=Managers] tr", "installer Update").await?;
     let path = format!("{DEPLOYMENTS}/web");
     let patch = json!({"spec": {"minReadySeconds": 5}});
-    site.merge(&format!("{path}?fieldManager=tuner"), &patch).await?;
+    fixture.merge(&format!("{path}?fieldManager=tuner"), &patch).await?;
     browser.sees("[aria-label=Managers] tr", "spec.minReadySeconds").await?;
     browser.sees("[aria-label=Changes]", "tuner changed it").await?;
-    yaml_reads_back_as_the_object(site).await
+    yaml_reads_back_as_the_object(fixture).await
 }
 
-async fn yaml_reads_back_as_the_object(site: &Site) -> Result<()> {
+async fn yaml_reads_back_as_the_object(fixture: &Fixture) -> Result<()> {
     let values = [
         "",
         "yes",
@@ -61,30 +61,30 @@ async fn yaml_reads_back_as_the_object(site: &Site) -> Result<()> {
     let data: kontiki_json::Map =
         values.iter().enumerate().map(|(index, value)| (index.to_string(), json!(value))).collect();
     let maps = format!("{SHOP}/configmaps");
-    site.create(&maps, &json!({"metadata": {"name": "odd"}, "data": data})).await?;
+    fixture.create(&maps, &json!({"metadata": {"name": "odd"}, "data": data})).await?;
     for (view, path) in [("ConfigMap/shop/odd", &*maps), ("Deployment.apps/shop/api", DEPLOYMENTS)]
     {
         let name = view.rsplit('/').next().context("no name")?;
-        site.browser.open(&format!("object/{view}/yaml"))?;
-        site.browser.sees(".yaml", &format!("name: {name}")).await?;
-        let text = site.browser.run("return document.querySelector('.yaml').textContent")?;
+        fixture.browser.open(&format!("object/{view}/yaml"))?;
+        fixture.browser.sees(".yaml", &format!("name: {name}")).await?;
+        let text = fixture.browser.run("return document.querySelector('.yaml').textContent")?;
         let text = text.as_str().context("no YAML")?.to_owned();
         let object = format!("{path}/{name}");
         let dry_run = format!("{object}?dryRun=All&fieldValidation=Strict");
-        let read = site.send(Method::PUT, &dry_run, "application/yaml", text).await?;
-        assert_eq!(read, site.server.get(&object).await?);
+        let read = fixture.send(Method::PUT, &dry_run, "application/yaml", text).await?;
+        assert_eq!(read, fixture.server.get(&object).await?);
     }
     Ok(())
 }
 
-pub(crate) async fn secret_is_hidden_until_asked_for(site: &Site) -> Result<()> {
-    let browser = &site.browser;
+pub(crate) async fn secret_is_hidden_until_asked_for(fixture: &Fixture) -> Result<()> {
+    let browser = &fixture.browser;
     let (plain, encoded) = ("open sesame", STANDARD.encode("open sesame"));
     let annotations =
         json!({"kubectl.kubernetes.io/last-applied-configuration": plain, "copy": plain});
     let metadata = json!({"name": "login", "annotations": annotations});
     let secret = json!({"metadata": metadata, "data": {"password": encoded}});
-    site.create(&format!("{SHOP}/secrets"), &secret).await?;
+    fixture.create(&format!("{SHOP}/secrets"), &secret).await?;
     for (view, text) in [
         ("resources/Secret", "login shop Opaque 1"),
         ("object/Secret/shop/login", "password Show"),
@@ -103,7 +103,7 @@ pub(crate) async fn secret_is_hidden_until_asked_for(site: &Site) -> Result<()> 
     browser.sees("[aria-label=Data]", plain).await
 }
 
-pub(crate) async fn of_custom_kinds_are_shown(site: &Site) -> Result<()> {
+pub(crate) async fn custom_kinds_are_shown(fixture: &Fixture) -> Result<()> {
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let column = json!({"name": "Colour", "type": "string", "jsonPath": ".spec.colour"});
     let version = json!({
@@ -114,10 +114,10 @@ pub(crate) async fn of_custom_kinds_are_shown(site: &Site) -> Result<()> {
     let spec =
         json!({"group": "example.com", "scope": "Cluster", "names": names, "versions": [version]});
     let definition = json!({"metadata": {"name": "boats.example.com"}, "spec": spec});
-    site.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await?;
+    fixture.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await?;
     let boats = "/apis/example.com/v1/boats";
-    site.stores(boats, "/items", |items| items.is_array()).await?;
-    let browser = &site.browser;
+    fixture.stores(boats, "/items", |items| items.is_array()).await?;
+    let browser = &fixture.browser;
     browser.click("//nav/a[.='Resources']").await?;
     browser.sees("table", "ConfigMap").await?;
     browser.press("/boats")?;
@@ -128,7 +128,7 @@ pub(crate) async fn of_custom_kinds_are_shown(site: &Site) -> Result<()> {
         "apiVersion": "example.com/v1", "kind": "Boat", "metadata": {"name": "raft"},
         "spec": {"colour": "red", "selector": 1}, "status": {"conditions": [null, {"type": {}}]},
     });
-    site.create(boats, &boat).await?;
+    fixture.create(boats, &boat).await?;
     browser.lists("tbody tr", &["raft red"]).await?;
     browser.click("//a[.='raft']").await?;
     browser.sees(".facts", "Created").await?;

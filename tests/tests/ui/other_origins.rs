@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 
-use super::site::{SHOP, Site};
+use super::fixture::{Fixture, SHOP};
 
-pub(crate) async fn cannot_use_the_certificate(site: &Site) -> Result<()> {
-    let (browser, origin) = (&site.browser, &site.browser.origin);
+pub(crate) async fn cannot_use_the_certificate(fixture: &Fixture) -> Result<()> {
+    let (browser, origin) = (&fixture.browser, &fixture.browser.origin);
     // Neither request needs a CORS preflight. Returns whether the WebSocket has opened.
     let write_and_watch = |name: &str| {
         let socket = origin.replace("https:", "wss:");
@@ -21,12 +21,12 @@ pub(crate) async fn cannot_use_the_certificate(site: &Site) -> Result<()> {
         ))
     };
     let exists =
-        async |name: &str| site.server.get(&format!("{SHOP}/configmaps/{name}")).await.is_ok();
+        async |name: &str| fixture.server.get(&format!("{SHOP}/configmaps/{name}")).await.is_ok();
 
     assert_eq!(write_and_watch("from-the-ui")?, true);
     assert!(exists("from-the-ui").await);
 
-    browser.visit(&format!("https://127.0.0.1:{}/page", site.kubelet.port))?;
+    browser.visit(&format!("https://127.0.0.1:{}/page", fixture.kubelet.port))?;
     browser.lists("p", &["another origin"]).await?;
     assert_eq!(write_and_watch("from-elsewhere")?, false);
     assert!(!exists("from-elsewhere").await);

@@ -6,13 +6,13 @@ use kontiki_json::json;
 
 use super::{
     browser::{Browser, ENTER, Imported},
-    site::{SHOP, Site},
+    fixture::{Fixture, SHOP},
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn token_shows_what_its_rights_allow() -> Result<()> {
-    let site = Site::start(Imported::Nothing, &["--anonymous-auth=false"]).await?;
-    let (browser, token) = (&site.browser, developer(&site).await?);
+    let fixture = Fixture::start(Imported::Nothing, &["--anonymous-auth=false"]).await?;
+    let (browser, token) = (&fixture.browser, developer(&fixture).await?);
     browser.open("")?;
     bad_tokens_are_explained(browser).await?;
 
@@ -40,7 +40,7 @@ async fn token_shows_what_its_rights_allow() -> Result<()> {
     browser.command("/refresh", &json!({}))?;
     browser.lists("tbody tr", &["web", "api"]).await?;
 
-    site.delete(&format!("{SHOP}/serviceaccounts/developer")).await?;
+    fixture.delete(&format!("{SHOP}/serviceaccounts/developer")).await?;
     browser.open("object/Deployment.apps/shop/web/events?namespace=shop")?;
     browser.sees("[role=alert]", "The server does not accept the token.").await?;
     assert_eq!(browser.run(stored)?, json!([0, 0, ""]));
@@ -49,9 +49,9 @@ async fn token_shows_what_its_rights_allow() -> Result<()> {
 }
 
 /// The token of an account that may read some kinds in `shop`, and scale `web`.
-async fn developer(site: &Site) -> Result<String> {
+async fn developer(fixture: &Fixture) -> Result<String> {
     let name = json!({"name": "developer"});
-    site.create(&format!("{SHOP}/serviceaccounts"), &json!({"metadata": name})).await?;
+    fixture.create(&format!("{SHOP}/serviceaccounts"), &json!({"metadata": name})).await?;
     let rules = json!([
         {"apiGroups": ["", "apps"], "resources": ["pods", "events", "deployments"],
          "verbs": ["get", "list", "watch"]},
@@ -60,15 +60,15 @@ async fn developer(site: &Site) -> Result<String> {
          "verbs": ["patch"]},
     ]);
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/shop";
-    site.create(&format!("{rbac}/roles"), &json!({"metadata": name, "rules": rules})).await?;
+    fixture.create(&format!("{rbac}/roles"), &json!({"metadata": name, "rules": rules})).await?;
     let binding = json!({
         "metadata": name,
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "developer"},
         "subjects": [{"kind": "ServiceAccount", "name": "developer", "namespace": "shop"}],
     });
-    site.create(&format!("{rbac}/rolebindings"), &binding).await?;
+    fixture.create(&format!("{rbac}/rolebindings"), &binding).await?;
     let path = format!("{SHOP}/serviceaccounts/developer/token");
-    let issued = site.create(&path, &json!({"spec": {}})).await?;
+    let issued = fixture.create(&path, &json!({"spec": {}})).await?;
     Ok(issued["status"]["token"].as_str().context("no token")?.to_owned())
 }
 

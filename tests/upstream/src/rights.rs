@@ -86,7 +86,7 @@ impl fmt::Display for Report {
 }
 
 /// What a caller may want to do.
-struct Question {
+struct AccessCheck {
     /// A resource with its group, or a path.
     subject: String,
     verb: &'static str,
@@ -106,7 +106,8 @@ pub async fn compare(pair: &Pair) -> Result<Report> {
             (question, try_join(reference, judged).await)
         });
         let mut answers = answers.buffered(CONCURRENCY);
-        while let Some((Question { subject, verb, name: object, .. }, both)) = answers.next().await
+        while let Some((AccessCheck { subject, verb, name: object, .. }, both)) =
+            answers.next().await
         {
             let (expected, found) = both?;
             report.compared += 1;
@@ -134,7 +135,7 @@ pub async fn compare(pair: &Pair) -> Result<Report> {
     Ok(report)
 }
 
-async fn allows(server: &Server, caller: &Caller, question: &Question) -> Result<bool> {
+async fn allows(server: &Server, caller: &Caller, question: &AccessCheck) -> Result<bool> {
     let mut spec = question.review.clone();
     spec["user"] = caller.user.as_str().into();
     spec["groups"] = caller.groups.as_slice().into();
@@ -146,7 +147,7 @@ async fn allows(server: &Server, caller: &Caller, question: &Question) -> Result
 }
 
 /// All verbs for all that a server serves.
-async fn questions(server: &Server) -> Result<Vec<Question>> {
+async fn questions(server: &Server) -> Result<Vec<AccessCheck>> {
     let mut all = Vec::new();
     let groups = server.document("/apis").await?;
     let versions =
@@ -170,15 +171,15 @@ async fn questions(server: &Server) -> Result<Vec<Question>> {
     for path in PATHS {
         all.extend(["get", "post"].map(|verb| {
             let review = json!({"nonResourceAttributes": {"path": *path, "verb": verb}});
-            Question { subject: (*path).to_owned(), verb, name: "", review }
+            AccessCheck { subject: (*path).to_owned(), verb, name: "", review }
         }));
     }
     Ok(all)
 }
 
-fn about(group: &str, path: &str, verb: &'static str, namespace: &str) -> Vec<Question> {
+fn about(group: &str, path: &str, verb: &'static str, namespace: &str) -> Vec<AccessCheck> {
     let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
-    let question = |name: &&'static str| Question {
+    let question = |name: &&'static str| AccessCheck {
         subject: format!("{path} {group}").trim().to_owned(),
         verb,
         name,

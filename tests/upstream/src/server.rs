@@ -58,12 +58,12 @@ impl Request {
 
 /// An answer, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) code: u16,
     pub(crate) body: Value,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn is_success(&self) -> bool {
         self.code < 300
     }
@@ -78,7 +78,7 @@ impl Server {
         Ok(Server { client: Target::new(&arguments)?.client()? })
     }
 
-    pub(crate) async fn send(&self, request: &Request) -> Result<Answer> {
+    pub(crate) async fn send(&self, request: &Request) -> Result<Response> {
         let is_protobuf = request.content_type == PROTOBUF;
         let body = match &request.body {
             Value::Null => Vec::new(),
@@ -101,25 +101,25 @@ impl Server {
         let bytes = response.into_body().collect().await.with_context(describe)?.to_bytes();
         let body = protobuf::to_json(&bytes).ok().or_else(|| Value::parse(&bytes).ok());
         let text = || String::from_utf8_lossy(&bytes).into_owned().into();
-        Ok(Answer { code, body: body.unwrap_or_else(text) })
+        Ok(Response { code, body: body.unwrap_or_else(text) })
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Answer> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Response> {
         self.send(&Request::new(Method::GET, path, Value::Null)).await
     }
 
     /// A document that exists or is about to.
     pub(crate) async fn document(&self, path: &str) -> Result<Value> {
         let request = Request::new(Method::GET, path, Value::Null);
-        Ok(self.until(&request, Answer::is_success).await?.body)
+        Ok(self.until(&request, Response::is_success).await?.body)
     }
 
     /// Repeats a request until its answer is as wanted.
     pub(crate) async fn until(
         &self,
         request: &Request,
-        is_wanted: impl Fn(&Answer) -> bool,
-    ) -> Result<Answer> {
+        is_wanted: impl Fn(&Response) -> bool,
+    ) -> Result<Response> {
         let wait = Wait::new(format!("{} {}", request.method, request.path), SETTLE_MAX);
         loop {
             let answer = self.send(request).await?;
@@ -136,7 +136,7 @@ impl Server {
         let path = format!("{collection}/{name}?fieldManager=set-up&force=true");
         let request =
             Request { content_type: APPLY_PATCH, ..Request::new(Method::PATCH, &path, object) };
-        Ok(self.until(&request, Answer::is_success).await?.body)
+        Ok(self.until(&request, Response::is_success).await?.body)
     }
 
     /// Makes a namespace with the service account that a controller would add.

@@ -13,7 +13,7 @@ use crate::{
     deny,
     environment::{Environment, run as run_command},
     fuzz, pgo,
-    skip::{Need, Skipped},
+    skip::{Requirement, Skipped},
 };
 
 /// The tests that start `kontiki`, without the one that needs its failpoints.
@@ -28,8 +28,11 @@ pub(super) fn run(
     pgo: bool,
     timings: &mut Timings,
 ) -> Result<()> {
-    ensure!(!skipped.has(Need::Root), "--full runs clusters, which needs root; drop `--skip root`");
-    if !skipped.has(Need::Advisories) {
+    ensure!(
+        !skipped.has(Requirement::Root),
+        "--full runs clusters, which needs root; drop `--skip root`"
+    );
+    if !skipped.has(Requirement::Advisories) {
         timings.step("advisories", || deny::check_advisories(environment))?;
     }
     timings.step("rustdoc", || rustdoc(environment))?;

@@ -123,11 +123,11 @@ fn combine(list: &str) -> Vec<String> {
 
 /// Says how far the compiler is until it ends.
 fn watch(child: &mut Child, target: &Path, parts: usize) -> Result<()> {
-    let mut said = 0;
+    let mut printed = 0;
     while child.try_wait().context("cannot ask for the compiler")?.is_none() {
         let done = find(target, |name| name.contains("combined_") && name.ends_with(".o")).count();
-        if done > said {
-            said = done;
+        if done > printed {
+            printed = done;
             say(&format!("RocksDB: {done} of {parts} parts compiled"));
         }
         thread::sleep(PROGRESS_EVERY);

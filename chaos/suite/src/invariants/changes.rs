@@ -164,7 +164,7 @@ impl<'a> Changes<'a> {
     }
 
     /// The keys of an API.
-    pub(crate) fn of(&self, api: Api) -> impl Iterator<Item = (&'a str, &Versions<'a>)> {
+    pub(crate) fn for_api(&self, api: Api) -> impl Iterator<Item = (&'a str, &Versions<'a>)> {
         let keys = self.keys.iter().filter(move |((of, _), _)| *of == api);
         keys.map(|((_, key), versions)| (*key, versions))
     }

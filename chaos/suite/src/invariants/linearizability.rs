@@ -82,7 +82,7 @@ impl<'a> Checker<'a> {
         };
         if let Outcome::Listed(revision, items) = outcome {
             let current = if matches!(request, Request::List) { first } else { 0 };
-            return self.changes.of(*api).find_map(|(key, versions)| {
+            return self.changes.for_api(*api).find_map(|(key, versions)| {
                 let listed = items.get(key).map_or(0, |item| item.revision);
                 let is_wrong = |at: &Revision| !versions.possible(*at, *at).contains(&listed);
                 let at = [*revision, current.max(*revision)].into_iter().find(is_wrong)?;

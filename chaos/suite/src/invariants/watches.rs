@@ -30,7 +30,7 @@ fn first_violation(watch: &Watch, changes: &Changes<'_>) -> Option<Violation> {
         if *revision <= position {
             return Some(violation(format!("delivered revision {revision} after {position}")));
         }
-        for (key, versions) in changes.of(*api) {
+        for (key, versions) in changes.for_api(*api) {
             let Some((due, change)) = versions.changes.range(position + 1..=*revision).next()
             else {
                 continue;

@@ -40,7 +40,7 @@ struct Injections {
 }
 
 fn percentiles<S: Serializer>(times: &[Seconds], serializer: S) -> Result<S::Ok, S::Error> {
-    Percentiles::of(times.iter().copied()).serialize(serializer)
+    Percentiles::new(times.iter().copied()).serialize(serializer)
 }
 
 impl Summary {
@@ -83,7 +83,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "FAULT                 INJECTED  RECOVERED  P50      P99      MAX")?;
         for (name, Injections { injected, recovery }) in &self.faults {
-            let times = Percentiles::of(recovery.iter().copied());
+            let times = Percentiles::new(recovery.iter().copied());
             let [p50, p99, max] = times.map_or(["-"; 3].map(str::to_owned), |times| {
                 [times.p50, times.p99, times.max].map(|time| format!("{time:.1} s"))
             });

@@ -106,7 +106,7 @@ impl Chart {
         self.row("API p99, 1 ms to 10 s (log)", height);
         let answered = history.operations.iter().filter(|o| o.api != Api::Etcd && !o.has_failed());
         for (period, times) in self.buckets(answered.map(|o| (o.began, o.ended - o.began))) {
-            let milliseconds = Percentiles::of(times.into_iter()).map_or(0.0, |all| all.p99 * 1e3);
+            let milliseconds = Percentiles::new(times.into_iter()).map_or(0.0, |all| all.p99 * 1e3);
             let share = (milliseconds.log10() / 4.0).clamp(0.02, 1.0);
             self.bar("latency", period, height * share, &format!("{milliseconds:.0} ms"));
         }

@@ -111,7 +111,7 @@ impl Builder {
         ensure!(!servers.is_empty(), "a cluster needs a server");
         let binary = binary.map_or_else(product, Ok)?;
         let machine =
-            Network::of_process(std::process::id()).context("open the machine's network")?;
+            Network::from_process(std::process::id()).context("open the machine's network")?;
         let options = Options { hosts: [&servers[..], &workers].concat(), ..lab };
         let lab = if is_ipv6_only { Lab::start_ipv6(&options)? } else { Lab::start(&options)? };
         Ok(Cluster {

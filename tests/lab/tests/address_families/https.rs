@@ -58,8 +58,8 @@ impl Fixture {
             let curl =
                 [&curl, &["--connect-to", &to[0], "--connect-to", &to[1]][..], words].concat();
             self.0.eventually_blocking(expected, STEP_MAX, || {
-                let said = lab.lan().run(&curl).unwrap_or_else(|error| format!("{error:#}"));
-                ensure!(said.contains(expected), "{address}: {said}");
+                let printed = lab.lan().run(&curl).unwrap_or_else(|error| format!("{error:#}"));
+                ensure!(printed.contains(expected), "{address}: {printed}");
                 Ok(())
             })?;
         }

@@ -55,16 +55,16 @@ impl Stage {
     }
 
     /// A namespace and a folder for one version's transcript.
-    pub(crate) fn place<'a>(&'a self, kubectl: &'a Kubectl, name: &str) -> Place<'a> {
+    pub(crate) fn session<'a>(&'a self, kubectl: &'a Kubectl, name: &str) -> Session<'a> {
         let namespace = format!("v{}-{name}", kubectl.version.replace('.', "-"));
         let folder = self.folder.path().join(&namespace);
         fs::create_dir_all(&folder).expect("a folder");
-        let place = Place { stage: self, kubectl, namespace, folder };
-        place.write("edit.sh", "#!/bin/sh\nsed -i 's/x: .*/x: edited/' \"$1\"\n");
-        place.write("spoil.sh", "#!/bin/sh\nsed -i 's/^kind: .*/kind: ConfigMaps/' \"$1\"\n");
+        let session = Session { stage: self, kubectl, namespace, folder };
+        session.write("edit.sh", "#!/bin/sh\nsed -i 's/x: .*/x: edited/' \"$1\"\n");
+        session.write("spoil.sh", "#!/bin/sh\nsed -i 's/^kind: .*/kind: ConfigMaps/' \"$1\"\n");
         for script in ["edit.sh", "spoil.sh"] {
             let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-            fs::set_permissions(place.folder.join(script), mode).expect("a script");
+            fs::set_permissions(session.folder.join(script), mode).expect("a script");
         }
         // Incompressible, and more than any buffer on the way.
         let mut state = 1u32;
@@ -73,18 +73,18 @@ impl Stage {
             (state >> 24) as u8
         });
         let noise: Vec<u8> = noise.take(3_000_000).collect();
-        fs::write(place.folder.join("blob"), noise).expect("a file");
-        let made = place.run(&["create", "namespace", &place.namespace]);
+        fs::write(session.folder.join("blob"), noise).expect("a file");
+        let made = session.run(&["create", "namespace", &session.namespace]);
         assert_eq!(made.code, 0, "{}", made.output);
         let has_account = || {
-            let account = place.run(&["get", "serviceaccount", "default"]);
+            let account = session.run(&["get", "serviceaccount", "default"]);
             ensure!(account.code == 0, "{}", account.output);
             Ok(())
         };
         self.cluster
             .eventually_blocking("there is a service account", ACCOUNT_MAX, has_account)
             .expect("controllers run");
-        place
+        session
     }
 }
 
@@ -104,7 +104,7 @@ fn offer_gpus(cluster: &Cluster) -> Result<Runtime> {
 }
 
 /// Where one `kubectl` plays one transcript.
-pub(crate) struct Place<'a> {
+pub(crate) struct Session<'a> {
     stage: &'a Stage,
     pub(crate) kubectl: &'a Kubectl,
     pub(crate) namespace: String,
@@ -119,8 +119,8 @@ pub(crate) struct Finished {
     pub(crate) output: String,
 }
 
-impl Place<'_> {
-    /// A transcript with what this place says for its placeholders.
+impl Session<'_> {
+    /// A transcript with the values of this session for its placeholders.
     pub(crate) fn fill(&self, text: &str) -> String {
         let mut text = text
             .replace("{ns}", &self.namespace)

@@ -10,15 +10,15 @@ use std::{
 
 use anyhow::Context;
 
-use super::stage::{Follower, Place};
+use super::stage::{Follower, Session};
 
 /// Larger than what buffers on the way hold.
 const BIG: usize = 5_000_000;
 
 /// All of them, side by side, because most of their time is waiting.
-pub(crate) fn all(place: &Place) {
-    place.ok(&["apply", "-f", "pods.yaml"]);
-    place.ok(&["wait", "--for=condition=Ready", "--timeout=90s", "pod/web", "pod/counter"]);
+pub(crate) fn all(session: &Session) {
+    session.ok(&["apply", "-f", "pods.yaml"]);
+    session.ok(&["wait", "--for=condition=Ready", "--timeout=90s", "pod/web", "pod/counter"]);
     thread::scope(|scope| {
         for stream in [
             terminals_have_a_size_and_an_exit_code,
@@ -30,7 +30,7 @@ pub(crate) fn all(place: &Place) {
             python_client_can_exec,
             proxies_reach_pods_services_and_nodes,
         ] {
-            scope.spawn(move || stream(place));
+            scope.spawn(move || stream(session));
         }
     });
 }
@@ -89,8 +89,8 @@ spec:
   volumes: [{name: memory, emptyDir: {}}]
 "#;
 
-fn terminals_have_a_size_and_an_exit_code(place: &Place) {
-    let finished = place.shell(
+fn terminals_have_a_size_and_an_exit_code(session: &Session) {
+    let finished = session.shell(
         "script -qec 'stty rows 33 cols 77; kubectl exec -it web -- sh -c \"tty; until stty size \
          2>&1 | grep 33; do sleep 0.1; done; exit 4\"' /dev/null; echo ended with $?",
     );
@@ -100,9 +100,9 @@ fn terminals_have_a_size_and_an_exit_code(place: &Place) {
     }
 }
 
-fn attach_passes_input(place: &Place) {
-    place.ok(&["wait", "--for=condition=Ready", "--timeout=90s", "pod/listener"]);
-    let mut attached = place.follow(&["attach", "-i", "listener"]);
+fn attach_passes_input(session: &Session) {
+    session.ok(&["wait", "--for=condition=Ready", "--timeout=90s", "pod/listener"]);
+    let mut attached = session.follow(&["attach", "-i", "listener"]);
     attached.write_line("you");
     assert_eq!(attached.line(), "heard you");
     attached.write_line("bye");
@@ -114,8 +114,8 @@ fn attach_passes_input(place: &Place) {
     assert!(status.success(), "{status}");
 }
 
-fn logs_are_followed_from_the_given_line(place: &Place) {
-    let mut logs = place.follow(&["logs", "-f", "--tail=2", "counter"]);
+fn logs_are_followed_from_the_given_line(session: &Session) {
+    let mut logs = session.follow(&["logs", "-f", "--tail=2", "counter"]);
     let number = |logs: &mut Follower| -> u32 {
         logs.line().strip_prefix("count ").expect("a count").parse().expect("a number")
     };
@@ -125,19 +125,19 @@ fn logs_are_followed_from_the_given_line(place: &Place) {
     }
 }
 
-fn logs_of_the_previous_container_are_kept(place: &Place) {
-    place.ok(&["wait", "--for=condition=Ready", "--timeout=90s", "pod/again"]);
+fn logs_of_the_previous_container_are_kept(session: &Session) {
+    session.ok(&["wait", "--for=condition=Ready", "--timeout=90s", "pod/again"]);
     let again = "--for=jsonpath={.status.containerStatuses[0].restartCount}=1";
-    place.ok(&["wait", again, "--timeout=90s", "pod/again"]);
-    assert_eq!(place.ok(&["logs", "again", "--previous"]), "first\n");
+    session.ok(&["wait", again, "--timeout=90s", "pod/again"]);
+    assert_eq!(session.ok(&["logs", "again", "--previous"]), "first\n");
 }
 
-fn concurrent_execs_do_not_mix(place: &Place) {
+fn concurrent_execs_do_not_mix(session: &Session) {
     thread::scope(|scope| {
         for number in 0..6 {
             scope.spawn(move || {
                 let script = format!("cat /tmp/www/big | wc -c; echo {number} >&2; exit {number}");
-                let finished = place.run(&["exec", "web", "--", "sh", "-c", &script]);
+                let finished = session.run(&["exec", "web", "--", "sh", "-c", &script]);
                 assert_eq!(finished.code, number, "{}", finished.output);
                 assert!(finished.output.contains(&BIG.to_string()), "{}", finished.output);
             });
@@ -145,10 +145,10 @@ fn concurrent_execs_do_not_mix(place: &Place) {
     });
 }
 
-fn ports_are_forwarded(place: &Place) {
+fn ports_are_forwarded(session: &Session) {
     for target in ["pod/web", "svc/web"] {
         let ports = if target == "pod/web" { ":8080" } else { ":80" };
-        let mut forward = place.follow(&["port-forward", target, ports]);
+        let mut forward = session.follow(&["port-forward", target, ports]);
         let port = local_port(&forward.line());
         thread::scope(|scope| {
             for _ in 0..3 {
@@ -159,11 +159,11 @@ fn ports_are_forwarded(place: &Place) {
 }
 
 /// The Python client's `stream`, which speaks `v4.channel.k8s.io`.
-fn python_client_can_exec(place: &Place) {
+fn python_client_can_exec(session: &Session) {
     let python = kontiki_testkit::programs::python().expect("Python");
     let flows = concat!(env!("CARGO_MANIFEST_DIR"), "/../python/flows.py");
-    let namespace = &place.namespace;
-    let output = place.shell(&format!("{} {flows} exec {namespace} web", python.display()));
+    let namespace = &session.namespace;
+    let output = session.shell(&format!("{} {flows} exec {namespace} web", python.display()));
     assert!(output.code == 0 && output.output.contains("all is well"), "{}", output.output);
 }
 
@@ -174,10 +174,10 @@ fn local_port(line: &str) -> u16 {
     digits.parse().unwrap_or_else(|_| panic!("{line}"))
 }
 
-fn proxies_reach_pods_services_and_nodes(place: &Place) {
-    let mut proxy = place.follow(&["proxy", "--port=0"]);
+fn proxies_reach_pods_services_and_nodes(session: &Session) {
+    let mut proxy = session.follow(&["proxy", "--port=0"]);
     let port = local_port(&proxy.line());
-    let base = format!("/api/v1/namespaces/{}", place.namespace);
+    let base = format!("/api/v1/namespaces/{}", session.namespace);
     for path in [
         format!("{base}/pods/web:8080/proxy/big"),
         format!("{base}/services/web:80/proxy/big"),

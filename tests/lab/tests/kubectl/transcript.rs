@@ -21,7 +21,7 @@ use std::{
 
 use kontiki_testkit::Wait;
 
-use super::stage::{Finished, Place};
+use super::stage::{Finished, Session};
 
 /// How long a step with `~` is retried.
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -48,8 +48,8 @@ struct Step<'a> {
 }
 
 /// Runs a transcript and returns its failures.
-pub(crate) fn run(place: &Place, name: &str, text: &str) -> Vec<String> {
-    let text = place.fill(text);
+pub(crate) fn run(session: &Session, name: &str, text: &str) -> Vec<String> {
+    let text = session.fill(text);
     let mut failures = Vec::new();
     let mut lines = text.lines().enumerate().peekable();
     while let Some((index, line)) = lines.next() {
@@ -61,16 +61,16 @@ pub(crate) fn run(place: &Place, name: &str, text: &str) -> Vec<String> {
         }
         if let Some(file) = line.strip_prefix("file ") {
             let body: Vec<&str> = block.iter().map(|line| &line[2..]).collect();
-            place.write(file, &(body.join("\n") + "\n"));
+            session.write(file, &(body.join("\n") + "\n"));
         } else if let Some(files) = line.strip_prefix("= ") {
-            let same = files.split(' ').map(|file| place.read(file)).collect::<Vec<_>>();
+            let same = files.split(' ').map(|file| session.read(file)).collect::<Vec<_>>();
             if same[0].is_empty() || same[0] != same[1] {
                 failures.push(format!("{name}:{}: {files} differ", index + 1));
             }
-        } else if let Some(step) = Step::read(place, index + 1, line, &block)
-            && let Err(problem) = step.run(place)
+        } else if let Some(step) = Step::read(session, index + 1, line, &block)
+            && let Err(problem) = step.run(session)
         {
-            let (version, line) = (&place.kubectl.version, step.line);
+            let (version, line) = (&session.kubectl.version, step.line);
             let failure = format!("kubectl {version} {name}:{line}: {}\n{problem}", step.command);
             // Printed at once: CI may truncate a long output at the end.
             let _ = writeln!(std::io::stderr(), "{failure}");
@@ -81,7 +81,7 @@ pub(crate) fn run(place: &Place, name: &str, text: &str) -> Vec<String> {
 }
 
 impl<'a> Step<'a> {
-    fn read(place: &Place, line: usize, text: &'a str, block: &[&'a str]) -> Option<Step<'a>> {
+    fn read(session: &Session, line: usize, text: &'a str, block: &[&'a str]) -> Option<Step<'a>> {
         let (mark, command) = text.split_once(' ')?;
         let ending = match mark {
             "$" => Ending::Success,
@@ -93,7 +93,7 @@ impl<'a> Step<'a> {
         if let Some((version, rest)) =
             command.strip_prefix('[').and_then(|rest| rest.split_once("+] "))
         {
-            if place.kubectl.minor < minor(version) {
+            if session.kubectl.minor < minor(version) {
                 return None;
             }
             command = rest;
@@ -111,15 +111,15 @@ impl<'a> Step<'a> {
         })
     }
 
-    fn run(&self, place: &Place) -> Result<(), String> {
+    fn run(&self, session: &Session) -> Result<(), String> {
         let (variables, words) = split(self.command);
         let start = Instant::now();
         // kubectl itself takes long enough to be the pause.
         let wait = Wait::new(self.command, RETRY_MAX).every(Duration::ZERO);
         loop {
-            let finished = place.kubectl(&variables, &words, &self.input);
+            let finished = session.kubectl(&variables, &words, &self.input);
             let Err(problem) = self.check(&finished) else {
-                let (version, took) = (&place.kubectl.version, start.elapsed());
+                let (version, took) = (&session.kubectl.version, start.elapsed());
                 if took > SLOW {
                     let command = self.command;
                     let _ = writeln!(std::io::stderr(), "{version} took {took:.1?}: {command}");
@@ -181,24 +181,24 @@ fn minor(version: &str) -> u32 {
 /// Words as a shell would see them, with the variables that lead them.
 fn split(command: &str) -> (Vec<(String, String)>, Vec<String>) {
     let mut words: Vec<String> = Vec::new();
-    let (mut word, mut quote, mut begun) = (String::new(), None, false);
+    let (mut word, mut quote, mut in_word) = (String::new(), None, false);
     for c in command.chars() {
         match (quote, c) {
-            (None, '\'') => (quote, begun) = (Some(c), true),
+            (None, '\'') => (quote, in_word) = (Some(c), true),
             (Some(open), close) if open == close => quote = None,
             (None, ' ') => {
-                if begun {
+                if in_word {
                     words.push(std::mem::take(&mut word));
                 }
-                begun = false;
+                in_word = false;
             }
             _ => {
                 word.push(c);
-                begun = true;
+                in_word = true;
             }
         }
     }
-    if begun {
+    if in_word {
         words.push(word);
     }
     let is_variable = |word: &String| {

@@ -5,7 +5,7 @@ use http::Method;
 use kontiki_json::{Value, json};
 
 use super::caller::Caller;
-use crate::server::{Answer, Request, Server, items, text};
+use crate::server::{Request, Response, Server, items, text};
 
 pub(super) const NAMESPACE: &str = "rights";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
@@ -32,7 +32,7 @@ pub(super) async fn prepare(server: &Server) -> Result<()> {
     ];
     for (caller, path) in waits {
         let request = Caller::named(caller).sends(Request::new(Method::GET, &path, Value::Null));
-        server.until(&request, Answer::is_success).await?;
+        server.until(&request, Response::is_success).await?;
     }
     Ok(())
 }
@@ -47,5 +47,5 @@ async fn aggregate(server: &Server, role: &str) -> Result<()> {
     let sources = sources.filter(|one| text(&one["metadata"]["labels"][&label]) == "true");
     let rules: Value = sources.flat_map(|one| items(&one["rules"])).cloned().collect();
     let patch = Request::new(Method::PATCH, &path, json!({"rules": rules}));
-    server.until(&patch, Answer::is_success).await.map(drop)
+    server.until(&patch, Response::is_success).await.map(drop)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kontiki_json::Value;
 
-use crate::server::{Answer, items, text};
+use crate::server::{Response, items, text};
 
 /// Fields whose values a server chooses.
 const CHOSEN: &[&str] =
@@ -12,7 +12,7 @@ const CHOSEN: &[&str] =
 
 /// What a step has done on one server.
 pub(super) struct Observation {
-    pub(super) answer: Answer,
+    pub(super) answer: Response,
     pub(super) is_protobuf: bool,
     /// The object afterwards, or null.
     pub(super) stored: Value,
@@ -85,11 +85,11 @@ fn remove_zeros(value: &mut Value) {
     }
 }
 
-fn summary(answer: &Answer) -> String {
+fn summary(answer: &Response) -> String {
     format!("{} {}", answer.code, text(&answer.body["message"]))
 }
 
-fn causes(answer: &Answer) -> BTreeSet<String> {
+fn causes(answer: &Response) -> BTreeSet<String> {
     let causes = items(&answer.body["details"]["causes"]).iter();
     causes.map(|one| format!("{} {}", text(&one["field"]), text(&one["reason"]))).collect()
 }
@@ -174,14 +174,18 @@ mod tests {
     use super::*;
 
     fn stored(object: Value) -> Observation {
-        let answer = Answer { code: 200, body: object.clone() };
+        let answer = Response { code: 200, body: object.clone() };
         Observation { answer, is_protobuf: false, stored: object, is_written: true }
     }
 
     fn refused(field: &str, message: &str) -> Observation {
         let causes = json!([{"field": field, "reason": "FieldValueInvalid"}]);
         let body = json!({"reason": "Invalid", "message": message, "details": {"causes": causes}});
-        Observation { answer: Answer { code: 422, body }, is_written: false, ..stored(Value::Null) }
+        Observation {
+            answer: Response { code: 422, body },
+            is_written: false,
+            ..stored(Value::Null)
+        }
     }
 
     #[test]

@@ -106,7 +106,7 @@ fn edit(random: &mut StdRng, version: &Version, verb: Verb, subresource: &str) -
             set(&["spec", "replicas"], random.random_range(-20..500).into())
         }
         _ => {
-            let schema = version.schemas.of(&version.object);
+            let schema = version.schemas.for_object(&version.object);
             let mut content = values::writable(&schema);
             let has_status = content.contains(&"status");
             content.retain(|name| !["apiVersion", "kind", "metadata", "status"].contains(name));

@@ -26,7 +26,7 @@ impl Schemas {
     }
 
     /// The schema of a kind; one without fields if the document lacks it.
-    pub(super) fn of(&self, object: &Value) -> Schema<'_> {
+    pub(super) fn for_object(&self, object: &Value) -> Schema<'_> {
         let api_version = text(&object["apiVersion"]);
         let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
         let is_it = |one: &Value| {

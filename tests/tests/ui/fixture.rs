@@ -16,29 +16,30 @@ pub(crate) const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/shop/deployments"
 /// Text that a careless page would take for markup.
 pub(crate) const MARKUP: &str = "<img src=x onerror=alert(1)><b>bold</b>";
 
-pub(crate) struct Site {
+pub(crate) struct Fixture {
     pub(crate) browser: Browser,
     pub(crate) server: Server,
     pub(crate) kubelet: Kubelet,
     client: Client,
 }
 
-impl Site {
+impl Fixture {
     /// The nodes `w1` (ready) and `w2` (lost), and in the namespace `shop` the Deployments `api`
     /// (healthy) and `web` (its pod crashes).
-    pub(crate) async fn start(imported: Imported, flags: &[&str]) -> Result<Site> {
+    pub(crate) async fn start(imported: Imported, flags: &[&str]) -> Result<Fixture> {
         let mut server = Server::new("one")?.with(&["--disable=scheduler,controllers"]).with(flags);
         server.start_ready().await?;
         let (kubelet, client) = (Kubelet::start(&server).await?, server.client()?);
-        let site = Site { browser: Browser::start(&server, imported)?, server, kubelet, client };
-        site.create("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await?;
+        let fixture =
+            Fixture { browser: Browser::start(&server, imported)?, server, kubelet, client };
+        fixture.create("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await?;
         let account = json!({"metadata": {"name": "default"}});
-        site.create(&format!("{SHOP}/serviceaccounts"), &account).await?;
-        site.add_node("w1", "True").await?;
-        site.add_node("w2", "Unknown").await?;
-        site.add_deployment("api", true).await?;
-        site.add_deployment("web", false).await?;
-        Ok(site)
+        fixture.create(&format!("{SHOP}/serviceaccounts"), &account).await?;
+        fixture.add_node("w1", "True").await?;
+        fixture.add_node("w2", "Unknown").await?;
+        fixture.add_deployment("api", true).await?;
+        fixture.add_deployment("web", false).await?;
+        Ok(fixture)
     }
 
     pub(crate) async fn send(
