@@ -15,9 +15,7 @@ use kontiki_base::{
 use kontiki_client::{Client, ConnectOptions, ServerList};
 use kontiki_lab::{
     cluster::{API_PORT, Cluster},
-    prober::{
-        Prober, {self},
-    },
+    prober::{self, Prober},
     view::{View, is_ready},
 };
 use kontiki_testkit::Wait;

@@ -5,9 +5,7 @@
 use std::{io::Write, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, bail};
-use kontiki_chaos::scenario::{
-    Demonstration, Options, {self},
-};
+use kontiki_chaos::scenario::{self, Demonstration, Options};
 use kontiki_lab::progress::Progress;
 
 fn main() -> ExitCode {

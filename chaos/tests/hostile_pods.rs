@@ -12,9 +12,10 @@ use anyhow::{Result, ensure};
 use kontiki_api::{k8s_openapi::api::core::v1::Pod, typed::Object};
 use kontiki_base::tasks::Tasks;
 use kontiki_lab::{cluster::Cluster, view::is_ready};
-use kontiki_testkit::eventually;
-use stage::{SERVER, STEP_MAX, Stage, WORKER, number};
+use kontiki_testkit::{Wait, eventually};
 use tokio::time::sleep;
+
+use self::stage::{SERVER, STEP_MAX, Stage, WORKER, number};
 
 /// Node, pod, what it does, the resource for which it is evicted, the taint.
 const EVICTED: [[&str; 5]; 7] = [
@@ -109,14 +110,17 @@ async fn logs_are_rotated(stage: &Stage<'_>, pod: &Pod) -> Result<String> {
     let (data, uid, mut peak) = (stage.data(WORKER)?, pod.uid(), 0);
     let done = data.join(format!("kubelet/pods/{uid}/volumes/kubernetes.io~empty-dir/data/done"));
     stage.release(pod)?;
-    eventually("the pod has logged all", STEP_MAX, async || {
+    let mut sample = || {
         let files = fs::read_dir(data.join(format!("logs/default_logs_{uid}/main")))?;
         peak =
             files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>().max(peak);
         ensure!(done.exists(), "the pod does not get to its end");
         Ok(())
-    })
-    .await?;
+    };
+    let wait = Wait::new("the pod has logged all", STEP_MAX).every(Duration::from_millis(50));
+    while let Err(seen) = sample() {
+        wait.again(seen).await?;
+    }
     stage.until(pod.name(), is_ready).await?;
     Ok(format!("at most {} of 1200 MB on the disk", peak / 1_000_000))
 }

@@ -13,9 +13,7 @@ use super::ApiArgs;
 use crate::{
     connection::Connection,
     process::{Process, Usage},
-    report::{
-        Report, mebibytes, {self},
-    },
+    report::{self, Report, mebibytes},
     store::{
         host,
         members::{Cluster, Product},

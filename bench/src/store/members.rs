@@ -4,9 +4,7 @@
 //! the same disk, and nothing tuned but what keeps a long run from stopping (etcd's quota).
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs::{self, File},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::Arc,
@@ -17,9 +15,7 @@ use anyhow::{Context, Result, bail, ensure};
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::Tasks,
-    tls::{
-        Identity, Roots, {self},
-    },
+    tls::{self, Identity, Roots},
 };
 use kontiki_testkit::{Wait, ports};
 use rustix::process::{Pid, Signal, kill_process};

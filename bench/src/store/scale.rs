@@ -22,14 +22,10 @@ use kontiki_testkit::Wait;
 use super::{
     compare::ProductArgs,
     drive,
-    host::{
-        PageCache, {self},
-    },
+    host::{self, PageCache},
     members::{Cluster, Member},
     random::{Random, Values},
-    requests::{
-        Keys, {self},
-    },
+    requests::{self, Keys},
     side::Side,
 };
 use crate::{

@@ -6,9 +6,7 @@ use anyhow::{Context, bail};
 use kontiki_api::{k8s_openapi::api::core::v1::Pod, typed::Object};
 use kontiki_lab::{
     cluster::Cluster,
-    prober::{
-        Prober, {self},
-    },
+    prober::{self, Prober},
     view::{View, is_ready, node_of},
 };
 

@@ -21,9 +21,7 @@ use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_lab::{
     cluster,
-    prometheus::{
-        Prometheus, {self},
-    },
+    prometheus::{self, Prometheus},
 };
 use parking_lot::Mutex;
 

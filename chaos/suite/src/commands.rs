@@ -17,13 +17,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     alerts, faults, invariants,
-    report::{
-        Report, Summary, Verdict, {self},
-    },
+    report::{self, Report, Summary, Verdict},
     requirements,
-    run::{
-        Plan, {self},
-    },
+    run::{self, Plan},
     scenario::{BUILT_IN, Scenario},
     testbed::Options,
 };

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cleanup,
-    faults::{
-        Injection, {self},
-    },
+    faults::{self, Injection},
     history::{History, Injected},
     recovery::recovered,
     scenario::{Planned, Scenario},

@@ -12,9 +12,7 @@ use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, Error};
 use kontiki_json::json;
 use kontiki_lab::{
-    prober::{
-        Prober, {self},
-    },
+    prober::{self, Prober},
     progress::Progress,
 };
 use kontiki_testkit::eventually;

@@ -18,9 +18,7 @@ use anyhow::{Context, bail, ensure};
 
 use crate::{
     daemon::{Daemon, Signal, send},
-    namespaces::{
-        Network, Scope, {self},
-    },
+    namespaces::{self, Network, Scope},
 };
 
 const LOG_TAIL_LINES: usize = 20;

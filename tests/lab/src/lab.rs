@@ -29,9 +29,7 @@ use anyhow::{Context, ensure};
 use crate::{
     host::Host,
     registry,
-    wire::{
-        Cut, {self},
-    },
+    wire::{self, Cut},
 };
 
 /// Process 1 of every host, built by this crate's build script.

@@ -6,9 +6,7 @@
 //! which is one for the whole machine, and the last puts it back.
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs::{self, File},
     io,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU32, Ordering},

@@ -11,9 +11,7 @@ use kontiki_lab::{
     Cut, Host, Lab, Options,
     balancer::{Balancer, reachable},
     cluster::Cluster,
-    prober::{
-        Prober, {self},
-    },
+    prober::{self, Prober},
 };
 use kontiki_testkit::eventually;
 use tokio::time::Instant;

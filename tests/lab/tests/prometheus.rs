@@ -8,9 +8,7 @@ use http::Method;
 use kontiki_api::k8s_openapi::api::core::v1::Secret;
 use kontiki_lab::{
     cluster::Cluster,
-    prometheus::{
-        Prometheus, {self},
-    },
+    prometheus::{self, Prometheus},
 };
 use kontiki_testkit::eventually;
 

@@ -11,9 +11,7 @@ use crate::{
     faults::processes,
     testbed::{
         Testbed,
-        preload::{
-            Setting, {self},
-        },
+        preload::{self, Setting},
     },
 };
 

@@ -13,9 +13,7 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fstatvfs, openat};
 use super::trial::{Fault, Trial};
 use crate::testbed::{
     Testbed, bounded, disk,
-    preload::{
-        Setting, {self},
-    },
+    preload::{self, Setting},
 };
 
 pub(super) const LEADER_MOVES: Fault = Fault {

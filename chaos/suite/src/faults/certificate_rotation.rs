@@ -11,19 +11,14 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_base::{
     pki::{Authority, CertificateRequest},
-    tls::{
-        peer::Validity,
-        {self},
-    },
+    tls::{self, peer::Validity},
 };
 use kontiki_lab::Signal;
 
 use super::{Fault, Injection, Scope, Target, rolling_restart};
 use crate::testbed::{
     DATA_DIR, Testbed,
-    preload::{
-        Setting, {self},
-    },
+    preload::{self, Setting},
 };
 
 pub(super) const FAULT: Fault = Fault {

@@ -7,9 +7,7 @@ use rand::{rngs::StdRng, seq::IndexedRandom};
 
 use crate::testbed::{
     Testbed,
-    preload::{
-        Setting, {self},
-    },
+    preload::{self, Setting},
 };
 
 /// One use of a fault.

@@ -2,9 +2,7 @@
 //! releases the mount and the loop device with the host, also if the suite is killed.
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs::{self, File},
     io,
     os::fd::AsRawFd,
     path::{Path, PathBuf},

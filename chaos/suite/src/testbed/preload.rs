@@ -2,9 +2,7 @@
 //! nothing outside of the process: the machine's clock is never set.
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs::{self, File},
     os::unix::fs::FileExt,
 };
 

@@ -11,9 +11,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use kontiki_base::pki::{
-    Authority, {self},
-};
+use kontiki_base::pki::{self, Authority};
 use kontiki_gpu_driver as gpu;
 use kontiki_lab::{busybox, cluster::Cluster};
 use kontiki_testkit::programs::Kubectl;
