@@ -66,7 +66,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
         () = keep(&state) => {}
     }
     let key = own_key(&state);
-    let gone = Txn::of([Op::Delete(Delete::new(KeyRange::key(key)))]);
+    let gone = Txn::from_ops([Op::Delete(Delete::new(KeyRange::key(key)))]);
     // If this fails, the lease expires.
     let _ = tokio::time::timeout(Duration::from_secs(1), state.storage.backend().txn(gone)).await;
 }
@@ -131,7 +131,7 @@ async fn announce(state: &ServerState) -> Result<(), Status> {
     let lease = backend.lease_grant(ALIVE_FOR).await?;
     let value = format!("{} {}", state.options.advertise_address, state.options.advertise_port);
     let put = Put { lease: Some(lease), ..Put::new(own_key(state), value) };
-    backend.txn(Txn::of([Op::Put(put)])).await?;
+    backend.txn(Txn::from_ops([Op::Put(put)])).await?;
     Ok(())
 }
 

@@ -217,7 +217,7 @@ fn next_write(attachment: &VolumeAttachment) -> Option<(ObjectKey, Patch, bool)>
         }
         _ => return None,
     };
-    Some((ObjectKey::of(attachment), Patch::Merge(patch), to_status))
+    Some((ObjectKey::from_object(attachment), Patch::Merge(patch), to_status))
 }
 
 /// Removes the loop devices of the volumes in a folder, which outlive their hosts.

@@ -43,7 +43,7 @@ pub struct Heartbeat {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct HeartbeatResponse {
     /// The Raft term in which the server leads; `None` if it does not.
     pub term: Option<u64>,
     /// What the node has to announce, if the server leads.

@@ -123,7 +123,7 @@ fn stale(listing: &str, endpoints: &Endpoints, own: &[IpAddr]) -> BTreeSet<Flow>
         let Endpoint { address, port } = to;
         let protocol = if line.starts_with("tcp") { Protocol::Tcp } else { Protocol::Udp };
         let service = Frontend::Address { address, protocol, port };
-        let node = Frontend::NodePort { family: Family::of(address), protocol, port };
+        let node = Frontend::NodePort { family: Family::from_address(address), protocol, port };
         // Other hosts have this port too.
         let is_here = to != from || own.contains(&address);
         let frontend =

@@ -117,13 +117,13 @@ impl Firewall {
 
     /// The rules that pods need in a chain, as iptables lists them.
     fn rules(&self, family: Family, chain: &str) -> Vec<String> {
-        let pods = self.pods.iter().filter(|range| Family::of(range.addr()) == family);
+        let pods = self.pods.iter().filter(|range| Family::from_address(range.addr()) == family);
         let end = format!("-m comment --comment {COMMENT} -j ACCEPT");
         if chain == "FORWARD" {
             let sides = pods.flat_map(|range| ["-s", "-d"].map(|side| (side, range.trunc())));
             return sides.map(|(side, range)| format!("{side} {range} {end}")).collect();
         }
-        let servers = self.dns.iter().filter(|address| Family::of(**address) == family);
+        let servers = self.dns.iter().filter(|address| Family::from_address(**address) == family);
         let pairs = servers.flat_map(|address| pods.clone().map(move |range| (address, range)));
         let asked = pairs.flat_map(|pair| ["udp", "tcp"].map(|protocol| (pair, protocol)));
         let rule = |((address, range), protocol): ((&IpAddr, &IpNet), &str)| {

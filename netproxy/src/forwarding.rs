@@ -17,8 +17,10 @@ const IPV6: &str = "/proc/sys/net/ipv6/conf";
 /// Enables forwarding for the address families that both the cluster and the node have.
 pub(crate) fn enable(cluster_cidrs: &[IpNet], node_ips: &[IpAddr]) {
     for family in Family::ALL {
-        let is_in_cluster = cluster_cidrs.iter().any(|range| Family::of(range.addr()) == family);
-        let has_node = node_ips.is_empty() || node_ips.iter().any(|ip| Family::of(*ip) == family);
+        let is_in_cluster =
+            cluster_cidrs.iter().any(|range| Family::from_address(range.addr()) == family);
+        let has_node =
+            node_ips.is_empty() || node_ips.iter().any(|ip| Family::from_address(*ip) == family);
         if !is_in_cluster || !has_node {
             continue;
         }

@@ -108,7 +108,9 @@ fn port_routes(
     let internal = if is_local(&spec.internal_traffic_policy) { &here } else { &everywhere };
     let any_at_all = !everywhere.is_empty();
     let internal_backend = backend(internal, any_at_all, Masquerade::OutsideCluster, affinity);
-    for address in cluster_addresses(spec).filter(|address| Family::of(*address) == family) {
+    for address in
+        cluster_addresses(spec).filter(|address| Family::from_address(*address) == family)
+    {
         routes.push(address_route(address, ClientScope::All, internal_backend.clone()));
     }
 
@@ -133,12 +135,13 @@ fn port_routes(
             routes.push(route(ClientScope::Cluster, &cluster_backend));
         }
     };
-    for address in external_addresses(balancer, spec).filter(|a| Family::of(*a) == family) {
+    for address in external_addresses(balancer, spec).filter(|a| Family::from_address(*a) == family)
+    {
         external(Frontend::Address { address, protocol, port: number });
     }
     let node_port =
         port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
-    let has_family = cluster_addresses(spec).any(|address| Family::of(address) == family);
+    let has_family = cluster_addresses(spec).any(|address| Family::from_address(address) == family);
     if let Some(port) = node_port.filter(|_| has_family) {
         external(Frontend::NodePort { family, protocol, port });
     }
@@ -158,7 +161,8 @@ fn source_ranges(spec: &ServiceSpec, address: IpAddr, here: LocalNode<'_>) -> Ve
     // Validation allows spaces around a range.
     let ranges = spec.load_balancer_source_ranges.iter().flatten();
     let ranges = ranges.filter_map(|text| text.trim().parse::<IpNet>().ok());
-    let same_family = |range: &IpNet| Family::of(range.addr()) == Family::of(address);
+    let same_family =
+        |range: &IpNet| Family::from_address(range.addr()) == Family::from_address(address);
     let mut ranges: Vec<IpNet> = ranges.filter(same_family).collect();
     if ranges.iter().any(|range| range.prefix_len() == 0) {
         return Vec::new();

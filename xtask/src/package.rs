@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn installed_programs_are_those_that_an_agent_looks_for() {
-        let preflight = include_str!("../../cli/src/agent/preflight.rs");
+        let preflight = include_str!("../../ops/host/src/preflight.rs");
         // CNI's portmap runs iptables. A node without e2fsprogs only lacks local volumes.
         let optional = ["iptables", "e2fsprogs"];
         for package in RUN_DEPENDENCIES.iter().filter(|name| !optional.contains(name)) {

@@ -154,7 +154,7 @@ fn violations(object: &Value, range: &Value, pod: bool) -> Vec<String> {
                 found.extend(check_limit(
                     "Pod",
                     limit,
-                    &ComputeResources::of_containers(&object["spec"]),
+                    &ComputeResources::for_containers(&object["spec"]),
                 ));
             }
             Some("PersistentVolumeClaim") if !pod => {

@@ -26,7 +26,7 @@ fn projects_token(volume: &Volume) -> bool {
 /// No user may create a mirror pod with credentials.
 pub(super) fn check_credentials(attributes: &Attributes<'_>) -> Result<(), Status> {
     let pod = typed(attributes)?;
-    let references = PodReferences::of_pod(&pod);
+    let references = PodReferences::for_pod(&pod);
     let what = if !references.service_accounts.is_empty() {
         "reference service accounts"
     } else if !references.secrets.is_empty() {
@@ -88,7 +88,7 @@ fn owners_problem(owners: &[Value], node: &str) -> Option<&'static str> {
 
 /// The first resource of which the pod names an object.
 fn referenced(pod: &Pod) -> Option<&'static str> {
-    let references = PodReferences::of_pod(pod);
+    let references = PodReferences::for_pod(pod);
     let claims = pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_ref());
     let of_pod = [
         (!references.service_accounts.is_empty(), "serviceaccounts"),

@@ -123,7 +123,7 @@ impl CertificateVerifier for Verifier {
             return verified;
         }
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
-        match Validity::of_certificate(end_entity) {
+        match Validity::from_certificate(end_entity) {
             Some(validity) if validity.contains(now) => Ok(ServerCertVerified::assertion()),
             _ => Err(CertificateError::Expired.into()),
         }

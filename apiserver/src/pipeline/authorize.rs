@@ -41,7 +41,7 @@ fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Stat
         }
         return Ok(Flow::Continue);
     }
-    let attributes = Attributes::of_request(&context.user, info);
+    let attributes = Attributes::from_request(&context.user, info);
     let allowed = state.allows(&attributes);
     if context.audit.is_some() {
         let (decision, reason) = if allowed {

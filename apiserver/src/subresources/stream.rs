@@ -60,7 +60,7 @@ async fn run(
 /// WebSocket handshakes are GET requests; the permission `create` is needed nevertheless.
 fn check_create_permission(state: &ServerState, context: &RequestContext) -> Result<(), Status> {
     let info = &context.info;
-    let attributes = Attributes { verb: "create", ..Attributes::of_request(&context.user, info) };
+    let attributes = Attributes { verb: "create", ..Attributes::from_request(&context.user, info) };
     if info.verb == "create" || state.allows(&attributes) {
         return Ok(());
     }

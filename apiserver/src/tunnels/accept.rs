@@ -65,7 +65,7 @@ fn node_of(source: &Source) -> Result<&str, Status> {
 /// Time until the node's certificate expires.
 fn time_left(certificates: Option<&PeerCertificates>, now: UnixTime) -> Duration {
     let leaf = certificates.and_then(|certificates| certificates.0.first());
-    let end = leaf.and_then(|leaf| Validity::of_certificate(leaf)).map(|valid| valid.not_after);
+    let end = leaf.and_then(|leaf| Validity::from_certificate(leaf)).map(|valid| valid.not_after);
     Duration::from_secs(end.map_or(0, |end| end.as_secs().saturating_sub(now.as_secs())))
 }
 

@@ -14,7 +14,7 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection},
     rt::TokioIo,
 };
-use kontiki_base::https_proxy::Proxies;
+use kontiki_base::{errors::error_chain, https_proxy::Proxies};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -79,7 +79,8 @@ impl Connector {
             return Ok(dialer.open(&target).await?.0);
         }
         if let Some(connected) = self.proxies.tunnel(uri).await {
-            return Ok(Box::new(connected?));
+            // Users see only the last source of an error, which would not name the proxy.
+            return Ok(Box::new(connected.map_err(|error| error_chain(&error))?));
         }
         let unknown = || format!("dial tcp: lookup {host}: no such host");
         let found = tokio::net::lookup_host((host.as_str(), *port)).await.map_err(|_| unknown())?;

@@ -122,7 +122,7 @@ async fn undecodable_object_is_skipped_and_can_be_deleted() {
     admin.create(CONFIG_MAPS, &config_map("good")).await.ok();
     let key = "/registry/configmaps/default/bad";
     let put = Op::Put(Put::new(key, "nonsense"));
-    cluster.store.txn(Txn::of([put])).await.unwrap();
+    cluster.store.txn(Txn::from_ops([put])).await.unwrap();
     let list = admin.get(CONFIG_MAPS).await.ok();
     assert_eq!(list["items"].as_array().unwrap().len(), 1);
     let uri = format!("{CONFIG_MAPS}/bad");

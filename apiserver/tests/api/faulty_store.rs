@@ -46,7 +46,7 @@ impl FaultyStore {
         }
         let range = RangeRequest::new(KeyRange::key(put.key.clone()));
         for kv in Backend::range(&self.store, range).await?.kvs {
-            let again = Txn::of([Op::Put(Put::new(kv.key, kv.value))]);
+            let again = Txn::from_ops([Op::Put(Put::new(kv.key, kv.value))]);
             Backend::txn(&self.store, again).await?;
         }
         Ok(())

@@ -116,8 +116,9 @@ impl Stage<'_> {
     }
 
     pub(crate) async fn delete(&self, pod: &Pod) -> Result<()> {
-        self.client.delete::<Pod>(&ObjectKey::of(pod), &DeleteOptions::default()).await?;
-        let is_gone = |view: &View| view.pods.get(&ObjectKey::of(pod)).is_none().then_some(());
+        self.client.delete::<Pod>(&ObjectKey::from_object(pod), &DeleteOptions::default()).await?;
+        let is_gone =
+            |view: &View| view.pods.get(&ObjectKey::from_object(pod)).is_none().then_some(());
         self.view.until("the deletion", Instant::now(), STEP_MAX, is_gone).await.map(drop)
     }
 

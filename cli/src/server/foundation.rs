@@ -166,7 +166,7 @@ async fn node_addresses(
     let mut addresses = vec![advertised];
     // A server on a loopback address is for tests on one machine.
     if !cluster.store_only && !advertised.is_loopback() {
-        let other = |family: &Family| *family != Family::of(advertised);
+        let other = |family: &Family| *family != Family::from_address(advertised);
         for family in cluster.families().into_iter().filter(other) {
             addresses.extend(second_address(family, config.common.join.as_deref()).await);
         }

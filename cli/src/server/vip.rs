@@ -11,12 +11,11 @@ use kontiki_base::{
     errors::error_chain,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_netproxy::{announce::announcer::Announcer, command, nftables::TableCheck};
+use kontiki_netproxy::{
+    announce::announcer::Announcer, command, nftables::TableCheck, tables::VIP as TABLE,
+};
 use kontiki_raft::{Leadership, MemberId, Store};
 use tokio::time::{MissedTickBehavior, interval, timeout};
-
-/// The nftables table, with its family.
-const TABLE: &str = "inet kontiki-vip";
 
 const VIP: TaskKind = TaskKind::logged("address of the API");
 

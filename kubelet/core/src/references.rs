@@ -168,7 +168,7 @@ impl<T: Object> Watched<T> {
 
     /// Records the revision that a pod has read.
     fn saw(&self, uid: &str, object: &T) {
-        if let Some(entry) = self.entries.lock().get(&ObjectKey::of(object))
+        if let Some(entry) = self.entries.lock().get(&ObjectKey::from_object(object))
             && let Some(read) = entry.users.lock().get_mut(uid)
         {
             *read = revision(object).max(*read);

@@ -76,7 +76,7 @@ pub fn demand(pod: &Pod) -> ComputeResources {
         containers.iter().map(fields).collect()
     };
     let spec = pod.pod_spec();
-    ComputeResources::of_pod(&Value::from_iter([
+    ComputeResources::for_pod(&Value::from_iter([
         ("containers", list(&spec.containers)),
         ("initContainers", list(pod.init_containers())),
         ("resources", json!(spec.resources)),

@@ -198,11 +198,11 @@ impl Registries {
     }
 
     /// Writes the files below `certs.d`, and removes those of registries that are not named any more.
-    pub(crate) fn write_hosts(&self, directory: &Path) -> io::Result<()> {
-        let folder = |name| directory.join(if name == ALL { "_default" } else { name });
+    pub(crate) fn write_hosts(&self, root: &Path) -> io::Result<()> {
+        let folder = |name| root.join(if name == ALL { "_default" } else { name });
         let wanted: BTreeMap<PathBuf, &str> =
             self.names().map(|name| (folder(name), name)).collect();
-        for entry in fs::read_dir(directory)? {
+        for entry in fs::read_dir(root)? {
             let folder = entry?.path();
             let file = folder.join("hosts.toml");
             let is_own = fs::read_to_string(&file).is_ok_and(|text| text.starts_with(HEADER));

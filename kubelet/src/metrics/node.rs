@@ -77,11 +77,7 @@ pub fn refresh(options: &Options) {
     for signal in Signal::ALL.into_iter().chain([Signal::AllocatableMemoryAvailable]) {
         super::expect_evictions(signal.name());
     }
-    CGROUP_VERSION.with_labels(&[]).set(if Version::of_this_machine() == Version::V2 {
-        2.0
-    } else {
-        1.0
-    });
+    CGROUP_VERSION.with_labels(&[]).set(if Version::detect() == Version::V2 { 2.0 } else { 1.0 });
     let chain = tls::certificates(&options.serving.identity().chain_pem).unwrap_or_default();
     if let Some(Ok((_, leaf))) = chain.first().map(|der| X509Certificate::from_der(der)) {
         let left = leaf.validity().not_after.timestamp() - Timestamp::now().as_second();

@@ -41,7 +41,7 @@ const KILL_CHECKS_MAX: u32 = 100;
 pub async fn prepare(context: &Context, pod: &Pod) {
     let cgroup = pod_cgroup(&context.options.cgroup_root, pod);
     let (given, name, target) = (settings(context, pod), pod.log_name(), cgroup.clone());
-    let version = Version::of_this_machine();
+    let version = Version::detect();
     let pages = huge_pages::files(version, &cgroup, pod, huge_pages::host_pools());
     update(context, Vec::new()).await;
     let work = move || {
@@ -69,7 +69,7 @@ async fn update(context: &Context, weighted: Vec<Arc<Pod>>) {
     let root = context.options.cgroup_root.trim_end_matches('/').to_owned();
     let (machine, reserved) = (context.machine.clone(), context.options.reserved());
     let work = move || {
-        let version = Version::of_this_machine();
+        let version = Version::detect();
         if let Err(error) = create(version, Path::new(ROOT), &root) {
             tracing::debug!("cannot make cgroup {root}: {error}");
         }
@@ -119,7 +119,7 @@ pub enum Limits {
 pub async fn set_limits(context: &Context, pod: &Pod, change: Limits) {
     let cgroup = pod_cgroup(&context.options.cgroup_root, pod);
     let given = settings(context, pod);
-    let work = move || write_settings(Version::of_this_machine(), &cgroup, &given, change);
+    let work = move || write_settings(Version::detect(), &cgroup, &given, change);
     let _ = tokio::task::spawn_blocking(work).await;
 }
 
@@ -178,7 +178,7 @@ pub async fn remove_cgroup(cgroup: &str) {
             hierarchies.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
-    let directories: Vec<PathBuf> = Version::of_this_machine().directories(cgroup, &hierarchies);
+    let directories: Vec<PathBuf> = Version::detect().directories(cgroup, &hierarchies);
     let removal = tokio::task::spawn_blocking(move || {
         for directory in directories {
             remove_empty(&directory);
@@ -200,13 +200,13 @@ fn remove_empty(directory: &Path) {
 
 /// The directory of a cgroup that has the files of a controller.
 fn directory(controller: &str, cgroup: &str) -> PathBuf {
-    let hierarchy = if Version::of_this_machine() == Version::V1 { controller } else { "" };
+    let hierarchy = if Version::detect() == Version::V1 { controller } else { "" };
     Path::new(ROOT).join(hierarchy).join(cgroup.trim_start_matches('/'))
 }
 
 /// The bytes of memory that a cgroup uses, without inactive page cache.
 pub fn working_set(cgroup: &str) -> Option<u64> {
-    let (usage, inactive) = match Version::of_this_machine() {
+    let (usage, inactive) = match Version::detect() {
         Version::V1 => ("memory.usage_in_bytes", "total_inactive_file "),
         Version::V2 => ("memory.current", "inactive_file "),
     };

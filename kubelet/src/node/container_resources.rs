@@ -32,7 +32,7 @@ pub async fn for_creation(
 
 /// The resources of a running container. They leave it on its CPUs.
 pub fn for_update(context: &Context, pod: &Pod, container: &Container) -> LinuxContainerResources {
-    let (version, memory) = (Version::of_this_machine(), context.machine.memory);
+    let (version, memory) = (Version::detect(), context.machine.memory);
     let mut resources = cgroup::container_resources(pod, container, memory);
     if swap::is_accounted(version, &context.options.cgroup_root) {
         let bytes = context.options.swap_behavior.limit(pod, container, memory, swap::capacity());

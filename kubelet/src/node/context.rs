@@ -70,7 +70,7 @@ impl ApiCache {
 
     /// The mirror pod of a static pod.
     pub(crate) fn mirror(&self, pod: &Pod) -> Option<Arc<Pod>> {
-        let mirror = self.pods.get(&ObjectKey::of(pod))?;
+        let mirror = self.pods.get(&ObjectKey::from_object(pod))?;
         (mirror_of(&mirror) == Some(pod.uid())).then_some(mirror)
     }
 }

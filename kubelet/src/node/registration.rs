@@ -151,19 +151,21 @@ impl NodeStatusUpdater {
         let labels = &context.options.node_labels;
         if !self.has_set_labels && !labels.is_empty() {
             let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
-            let written = context.node.client.patch::<Node>(&ObjectKey::of(&node), patch).await?;
+            let written =
+                context.node.client.patch::<Node>(&ObjectKey::from_object(&node), patch).await?;
             (self.last_written, self.has_set_labels) = (Some(written.object), true);
         }
         if status::needs_annotations(&node, &annotations) {
             let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
-            let written = context.node.client.patch::<Node>(&ObjectKey::of(&node), patch).await?;
+            let written =
+                context.node.client.patch::<Node>(&ObjectKey::from_object(&node), patch).await?;
             self.last_written = Some(written.object);
         }
         if status::needs_update(&old, &status, now) {
             if is_ready(&old) != ready {
                 self.record_ready_event(&node, ready);
             }
-            let key = ObjectKey::of(&node);
+            let key = ObjectKey::from_object(&node);
             let patch = json!({ "status": changed_fields(&old, status) });
             let written =
                 context.node.client.patch_status::<Node>(&key, Patch::Strategic(patch)).await;

@@ -176,8 +176,8 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
         return OperationResult::Failed { reason: "FailedMount", message: error.to_string() };
     }
     // Watch before the first read, so that no change is missed.
-    let mut references = PodReferences::of_volumes(pod);
-    references.extend(PodReferences::of_containers(pod));
+    let mut references = PodReferences::for_volumes(pod);
+    references.extend(PodReferences::for_containers(pod));
     context.cache.references.watch(pod, &references, &context.workers.on_reference_change());
     match context.volumes.prepare(pod, &BTreeMap::new(), &pod_context.cancellable).await {
         Ok(mounted) => OperationResult::Volumes(mounted),

@@ -112,7 +112,7 @@ impl StatusReporter {
         };
         let Some(sent) = self.next_write() else { return };
         let patch = json!({ "metadata": { "uid": uid }, "status": sent.changes });
-        let (key, client) = (ObjectKey::of(pod), context.node.client.clone());
+        let (key, client) = (ObjectKey::from_object(pod), context.node.client.clone());
         let write = async move {
             let started = Instant::now();
             let answer = client.patch_status::<Pod>(&key, Patch::Strategic(patch)).await;
@@ -145,7 +145,7 @@ impl StatusReporter {
         if self.in_flight.is_some() || waits || self.deleted {
             return self.deleted;
         }
-        let (key, client) = (ObjectKey::of(pod), context.node.client.clone());
+        let (key, client) = (ObjectKey::from_object(pod), context.node.client.clone());
         let options = DeleteOptions {
             grace_period_seconds: Some(0),
             uid: Some(pod.uid().to_owned()),

@@ -148,7 +148,12 @@ async fn sync_mirror_pods(
                 uid: Some(mirror.uid().to_owned()),
                 ..DeleteOptions::default()
             };
-            match context.node.client.delete::<Pod>(&ObjectKey::of(&*mirror), &options).await {
+            match context
+                .node
+                .client
+                .delete::<Pod>(&ObjectKey::from_object(&*mirror), &options)
+                .await
+            {
                 Err(error) if error.is_transient() => return Err(error),
                 Err(error) if !error.is_not_found() && !error.is_conflict() => outcome = Err(error),
                 _ => {}

@@ -231,7 +231,7 @@ mod tests {
         };
         let before = cpu_time();
         for _ in 0..1000 {
-            read(Version::of_this_machine(), "/");
+            read(Version::detect(), "/");
         }
         let spent = cpu_time() - before;
         assert!(spent < std::time::Duration::from_secs(2), "{spent:?}");

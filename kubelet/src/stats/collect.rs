@@ -34,7 +34,7 @@ pub(super) async fn usage(context: &Context) -> Option<Usage> {
     let system = system_cgroups(context);
     let root = context.options.cgroup_root.clone();
     let measure = move || {
-        block_io::start_counting(Version::of_this_machine(), &root);
+        block_io::start_counting(Version::detect(), &root);
         read(system, pods)
     };
     // The task is cancelled only when the process stops.
@@ -108,7 +108,7 @@ fn own_cgroup(text: &str) -> Option<&str> {
 
 /// Reads all figures from the kernel.
 fn read(system: Vec<(&'static str, String)>, mut pods: Vec<PodUsage>) -> Usage {
-    let version = Version::of_this_machine();
+    let version = Version::detect();
     let mut devices = Devices::default();
     let mut measure = |group: &mut Measured| {
         group.record(cgroup::read(version, &group.cgroup));

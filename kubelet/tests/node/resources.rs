@@ -112,7 +112,7 @@ async fn pods_that_do_not_fit_are_rejected_unless_critical() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guaranteed_pod_has_its_cpu_for_itself() {
     let mut node = TestNode::prepare("pinning");
-    let topology = Topology::of_this_machine();
+    let topology = Topology::detect();
     let mut reserved = topology.cpus();
     let (all, last) = (format_list(&reserved), reserved.pop_last().unwrap());
     node.options().memory_manager =

@@ -73,7 +73,7 @@ async fn prepare_contents(
     let pod_error = |reason: String| MountError::for_volume("", &reason);
     let objects = manager
         .references
-        .fetch(pod, &PodReferences::of_volumes(pod))
+        .fetch(pod, &PodReferences::for_volumes(pod))
         .await
         .map_err(|error| pod_error(error_chain(&error)))?;
     let mut refresh_at = current.values().filter_map(|volume| volume.refresh_at).min();

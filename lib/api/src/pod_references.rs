@@ -27,9 +27,9 @@ pub struct PodReferences {
 
 impl PodReferences {
     /// Everything that a pod refers to.
-    pub fn of_pod(pod: &Pod) -> PodReferences {
-        let mut references = PodReferences::of_volumes(pod);
-        references.extend(PodReferences::of_containers(pod));
+    pub fn for_pod(pod: &Pod) -> PodReferences {
+        let mut references = PodReferences::for_volumes(pod);
+        references.extend(PodReferences::for_containers(pod));
         let Some(spec) = &pod.spec else { return references };
         insert_secrets(&mut references.secrets, spec.image_pull_secrets.iter().flatten());
         insert(&mut references.service_accounts, spec.service_account_name.as_deref());
@@ -44,7 +44,7 @@ impl PodReferences {
     }
 
     /// What a pod's volumes refer to.
-    pub fn of_volumes(pod: &Pod) -> PodReferences {
+    pub fn for_volumes(pod: &Pod) -> PodReferences {
         let mut references = PodReferences::default();
         for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
             references.add_volume(pod.name(), volume);
@@ -54,11 +54,11 @@ impl PodReferences {
 
     /// What the environments of all of a pod's containers refer to: init and ephemeral ones
     /// included.
-    pub fn of_containers(pod: &Pod) -> PodReferences {
+    pub fn for_containers(pod: &Pod) -> PodReferences {
         let mut references = PodReferences::default();
         let Some(spec) = &pod.spec else { return references };
         for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
-            references.extend(PodReferences::of_container(container));
+            references.extend(PodReferences::for_container(container));
         }
         for container in spec.ephemeral_containers.iter().flatten() {
             references.add_environment(container.env.as_deref(), container.env_from.as_deref());
@@ -67,7 +67,7 @@ impl PodReferences {
     }
 
     /// What a container's environment refers to.
-    pub fn of_container(container: &Container) -> PodReferences {
+    pub fn for_container(container: &Container) -> PodReferences {
         let mut references = PodReferences::default();
         references.add_environment(container.env.as_deref(), container.env_from.as_deref());
         references
@@ -161,7 +161,7 @@ mod tests {
     use kontiki_json::{Value, json};
 
     fn references(pod: Value) -> String {
-        let references = PodReferences::of_pod(&Pod::from_value(pod).unwrap());
+        let references = PodReferences::for_pod(&Pod::from_value(pod).unwrap());
         let kinds = [
             ("configmap", references.config_maps),
             ("claim", references.persistent_volume_claims),

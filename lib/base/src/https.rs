@@ -104,7 +104,7 @@ impl Peer {
     /// Time until its certificate expires; `None` if it has none, or an expired one.
     fn remaining(&self, now: UnixTime) -> Option<Duration> {
         let leaf = self.certificates.as_ref()?.0.first()?;
-        let end = Validity::of_certificate(leaf)?.not_after;
+        let end = Validity::from_certificate(leaf)?.not_after;
         let left = end.as_secs().checked_sub(now.as_secs())?;
         (left > 0).then(|| Duration::from_secs(left))
     }

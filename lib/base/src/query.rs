@@ -31,7 +31,7 @@ impl Query {
 
     /// Whether a boolean parameter is set and not `0` or `false`. Present without value is true.
     pub fn flag(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| !matches!(value, "0" | "false"))
+        self.get(name).is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 }
 
@@ -59,6 +59,8 @@ mod tests {
         assert_eq!(query.get("limit"), Some("5"));
         assert_eq!(query.get("labelSelector"), Some("a=b,c in (d)"));
         assert_eq!(query.get("x"), Some("%zz"));
-        assert!(!Query::parse("watch=false").flag("watch"));
+        for off in ["watch=false", "watch=False", "watch=0"] {
+            assert!(!Query::parse(off).flag("watch"), "{off}");
+        }
     }
 }

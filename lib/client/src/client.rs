@@ -307,6 +307,7 @@ impl Client {
         let body = response.into_body().collect().await.map_err(|error| Error::Transport {
             message: format!("{uri}: response interrupted: {error}"),
             outcome_unknown: true,
+            invalid_certificate: false,
         })?;
         let body = body.to_bytes();
         if status.is_success() {
@@ -352,9 +353,9 @@ impl Client {
         let request = request
             .body(Body::from(content))
             .map_err(|error| Error::InvalidRequest(format!("{method} {uri}: {error}")))?;
-        self.send_request(request).await.map_err(|error| Error::Transport {
-            message: format!("{method} {uri}: {}", kontiki_base::errors::error_chain(&*error)),
-            outcome_unknown: method != Method::GET,
+        self.send_request(request).await.map_err(|error| {
+            let message = format!("{method} {uri}: {}", kontiki_base::errors::error_chain(&*error));
+            Error::transport(message, &*error, method != Method::GET)
         })
     }
 

@@ -4,6 +4,8 @@ use http::StatusCode;
 use kontiki_api::typed::DecodeError;
 use serde::Deserialize;
 
+use crate::failures::{Failures, causes};
+
 /// An error of one request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -24,6 +26,8 @@ pub enum Error {
         message: String,
         /// Whether the request may have been executed.
         outcome_unknown: bool,
+        /// Whether the certificate of a server was refused.
+        invalid_certificate: bool,
     },
     /// The response could not be decoded.
     #[error(transparent)]
@@ -83,6 +87,17 @@ impl StatusBody {
 }
 
 impl Error {
+    /// For an error of [`Client::send_request`](crate::Client::send_request).
+    pub fn transport(
+        message: String,
+        cause: &(dyn std::error::Error + 'static),
+        outcome_unknown: bool,
+    ) -> Error {
+        let failures = causes(cause).find_map(|cause| cause.downcast_ref::<Failures>());
+        let invalid_certificate = failures.is_some_and(|failures| failures.invalid_certificate);
+        Error::Transport { message, outcome_unknown, invalid_certificate }
+    }
+
     /// The error of a response with an error status. Uses the Status in the body if there is one.
     pub fn refused(status: StatusCode, body: &[u8]) -> Error {
         let parsed = serde_json::from_slice(body).unwrap_or_else(|_| StatusBody {

@@ -65,7 +65,7 @@ impl Regarding {
         Regarding {
             api_version: T::api_version(),
             kind: T::KIND.to_owned(),
-            key: ObjectKey::of(object),
+            key: ObjectKey::from_object(object),
             uid: object.uid().to_owned(),
             field_path: None,
         }
@@ -173,7 +173,7 @@ impl Writer {
         }
         let event = self.event(&occurrence, now);
         match self.client.create_named(&event).await {
-            Ok(_) => self.known.insert(occurrence, ObjectKey::of(&event)),
+            Ok(_) => self.known.insert(occurrence, ObjectKey::from_object(&event)),
             // Expected: nothing can be created in a namespace that is being deleted.
             Err(error) if error.is_forbidden() || error.is_not_found() => {}
             Err(error) => dropped(&occurrence, &error),

@@ -215,7 +215,7 @@ fn apply_event<T: Object>(line: &[u8], store: &Store<T>, path: &str) -> Result<(
             }
         },
         "DELETED" => match decode::<T>(json) {
-            Ok(object) => store.remove(&ObjectKey::of(&object), revision_of(&object)),
+            Ok(object) => store.remove(&ObjectKey::from_object(&object), revision_of(&object)),
             Err(error) => {
                 let unreadable = Unreadable::new(json, &error);
                 store.remove(&unreadable.key, unreadable.revision());
@@ -250,7 +250,11 @@ fn invalid(kind: &'static str, error: &serde_json::Error) -> Error {
 }
 
 fn interrupted(message: &str) -> Error {
-    Error::Transport { message: message.to_owned(), outcome_unknown: false }
+    Error::Transport {
+        message: message.to_owned(),
+        outcome_unknown: false,
+        invalid_certificate: false,
+    }
 }
 
 #[cfg(test)]

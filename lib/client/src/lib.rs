@@ -10,6 +10,7 @@ pub mod client;
 pub mod discovery;
 pub mod error;
 pub mod events;
+mod failures;
 pub mod informer;
 mod interner;
 pub mod leadership;

@@ -17,7 +17,7 @@ impl ObjectKey {
         ObjectKey { namespace: namespace.into(), name: name.into() }
     }
 
-    pub fn of<T: Object>(object: &T) -> ObjectKey {
+    pub fn from_object<T: Object>(object: &T) -> ObjectKey {
         ObjectKey::new(object.namespace(), object.name())
     }
 }

@@ -150,7 +150,7 @@ impl<T: Object> Store<T> {
 
     /// Inserts or replaces one object at `revision`.
     pub fn apply(&self, object: T, revision: u64) {
-        let key = ObjectKey::of(&object);
+        let key = ObjectKey::from_object(&object);
         self.change(key, Some(Arc::new(object)), revision);
     }
 
@@ -173,7 +173,7 @@ impl<T: Object> Store<T> {
     ) -> Vec<Unreadable> {
         let mut listed = Objects::new();
         for object in objects {
-            listed.insert(ObjectKey::of(&object), Arc::new(object));
+            listed.insert(ObjectKey::from_object(&object), Arc::new(object));
         }
         let skipped: BTreeSet<ObjectKey> = unreadable.iter().map(|o| o.key.clone()).collect();
         let unknown = unreadable.into_iter().filter(|object| self.skip(object, 0)).collect();

@@ -34,7 +34,7 @@ use self::{
     connector::{Pool, pool},
     timeouts::{AdaptiveTimeouts, LEVELS},
 };
-use crate::{Body, Client, metrics::counted};
+use crate::{Body, Client, failures::Failures, metrics::counted};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -153,7 +153,7 @@ impl FailOver {
         body: Bytes,
     ) -> Result<Response<Incoming>, BoxError> {
         let repeatable = matches!(parts.method, Method::GET | Method::HEAD);
-        let (mut failures, mut unauthorized) = (Vec::new(), None);
+        let (mut failures, mut unauthorized) = (Failures::default(), None);
         let servers = self.servers.in_order();
         let last = servers.len().saturating_sub(1);
         let pool = &self.pools[self.timeouts.level()];
@@ -161,12 +161,12 @@ impl FailOver {
             let request = addressed(&parts, &server, &self.route, body.clone())?;
             match counted(&server, parts.method.clone(), pool.request(request)).await {
                 Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
-                    failures.push(format!("{server}: unauthorized"));
+                    failures.add(&server, "unauthorized");
                     unauthorized = Some(response);
                 }
                 Ok(response) => {
                     if response.status() == StatusCode::SERVICE_UNAVAILABLE && attempt < last {
-                        failures.push(format!("{server}: not ready"));
+                        failures.add(&server, "not ready");
                         continue;
                     }
                     self.servers.prefer(index);
@@ -174,18 +174,17 @@ impl FailOver {
                 }
                 Err(error) => {
                     let never_sent = error.is_connect() || was_not_processed(&error);
-                    failures
-                        .push(format!("{server}: {}", kontiki_base::errors::error_chain(&error)));
+                    failures.add_error(&server, &error);
                     if !never_sent && !repeatable {
                         // It may have been executed, so the caller decides. Later requests use the
                         // next server.
                         self.servers.prefer(index + 1);
-                        return Err(failures.join("; ").into());
+                        return Err(failures.into());
                     }
                 }
             }
         }
-        unauthorized.ok_or_else(|| failures.join("; ").into())
+        unauthorized.ok_or_else(|| failures.into())
     }
 }
 

@@ -86,7 +86,7 @@ pub(crate) fn read(secret: &Secret) -> Result<(Arc<CertifiedKey>, Option<u64>), 
         .map_err(|_| Invalid("tls.key is no private key in PEM".to_owned()))?;
     let key =
         aws_lc_rs::sign::any_supported_type(&key).map_err(|e| Invalid(format!("tls.key: {e}")))?;
-    let expiry = Validity::of_certificate(&chain[0]).map(|validity| validity.not_after.as_secs());
+    let expiry = Validity::from_certificate(&chain[0]).map(|validity| validity.not_after.as_secs());
     let certified = CertifiedKey::new(chain, key);
     certified.keys_match().map_err(|_| Invalid("tls.key is not the key of tls.crt".to_owned()))?;
     Ok((Arc::new(certified), expiry))

@@ -133,7 +133,7 @@ impl Current {
                 free.push(port);
                 continue;
             };
-            let holder = ObjectKey::of(&**holder);
+            let holder = ObjectKey::from_object(&**holder);
             let message = format!(
                 "port {port} of the nodes belongs to Service {holder}; set the ingressClassName of the \
                  controller behind it, or give the nodes other Ingress ports"

@@ -71,7 +71,10 @@ pub fn plan(
         classes.iter().filter(|class| ingress::is_ours(class)).map(|class| class.name()).collect();
     ingresses.retain(|one| ingress::class(one).is_some_and(|class| ours.contains(class)));
     ingresses.sort_by_cached_key(|one| {
-        (one.metadata.creation_timestamp.as_ref().map(|time| time.0), ObjectKey::of(&**one))
+        (
+            one.metadata.creation_timestamp.as_ref().map(|time| time.0),
+            ObjectKey::from_object(&**one),
+        )
     });
     let mut plan = Plan::default();
     let sections =
@@ -111,7 +114,7 @@ fn add(
             Some(BackendKey { service: key, port: name, protocol })
         });
         Target {
-            ingress: ObjectKey::of(ingress),
+            ingress: ObjectKey::from_object(ingress),
             service: backend.service.as_ref().map(|one| one.name.clone()).unwrap_or_default(),
             backend: found,
             redirect: settings.ssl_redirect

@@ -19,7 +19,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-use super::{Answer, HEARTBEAT_INTERVAL, Heartbeat, PATH, announcer::Announcer};
+use super::{HEARTBEAT_INTERVAL, Heartbeat, HeartbeatResponse, PATH, announcer::Announcer};
 
 /// Time limit of one heartbeat.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -125,7 +125,10 @@ async fn send(
     }
 }
 
-async fn beat(client: &Client, heartbeat: &Heartbeat) -> Result<Answer, kontiki_client::Error> {
+async fn beat(
+    client: &Client,
+    heartbeat: &Heartbeat,
+) -> Result<HeartbeatResponse, kontiki_client::Error> {
     let body = serde_json::to_vec(heartbeat).unwrap_or_default();
     let reply = client.call(Method::POST, PATH, Some(("application/json", body))).await?;
     Ok(serde_json::from_slice(&reply.body).unwrap_or_default())

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Answer, Heartbeat};
+use super::{Heartbeat, HeartbeatResponse};
 
 /// A node whose last heartbeat is older than this has lost its addresses.
 pub const OVERDUE: Duration = Duration::from_millis(500);
@@ -43,7 +43,7 @@ impl Nodes {
         heartbeat: Heartbeat,
         term: Option<u64>,
         now: Instant,
-    ) -> Answer {
+    ) -> HeartbeatResponse {
         // If no heartbeat came for a while, this server may have been cut off, and not the nodes.
         // So they get time to report again.
         if self.last.is_none_or(|last| now.saturating_duration_since(last) > OVERDUE) {
@@ -57,11 +57,11 @@ impl Nodes {
             self.holders.clear();
         }
         if term.is_none() {
-            return Answer::default();
+            return HeartbeatResponse::default();
         }
         self.choose(now);
         let own = self.holders.iter().filter(|(_, holder)| *holder == name);
-        Answer { term, addresses: own.map(|(address, _)| *address).collect() }
+        HeartbeatResponse { term, addresses: own.map(|(address, _)| *address).collect() }
     }
 
     /// The node that announces an address.

@@ -67,8 +67,12 @@ impl Fallback {
         let [input, prerouting, output, nat, others] = &mut chains;
         for family in Family::ALL {
             let ip = if family == Family::V4 { "ip" } else { "ip6" };
-            let servers: Vec<IpAddr> =
-                self.servers.iter().copied().filter(|a| Family::of(*a) == family).collect();
+            let servers: Vec<IpAddr> = self
+                .servers
+                .iter()
+                .copied()
+                .filter(|a| Family::from_address(*a) == family)
+                .collect();
             let (all, own) = (in_family(&self.pods, family), in_family(&self.own, family));
             let Some(server) = servers.first().filter(|_| !own.is_empty()) else { continue };
             let at = |ranges: &[IpNet]| list(ranges.iter().map(IpNet::network));
@@ -88,7 +92,8 @@ impl Fallback {
                 }
                 input.push(format!("{ip} saddr {all} {ip} daddr {both} iifname != \"lo\" drop"));
             }
-            let addresses = self.others.iter().copied().filter(|a| Family::of(*a) == family);
+            let addresses =
+                self.others.iter().copied().filter(|a| Family::from_address(*a) == family);
             let Some(target) = any_of(&addresses.collect::<Vec<_>>()) else { continue };
             let listens = "socket wildcard 0";
             prerouting
@@ -122,7 +127,7 @@ impl Fallback {
 }
 
 fn in_family(ranges: &[IpNet], family: Family) -> Vec<IpNet> {
-    let ranges = ranges.iter().filter(|range| Family::of(range.addr()) == family);
+    let ranges = ranges.iter().filter(|range| Family::from_address(range.addr()) == family);
     ranges.map(IpNet::trunc).collect()
 }
 

@@ -26,7 +26,7 @@ pub enum Family {
 impl Family {
     pub const ALL: [Family; 2] = [Family::V4, Family::V6];
 
-    pub fn of(address: IpAddr) -> Family {
+    pub fn from_address(address: IpAddr) -> Family {
         match address {
             IpAddr::V4(_) => Family::V4,
             IpAddr::V6(_) => Family::V6,
@@ -81,7 +81,7 @@ pub enum Frontend {
 impl Frontend {
     pub fn family(self) -> Family {
         match self {
-            Frontend::Address { address, .. } => Family::of(address),
+            Frontend::Address { address, .. } => Family::from_address(address),
             Frontend::NodePort { family, .. } => family,
         }
     }

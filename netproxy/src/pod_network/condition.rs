@@ -15,7 +15,7 @@ pub(super) async fn report(
 ) -> Result<(), Error> {
     let Some(condition) = change(node, problem, Timestamp::now()) else { return Ok(()) };
     let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
-    client.patch_status::<Node>(&ObjectKey::of(node), patch).await.map(drop)
+    client.patch_status::<Node>(&ObjectKey::from_object(node), patch).await.map(drop)
 }
 
 /// The new condition, if the node's is another. Without a problem, none is added.

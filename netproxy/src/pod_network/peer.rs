@@ -53,7 +53,7 @@ impl Peer {
 
 /// The first address of a family.
 pub(super) fn address(addresses: &[IpAddr], family: Family) -> Option<IpAddr> {
-    addresses.iter().copied().find(|address| Family::of(*address) == family)
+    addresses.iter().copied().find(|address| Family::from_address(*address) == family)
 }
 
 /// Whether a text is the Base64 of 32 bytes. It becomes a part of `wg`'s configuration.

@@ -76,7 +76,7 @@ fn connect(plan: &mut Plan, mode: Mode, local: &Local, peer: &Peer) {
         key: peer.key.clone(),
     });
     for family in Family::ALL {
-        let of_family = |range: &&IpNet| Family::of(range.addr()) == family;
+        let of_family = |range: &&IpNet| Family::from_address(range.addr()) == family;
         let ranges: Vec<IpNet> = peer.ranges.iter().filter(of_family).map(IpNet::trunc).collect();
         let Some(gateway) = ranges.first().map(IpNet::network) else { continue };
         if let Some(neighbour) = neighbour(mode, local, peer, family) {
@@ -93,7 +93,8 @@ fn connect(plan: &mut Plan, mode: Mode, local: &Local, peer: &Peer) {
             let hop = Hop::Tunnel { device, gateway, source };
             plan.routes.hops.insert((Table::Main, range), hop);
         }
-        for own in peer.addresses.iter().filter(|address| Family::of(**address) == family) {
+        for own in peer.addresses.iter().filter(|address| Family::from_address(**address) == family)
+        {
             remote.ranges.push((*own).into());
             let hop = Hop::Tunnel { device, gateway, source: None };
             plan.routes.hops.insert((Table::Pods, (*own).into()), hop);

@@ -36,7 +36,7 @@ impl Rules<'_> {
     pub(super) fn text(&self) -> String {
         let mut text = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
         for (family, digit, kind) in [(Family::V4, 4, "ipv4_addr"), (Family::V6, 6, "ipv6_addr")] {
-            let of_family = |address: IpAddr| Family::of(address) == family;
+            let of_family = |address: IpAddr| Family::from_address(address) == family;
             let pods = self.pods.iter().filter(|range| of_family(range.addr()));
             let pods = elements(pods.map(|range| range.trunc().to_string()));
             let nodes = self.nodes.iter().filter(|address| of_family(**address));

@@ -331,7 +331,8 @@ async fn next(links: Option<&LinkChanges>) {
 async fn accept_other_ways(device: Device, pods: &[IpNet]) -> Result<(), command::Error> {
     let name = device.name();
     // Without an address, the kernel treats a loose filter as a strict one.
-    if let Some(range) = pods.iter().find(|range| Family::of(range.addr()) == Family::V4) {
+    if let Some(range) = pods.iter().find(|range| Family::from_address(range.addr()) == Family::V4)
+    {
         let address = format!("{}/32", range.network());
         let words = ["address", "replace", &address, "dev", name, "scope", "link"];
         command::run("ip", &words, "").await?;

@@ -80,7 +80,7 @@ pub(super) async fn read(own: &[IpAddr]) -> Result<Uplink, Error> {
         }
         uplink.mtu = Some(uplink.mtu.map_or(link.mtu, |mtu| mtu.min(link.mtu)));
         if link.has_neighbours() {
-            let flag = if Family::of(address) == Family::V4 { "-4" } else { "-6" };
+            let flag = if Family::from_address(address) == Family::V4 { "-4" } else { "-6" };
             let name = link.ifname.as_str();
             let all = command::run("ip", &[flag, "-j", "route", "show", "dev", name], "").await?;
             for range in direct(&all) {

@@ -18,7 +18,8 @@ pub struct AddressRange {
 
 impl AddressRange {
     pub fn contains(&self, address: IpAddr) -> bool {
-        Family::of(address) == Family::of(self.first) && (self.first..=self.last).contains(&address)
+        Family::from_address(address) == Family::from_address(self.first)
+            && (self.first..=self.last).contains(&address)
     }
 }
 
@@ -33,8 +34,9 @@ impl fmt::Display for AddressRange {
 
 /// The addresses of `block` that are in none of the exceptions.
 pub(super) fn without(block: IpNet, exceptions: &[IpNet]) -> Vec<AddressRange> {
-    let family = Family::of(block.addr());
-    let same = exceptions.iter().filter(|exception| Family::of(exception.addr()) == family);
+    let family = Family::from_address(block.addr());
+    let same =
+        exceptions.iter().filter(|exception| Family::from_address(exception.addr()) == family);
     let mut gaps: Vec<(u128, u128)> = same.map(bounds).collect();
     gaps.sort_unstable();
     let (mut next, last) = bounds(&block);
@@ -69,7 +71,7 @@ pub(super) fn merged(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
 }
 
 fn touches(before: &AddressRange, next: &AddressRange) -> bool {
-    Family::of(before.first) == Family::of(next.first)
+    Family::from_address(before.first) == Family::from_address(next.first)
         && number(next.first) <= number(before.last).saturating_add(1)
 }
 

@@ -276,7 +276,7 @@ impl Cluster {
         };
         let pods = namespaces.into_iter().flat_map(|namespace| namespace.pods.values());
         let addresses = pods.flat_map(|pod| pod.addresses.iter().copied());
-        let addresses = addresses.filter(|address| Family::of(*address) == family);
+        let addresses = addresses.filter(|address| Family::from_address(*address) == family);
         addresses.flat_map(|address| self.elements_at(members, address)).collect()
     }
 

@@ -98,7 +98,7 @@ impl Table {
         cluster: &Cluster,
         transaction: &mut Transaction,
     ) {
-        let family = Family::of(address);
+        let family = Family::from_address(address);
         let mut chain = |direction, permissions: &Option<Vec<Permission>>| {
             let permissions = permissions.as_ref()?;
             let sets = &mut self.sets;
@@ -123,7 +123,7 @@ impl Table {
         new: Option<Entry>,
         transaction: &mut Transaction,
     ) {
-        let digit = frame::digit(Family::of(address));
+        let digit = frame::digit(Family::from_address(address));
         for direction in Direction::ALL {
             let map = format!("{}{digit}", frame::name(direction));
             let chain = |entry: Entry| match direction {

@@ -103,7 +103,7 @@ impl Routes {
 
 /// The commands for `ip -batch` that change `current` to `desired`.
 fn batch(current: &Routes, desired: &Routes, family: Family) -> String {
-    let of_family = |range: &IpNet| Family::of(range.addr()) == family;
+    let of_family = |range: &IpNet| Family::from_address(range.addr()) == family;
     let mut text = String::new();
     for range in current.pods.iter().filter(|range| of_family(range)) {
         if !desired.pods.contains(range) {

@@ -216,7 +216,8 @@ pub(super) fn frame(networks: &Networks) -> (String, DefinedObjects) {
     let (mut text, mut built) = (String::new(), DefinedObjects::default());
     let _ = writeln!(text, "add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}");
     for family in Family::ALL {
-        let pods = networks.pods.iter().filter(|range| Family::of(range.addr()) == family);
+        let pods =
+            networks.pods.iter().filter(|range| Family::from_address(range.addr()) == family);
         let pods: Vec<_> = pods.map(|range| range.trunc().to_string()).collect();
         let elements = if pods.is_empty() {
             String::new()

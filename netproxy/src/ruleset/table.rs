@@ -139,11 +139,14 @@ impl Table {
             return;
         }
         let elements = |[hairpins, nodes, balancers]: [&[IpAddr]; 3]| -> BTreeSet<ElementId> {
-            let hairpins =
-                hairpins.iter().map(|a| (Map::Hairpin(Family::of(*a)), Key::AddressPair(*a)));
-            let nodes = nodes.iter().map(|a| (Map::Nodes(Family::of(*a)), Key::Address(*a)));
-            let balancers =
-                balancers.iter().map(|a| (Map::Balancers(Family::of(*a)), Key::Address(*a)));
+            let hairpins = hairpins
+                .iter()
+                .map(|a| (Map::Hairpin(Family::from_address(*a)), Key::AddressPair(*a)));
+            let nodes =
+                nodes.iter().map(|a| (Map::Nodes(Family::from_address(*a)), Key::Address(*a)));
+            let balancers = balancers
+                .iter()
+                .map(|a| (Map::Balancers(Family::from_address(*a)), Key::Address(*a)));
             hairpins.chain(nodes).chain(balancers).collect()
         };
         let (known, wanted) =

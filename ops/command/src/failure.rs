@@ -11,15 +11,12 @@ pub fn error_line(error: &anyhow::Error) -> String {
                 reason => format!("Error from server ({reason}): {message}"),
             }
         }
-        Some(Error::Transport { message, .. }) if message.contains(WRONG_CA) => {
+        Some(Error::Transport { invalid_certificate: true, .. }) => {
             format!("error: {}; is the kubeconfig that of another cluster?", chain(error))
         }
         _ => format!("error: {}", chain(error)),
     }
 }
-
-/// The start of rustls's errors about the certificate of a server.
-const WRONG_CA: &str = "invalid peer certificate";
 
 fn chain(error: &anyhow::Error) -> String {
     kontiki_base::errors::error_chain(error.as_ref()).replace('\n', " ")

@@ -35,7 +35,7 @@ pub struct ClusterSettings {
 impl ClusterSettings {
     /// The address families of pods, the main one first.
     pub fn families(&self) -> Vec<Family> {
-        self.cluster_cidr.iter().map(|cidr| Family::of(cidr.addr())).collect()
+        self.cluster_cidr.iter().map(|cidr| Family::from_address(cidr.addr())).collect()
     }
 
     /// These settings with the second ranges of `requested`. `None` if it has none to add.
@@ -89,7 +89,7 @@ fn list(cidrs: &[IpNet]) -> String {
 pub(super) fn check_ranges(cluster_cidr: &[IpNet], service_cidr: &[IpNet]) -> Result<()> {
     for (flag, cidrs) in [("--cluster-cidr", cluster_cidr), ("--service-cidr", service_cidr)] {
         for (name, family) in [("IPv4", Family::V4), ("IPv6", Family::V6)] {
-            let in_family = cidrs.iter().filter(|cidr| Family::of(cidr.addr()) == family);
+            let in_family = cidrs.iter().filter(|cidr| Family::from_address(cidr.addr()) == family);
             ensure!(in_family.count() < 2, "{flag} has two ranges of {name}; give one per family");
         }
     }
@@ -101,7 +101,8 @@ pub(super) fn check_ranges(cluster_cidr: &[IpNet], service_cidr: &[IpNet]) -> Re
             "--cluster-cidr {pods} and --service-cidr {services} overlap"
         );
     }
-    let family = |cidrs: &[IpNet], index: usize| cidrs.get(index).map(|c| Family::of(c.addr()));
+    let family =
+        |cidrs: &[IpNet], index: usize| cidrs.get(index).map(|c| Family::from_address(c.addr()));
     ensure!(
         family(cluster_cidr, 0) == family(service_cidr, 0)
             && service_cidr.len() <= cluster_cidr.len(),

@@ -29,7 +29,7 @@ pub(crate) fn own_address(family: Family, peer: Option<&str>) -> Result<IpAddr> 
         }
     };
     let target = match peer {
-        Some(peer) => resolve(peer)?.into_iter().find(|at| Family::of(at.ip()) == family),
+        Some(peer) => resolve(peer)?.into_iter().find(|at| Family::from_address(at.ip()) == family),
         None => None,
     };
     let address = UdpSocket::bind(any).and_then(|socket| {

@@ -104,7 +104,7 @@ impl Resources {
             },
             log_size_max: settings.log_size_max()?,
             log_files_max,
-            swap_behavior: settings.swap(Version::of_this_machine(), swap::capacity())?,
+            swap_behavior: settings.swap(Version::detect(), swap::capacity())?,
             cpu_manager: settings.cpu_manager(reserved_cpus, reserved.millicpu)?,
             memory_manager: settings.memory_manager(machine.memory - left.memory)?,
         })
@@ -127,7 +127,7 @@ impl ResourceSettings {
     fn reserved_cpus(&self) -> Result<Ids> {
         let Some(text) = &self.reserved_cpus else { return Ok(Ids::new()) };
         let cpus = topology::parse_list(text).map_err(Error::msg)?;
-        let online = Topology::of_this_machine().cpus();
+        let online = Topology::detect().cpus();
         ensure!(
             cpus.is_subset(&online),
             "{text} is not among the CPUs {}",
@@ -163,7 +163,7 @@ impl ResourceSettings {
             "static" => {}
             other => bail!("--cpu-manager-policy {other} is neither none nor static"),
         }
-        let policy = cpu_manager::Policy::new(Topology::of_this_machine(), reserved, millicpu);
+        let policy = cpu_manager::Policy::new(Topology::detect(), reserved, millicpu);
         let mut policy =
             policy.map_err(Error::msg).context("--reserved-cpus, or cpu in --kube-reserved")?;
         for option in options {
@@ -189,7 +189,7 @@ impl ResourceSettings {
             .reserved_memory
             .as_ref()
             .context("--memory-manager-policy Static needs --reserved-memory")?;
-        let policy = memory_manager::Policy::new(&Topology::of_this_machine(), text, reserved);
+        let policy = memory_manager::Policy::new(&Topology::detect(), text, reserved);
         policy.map(Some).map_err(Error::msg).context("--reserved-memory")
     }
 }

@@ -218,7 +218,7 @@ impl Server {
             Some(address) => {
                 let serves = cluster.store_only || address.is_loopback();
                 ensure!(
-                    serves || families.first() == Some(&Family::of(address)),
+                    serves || families.first() == Some(&Family::from_address(address)),
                     "{address} cannot be the address of this server: pods find the API by a Service \
                      with an address of {}; give one of this family with --advertise-address",
                     cluster.service_cidr[0]

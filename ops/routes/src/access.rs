@@ -49,7 +49,7 @@ impl Access {
             Access::RightOnUrl => {
                 let info =
                     RequestInfo::parse(request.method(), request.uri().path(), &Query::default());
-                let attributes = Attributes::of_request(user, &info);
+                let attributes = Attributes::from_request(user, &info);
                 if server_state(request)?.allows(&attributes) {
                     return Ok(());
                 }

@@ -185,7 +185,7 @@ mod tests {
             (Op::Txn(Box::new(Txn { failure: vec![put("/registry/a")], ..Txn::default() })), true),
         ];
         for (operation, expected) in cases {
-            let txn = Txn::of(vec![operation.clone()]);
+            let txn = Txn::from_ops(vec![operation.clone()]);
             assert_eq!(writes_to(&protected, &txn), expected, "{operation:?}");
         }
     }

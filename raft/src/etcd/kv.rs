@@ -18,7 +18,7 @@ pub(super) struct KvService(pub(super) Api);
 impl KvService {
     /// Executes one operation on its own.
     async fn execute(&self, operation: Op) -> Result<(Revision, Option<OpResult>), Status> {
-        let reply = self.transact(Txn::of([operation])).await?;
+        let reply = self.transact(Txn::from_ops([operation])).await?;
         Ok((reply.revision, reply.results.into_iter().next()))
     }
 

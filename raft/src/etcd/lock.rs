@@ -38,7 +38,7 @@ impl Lock for LockService {
         if key.is_empty() {
             return Err(errors::EMPTY_KEY.into());
         }
-        let leave = Txn::of([Op::Delete(Delete::new(KeyRange::key(key)))]);
+        let leave = Txn::from_ops([Op::Delete(Delete::new(KeyRange::key(key)))]);
         api.check_writable(&leave)?;
         let reply = api.store.txn(leave).await.map_err(status)?;
         Ok(Response::new(UnlockResponse { header: api.header(reply.revision) }))

@@ -164,7 +164,7 @@ impl Applier {
             let mut execution = Execution::new(overlay, self.header);
             let deletes =
                 keys.iter().map(|key| Op::Delete(Delete::new(KeyRange::key(key.clone()))));
-            let reply = execution.run(&Txn::of(deletes.collect::<Vec<_>>()))?;
+            let reply = execution.run(&Txn::from_ops(deletes.collect::<Vec<_>>()))?;
             changes.extend(execution.finish());
             self.header.revision = reply.revision;
         }

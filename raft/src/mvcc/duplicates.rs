@@ -157,7 +157,7 @@ mod tests {
             ),
         ];
         for (name, operations, expected) in cases {
-            let found = find(&Txn::of(operations.clone()));
+            let found = find(&Txn::from_ops(operations.clone()));
             assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{name}");
             let otherwise = Txn { failure: operations, ..Txn::default() };
             assert_eq!(find(&otherwise).as_deref(), expected.map(str::as_bytes), "{name}, else");

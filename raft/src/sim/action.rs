@@ -87,7 +87,7 @@ impl Action {
         match self {
             Action::Put { key, value, lease } => {
                 let put = Put { lease: Some(*lease), ..Put::new(key.clone(), value.clone()) };
-                Some(Txn::of([Op::Put(Put { previous: true, ..put })]))
+                Some(Txn::from_ops([Op::Put(Put { previous: true, ..put })]))
             }
             Action::Swap { key, expected, value } => Some(Txn {
                 compares: vec![Compare::mod_revision(key.clone(), *expected)],
@@ -98,10 +98,10 @@ impl Action {
             Action::Delete { key, mark, value } => {
                 let range = KeyRange::key(key.clone());
                 let delete = Op::Delete(Delete { range, previous: true });
-                Some(Txn::of([delete, put(mark, value)]))
+                Some(Txn::from_ops([delete, put(mark, value)]))
             }
             Action::Pair { keys: [a, b], value } => {
-                Some(Txn::of([read(a), read(b), put(a, value), put(b, value)]))
+                Some(Txn::from_ops([read(a), read(b), put(a, value), put(b, value)]))
             }
             _ => None,
         }

@@ -123,7 +123,7 @@ pub struct Txn {
 
 impl Txn {
     /// Operations without a condition.
-    pub fn of(operations: impl Into<Vec<Op>>) -> Txn {
+    pub fn from_ops(operations: impl Into<Vec<Op>>) -> Txn {
         Txn { success: operations.into(), ..Txn::default() }
     }
 

@@ -87,11 +87,11 @@ pub(crate) fn put(key: &str, value: &str) -> Txn {
 
 pub(crate) fn put_with(key: &str, value: &str, lease: LeaseId) -> Txn {
     let put = Put { lease: Some(lease), ..Put::new(key.to_owned(), value.to_owned()) };
-    Txn::of([Op::Put(put)])
+    Txn::from_ops([Op::Put(put)])
 }
 
 pub(crate) fn delete(key: &str) -> Txn {
-    Txn::of([Op::Delete(Delete::new(KeyRange::key(key.to_owned())))])
+    Txn::from_ops([Op::Delete(Delete::new(KeyRange::key(key.to_owned())))])
 }
 
 pub(crate) fn put_if(key: &str, value: &str, at: Revision) -> Txn {

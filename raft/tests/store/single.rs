@@ -188,12 +188,12 @@ async fn delete_too_large_for_one_transaction_is_split() {
     // A delete that must be one transaction is refused without effect.
     let previous = Delete { previous: true, ..whole.clone() };
     let compared =
-        Txn { compares: vec![Compare::absent("c")], ..Txn::of([Op::Delete(whole.clone())]) };
+        Txn { compares: vec![Compare::absent("c")], ..Txn::from_ops([Op::Delete(whole.clone())]) };
     let Op::Put(other) = put("c", "z").success.remove(0) else { panic!("a put") };
     for txn in [
-        Txn::of([Op::Delete(previous)]),
+        Txn::from_ops([Op::Delete(previous)]),
         compared,
-        Txn::of([Op::Put(other), Op::Delete(whole.clone())]),
+        Txn::from_ops([Op::Put(other), Op::Delete(whole.clone())]),
     ] {
         let refused = store.txn(txn).await;
         assert!(
@@ -203,7 +203,7 @@ async fn delete_too_large_for_one_transaction_is_split() {
     }
     assert_eq!(store.revision(), Revision(before));
 
-    let done = store.txn(Txn::of([Op::Delete(whole.clone())])).await.unwrap();
+    let done = store.txn(Txn::from_ops([Op::Delete(whole.clone())])).await.unwrap();
     assert!(done.succeeded);
     assert_eq!(done.results, [OpResult::Delete { deleted: 12, previous: Vec::new() }]);
     assert!(done.revision.0 > before + 1, "in one revision");
@@ -222,7 +222,7 @@ async fn delete_too_large_for_one_transaction_is_split() {
     // A delete that fits is one transaction.
     store.txn(put("a1", "x")).await.unwrap();
     store.txn(put("a2", "x")).await.unwrap();
-    let once = store.txn(Txn::of([Op::Delete(whole)])).await.unwrap();
+    let once = store.txn(Txn::from_ops([Op::Delete(whole)])).await.unwrap();
     assert_eq!(once.revision.0, done.revision.0 + 3);
 }
 

@@ -146,7 +146,7 @@ impl Devices {
             let missing = || format!("request {request}: device class {class} does not exist");
             self.classes.get(class).map(|class| &**class).ok_or_else(|| Reason::from(missing()))
         };
-        let of_request = |request: &Request| {
+        let from_request = |request: &Request| {
             if request.alternatives.is_empty() {
                 let name = &request.name;
                 let why = format!("resource claim {key}, request {name}: unknown request type");
@@ -154,7 +154,7 @@ impl Devices {
             }
             request.alternatives.iter().map(class).collect()
         };
-        claim.requests.iter().map(of_request).collect()
+        claim.requests.iter().map(from_request).collect()
     }
 }
 

@@ -134,11 +134,11 @@ fn add(
 /// The earlier an alternative stands in its request, the better.
 pub(super) fn score(claim: &Claim, allocation: &Allocation) -> i64 {
     let is_allocated = |name: &Arc<str>| allocation.devices.iter().any(|own| own.request == *name);
-    let of_request = |request: &super::requests::Request| {
+    let from_request = |request: &super::requests::Request| {
         let alternatives = request.alternatives.iter().enumerate();
         let mut alternatives = alternatives.filter(|(_, own)| own.name.contains('/'));
         let chosen = alternatives.find(|(_, alternative)| is_allocated(&alternative.name));
         chosen.map_or(0, |(index, _)| ALTERNATIVES_MAX.saturating_sub(index))
     };
-    i64::try_from(claim.requests.iter().map(of_request).sum::<usize>()).unwrap_or(i64::MAX)
+    i64::try_from(claim.requests.iter().map(from_request).sum::<usize>()).unwrap_or(i64::MAX)
 }

@@ -12,26 +12,8 @@ use super::SourceFile;
 /// Circles that are there, and why. What is left of one after a cut is allowed too.
 const KNOWN: &[(&str, &[&str], &str)] = &[(
     "kubelet",
-    &[
-        "csi",
-        "devices",
-        "dra",
-        "environment",
-        "images",
-        "logs",
-        "metrics",
-        "node",
-        "options",
-        "pod",
-        "probes",
-        "references",
-        "resources",
-        "runtime",
-        "sources",
-        "tokens",
-        "volumes",
-    ],
-    "all take the node's context, which holds them",
+    &["logs", "metrics", "node", "options", "pod", "probes"],
+    "the node's loops and the pod workers call each other",
 )];
 
 /// For each module the modules that it imports, with a file that does.
@@ -73,7 +55,7 @@ fn crates(tree: &[SourceFile]) -> BTreeMap<&str, Vec<(Vec<&str>, &SourceFile)>> 
 
 fn graph(files: &[(Vec<&str>, &SourceFile)]) -> Graph {
     let roots = files.iter().filter(|(path, _)| path.is_empty());
-    let of_tests: BTreeSet<&str> = roots.flat_map(|(_, file)| of_tests(&file.text)).collect();
+    let of_tests: BTreeSet<&str> = roots.flat_map(|(_, file)| test_modules(&file.text)).collect();
     let modules: BTreeSet<&str> = files
         .iter()
         .filter_map(|(path, _)| path.first().copied())
@@ -98,7 +80,7 @@ fn graph(files: &[(Vec<&str>, &SourceFile)]) -> Graph {
 }
 
 /// Modules that the root declares for tests only.
-fn of_tests(root: &str) -> impl Iterator<Item = &str> {
+fn test_modules(root: &str) -> impl Iterator<Item = &str> {
     root.split("#[cfg(test)]").skip(1).filter_map(|rest| {
         let line = rest.trim_start().lines().next()?;
         line.rsplit_once("mod ")?.1.strip_suffix(';')

@@ -1,88 +1,83 @@
 //! Allowed dependencies between crates, from their manifests.
 
+use std::path::Path;
+
 use super::SourceFile;
 
-/// The workspace's crates and their allowed dependencies, as in `docs/ARCHITECTURE.md`.
-const ALLOWED: &[(&str, &[&str])] = &[
-    ("lib/api", &["json"]),
-    ("apiserver", &["access", "api", "base", "cel", "json", "raft", "resources", "structural"]),
-    ("apiserver/access", &["api", "base", "json"]),
-    ("apiserver/resources", &["api", "cel", "json", "structural"]),
-    ("apiserver/structural", &["api", "cel", "json"]),
-    ("lib/base", &[]),
-    ("bench", &["api", "base", "chaos", "client", "json"]),
-    ("lib/cel", &["api", "json"]),
-    ("chaos", &["api", "base", "client", "csi-driver", "gpu-driver", "json", "raft"]),
-    ("chaos/csi-driver", &["plugins"]),
-    ("chaos/gpu-driver", &["api", "client", "json", "plugins"]),
-    ("chaos/suite", &["api", "base", "chaos", "client", "json"]),
-    (
-        "cli",
-        &[
-            "access",
-            "api",
-            "apiserver",
-            "base",
-            "client",
-            "controllers",
-            "grpc",
-            "ingress",
-            "json",
-            "kubelet",
-            "netproxy",
-            "raft",
-            "scheduler",
-            "statemetrics",
-            "ui",
-        ],
-    ),
-    ("lib/client", &["api", "base", "json"]),
-    ("controllers", &["api", "base", "client", "json"]),
-    ("apiserver/grpc", &["api", "base", "client", "json"]),
-    ("lib/json", &[]),
-    ("kubelet", &["api", "base", "client", "csi-driver", "gpu-driver", "json", "plugins"]),
-    ("kubelet/plugins", &[]),
-    ("netproxy", &["api", "base", "client", "json"]),
-    ("netproxy/ingress", &["api", "base", "client", "json"]),
-    ("raft", &["base"]),
-    ("raft/histogram", &[]),
-    ("scheduler", &["api", "base", "cel", "client", "json"]),
-    ("apiserver/statemetrics", &["api", "base", "client", "json"]),
-    ("tests", &["api", "base", "client", "json", "upstream"]),
-    ("tests/kit", &[]),
-    ("tests/upstream", &["base", "bench", "chaos", "client", "json", "resources"]),
-    ("ui", &[]),
-    ("xtask", &[]),
-    ("xtask/workspace-hack", &[]),
+/// A directory, and the directories whose crates those below it may import, as in
+/// `docs/ARCHITECTURE.md`. The last row that matches a crate counts.
+#[rustfmt::skip]
+const ALLOWED: &[(&str, &str)] = &[
+    ("apiserver",              "apiserver raft lib/api lib/base lib/cel lib/json"),
+    ("apiserver/access",       "lib/api lib/base lib/json"),
+    ("apiserver/grpc",         "lib"),
+    ("apiserver/resources",    "apiserver/structural lib/api lib/base lib/cel lib/json"),
+    ("apiserver/statemetrics", "lib"),
+    ("apiserver/structural",   "lib/api lib/cel lib/json"),
+    ("bench",                  "chaos lib tests"),
+    ("chaos",                  "chaos lib tests"),
+    ("cli",                    "apiserver controllers kubelet lib netproxy ops raft scheduler ui"),
+    ("controllers",            "lib"),
+    ("kubelet",                "kubelet lib"),
+    ("lib",                    "lib"),
+    ("lib/api",                "lib/json"),
+    ("lib/base",               ""),
+    ("lib/cel",                "lib/api lib/json"),
+    ("netproxy",               "lib"),
+    ("ops",                    "apiserver controllers kubelet lib netproxy ops raft scheduler"),
+    ("ops/command",            "lib"),
+    ("ops/ctl",                "lib ops/command"),
+    ("raft",                   "lib/base"),
+    ("scheduler",              "lib"),
+    ("tests",                  "lib tests"),
+    ("tests/csi-driver",       "kubelet/plugins"),
+    ("tests/gpu-driver",       "kubelet/plugins lib"),
+    ("tests/kit",              ""),
+    ("tests/upstream",         "apiserver/resources bench lib tests"),
+    ("ui",                     ""),
+    ("xtask",                  ""),
 ];
 
-/// What the tests of every crate may depend on.
-const FOR_TESTS: &[&str] = &["testkit", "workspace-hack"];
+/// What the tests of every crate may import in addition.
+const FOR_TESTS: &str = "tests xtask/workspace-hack";
 
 /// Dependencies that the table does not allow.
 pub(super) fn forbidden(tree: &[SourceFile]) -> Vec<String> {
+    let crates: Vec<(&str, &str)> = tree
+        .iter()
+        .filter_map(|file| Some((file.path.strip_suffix("/Cargo.toml")?, file.text.as_str())))
+        .collect();
     let mut violations = Vec::new();
-    for file in tree {
-        let Some(folder) = file.path.strip_suffix("/Cargo.toml") else { continue };
-        let Some((_, allowed)) = ALLOWED.iter().find(|(name, _)| *name == folder) else {
-            violations.push(format!("{folder} is not in the table of crates"));
+    for (directory, manifest) in &crates {
+        let Some((_, allowed)) = ALLOWED.iter().rfind(|(parent, _)| is_below(directory, parent))
+        else {
+            violations.push(format!("{directory} is not in the table of crates"));
             continue;
         };
-        // A crate may depend on itself, to enable a feature in its tests.
-        let is_forbidden =
-            |name: &&str| *name != folder && !allowed.contains(name) && !FOR_TESTS.contains(name);
-        for dependency in dependencies(&file.text).filter(is_forbidden) {
-            violations.push(format!("{folder} -> {dependency}: forbidden edge"));
+        for (name, is_for_tests) in dependencies(manifest) {
+            let declaration = format!("[package]\nname = \"{name}\"");
+            let found = crates.iter().find(|(_, manifest)| manifest.contains(&declaration));
+            let target = found.map_or(name, |(target, _)| target);
+            // A crate may depend on itself, to enable a feature in its tests.
+            let is_test_support = target == *directory || is_below(target, FOR_TESTS);
+            if !(is_below(target, allowed) || is_for_tests && is_test_support) {
+                violations.push(format!("{directory} -> {target}: forbidden edge"));
+            }
         }
     }
     violations
 }
 
-/// Crates of the workspace that a manifest depends on, for its code or its tests.
-fn dependencies(manifest: &str) -> impl Iterator<Item = &str> {
-    manifest.lines().filter_map(|line| {
-        let rest = line.strip_prefix("kontiki-")?;
-        rest.split(['.', ' ', '=']).next()
+fn is_below(directory: &str, parents: &str) -> bool {
+    parents.split_whitespace().any(|parent| Path::new(directory).starts_with(parent))
+}
+
+/// The workspace's crates that a manifest depends on, and whether only its tests do.
+fn dependencies(manifest: &str) -> impl Iterator<Item = (&str, bool)> {
+    manifest.split("\n[").flat_map(|table| {
+        let lines = table.lines().filter(|line| line.starts_with("kontiki-"));
+        let names = lines.filter_map(|line| line.split(['.', ' ', '=']).next());
+        names.map(|name| (name, table.starts_with("dev-dependencies]")))
     })
 }
 
@@ -90,26 +85,33 @@ fn dependencies(manifest: &str) -> impl Iterator<Item = &str> {
 mod tests {
     use super::*;
 
-    fn manifest(path: &str, text: &str) -> SourceFile {
-        SourceFile { path: path.to_owned(), text: text.to_owned() }
+    fn manifest(directory: &str, tables: &str) -> SourceFile {
+        let name = directory.rsplit('/').next().unwrap();
+        SourceFile {
+            path: format!("{directory}/Cargo.toml"),
+            text: format!("[package]\nname = \"kontiki-{name}\"\n{tables}"),
+        }
     }
 
     #[test]
     fn forbidden_dependencies_are_reported() {
         let tree = [
-            manifest(
-                "scheduler/Cargo.toml",
-                "[dependencies]\nkontiki-apiserver.workspace = true\n",
-            ),
-            manifest(
-                "lib/client/Cargo.toml",
-                "[dependencies]\nkontiki-api = { workspace = true }\n",
-            ),
-            manifest("toys/Cargo.toml", ""),
+            manifest("apiserver", "[dependencies]\nkontiki-api = { workspace = true }\n"),
+            manifest("lib/api", "[dev-dependencies]\nkontiki-lab.workspace = true\n"),
+            manifest("lib/base", "[dependencies]\nkontiki-api.workspace = true\n"),
+            manifest("raft", "[dependencies]\nkontiki-lab.workspace = true\n"),
+            manifest("scheduler", "[dependencies]\nkontiki-apiserver.workspace = true\n"),
+            manifest("tests/lab", ""),
+            manifest("toys", ""),
         ];
         assert_eq!(
             forbidden(&tree),
-            ["scheduler -> apiserver: forbidden edge", "toys is not in the table of crates"]
+            [
+                "lib/base -> lib/api: forbidden edge",
+                "raft -> tests/lab: forbidden edge",
+                "scheduler -> apiserver: forbidden edge",
+                "toys is not in the table of crates"
+            ]
         );
     }
 }

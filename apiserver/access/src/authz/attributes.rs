@@ -30,7 +30,7 @@ pub struct Attributes<'a> {
 
 impl<'a> Attributes<'a> {
     /// The attributes of an API request.
-    pub fn of_request(user: &'a UserInfo, info: &'a RequestInfo) -> Attributes<'a> {
+    pub fn from_request(user: &'a UserInfo, info: &'a RequestInfo) -> Attributes<'a> {
         Attributes {
             user,
             verb: info.verb,

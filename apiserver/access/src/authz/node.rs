@@ -104,7 +104,7 @@ fn references(
     namespace: &str,
     objects: &dyn ObjectReader,
 ) -> impl Iterator<Item = PodReferences> {
-    pods(node, namespace, objects).map(|pod| PodReferences::of_pod(&pod))
+    pods(node, namespace, objects).map(|pod| PodReferences::for_pod(&pod))
 }
 
 /// The node's pods in a namespace. Mirror pods do not count: nodes create them, and could give

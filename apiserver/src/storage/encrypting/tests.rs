@@ -96,7 +96,8 @@ async fn server_that_is_behind_writes_secrets_with_the_newest_key() {
         let (store, source) = (Arc::new(Recorder::default()), StaleKeys(known, keys(20, &[1, 2])));
         let backend = Encrypting::new(store.clone(), Arc::new(source), &Keys::default());
         for key in [SECRET, "/registry/configmaps/default/a"] {
-            let reply = backend.txn(Txn::of([Op::Put(Put::new(key, plain()))])).await.unwrap();
+            let reply =
+                backend.txn(Txn::from_ops([Op::Put(Put::new(key, plain()))])).await.unwrap();
             assert!(reply.succeeded);
         }
         let written: Vec<u32> = store.0.lock().iter().map(|value| key_id(value)).collect();

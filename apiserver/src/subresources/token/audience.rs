@@ -32,7 +32,7 @@ pub(super) async fn check(
         verb: VERB,
         resource: audience,
         subresource: "",
-        ..Attributes::of_request(&context.user, &context.info)
+        ..Attributes::from_request(&context.user, &context.info)
     };
     if state.authorizer.load().allows(&attributes, &*state.caches) {
         return Ok(());

@@ -29,7 +29,7 @@ pub enum Version {
 
 impl Version {
     /// The version mounted at `/sys/fs/cgroup`.
-    pub fn of_this_machine() -> Version {
+    pub fn detect() -> Version {
         let unified = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
         if unified { Version::V2 } else { Version::V1 }
     }
@@ -69,7 +69,7 @@ pub fn container_resources(
     container: &Container,
     node_memory: i64,
 ) -> LinuxContainerResources {
-    let version = Version::of_this_machine();
+    let version = Version::detect();
     LinuxContainerResources {
         hugepage_limits: huge_pages::limits(&limits(pod, container), huge_pages::host_pools()),
         ..resources_for(version, pod, container, node_memory)
@@ -131,7 +131,7 @@ fn protected_memory(pod: &Pod, container: &Container) -> i64 {
     let shared = of_pod.map_or(0, |of_pod| {
         let spec = &pod.to_value()["spec"];
         let of_containers =
-            ComputeResources::of_containers(spec).requests.get("memory").map_or(0, |q| q.units());
+            ComputeResources::for_containers(spec).requests.get("memory").map_or(0, |q| q.units());
         let count = i64::try_from(main.len() + init.len()).unwrap_or(i64::MAX).max(1);
         (of_pod - of_containers) / count
     });

@@ -48,7 +48,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    pub fn of_this_machine() -> Topology {
+    pub fn detect() -> Topology {
         let root = Path::new("/sys/devices/system");
         let text = |file: &str| std::fs::read_to_string(root.join(file)).unwrap_or_default();
         let list = |file: &str| parse_list(&text(file)).unwrap_or_default();

@@ -217,7 +217,7 @@ async fn environment(
     let mut objects = context
         .cache
         .references
-        .fetch(pod, &PodReferences::of_container(container))
+        .fetch(pod, &PodReferences::for_container(container))
         .await
         .map_err(Failure::config)?;
     read_env_files(pod_context, container, &mut objects).await;

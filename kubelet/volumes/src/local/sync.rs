@@ -286,7 +286,7 @@ async fn announce(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
         "uid": volume.uid(),
         "annotations": {READY_ANNOTATION: READY},
     }});
-    let key = ObjectKey::of(volume);
+    let key = ObjectKey::from_object(volume);
     match manager.node.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await {
         Ok(written) => wait_until_observed(manager, written.revision).await,
         Err(error) => return Err(error.into()),
@@ -310,7 +310,7 @@ async fn remove_finalizer(manager: &VolumeManager, volume: &PersistentVolume) ->
         "resourceVersion": volume.metadata.resource_version,
         "finalizers": left,
     }});
-    let key = ObjectKey::of(volume);
+    let key = ObjectKey::from_object(volume);
     match manager.node.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await {
         Ok(written) => wait_until_observed(manager, written.revision).await,
         Err(error) if error.is_not_found() => {}

@@ -98,7 +98,7 @@ async fn patch_status(
     // Conditions are replaced as a whole, so nothing may have changed meanwhile.
     let metadata = json!({"resourceVersion": claim.metadata.resource_version});
     let patch = Patch::Merge(json!({"metadata": metadata, "status": status}));
-    let key = ObjectKey::of(claim);
+    let key = ObjectKey::from_object(claim);
     let written = manager.node.client.patch_status::<PersistentVolumeClaim>(&key, patch).await;
     written.map(|written| written.object).map_err(|error| Error::ClaimStatus {
         namespace: key.namespace.to_owned(),

@@ -31,7 +31,7 @@ pub(super) fn add_usage(pod: &Value, now: Timestamp, usage: &mut ResourceList) {
         return;
     }
     usage.insert("pods".to_owned(), Quantity::from_units(1));
-    add_compute(&ComputeResources::of_pod(&pod["spec"]), usage);
+    add_compute(&ComputeResources::for_pod(&pod["spec"]), usage);
 }
 
 fn add_compute(requirements: &ComputeResources, usage: &mut ResourceList) {

@@ -22,7 +22,7 @@ impl ComputeResources {
 
     /// The requirements of the containers of a pod: the sum of containers and sidecars, or that of
     /// an init container while it runs, whichever is larger.
-    pub fn of_containers(spec: &Value) -> ComputeResources {
+    pub fn for_containers(spec: &Value) -> ComputeResources {
         let mut sum = ComputeResources::default();
         let list = |field: &str| spec[field].as_array().into_iter().flatten();
         for container in list("containers") {
@@ -46,8 +46,8 @@ impl ComputeResources {
 
     /// The requirements of a pod. Pod-level resources replace those of the containers, and the
     /// overhead of the RuntimeClass is added.
-    pub fn of_pod(spec: &Value) -> ComputeResources {
-        let mut requirements = ComputeResources::of_containers(spec);
+    pub fn for_pod(spec: &Value) -> ComputeResources {
+        let mut requirements = ComputeResources::for_containers(spec);
         let pod_level = ComputeResources::from_resources(&spec["resources"]);
         requirements.requests.extend(pod_level.requests);
         requirements.limits.extend(pod_level.limits);

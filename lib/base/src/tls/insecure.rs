@@ -1,7 +1,8 @@
 //! TLS without verification of the server's certificate.
 //!
 //! Only for requests to pods that check or forward without trusting the answer: probes, hooks and
-//! the API server's pod proxy. Pods have no certificates that the cluster could verify.
+//! the API server's pod proxy. Pods have no certificates that the cluster could verify. Commands use it
+//! if a kubeconfig has `insecure-skip-tls-verify`.
 
 use std::sync::Arc;
 

@@ -50,7 +50,7 @@ impl Validity {
     }
 
     /// The validity of one certificate, whose issuer is not verified; `None` if it cannot be parsed.
-    pub fn of_certificate(der: &[u8]) -> Option<Validity> {
+    pub fn from_certificate(der: &[u8]) -> Option<Validity> {
         Validity::parse(der).ok()
     }
 

@@ -193,7 +193,7 @@ impl Service {
     /// When to open the next tunnel.
     fn renew_after(&self, now: UnixTime) -> Duration {
         let chain = tls::certificates(&self.credentials.identity().chain_pem).unwrap_or_default();
-        let validity = chain.first().and_then(|leaf| Validity::of_certificate(leaf));
+        let validity = chain.first().and_then(|leaf| Validity::from_certificate(leaf));
         let end = validity.map_or(0, |validity| validity.not_after.as_secs());
         let left = Duration::from_secs(end.saturating_sub(now.as_secs()));
         left.saturating_sub(RENEW_BEFORE).max(RENEW_MIN)

@@ -71,7 +71,9 @@ impl Chains {
         for Permission { members, ports } in permissions {
             // nftables has no sets of ranges without elements.
             let has_family = members.as_ref().is_none_or(|members| match &*members.peers {
-                Peers::Addresses(all) => all.iter().any(|range| Family::of(range.first) == family),
+                Peers::Addresses(all) => {
+                    all.iter().any(|range| Family::from_address(range.first) == family)
+                }
                 _ => true,
             });
             if has_family {

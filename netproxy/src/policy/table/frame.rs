@@ -45,7 +45,7 @@ pub(super) fn text(ranges: &[IpNet]) -> String {
     let mut text = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
     for family in Family::ALL {
         let (digit, address) = (digit(family), address_type(family));
-        let ranges = ranges.iter().filter(|range| Family::of(range.addr()) == family);
+        let ranges = ranges.iter().filter(|range| Family::from_address(range.addr()) == family);
         let ranges: Vec<String> = ranges.map(|range| range.trunc().to_string()).collect();
         let elements = if ranges.is_empty() {
             String::new()

@@ -129,7 +129,7 @@ impl Sets {
         transaction: &mut Transaction,
     ) {
         for (id, set) in self.sets.iter_mut().filter(|(_, set)| set.kind() != Kind::Blocks) {
-            for address in addresses.iter().filter(|a| Family::of(**a) == set.family) {
+            for address in addresses.iter().filter(|a| Family::from_address(**a) == set.family) {
                 let wanted = cluster.elements_at(&set.members, *address);
                 let from = Element { address: *address, port: None };
                 let known = set.elements.range(from..).take_while(|e| e.address == *address);
@@ -157,7 +157,8 @@ fn definition(name: &str, set: &Set) -> String {
     let address = address_type(set.family);
     let content = match (&*set.members.peers, set.kind()) {
         (Peers::Addresses(ranges), Kind::Blocks) => {
-            let ranges = ranges.iter().filter(|range| Family::of(range.first) == set.family);
+            let ranges =
+                ranges.iter().filter(|range| Family::from_address(range.first) == set.family);
             let ranges: Vec<String> = ranges.map(ToString::to_string).collect();
             format!("type {address}; flags interval; elements = {{ {} }};", ranges.join(", "))
         }

@@ -33,7 +33,7 @@ impl Record {
     }
 
     pub(super) async fn write(&self, store: &Store) -> Result<()> {
-        store.txn(Txn::of([Op::Put(Put::new(KEY, serde_json::to_vec(self)?))])).await?;
+        store.txn(Txn::from_ops([Op::Put(Put::new(KEY, serde_json::to_vec(self)?))])).await?;
         Ok(())
     }
 }

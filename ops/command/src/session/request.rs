@@ -83,9 +83,11 @@ impl Session {
     }
 
     async fn exchange(&self, uri: &str, request: Request<Body>) -> Result<Body, Error> {
-        let response = self.client.send_request(request).await.map_err(|error| {
-            Error::Transport { message: innermost(&*error), outcome_unknown: false }
-        })?;
+        let response = self
+            .client
+            .send_request(request)
+            .await
+            .map_err(|error| Error::transport(innermost(&*error), &*error, false))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
@@ -112,6 +114,7 @@ async fn collect(uri: &str, body: Body) -> Result<Bytes, Error> {
     let collected = body.collect().await.map_err(|error| Error::Transport {
         message: format!("{uri}: the response was interrupted: {error}"),
         outcome_unknown: false,
+        invalid_certificate: false,
     })?;
     Ok(collected.to_bytes())
 }

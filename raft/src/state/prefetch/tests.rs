@@ -30,7 +30,7 @@ fn entry(index: u64, txn: Txn) -> Entry {
 }
 
 fn puts(keys: &str) -> Txn {
-    Txn::of(keys.bytes().map(|key| Op::Put(Put::new(vec![key], "value"))).collect::<Vec<_>>())
+    Txn::from_ops(keys.bytes().map(|key| Op::Put(Put::new(vec![key], "value"))).collect::<Vec<_>>())
 }
 
 fn writes(key: &str) -> Writes {

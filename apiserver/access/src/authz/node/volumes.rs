@@ -61,7 +61,7 @@ pub(super) fn need_secret(
 ) -> bool {
     let pods = pods(node, "", objects);
     let claims = pods.flat_map(|pod| {
-        let names = PodReferences::of_volumes(&pod).persistent_volume_claims.into_iter();
+        let names = PodReferences::for_volumes(&pod).persistent_volume_claims.into_iter();
         names.map(move |name| read(objects, "persistentvolumeclaims", pod.namespace(), &name))
     });
     let mut volumes = claims.filter_map(|claim| volume_of(&claim, objects));

@@ -37,7 +37,7 @@ pub(in crate::kinds) fn set_pod_level_request_defaults(spec: &mut Value) {
     if is_empty(&spec["resources"], "limits") && is_empty(&spec["resources"], "requests") {
         return;
     }
-    let sum = ComputeResources::of_containers(spec);
+    let sum = ComputeResources::for_containers(spec);
     let resources = &mut spec["resources"];
     for (name, limit) in sum.limits.iter().filter(|(name, _)| name.starts_with(HUGEPAGES_PREFIX)) {
         if resources["requests"].get(name).is_none() {
@@ -198,7 +198,7 @@ pub(super) fn validate_pod_resources(errors: &mut Errors, context: &PodSpecConte
         validate_pod_resource_name,
     );
     resource_claims::validate_container_claims(errors, &resources.child("claims"), &context.claims);
-    let sum = ComputeResources::of_containers(context.spec.value);
+    let sum = ComputeResources::for_containers(context.spec.value);
     let lists = [("requests", sum.requests), ("limits", sum.limits)];
     for (list, sum) in lists {
         for (name, of_containers) in sum {

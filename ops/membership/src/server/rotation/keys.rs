@@ -223,7 +223,7 @@ impl ServerKeys {
     pub(super) async fn replace(&self, old: &Loaded, new: &Keyring) -> Result<bool, Status> {
         let value = new.seal().map_err(|error| Status::internal_error(&format!("{error:#}")))?;
         let put = Op::Put(Put::new(self.layout.keyring(), value));
-        let txn = Txn { compares: vec![self.unchanged(old)], ..Txn::of([put]) };
+        let txn = Txn { compares: vec![self.unchanged(old)], ..Txn::from_ops([put]) };
         Ok(Backend::txn(&self.store, txn).await?.succeeded)
     }
 

@@ -19,7 +19,7 @@ pub(super) async fn rewrite(keys: &ServerKeys, loaded: &Loaded) -> Result<()> {
         let put =
             Put { lease: Some(kv.lease), ..Put::new(kv.key.clone(), encrypt(&kv, &loaded.data)?) };
         let compares = vec![Compare::mod_revision(kv.key, kv.mod_revision), keys.unchanged(loaded)];
-        Some(Txn { compares, ..Txn::of([Op::Put(put)]) })
+        Some(Txn { compares, ..Txn::from_ops([Op::Put(put)]) })
     };
     // A write fails only if the Secret was written or deleted meanwhile, and so needs none, or if the
     // keyring has changed, and then the caller cannot record that this pass is done.
@@ -54,7 +54,7 @@ fn encrypt(kv: &KeyValue, data: &DataKeys) -> Option<Bytes> {
 pub(super) async fn delete_encrypted(keys: &ServerKeys) -> Result<usize> {
     let deleted = |kv: KeyValue| {
         let delete = Op::Delete(Delete::new(KeyRange::key(kv.key)));
-        (key_id(&kv.value) != 0).then(|| Txn::of([delete]))
+        (key_id(&kv.value) != 0).then(|| Txn::from_ops([delete]))
     };
     let number = pass(keys, deleted).await?;
     if number > 0 {

@@ -42,7 +42,7 @@ pub(super) async fn open(keys: &ServerKeys, discard: bool) -> Result<()> {
                 }
                 let deleted = stored_secrets::delete_encrypted(keys).await?;
                 let keyring = Delete::new(KeyRange::key(keys.layout.keyring()));
-                let revision = keys.store.txn(Txn::of([Op::Delete(keyring)])).await?.revision;
+                let revision = keys.store.txn(Txn::from_ops([Op::Delete(keyring)])).await?.revision;
                 tracing::warn!(
                     %revision,
                     "the store was restored with other keys than it had: those of the pki folder \
