@@ -18,15 +18,15 @@ use kontiki_raft::{PeerTls, Start, Store, Timing};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
-    let folder = PathBuf::from(args.next().ok_or("usage: dev_server FOLDER PORT")?);
+    let directory = PathBuf::from(args.next().ok_or("usage: dev_server FOLDER PORT")?);
     let port: u16 = args.next().ok_or("usage: dev_server FOLDER PORT")?.parse()?;
-    std::fs::create_dir_all(&folder)?;
+    std::fs::create_dir_all(&directory)?;
     tls::install_provider();
     tracing_subscriber::fmt()
         .with_env_filter("warn,kontiki_apiserver=debug,dev_server=info")
         .init();
     let tasks = Tasks::new();
-    let store = open_store(&folder, port, &tasks).await?;
+    let store = open_store(&directory, port, &tasks).await?;
     let cluster = Authority::generate("kontiki-cluster")?;
     let roots = Roots { pem: cluster.certificate_pem.clone() };
     let local = "127.0.0.1".parse()?;
@@ -60,7 +60,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener = tokio::net::TcpListener::bind(SocketAddr::new(local, port)).await?;
     server.serve(listener, config, &tasks);
     let admin = cluster.issue(&CertificateRequest::client("admin", Some("system:masters")))?;
-    write_kubeconfig(&folder, port, &cluster, &admin)?;
+    write_kubeconfig(&directory, port, &cluster, &admin)?;
     server.ready().wait_for(|ready| *ready).await?;
     tracing::info!("ready");
     tokio::signal::ctrl_c().await?;
@@ -69,7 +69,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn open_store(
-    folder: &std::path::Path,
+    directory: &std::path::Path,
     port: u16,
     tasks: &Tasks,
 ) -> Result<Store, Box<dyn Error>> {
@@ -82,7 +82,7 @@ async fn open_store(
     ))?;
     let peers = port + 1;
     let options = kontiki_raft::Options {
-        data_dir: folder.join("store"),
+        data_dir: directory.join("store"),
         name: "dev".to_owned(),
         listen: SocketAddr::new("127.0.0.1".parse()?, peers),
         peer_address: format!("127.0.0.1:{peers}"),
@@ -100,16 +100,16 @@ async fn open_store(
 }
 
 fn write_kubeconfig(
-    folder: &std::path::Path,
+    directory: &std::path::Path,
     port: u16,
     cluster: &Authority,
     admin: &tls::Identity,
 ) -> Result<(), Box<dyn Error>> {
-    std::fs::write(folder.join("ca.crt"), &cluster.certificate_pem)?;
-    std::fs::write(folder.join("ca.key"), &cluster.key_pem)?;
-    std::fs::write(folder.join("admin.crt"), &admin.chain_pem)?;
-    std::fs::write(folder.join("admin.key"), &admin.key_pem)?;
-    let at = folder.display();
+    std::fs::write(directory.join("ca.crt"), &cluster.certificate_pem)?;
+    std::fs::write(directory.join("ca.key"), &cluster.key_pem)?;
+    std::fs::write(directory.join("admin.crt"), &admin.chain_pem)?;
+    std::fs::write(directory.join("admin.key"), &admin.key_pem)?;
+    let at = directory.display();
     let text = format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: dev\n\
          clusters: [{{name: dev, cluster: {{server: 'https://127.0.0.1:{port}', \
@@ -118,6 +118,6 @@ fn write_kubeconfig(
          client-key: {at}/admin.key}}}}]\n\
          contexts: [{{name: dev, context: {{cluster: dev, user: admin}}}}]\n"
     );
-    std::fs::write(folder.join("kubeconfig"), text)?;
+    std::fs::write(directory.join("kubeconfig"), text)?;
     Ok(())
 }

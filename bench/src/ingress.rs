@@ -61,16 +61,17 @@ const FIGURES: [(&str, &str); 4] =
 pub async fn run(args: &IngressArgs) -> Result<()> {
     // The servers inherit the limit.
     kontiki_base::open_files::raise()?;
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
-    let pod = Server::pod(folder).await?;
+    let directory = tempfile::tempdir()?;
+    let directory = directory.path();
+    let pod = Server::pod(directory).await?;
     let mut reports = ["kontiki", "nginx"].map(|name| (name.to_owned(), Report::new(name)));
     for case in CASES.iter().filter(|case| case.name.contains(&args.filter)) {
-        let proxies = [Server::ours(&args.proxy, &pod).await?, Server::nginx(folder, &pod).await?];
+        let proxies =
+            [Server::ours(&args.proxy, &pod).await?, Server::nginx(directory, &pod).await?];
         let mut rounds = [Vec::new(), Vec::new()];
         for _ in 0..args.rounds {
             for (proxy, rounds) in proxies.iter().zip(&mut rounds) {
-                rounds.push(measure(case, proxy, &folder.join("requests")).await?);
+                rounds.push(measure(case, proxy, &directory.join("requests")).await?);
             }
         }
         for ((_, report), mut rounds) in reports.iter_mut().zip(rounds) {

@@ -40,8 +40,8 @@ fn run() -> anyhow::Result<ExitCode> {
     }
     kontiki_base::tls::install_provider();
     // A real disk, and short paths: sockets are in there.
-    let folder = PathBuf::from("/var/tmp");
-    let options = Options { folder, keep_disks, only_deploy, clean_up: is_check };
+    let directory = PathBuf::from("/var/tmp");
+    let options = Options { directory, keep_disks, only_deploy, clean_up: is_check };
     let demonstration = scenario::run(&options)?;
     if let Some(file) = picture {
         scenario::take_picture(&demonstration.cluster, &file)?;
@@ -49,7 +49,7 @@ fn run() -> anyhow::Result<ExitCode> {
         stay(&demonstration)?;
     }
     let Demonstration { cluster, mut measurements, .. } = demonstration;
-    let (name, disks) = (cluster.lab().name().to_owned(), cluster.lab().folder().to_owned());
+    let (name, disks) = (cluster.lab().name().to_owned(), cluster.lab().directory().to_owned());
     drop(cluster);
     measurements.failures.extend(kontiki_lab::left_behind(&name));
     if keep_disks {

@@ -43,7 +43,7 @@ const STEP_MAX: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Where the hosts' disks are.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// Keep the disks, for their logs.
     pub keep_disks: bool,
     /// Stop after the app is deployed, without faults.
@@ -117,10 +117,11 @@ struct Interrupted;
 /// Runs the scenario. Returns the cluster and the figures also if a step failed.
 pub fn run(options: &Options) -> anyhow::Result<Demonstration> {
     let progress = Progress::default();
-    let builder = boot::builder().disks_in(&options.folder).keep_disks(options.keep_disks);
+    let builder = boot::builder().disks_in(&options.directory).keep_disks(options.keep_disks);
     let cluster = Arc::new(builder.build()?);
     let lab = cluster.lab();
-    progress.heading(&format!("Five hosts and the outside world, in {}", lab.folder().display()));
+    progress
+        .heading(&format!("Five hosts and the outside world, in {}", lab.directory().display()));
     let network = lab.lan().network()?;
     let mut measurements = Measurements {
         control_nodes: SERVERS.len(),

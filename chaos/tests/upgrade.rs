@@ -183,7 +183,7 @@ fn file_that_cannot_run_restarts_nothing(stage: &Stage) -> Result<()> {
 
 async fn restarted_pod_stops_the_upgrade(stage: &Stage) -> Result<()> {
     // Installing the running release again withdraws the new one.
-    let again = stage.cluster.lab().folder().join("again");
+    let again = stage.cluster.lab().directory().join("again");
     fs::copy(&stage.old, &again)?;
     stage.install(&["s1", "s2", "s3", "w2"], &again)?;
     let command = stage.spawn("pod-restart", &["upgrade", "--settle=2m", "--timeout=60s"])?;

@@ -77,8 +77,8 @@ spec:
 /// Not a test of its own, unless a host runs it: the driver of that node.
 #[test]
 fn csi_driver_of_a_host() {
-    let Some(folder) = std::env::var_os("LAB_CSI_FOLDER") else { return };
-    let mut options = kontiki_csi_driver::Options::new(folder, "/var/lib/kubelet");
+    let Some(directory) = std::env::var_os("LAB_CSI_FOLDER") else { return };
+    let mut options = kontiki_csi_driver::Options::new(directory, "/var/lib/kubelet");
     options.node_id = std::env::var("LAB_CSI_NODE").expect("the node's name");
     let runtime = tokio::runtime::Runtime::new().expect("threads start");
     runtime.block_on(Driver::new(options).serve()).expect("the driver serves");
@@ -92,7 +92,7 @@ fn volume_moves_when_its_node_is_out_of_service() -> Result<()> {
         .node_flags(&["--node-status-update-frequency=500ms"])
         .build()?;
     // In this order, the hosts end before the devices are removed.
-    let (_devices, cluster) = (Devices(cluster.lab().folder().join("volumes")), cluster);
+    let (_devices, cluster) = (Devices(cluster.lab().directory().join("volumes")), cluster);
     cluster.run(run)
 }
 
@@ -111,7 +111,7 @@ async fn run(cluster: &Cluster) -> Result<()> {
 
 /// A server, and two workers with a driver whose volumes both can reach.
 fn start(cluster: &Cluster) -> Result<()> {
-    let (lab, volumes) = (cluster.lab(), cluster.lab().folder().join("volumes"));
+    let (lab, volumes) = (cluster.lab(), cluster.lab().directory().join("volumes"));
     cluster.start_first_server()?;
     cluster.join_others()?;
     for name in WORKERS {
@@ -220,7 +220,7 @@ fn next_write(attachment: &VolumeAttachment) -> Option<(ObjectKey, Patch, bool)>
     Some((ObjectKey::from_object(attachment), Patch::Merge(patch), to_status))
 }
 
-/// Removes the loop devices of the volumes in a folder, which outlive their hosts.
+/// Removes the loop devices of the volumes in a directory, which outlive their hosts.
 struct Devices(PathBuf);
 
 impl Drop for Devices {

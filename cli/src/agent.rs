@@ -14,7 +14,7 @@ use kontiki_config::Common;
 use kontiki_host::preflight;
 use kontiki_membership::{
     agent::{enroll, enroll::Node, name, renew::Renewal},
-    join::state::DataFolder,
+    join::state::DataDirectory,
     servers,
 };
 use kontiki_netproxy::announce::heartbeats;
@@ -30,9 +30,9 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     let mut signals = Signals::listen()?;
     enroll::check_arguments(&config)?;
     preflight::check(&config)?;
-    let folder = DataFolder::open(&config.data_dir)?;
+    let directory = DataDirectory::open(&config.data_dir)?;
     crate::metrics_ports::serve_node(&config, &tasks)?;
-    let enrolling = enroll::enroll(&config, &folder);
+    let enrolling = enroll::enroll(&config, &directory);
     let Some(mut node) = signals.unless_stopped(&tasks, enrolling).await? else { return Ok(()) };
     let servers = ServerList::new(node.state.servers.clone());
     let join = config.join.clone();
@@ -41,7 +41,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     metrics::register_process();
     kontiki_membership::agent::metrics::register(node.client.clone());
     let locating = async {
-        node.follow_settings(servers::cluster_settings(&client).await, &folder)?;
+        node.follow_settings(servers::cluster_settings(&client).await, &directory)?;
         node.addresses(&config).await
     };
     let Some(addresses) = signals.unless_stopped(&tasks, locating).await? else { return Ok(()) };
@@ -51,7 +51,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         servers.update(servers::with_join(&found, join.as_deref()));
         known.send_replace(found.clone());
         state.servers = found;
-        folder.save_state(&state)
+        directory.save_state(&state)
     });
     Renewal::new(&node, &addresses, &client).keep(announced, &tasks)?;
     name::hold(&node.name, &config.data_dir, &client, &tasks);

@@ -1,7 +1,7 @@
 //! `kontiki server`: starts the parts of a server in order and stops them in reverse.
 //!
 //! ```text
-//! data folder -> secrets -> listeners -> store -> API server -> membership
+//! data directory -> secrets -> listeners -> store -> API server -> membership
 //!                                                     |
 //!                         scheduler, controllers <----+----> agent (unless --no-agent)
 //! ```
@@ -32,7 +32,7 @@ use kontiki_client::Client;
 use kontiki_config::Server;
 use kontiki_host::preflight;
 use kontiki_membership::{
-    join::state::{DataFolder, Origin},
+    join::state::{DataDirectory, Origin},
     server::{bootstrap, bootstrap::Prepared, rotation, tokens},
     servers,
 };
@@ -56,22 +56,22 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     }
     let tasks = Tasks::new();
     let mut signals = Signals::listen()?;
-    let folder = DataFolder::open(&config.common.data_dir)?;
-    kontiki_pki::Folder::new(&folder.path).sync()?;
+    let directory = DataDirectory::open(&config.common.data_dir)?;
+    kontiki_pki::Directory::new(&directory.path).sync()?;
     metrics_ports::serve_store(&config.common, &tasks)?;
     if config.with_agent {
         metrics_ports::serve_node(&config.common, &tasks)?;
     }
     let Some(prepared) =
-        signals.unless_stopped(&tasks, bootstrap::prepare(&config, &folder)).await?
+        signals.unless_stopped(&tasks, bootstrap::prepare(&config, &directory)).await?
     else {
         return Ok(());
     };
     if config.cluster.store_only {
-        return store_only::run(&config, &folder, &prepared, &tasks, &mut signals).await;
+        return store_only::run(&config, &directory, &prepared, &tasks, &mut signals).await;
     }
-    let server = Running::start(&config, &folder, &prepared, &tasks).await?;
-    let live = signals.unless_stopped(&tasks, server.go_live(&config, &folder, &prepared)).await;
+    let server = Running::start(&config, &directory, &prepared, &tasks).await?;
+    let live = signals.unless_stopped(&tasks, server.go_live(&config, &directory, &prepared)).await;
     let outcome = match live {
         Ok(Some(())) => {
             tracing::info!("ready: https://{}", server.base.api_address);
@@ -96,14 +96,14 @@ impl Running {
     /// Opens the store and serves the API, which may not be ready yet.
     async fn start(
         config: &Server,
-        folder: &DataFolder,
+        directory: &DataDirectory,
         prepared: &Prepared,
         tasks: &Tasks,
     ) -> Result<Running> {
-        let (mut base, listener) = BaseServer::start(config, folder, prepared, tasks).await?;
+        let (mut base, listener) = BaseServer::start(config, directory, prepared, tasks).await?;
         if prepared.adds_family {
             base.check_second_family()?;
-            folder.save_state(&prepared.state)?;
+            directory.save_state(&prepared.state)?;
         }
         let options = api_options(config, prepared, &base.identities, base.api_address)?;
         base.clients.protect(&options.prefix);
@@ -111,7 +111,7 @@ impl Running {
             .context("cannot start the API server")?;
         kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
         rotation::attach(&base.keys, &api, own_client(&api))?;
-        let operations = base.operations(folder, prepared, Some(own_client(&api)));
+        let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
         let tls = tls::server_config(
             &base.identities.api,
@@ -134,7 +134,7 @@ impl Running {
     async fn go_live(
         &self,
         config: &Server,
-        folder: &DataFolder,
+        directory: &DataDirectory,
         prepared: &Prepared,
     ) -> Result<()> {
         self.base.go_live(config, prepared).await?;
@@ -143,28 +143,28 @@ impl Running {
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
         components::start(config, prepared, &self.api, store, keys.controller_keys(), tasks);
-        tokens::delete_restored(&own_client(&self.api), keys, folder).await?;
+        tokens::delete_restored(&own_client(&self.api), keys, directory).await?;
         if prepared.state.origin == Origin::Founder {
             let fingerprint = keys.secrets().await.fingerprint()?;
-            tokens::ensure(&own_client(&self.api), folder, &fingerprint).await?;
+            tokens::ensure(&own_client(&self.api), directory, &fingerprint).await?;
         }
         tokens::hash_when_possible(own_client(&self.api), store.clone(), tasks);
-        let others = self.follow_servers(folder, prepared);
+        let others = self.follow_servers(directory, prepared);
         if config.with_agent {
             self.start_node(config, prepared, others)?;
         }
         Ok(())
     }
 
-    /// Keeps the list of servers in the data folder and in the administrator's kubeconfig current.
+    /// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
     /// Returns that of the other servers.
     fn follow_servers(
         &self,
-        folder: &DataFolder,
+        directory: &DataDirectory,
         prepared: &Prepared,
     ) -> watch::Receiver<Vec<String>> {
         let client = own_client(&self.api);
-        let mut server_list = self.base.server_list(folder, prepared);
+        let mut server_list = self.base.server_list(directory, prepared);
         let own = self.base.api_address.to_string();
         let (others, followed) = watch::channel(Vec::new());
         servers::follow(client, &self.component_tasks, move |found| {

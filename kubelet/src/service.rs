@@ -115,12 +115,15 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
 /// Registers plugins once the node is, because drivers add to its objects.
 async fn register_plugins(context: Arc<Context>, csi_node_exists: Arc<Notify>) {
     csi_node_exists.notified().await;
-    let folder = context.volumes.plugin_root().join("plugins_registry");
+    let directory = context.volumes.plugin_root().join("plugins_registry");
     let devices = DevicePluginHandler(context.devices.clone());
     let claims = dra::DraHandler(context.claims.clone());
     let csi = CsiHandler::new(context.volumes.clone());
-    plugin_registration::follow(folder, vec![Box::new(csi), Box::new(devices), Box::new(claims)])
-        .await;
+    plugin_registration::follow(
+        directory,
+        vec![Box::new(csi), Box::new(devices), Box::new(claims)],
+    )
+    .await;
 }
 
 async fn run_until_shutdown(shutdown: CancellationToken, work: impl Future<Output = ()>) {

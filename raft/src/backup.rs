@@ -1,8 +1,8 @@
 //! Backups, restores, and recovery after the loss of a quorum.
 //!
 //! ```text
-//! a running store --save--> archive --restore--> a new folder
-//! a stopped folder --save--'            .------> a new folder, in place of the survivor's
+//! a running store --save--> archive --restore--> a new directory
+//! a stopped directory --save--'            .------> a new directory, in place of the survivor's
 //! survivors of a lost quorum --recover--'
 //! ```
 //!
@@ -13,7 +13,7 @@
 //! ([`restore`](mod@restore)).
 
 mod archive;
-mod folder;
+mod directory;
 mod recover;
 mod restore;
 mod save;
@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     recover::{Survivor, most_advanced, recover, survey},
-    save::{Backup, save_folder},
+    save::{Backup, save_directory},
 };
 use crate::{
     error::Corrupt,
@@ -94,7 +94,7 @@ pub struct Restored {
     pub revision: Revision,
 }
 
-/// Why a backup or a folder cannot be used.
+/// Why a backup or a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not a backup, or one of a newer release.
@@ -103,10 +103,10 @@ pub enum BackupError {
     /// The file is corrupt.
     #[error("the backup {} is corrupt: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    /// The folder has no store, or one that cannot be read.
+    /// The directory has no store, or one that cannot be read.
     #[error("cannot use the store in {}: {reason}", path.display())]
     Store { path: PathBuf, reason: String },
-    /// The folders belong to different clusters.
+    /// The directories belong to different clusters.
     #[error("{} belongs to another cluster than {}", one.display(), other.display())]
     OtherCluster { one: PathBuf, other: PathBuf },
     #[error("cannot {what} {}", path.display())]
@@ -144,7 +144,7 @@ pub fn inspect(backup: &Path) -> Result<Inspection, BackupError> {
 /// The value of a key in the state of a stopped store, such as one that was just restored.
 pub fn value_in(store: &Path, key: &str) -> Result<Option<Bytes>, BackupError> {
     let read = || -> io::Result<Option<Bytes>> {
-        let db = StateDb::open_read_only(&folder::current_state(store)?)?;
+        let db = StateDb::open_read_only(&directory::current_state(store)?)?;
         let request = RangeRequest::new(KeyRange::key(key.to_owned()));
         let reply = mvcc::range::range(&db.read(), &request).map_err(io::Error::other)?;
         Ok(reply.kvs.into_iter().next().map(|kv| kv.value))
@@ -152,30 +152,30 @@ pub fn value_in(store: &Path, key: &str) -> Result<Option<Bytes>, BackupError> {
     read().map_err(BackupError::store(store))
 }
 
-/// Restores a backup into the empty or missing folder `store`, as a cluster whose only member is
-/// called `name`. The folder appears only when it is complete.
+/// Restores a backup into the empty or missing directory `store`, as a cluster whose only member is
+/// called `name`. The directory appears only when it is complete.
 pub fn restore(
     backup: &Path,
     store: &Path,
     name: &str,
 ) -> Result<(Inspection, Restored), BackupError> {
-    if folder::has_entries(store).map_err(BackupError::io("look into", store))? {
+    if directory::has_entries(store).map_err(BackupError::io("look into", store))? {
         return Err(BackupError::Store {
             path: store.to_owned(),
             reason: "it holds a store already; restore into a new folder".to_owned(),
         });
     }
-    let fresh = folder::sibling(store, "restoring");
-    folder::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
-    let state = folder::new_state(&fresh).map_err(BackupError::io("create", &fresh))?;
+    let fresh = directory::sibling(store, "restoring");
+    directory::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
+    let state = directory::new_state(&fresh).map_err(BackupError::io("create", &fresh))?;
     let inspection = archive::read(backup, &mut |kind, entry| match kind {
         archive::Kind::State => Ok(Box::new(std::fs::File::create(state.join(&entry.name))?)),
         archive::Kind::Attachment => Ok(Box::new(io::sink())),
     })?;
-    folder::sync_all(&state).map_err(BackupError::io("write", &state))?;
+    directory::sync_all(&state).map_err(BackupError::io("write", &state))?;
     let Manifest { cluster, generation, .. } = inspection.manifest;
     let before = crate::identity::ClusterIdentity { id: cluster, generation };
     let restored = restore::perform(&fresh, before, name).map_err(BackupError::store(backup))?;
-    folder::replace(&fresh, store).map_err(BackupError::io("write", store))?;
+    directory::replace(&fresh, store).map_err(BackupError::io("write", store))?;
     Ok((inspection, restored))
 }

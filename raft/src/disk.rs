@@ -6,7 +6,7 @@
 
 pub(crate) mod damage;
 pub(crate) mod database;
-pub(crate) mod folder;
+pub(crate) mod directory;
 pub(crate) mod latency;
 pub(crate) mod space;
 mod table;

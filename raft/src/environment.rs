@@ -27,11 +27,11 @@ pub(crate) trait Environment: Send + Sync {
 
     fn adapt(&self, _config: &mut openraft::Config) {}
 
-    /// Opens or creates the log of the member in `folder`.
-    fn open_log(&self, folder: &Path) -> io::Result<LogStore>;
+    /// Opens or creates the log of the member in `directory`.
+    fn open_log(&self, directory: &Path) -> io::Result<LogStore>;
 
-    /// Opens or creates the state of the member in `folder`.
-    fn open_state(&self, folder: &Path) -> io::Result<StateDb>;
+    /// Opens or creates the state of the member in `directory`.
+    fn open_state(&self, directory: &Path) -> io::Result<StateDb>;
 
     /// The connections to other members.
     fn transport(&self, options: &Options) -> Result<Arc<dyn Transport>, Error>;
@@ -61,12 +61,12 @@ impl Environment for Host {
         runtime.map(Some)
     }
 
-    fn open_log(&self, folder: &Path) -> io::Result<LogStore> {
-        LogStore::open(&folder.join("log"))
+    fn open_log(&self, directory: &Path) -> io::Result<LogStore> {
+        LogStore::open(&directory.join("log"))
     }
 
-    fn open_state(&self, folder: &Path) -> io::Result<StateDb> {
-        StateDb::open_current(&folder.join("state"))
+    fn open_state(&self, directory: &Path) -> io::Result<StateDb> {
+        StateDb::open_current(&directory.join("state"))
     }
 
     fn transport(&self, options: &Options) -> Result<Arc<dyn Transport>, Error> {

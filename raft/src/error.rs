@@ -48,9 +48,9 @@ pub enum Error {
     /// The leader refuses the request.
     #[error("the leader declined: {reason}")]
     Declined { reason: String },
-    /// The member's folder cannot be used.
+    /// The member's directory cannot be used.
     #[error("cannot use the data folder {}: {reason}", path.display())]
-    DataFolder { path: PathBuf, reason: String },
+    DataDirectory { path: PathBuf, reason: String },
     /// The disk failed, or its data is corrupt.
     #[error("storage failed")]
     Storage(#[source] io::Error),

@@ -7,7 +7,7 @@ use kontiki_base::tls::{Credentials, Roots};
 /// The options of a member.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The data folder: log, state and identity.
+    /// The data directory: log, state and identity.
     pub data_dir: PathBuf,
     /// The host's name, for people.
     pub name: String,
@@ -23,7 +23,7 @@ pub struct Options {
     pub tls: PeerTls,
     /// Heartbeats and elections.
     pub timing: Timing,
-    /// What to do with an empty folder.
+    /// What to do with an empty directory.
     pub start: Start,
     /// Options that rarely need a change.
     pub tuning: Tuning,
@@ -42,7 +42,7 @@ pub struct Tuning {
     pub version: u32,
     /// The newest cluster version that this member supports.
     pub level: u32,
-    /// Bytes that are kept free on the disk of the data folder by refusing puts; `None` is a
+    /// Bytes that are kept free on the disk of the data directory by refusing puts; `None` is a
     /// twentieth of the disk, at most one GiB.
     pub disk_reserve: Option<u64>,
     /// A file on that disk which its owner removes when space is short. Its size counts as free, and
@@ -95,7 +95,7 @@ pub struct PeerTls {
     pub roots: Roots,
 }
 
-/// What to do with an empty folder. A folder that holds a member restarts that member.
+/// What to do with an empty directory. A directory that holds a member restarts that member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// Found a new cluster with this member.

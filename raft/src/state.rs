@@ -75,7 +75,7 @@ pub(crate) struct Applied {
 
 /// The applied state as readers use it.
 pub(crate) struct AppliedState {
-    folder: PathBuf,
+    directory: PathBuf,
     db: ArcSwap<StateDb>,
     watch_hub: WatchHub,
     lessor: Lessor,
@@ -137,28 +137,28 @@ impl AppliedState {
         self.prefetches.closed().await;
     }
 
-    /// The folder for snapshots that are made or received.
-    pub(crate) fn snapshot_folder(&self) -> PathBuf {
-        self.folder.join("snapshots")
+    /// The directory for snapshots that are made or received.
+    pub(crate) fn snapshot_directory(&self) -> PathBuf {
+        self.directory.join("snapshots")
     }
 
-    fn state_folder(&self) -> PathBuf {
-        self.folder.join("state")
+    fn state_directory(&self) -> PathBuf {
+        self.directory.join("state")
     }
 }
 
-/// Opens the state below `folder`, or creates an empty one.
-pub(crate) fn open(folder: &Path) -> io::Result<(Arc<AppliedState>, Applier, AppliedEntry)> {
-    let db = StateDb::open_current(&folder.join("state"))?;
-    from_db(folder, db)
+/// Opens the state below `directory`, or creates an empty one.
+pub(crate) fn open(directory: &Path) -> io::Result<(Arc<AppliedState>, Applier, AppliedEntry)> {
+    let db = StateDb::open_current(&directory.join("state"))?;
+    from_db(directory, db)
 }
 
-/// Wraps an open database; other files are in `folder`.
+/// Wraps an open database; other files are in `directory`.
 pub(crate) fn from_db(
-    folder: &Path,
+    directory: &Path,
     db: StateDb,
 ) -> io::Result<(Arc<AppliedState>, Applier, AppliedEntry)> {
-    let snapshots = folder.join("snapshots");
+    let snapshots = directory.join("snapshots");
     if snapshots.exists() {
         std::fs::remove_dir_all(&snapshots)?;
     }
@@ -174,7 +174,7 @@ pub(crate) fn from_db(
         cluster_version: machine.header.cluster_version,
     };
     let shared = AppliedState {
-        folder: folder.to_owned(),
+        directory: directory.to_owned(),
         db: ArcSwap::from_pointee(db),
         watch_hub: WatchHub::new(machine.header.revision),
         lessor: Lessor::default(),

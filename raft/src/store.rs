@@ -333,7 +333,7 @@ impl Store {
         blocking(flush).await.map_err(|_| Error::ShutDown)??;
         let runtime = inner.runtime.lock().take();
         if let Some(runtime) = runtime {
-            // Waits for running tasks, so that the folder can be opened again when this returns.
+            // Waits for running tasks, so that the directory can be opened again when this returns.
             let stop = move || runtime.shutdown_timeout(HANDOVER_MAX);
             blocking(stop).await.map_err(|_| Error::ShutDown)?;
         }

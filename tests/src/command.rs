@@ -32,7 +32,7 @@ impl Finished {
     }
 }
 
-/// The binary under test: `$KONTIKI_BIN`, or the one in the target folder of the tests.
+/// The binary under test: `$KONTIKI_BIN`, or the one in the target directory of the tests.
 pub fn kontiki_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("KONTIKI_BIN") {
         return Ok(PathBuf::from(path));

@@ -30,7 +30,7 @@ pub mod proto {
 /// A real etcd of one member, without TLS, on loopback. Dropping it kills the process.
 pub struct RealEtcd {
     child: Child,
-    folder: TempDir,
+    directory: TempDir,
     address: String,
 }
 
@@ -43,14 +43,14 @@ impl RealEtcd {
 
     /// Starts a program that is etcd.
     pub async fn start_as(program: PathBuf) -> Result<RealEtcd> {
-        let folder = tempfile::Builder::new().prefix("kontiki-etcd-").tempdir()?;
+        let directory = tempfile::Builder::new().prefix("kontiki-etcd-").tempdir()?;
         let [client, peer] = kontiki_testkit::ports::reserve()?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let log = std::fs::File::create(folder.path().join("log"))?;
+        let log = std::fs::File::create(directory.path().join("log"))?;
         let child = Command::new(&program)
             .args(["--name", "real", "--log-level", "error"])
             .arg("--data-dir")
-            .arg(folder.path().join("data"))
+            .arg(directory.path().join("data"))
             .args(["--listen-client-urls", &url(client), "--advertise-client-urls", &url(client)])
             .args(["--listen-peer-urls", &url(peer)])
             .args(["--initial-advertise-peer-urls", &url(peer)])
@@ -62,7 +62,7 @@ impl RealEtcd {
             .with_context(|| {
                 format!("cannot start {}: run `cargo xtask setup`", program.display())
             })?;
-        let etcd = RealEtcd { child, folder, address: url(client) };
+        let etcd = RealEtcd { child, directory, address: url(client) };
         eventually("etcd", || async { Ok(etcd.endpoint()?.connect().await.map(drop)?) })
             .await
             .with_context(|| etcd.log())?;
@@ -83,7 +83,7 @@ impl RealEtcd {
     }
 
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 }
 

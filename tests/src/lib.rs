@@ -1,6 +1,6 @@
 //! Helpers for black-box tests of the `kontiki` binary.
 //!
-//! Servers run as unprivileged processes on free loopback ports, with their data in a temporary folder
+//! Servers run as unprivileged processes on free loopback ports, with their data in a temporary directory
 //! that is deleted with the test. Their logs are printed if a test fails.
 
 pub mod cluster;

@@ -19,9 +19,9 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
 use crate::{TIMEOUT, command, eventually};
 
-/// A server with its data folder and ports; both outlive its process.
+/// A server with its data directory and ports; both outlive its process.
 pub struct Server {
-    folder: Arc<TempDir>,
+    directory: Arc<TempDir>,
     name: String,
     api_port: u16,
     peer_port: u16,
@@ -35,7 +35,7 @@ impl Server {
     pub fn new(name: &str) -> Result<Server> {
         let [api_port, peer_port, store_port] = kontiki_testkit::ports::reserve()?;
         Ok(Server {
-            folder: Arc::new(tempfile::Builder::new().prefix("kontiki-test-").tempdir()?),
+            directory: Arc::new(tempfile::Builder::new().prefix("kontiki-test-").tempdir()?),
             name: name.to_owned(),
             api_port,
             peer_port,
@@ -45,10 +45,10 @@ impl Server {
         })
     }
 
-    /// Another server with the same command line: the same folder and ports.
+    /// Another server with the same command line: the same directory and ports.
     pub fn twin(&self) -> Server {
         Server {
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             name: self.name.clone(),
             extra: self.extra.clone(),
             child: None,
@@ -71,7 +71,7 @@ impl Server {
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     /// The administrator's kubeconfig.
@@ -241,7 +241,7 @@ impl Server {
     }
 
     fn log_path(&self) -> PathBuf {
-        self.folder.path().join("log")
+        self.directory.path().join("log")
     }
 
     pub fn log(&self) -> String {

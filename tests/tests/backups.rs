@@ -1,6 +1,6 @@
-//! Scheduled backups, to a folder and to an S3 server.
+//! Scheduled backups, to a directory and to an S3 server.
 
-mod folder;
+mod directory;
 mod s3;
 
 use std::{
@@ -68,9 +68,9 @@ async fn until(server: &Server, what: &str, holds: impl Fn() -> Result<bool>) ->
     eventually(what, look).await
 }
 
-/// The names in a folder, in order.
-fn files(folder: &Path) -> Result<Vec<String>> {
-    let names = fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name().display().to_string()));
+/// The names in a directory, in order.
+fn files(directory: &Path) -> Result<Vec<String>> {
+    let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().display().to_string()));
     let mut names = names.collect::<Result<Vec<_>>>()?;
     names.sort();
     Ok(names)

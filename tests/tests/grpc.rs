@@ -17,8 +17,8 @@ const AUDIT_POLICY: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n\
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_python_client_works() -> Result<()> {
     let python = programs::python()?;
-    let folder = tempfile::tempdir()?;
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir()?;
+    let path = |name: &str| directory.path().join(name).display().to_string();
     fs::write(path("tokens"), "ann-token,ann,1\n")?;
     fs::write(path("policy"), AUDIT_POLICY)?;
     let mut one = Server::new("one")?

@@ -85,13 +85,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn table_has_every_file_of_the_folder() {
+    fn table_has_every_file_of_the_directory() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("static");
-        let (mut folders, mut names) = (vec![root.clone()], Vec::new());
-        while let Some(folder) = folders.pop() {
-            for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        let (mut directories, mut names) = (vec![root.clone()], Vec::new());
+        while let Some(directory) = directories.pop() {
+            for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
                 if path.is_dir() {
-                    folders.push(path);
+                    directories.push(path);
                 } else {
                     names.push(path.strip_prefix(&root).unwrap().display().to_string());
                 }

@@ -1,12 +1,10 @@
-//! A minimal Debian in a folder, into which a test installs the package.
+//! A minimal Debian in a directory, into which a test installs the package.
 //!
 //! It holds Debian's smallest system, and the archives of what the package depends on: the test
 //! installs from them and needs no network.
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs::{self, File},
     path::Path,
     process::Command,
 };
@@ -18,13 +16,13 @@ use crate::{
     packages::{RUN_DEPENDENCIES, is_root},
 };
 
-/// Folder in the cache. `tests/lab/tests/package.rs` looks for it there.
-const FOLDER: &str = "bare-root";
+/// Directory in the cache. `tests/lab/tests/package.rs` looks for it there.
+const DIRECTORY: &str = "bare-root";
 
-/// Makes the folder, unless it is there.
+/// Makes the directory, unless it is there.
 pub(crate) fn ensure(environment: &Environment) -> Result<()> {
-    let folder = environment.cache.join(FOLDER);
-    if folder.exists() {
+    let directory = environment.cache.join(DIRECTORY);
+    if directory.exists() {
         return Ok(());
     }
     if !is_root() {
@@ -34,7 +32,7 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
     fs::create_dir_all(&environment.cache)?;
     let lock = File::create(environment.cache.join("bare-root.lock"))?;
     lock.lock().context("cannot lock the bare root")?;
-    if folder.exists() {
+    if directory.exists() {
         return Ok(()); // Another process made it while this one waited.
     }
     say("installing a minimal Debian to test the package in; this happens once on a machine");
@@ -46,8 +44,8 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
     let mut debootstrap = Command::new("debootstrap");
     capture(debootstrap.arg("--variant=minbase").arg(suite).arg(&partial).arg(mirror))?;
     download_dependencies(&partial)?;
-    // The rename makes the folder appear whole or not at all.
-    fs::rename(&partial, &folder).context("cannot put the bare root in its place")
+    // The rename makes the directory appear whole or not at all.
+    fs::rename(&partial, &directory).context("cannot put the bare root in its place")
 }
 
 /// Address and suite of the machine's own Debian mirror.

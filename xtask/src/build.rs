@@ -21,7 +21,7 @@ pub(crate) enum Profile {
 }
 
 impl Profile {
-    /// Cargo's name of the profile, and of its folder.
+    /// Cargo's name of the profile, and of its directory.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Profile::Dev => ("dev", "debug"),

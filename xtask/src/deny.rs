@@ -38,5 +38,5 @@ pub(crate) fn check_advisories(environment: &Environment) -> Result<()> {
 }
 
 fn program(environment: &Environment) -> PathBuf {
-    python::CARGO_TOOLS.folder(environment).join("bin/cargo-deny")
+    python::CARGO_TOOLS.directory(environment).join("bin/cargo-deny")
 }

@@ -1,4 +1,4 @@
-//! Folders, and starting child processes.
+//! Directories, and starting child processes.
 
 use std::{
     ffi::OsStr,
@@ -8,14 +8,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// The folders that tasks work with.
+/// The directories that tasks work with.
 #[derive(Clone, Debug)]
 pub(crate) struct Environment {
     /// The clone's root.
     pub(crate) root: PathBuf,
     /// Shared by all clones: prebuilt libraries, tools for tests.
     pub(crate) cache: PathBuf,
-    /// Cargo's target folder.
+    /// Cargo's target directory.
     pub(crate) target: PathBuf,
 }
 
@@ -24,12 +24,12 @@ impl Environment {
     pub(crate) fn discover() -> Result<Environment> {
         let root = root()?;
         let cache = match std::env::var_os("XDG_CACHE_HOME") {
-            Some(folder) => PathBuf::from(folder),
+            Some(directory) => PathBuf::from(directory),
             None => Path::new(&std::env::var_os("HOME").context("HOME is not set")?).join(".cache"),
         }
         .join("kontiki");
         let target = std::env::var_os("CARGO_TARGET_DIR")
-            .map_or_else(|| root.join("target"), |folder| root.join(folder));
+            .map_or_else(|| root.join("target"), |directory| root.join(directory));
         Ok(Environment { root, cache, target })
     }
 
@@ -63,11 +63,11 @@ impl Environment {
 }
 
 /// The clone that this runs in. The variable of the running cargo comes first, because a shared target
-/// folder may have the build of another clone.
+/// directory may have the build of another clone.
 pub(crate) fn root() -> Result<PathBuf> {
-    let folder = std::env::var_os("CARGO_MANIFEST_DIR")
+    let directory = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    Ok(folder.parent().context("xtask's folder has no parent")?.to_path_buf())
+    Ok(directory.parent().context("xtask's folder has no parent")?.to_path_buf())
 }
 
 /// Runs a command whose output goes to the terminal; a failure names it.

@@ -7,13 +7,13 @@ use anyhow::{Result, ensure};
 use crate::environment::{Environment, capture, say};
 
 const PACKAGE: &str = "kubernetes-client=1.34.3";
-/// Folder in the cache. `kontiki_testkit::programs::kubectl` looks there first.
-const FOLDER: &str = "kubectl";
+/// Directory in the cache. `kontiki_testkit::programs::kubectl` looks there first.
+const DIRECTORY: &str = "kubectl";
 
 /// Installs it unless it is there. A machine without a client of conda-forge has to have its own.
 pub(crate) fn ensure_installed(environment: &Environment) -> Result<()> {
-    let folder = environment.cache.join(FOLDER);
-    let record = folder.join("installed");
+    let directory = environment.cache.join(DIRECTORY);
+    let record = directory.join("installed");
     if fs::read_to_string(&record).is_ok_and(|text| text == PACKAGE) {
         return Ok(());
     }
@@ -29,11 +29,11 @@ pub(crate) fn ensure_installed(environment: &Environment) -> Result<()> {
         return Ok(());
     };
     say(&format!("installing {PACKAGE}"));
-    if folder.exists() {
-        fs::remove_dir_all(&folder)?;
+    if directory.exists() {
+        fs::remove_dir_all(&directory)?;
     }
     let mut create = Command::new(installer);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge"]);
-    capture(create.arg("--prefix").arg(&folder).arg(PACKAGE))?;
+    capture(create.arg("--prefix").arg(&directory).arg(PACKAGE))?;
     Ok(fs::write(record, PACKAGE)?)
 }

@@ -1,6 +1,6 @@
 //! The libraries in C and C++ that are compiled once for a machine, and where each is.
 //!
-//! A library's folder is named by its crate's version and a hash of the settings that shape it:
+//! A library's directory is named by its crate's version and a hash of the settings that shape it:
 //! another version or setting is another library.
 
 use std::{
@@ -46,13 +46,16 @@ pub(crate) const JEMALLOC: Library = Library {
 /// The variables with which the crates link those libraries that are there.
 pub(crate) fn variables(root: &Path, cache: &Path) -> Vec<(&'static str, PathBuf)> {
     let in_cache = |library: &Library| {
-        library.folder(root, cache).ok().filter(|folder| folder.join(library.file).is_file())
+        library
+            .directory(root, cache)
+            .ok()
+            .filter(|directory| directory.join(library.file).is_file())
     };
     let mut variables = Vec::new();
-    if let Some(folder) = ROCKSDB.users_own(cache).or_else(|| in_cache(&ROCKSDB)) {
-        variables.extend([(ROCKSDB.variable, folder), ("ROCKSDB_STATIC", "1".into())]);
+    if let Some(directory) = ROCKSDB.users_own(cache).or_else(|| in_cache(&ROCKSDB)) {
+        variables.extend([(ROCKSDB.variable, directory), ("ROCKSDB_STATIC", "1".into())]);
     }
-    let cached = || in_cache(&JEMALLOC).map(|folder| folder.join(JEMALLOC.file));
+    let cached = || in_cache(&JEMALLOC).map(|directory| directory.join(JEMALLOC.file));
     variables
         .extend(JEMALLOC.users_own(cache).or_else(cached).map(|file| (JEMALLOC.variable, file)));
     variables
@@ -66,7 +69,7 @@ impl Library {
     }
 
     /// Where the library of this clone's version and settings is, or will be.
-    pub(crate) fn folder(&self, root: &Path, cache: &Path) -> Result<PathBuf> {
+    pub(crate) fn directory(&self, root: &Path, cache: &Path) -> Result<PathBuf> {
         let settings =
             self.settings(&read(root, "Cargo.toml")?, &read(root, ".cargo/config.toml")?);
         ensure!(settings.contains(self.dependency), "Cargo.toml has no line for {}", self.name);
@@ -99,7 +102,7 @@ fn locked_version(lock: &str, name: &str) -> Option<String> {
     Some(version.to_owned())
 }
 
-/// FNV-1a, 64 bits: names a cache folder, guards nothing.
+/// FNV-1a, 64 bits: names a cache directory, guards nothing.
 fn fnv1a(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -37,32 +37,32 @@ pub(crate) fn run(environment: &Environment, _arguments: &[String]) -> Result<()
     Ok(())
 }
 
-/// Installs the tools into the cache folder, unless they are there.
+/// Installs the tools into the cache directory, unless they are there.
 pub(crate) fn ensure_tools(environment: &Environment) -> Result<()> {
     python::LINTERS.ensure(environment)?;
-    let folder = npm_folder(environment);
-    let (record, wanted) = (folder.join("installed"), NPM_PACKAGES.join(" "));
+    let directory = npm_directory(environment);
+    let (record, wanted) = (directory.join("installed"), NPM_PACKAGES.join(" "));
     if fs::read_to_string(&record).ok().as_ref() != Some(&wanted) {
         if Command::new("npm").arg("--version").output().is_err() {
             packages::ensure(&[("npm", "the linter of JavaScript")])?;
         }
         say(&format!("installing {wanted}"));
-        fs::create_dir_all(&folder)?;
+        fs::create_dir_all(&directory)?;
         let mut npm = Command::new("npm");
         npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"]);
-        capture(npm.arg(&folder).args(NPM_PACKAGES))?;
+        capture(npm.arg(&directory).args(NPM_PACKAGES))?;
         fs::write(record, wanted)?;
     }
-    fs::write(folder.join(ESLINT_CONFIG.0), ESLINT_CONFIG.1).context("cannot configure ESLint")
+    fs::write(directory.join(ESLINT_CONFIG.0), ESLINT_CONFIG.1).context("cannot configure ESLint")
 }
 
-fn npm_folder(environment: &Environment) -> PathBuf {
+fn npm_directory(environment: &Environment) -> PathBuf {
     environment.cache.join("npm")
 }
 
 /// What the tools say about those of `files` that they are for. Paths are relative to `root`.
 fn check(environment: &Environment, root: &Path, files: &[String]) -> Result<Vec<String>> {
-    let (npm, python) = (npm_folder(environment), python::LINTERS.folder(environment));
+    let (npm, python) = (npm_directory(environment), python::LINTERS.directory(environment));
     let mut eslint = Command::new(npm.join("node_modules/.bin/eslint"));
     eslint.args(["--max-warnings=0", "--config"]).arg(npm.join(ESLINT_CONFIG.0));
     let mut tsc = Command::new(npm.join("node_modules/.bin/tsc"));
@@ -129,7 +129,7 @@ fn errors_of(tool: &mut Command) -> Result<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// Checks files in a folder of their own, with the real tools.
+    /// Checks files in a directory of their own, with the real tools.
     fn findings(files: &[(&str, &str)]) -> String {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in files {

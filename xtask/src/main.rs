@@ -2,7 +2,7 @@
 //!
 //! `cargo xtask VERB` works from a clean clone on a fresh Debian machine. Every verb first makes
 //! sure of what it needs ([`setup`]), then runs its steps and stops at the first that fails. The
-//! prebuilt libraries and the installed tools live in one cache folder outside the clone
+//! prebuilt libraries and the installed tools live in one cache directory outside the clone
 //! ([`environment`]).
 
 mod bare_root;

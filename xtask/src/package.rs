@@ -54,10 +54,10 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     writeln!(std::io::stdout(), "{}", package.display()).context("cannot write to stdout")
 }
 
-/// Builds the package in the binary's folder.
+/// Builds the package in the binary's directory.
 fn package(environment: &Environment, binary: &Path, compression: &str) -> Result<PathBuf> {
-    let folder = binary.parent().context("the binary is in no folder")?.join("debian");
-    let root = folder.join("root");
+    let directory = binary.parent().context("the binary is in no folder")?.join("debian");
+    let root = directory.join("root");
     if root.exists() {
         fs::remove_dir_all(&root).context("cannot remove an earlier package's files")?;
     }
@@ -67,9 +67,9 @@ fn package(environment: &Environment, binary: &Path, compression: &str) -> Resul
     add_binary(&root, binary)?;
     add_documentation(environment, &root, binary)?;
     add_configuration(environment, &root)?;
-    let control = control(&version, architecture, &libraries(&folder, &root)?, size(&root)?);
+    let control = control(&version, architecture, &libraries(&directory, &root)?, size(&root)?);
     write(&root.join("DEBIAN/control"), &control)?;
-    let package = folder.join(format!("kontiki_{version}_{architecture}.deb"));
+    let package = directory.join(format!("kontiki_{version}_{architecture}.deb"));
     let mut build = Command::new("dpkg-deb");
     build.args(["--build", "--root-owner-group", compression]).arg(&root).arg(&package);
     capture(&mut build)?;
@@ -140,14 +140,14 @@ fn agent_unit(server: &str) -> Result<String> {
 }
 
 /// The libraries that the binary is linked with, as Debian names them.
-fn libraries(folder: &Path, root: &Path) -> Result<String> {
+fn libraries(directory: &Path, root: &Path) -> Result<String> {
     // dpkg-shlibdeps insists on a source package around it.
     write(
-        &folder.join("debian/control"),
+        &directory.join("debian/control"),
         "Source: kontiki\n\nPackage: kontiki\nArchitecture: any\n",
     )?;
     let mut command = Command::new("dpkg-shlibdeps");
-    command.arg("-O").arg(root.join("usr/bin/kontiki")).current_dir(folder);
+    command.arg("-O").arg(root.join("usr/bin/kontiki")).current_dir(directory);
     let output = capture(&mut command)?;
     let libraries = output.trim().strip_prefix("shlibs:Depends=").map(str::to_owned);
     libraries.with_context(|| format!("dpkg-shlibdeps printed {output:?}"))
@@ -175,8 +175,8 @@ fn control(version: &str, architecture: &str, libraries: &str, size: u64) -> Str
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
-    let folder = path.parent().context("a file without a folder")?;
-    fs::create_dir_all(folder)
+    let directory = path.parent().context("a file without a folder")?;
+    fs::create_dir_all(directory)
         .and_then(|()| fs::write(path, text))
         .with_context(|| format!("cannot write {}", path.display()))
 }

@@ -61,20 +61,21 @@ const SERVER_LOADS: &[&str] = &[
 /// Builds `kontiki` and returns its path. `kontiki-bench` is next to it.
 pub(crate) fn build(environment: &Environment) -> Result<PathBuf> {
     packages::ensure(&[LLVM])?;
-    let folder = environment.target.join("pgo");
-    let instrumented = compile(environment, &folder.join("instrumented"), &["-Cprofile-generate"])?;
-    let profile = folder.join("kontiki.profdata");
+    let directory = environment.target.join("pgo");
+    let instrumented =
+        compile(environment, &directory.join("instrumented"), &["-Cprofile-generate"])?;
+    let profile = directory.join("kontiki.profdata");
     let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
     if modified(&profile) < modified(&instrumented) {
-        train(&instrumented, &folder.join("training"), &profile)?;
+        train(&instrumented, &directory.join("training"), &profile)?;
     }
     let uses = format!("-Cprofile-use={}", profile.display());
     let splitting = if cfg!(target_arch = "x86_64") { SPLITTING_FLAGS } else { &[] };
     let flags = [&[uses.as_str()], HOTNESS_FLAGS, splitting].concat();
-    compile(environment, &folder.join("optimised"), &flags)
+    compile(environment, &directory.join("optimised"), &flags)
 }
 
-fn compile(environment: &Environment, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
+fn compile(environment: &Environment, directory: &Path, flags: &[&str]) -> Result<PathBuf> {
     let host = capture(Command::new("rustc").args(["--print", "host-tuple"]))?;
     let host = host.trim();
     // With a target, build scripts and macros do not get the flags.
@@ -85,16 +86,16 @@ fn compile(environment: &Environment, folder: &Path, flags: &[&str]) -> Result<P
         .arg(format!("target.{host}.rustflags={flags:?}"));
     // These would replace the flags.
     cargo.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
-    run(cargo.env("CARGO_TARGET_DIR", folder))?;
-    Ok(folder.join(host).join("dist/kontiki"))
+    run(cargo.env("CARGO_TARGET_DIR", directory))?;
+    Ok(directory.join(host).join("dist/kontiki"))
 }
 
-/// Runs the loads in a new folder, and merges what the processes have recorded.
-fn train(product: &Path, folder: &Path, profile: &Path) -> Result<()> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).context("cannot remove the files of an earlier training")?;
+/// Runs the loads in a new directory, and merges what the processes have recorded.
+fn train(product: &Path, directory: &Path, profile: &Path) -> Result<()> {
+    if directory.exists() {
+        fs::remove_dir_all(directory).context("cannot remove the files of an earlier training")?;
     }
-    let recorded = folder.join("recorded");
+    let recorded = directory.join("recorded");
     fs::create_dir_all(&recorded)?;
     let recording = |program: &Path| {
         let mut command = Command::new(program);
@@ -109,7 +110,7 @@ fn train(product: &Path, folder: &Path, profile: &Path) -> Result<()> {
     };
     say("running the instrumented binary under load");
     for load in CLUSTER_LOADS {
-        run(generator(load).arg("--kontiki").arg(product).arg("--dir").arg(folder))?;
+        run(generator(load).arg("--kontiki").arg(product).arg("--dir").arg(directory))?;
     }
     let server = Server::start(recording(product))?;
     server.wait_until_ready()?;
@@ -125,5 +126,5 @@ fn train(product: &Path, folder: &Path, profile: &Path) -> Result<()> {
         .args(["merge", "--sparse", "--output"])
         .arg(profile)
         .arg(&recorded))?;
-    fs::remove_dir_all(folder).context("cannot remove the files of the training")
+    fs::remove_dir_all(directory).context("cannot remove the files of the training")
 }

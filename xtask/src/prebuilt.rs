@@ -1,6 +1,6 @@
 //! Compiles RocksDB and jemalloc once for a machine.
 //!
-//! They take minutes and are the same in every profile, so they are built into the cache folder and
+//! They take minutes and are the same in every profile, so they are built into the cache directory and
 //! linked from there by everything else.
 
 mod jemalloc;
@@ -21,7 +21,7 @@ use crate::{
 /// Included by `.cargo/config.toml`, and ignored by git.
 const CARGO_CONFIG: &str = ".cargo/local.toml";
 
-/// Compiles a library from the crate's package in a scratch folder, and returns its file.
+/// Compiles a library from the crate's package in a scratch directory, and returns its file.
 type Compile = fn(&Environment, &Path, &Path) -> Result<PathBuf>;
 
 /// Builds the libraries unless they are there, and tells plain cargo and editors where they are.
@@ -41,19 +41,20 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
 }
 
 fn build(environment: &Environment, library: &Library, compile: Compile) -> Result<()> {
-    let folder = library.folder(&environment.root, &environment.cache)?;
-    let file = folder.join(library.file);
+    let directory = library.directory(&environment.root, &environment.cache)?;
+    let file = directory.join(library.file);
     if file.is_file() || library.users_own(&environment.cache).is_some() {
         return Ok(());
     }
-    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    let lock = File::create(folder.join("lock"))?;
-    lock.lock().with_context(|| format!("cannot lock {}", folder.display()))?;
+    fs::create_dir_all(&directory)
+        .with_context(|| format!("cannot create {}", directory.display()))?;
+    let lock = File::create(directory.join("lock"))?;
+    lock.lock().with_context(|| format!("cannot lock {}", directory.display()))?;
     if file.is_file() {
         return Ok(()); // Another process built it while this one waited.
     }
     say(&format!("compiling {} once for this machine", library.name));
-    let scratch = folder.join("scratch");
+    let scratch = directory.join("scratch");
     if scratch.exists() {
         fs::remove_dir_all(&scratch).context("cannot remove what an earlier build left")?;
     }
@@ -64,21 +65,23 @@ fn build(environment: &Environment, library: &Library, compile: Compile) -> Resu
     fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))
 }
 
-/// The folder of the crate's package, as cargo has it.
+/// The directory of the crate's package, as cargo has it.
 fn package(environment: &Environment, library: &Library) -> Result<PathBuf> {
     let metadata =
         capture(&mut environment.cargo(["metadata", "--locked", "--format-version", "1"]))?;
-    manifest_folder(&metadata, library.package)
+    manifest_directory(&metadata, library.package)
         .with_context(|| format!("cargo does not know {}", library.package))
 }
 
 /// Where a package's manifest is, from `cargo metadata`.
-fn manifest_folder(metadata: &str, name: &str) -> Option<PathBuf> {
+fn manifest_directory(metadata: &str, name: &str) -> Option<PathBuf> {
     let package = format!("/{name}");
     metadata
         .split("\"manifest_path\":\"")
         .filter_map(|rest| rest.split('"').next()?.strip_suffix("/Cargo.toml"))
-        .find(|folder| folder.rfind(&package).is_some_and(|at| !folder[at + 1..].contains('/')))
+        .find(|directory| {
+            directory.rfind(&package).is_some_and(|at| !directory[at + 1..].contains('/'))
+        })
         .map(PathBuf::from)
 }
 
@@ -94,9 +97,9 @@ mod tests {
             r#"{"manifest_path":"/r/librocksdb-sys-0.19.0+11.8.1/Cargo.toml","x":1}]}"#,
         );
         assert_eq!(
-            manifest_folder(metadata, ROCKSDB.package),
+            manifest_directory(metadata, ROCKSDB.package),
             Some(PathBuf::from("/r/librocksdb-sys-0.19.0+11.8.1"))
         );
-        assert_eq!(manifest_folder(metadata, "lz4-sys"), None);
+        assert_eq!(manifest_directory(metadata, "lz4-sys"), None);
     }
 }

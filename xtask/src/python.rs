@@ -1,4 +1,4 @@
-//! Virtual environments in the cache folder, with programs and libraries of PyPI.
+//! Virtual environments in the cache directory, with programs and libraries of PyPI.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -10,13 +10,13 @@ use crate::{
 };
 
 pub(crate) struct Venv {
-    /// Its folder in the cache.
+    /// Its directory in the cache.
     name: &'static str,
     /// What it holds, separated by spaces.
     packages: &'static str,
 }
 
-/// The clients that tests use. `kontiki_testkit::programs::python` looks for this folder.
+/// The clients that tests use. `kontiki_testkit::programs::python` looks for this directory.
 pub(crate) const CLIENTS: Venv = Venv {
     name: "python",
     packages: "kubernetes==37.0.2 grpcio==1.86.1 grpcio-tools==1.86.0 protobuf==7.37.1",
@@ -33,25 +33,25 @@ pub(crate) const LINTERS: Venv = Venv { name: "linters", packages: "ruff==0.17.8
 
 impl Venv {
     /// Where it is, or will be.
-    pub(crate) fn folder(&self, environment: &Environment) -> PathBuf {
+    pub(crate) fn directory(&self, environment: &Environment) -> PathBuf {
         environment.cache.join(self.name)
     }
 
     /// Makes it, unless it is there with these versions.
     pub(crate) fn ensure(&self, environment: &Environment) -> Result<()> {
-        let folder = self.folder(environment);
+        let directory = self.directory(environment);
         // Written last, so that an installation that was interrupted is repeated.
-        let record = folder.join("installed");
+        let record = directory.join("installed");
         let is_current = fs::read_to_string(&record).is_ok_and(|text| text == self.packages);
-        if is_current && folder.join("bin/python").exists() {
+        if is_current && directory.join("bin/python").exists() {
             return Ok(());
         }
         if capture(Command::new("python3").args(["-c", "import ensurepip"])).is_err() {
             packages::ensure(&[("python3-venv", "programs and libraries of PyPI")])?;
         }
         say(&format!("installing {}", self.packages));
-        capture(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
-        let mut pip = Command::new(folder.join("bin/pip"));
+        capture(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&directory))?;
+        let mut pip = Command::new(directory.join("bin/pip"));
         // Python compiles the few modules that are used when it first imports them.
         pip.args(["install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
         capture(pip.args(self.packages.split(' ')))?;

@@ -15,11 +15,11 @@ use crate::environment::{capture, say};
 /// How long the server may take to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// The server to measure. Dropping it kills the process and deletes its folder.
+/// The server to measure. Dropping it kills the process and deletes its directory.
 pub(crate) struct Server {
     child: Child,
     program: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     started: Instant,
 }
 
@@ -27,9 +27,9 @@ impl Server {
     /// Starts the command of a binary as a server.
     pub(crate) fn start(mut command: Command) -> Result<Server> {
         let program = PathBuf::from(command.get_program());
-        let folder = std::env::temp_dir().join(format!("kontiki-bench-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
-        let log = fs::File::create(folder.join("log"))?;
+        let directory = std::env::temp_dir().join(format!("kontiki-bench-{}", std::process::id()));
+        fs::create_dir_all(&directory)?;
+        let log = fs::File::create(directory.join("log"))?;
         let flags = [
             "server",
             "--no-agent",
@@ -43,13 +43,13 @@ impl Server {
         let child = command
             .args(flags)
             .arg("--data-dir")
-            .arg(folder.join("data"))
+            .arg(directory.join("data"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
             .with_context(|| format!("cannot start {}", program.display()))?;
-        Ok(Server { child, program, folder, started })
+        Ok(Server { child, program, directory, started })
     }
 
     /// Adds to a generator's command what it is to measure.
@@ -59,14 +59,14 @@ impl Server {
     }
 
     fn kubeconfig(&self) -> PathBuf {
-        self.folder.join("data/admin.kubeconfig")
+        self.directory.join("data/admin.kubeconfig")
     }
 
     pub(crate) fn wait_until_ready(&self) -> Result<Duration> {
         loop {
             let probe = Command::new(&self.program)
                 // An instrumented binary would leave its profile in the working directory.
-                .env("LLVM_PROFILE_FILE", self.folder.join("probe.profraw"))
+                .env("LLVM_PROFILE_FILE", self.directory.join("probe.profraw"))
                 .args(["get", "--raw=/readyz", "--kubeconfig"])
                 .arg(self.kubeconfig())
                 .output()?;
@@ -103,6 +103,6 @@ impl Drop for Server {
         if let Err(error) = self.child.kill().and_then(|()| self.child.wait().map(|_| ())) {
             say(&format!("cannot stop the server: {error}"));
         }
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -62,27 +62,27 @@ pub(crate) fn build_all(environment: &Environment) -> Command {
 
 /// `cargo nextest run`. A filter without a match is probably a typing error, and fails.
 pub(crate) fn nextest(environment: &Environment) -> Command {
-    let program = python::CARGO_TOOLS.folder(environment).join("bin/cargo-nextest");
+    let program = python::CARGO_TOOLS.directory(environment).join("bin/cargo-nextest");
     let mut command = environment.in_clone(program);
     command.args(["nextest", "run", "--locked", "--no-tests=fail"]).stdin(Stdio::null());
     command
 }
 
-/// The folders and package names of the workspace's crates.
+/// The directories and package names of the workspace's crates.
 fn crates(root: &Path) -> Result<Vec<(String, String)>> {
     let mut crates = Vec::new();
     for path in tidy::paths(root)? {
-        let Some(folder) = path.strip_suffix("/Cargo.toml") else { continue };
+        let Some(directory) = path.strip_suffix("/Cargo.toml") else { continue };
         let manifest = fs::read_to_string(root.join(&path))?;
         let name = manifest.lines().find_map(|line| line.strip_prefix("name = "));
         let name = name.with_context(|| format!("{path} has no name"))?;
-        crates.push((folder.to_owned(), name.trim_matches('"').to_owned()));
+        crates.push((directory.to_owned(), name.trim_matches('"').to_owned()));
     }
     crates.sort();
     Ok(crates)
 }
 
-/// Takes each `-p CRATE` out of the arguments. CRATE is a folder, or a package's name with or without
+/// Takes each `-p CRATE` out of the arguments. CRATE is a directory, or a package's name with or without
 /// `kontiki-`.
 fn take_packages(
     arguments: &[String],
@@ -99,12 +99,13 @@ fn take_packages(
             rest.push(word.to_owned());
             continue;
         };
-        let is_meant = |(folder, name): &&(String, String)| {
-            folder == given || name == given || name.strip_prefix("kontiki-") == Some(given)
+        let is_meant = |(directory, name): &&(String, String)| {
+            directory == given || name == given || name.strip_prefix("kontiki-") == Some(given)
         };
         let Some((_, name)) = crates.iter().find(is_meant) else {
-            let folders: Vec<&str> = crates.iter().map(|(folder, _)| folder.as_str()).collect();
-            bail!("there is no crate {given:?}; the crates are {}", folders.join(", "));
+            let directories: Vec<&str> =
+                crates.iter().map(|(directory, _)| directory.as_str()).collect();
+            bail!("there is no crate {given:?}; the crates are {}", directories.join(", "));
         };
         packages.push(name.clone());
     }
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_is_named_by_its_folder_or_its_package() {
+    fn a_crate_is_named_by_its_directory_or_its_package() {
         for (given, packages, rest) in [
             ("watch", "", "watch"),
             ("-p kubelet --lib probe", "kontiki-kubelet", "--lib probe"),

@@ -42,8 +42,8 @@ fn lines(log: &str, user: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn audit_log_follows_policy() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     let options = audit::Options {
         policy: Policy::parse(POLICY).unwrap(),
         path: path.clone(),
@@ -87,8 +87,8 @@ async fn audit_log_follows_policy() {
 
 #[tokio::test]
 async fn refused_credentials_are_logged() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
     let policy = Policy::parse(policy).unwrap();
     let options = audit::Options { policy, path: path.clone(), rotation: Rotation::default() };

@@ -16,7 +16,7 @@ use crate::{resource_metrics, support::Cluster};
 
 struct Kubectl<'a> {
     program: &'a Path,
-    folder: &'a Path,
+    directory: &'a Path,
     /// One for each version, so that they can run concurrently.
     namespace: String,
 }
@@ -25,9 +25,9 @@ impl Kubectl<'_> {
     async fn run(&self, arguments: &str, input: &str) -> Output {
         let mut child = Command::new(self.program)
             .arg("--kubeconfig")
-            .arg(self.folder.join("kubeconfig"))
+            .arg(self.directory.join("kubeconfig"))
             .arg("--cache-dir")
-            .arg(self.folder.join("cache"))
+            .arg(self.directory.join("cache"))
             .arg("--namespace")
             .arg(&self.namespace)
             .args(arguments.split(' '))
@@ -83,16 +83,16 @@ async fn installed_kubectl_versions_work() {
     let cluster = Cluster::start().await;
     resource_metrics::add_nodes(&cluster).await;
     let address = cluster.listen().await;
-    let folder = tempfile::tempdir().unwrap();
-    write_kubeconfig(&cluster, folder.path(), address.port());
+    let directory = tempfile::tempdir().unwrap();
+    write_kubeconfig(&cluster, directory.path(), address.port());
     let all =
         kubectls.iter().map(|kubectl| &kubectl.program).enumerate().map(|(number, program)| {
             let namespace = format!("kubectl-{number}");
-            let (admin, folder) = (cluster.admin(), folder.path());
+            let (admin, directory) = (cluster.admin(), directory.path());
             async move {
                 let object = kontiki_json::json!({"metadata": {"name": namespace}});
                 admin.create("/api/v1/namespaces", &object).await.ok();
-                let kubectl = Kubectl { program, folder, namespace };
+                let kubectl = Kubectl { program, directory, namespace };
                 drive(&kubectl).await;
                 kinds::drive(&kubectl).await;
                 custom_resources::drive(&kubectl).await;
@@ -102,13 +102,13 @@ async fn installed_kubectl_versions_work() {
     cluster.stop().await;
 }
 
-fn write_kubeconfig(cluster: &Cluster, folder: &Path, port: u16) {
+fn write_kubeconfig(cluster: &Cluster, directory: &Path, port: u16) {
     let request = CertificateRequest::client("admin", Some("system:masters"));
     let admin = cluster.authority.issue(&request).unwrap();
-    let at = folder.display();
-    std::fs::write(folder.join("ca.crt"), &cluster.authority.certificate_pem).unwrap();
-    std::fs::write(folder.join("admin.crt"), &admin.chain_pem).unwrap();
-    std::fs::write(folder.join("admin.key"), &admin.key_pem).unwrap();
+    let at = directory.display();
+    std::fs::write(directory.join("ca.crt"), &cluster.authority.certificate_pem).unwrap();
+    std::fs::write(directory.join("admin.crt"), &admin.chain_pem).unwrap();
+    std::fs::write(directory.join("admin.key"), &admin.key_pem).unwrap();
     let text = format!(
         "{{apiVersion: v1, kind: Config, current-context: t,
            clusters: [{{name: t, cluster: {{server: 'https://127.0.0.1:{port}',
@@ -117,7 +117,7 @@ fn write_kubeconfig(cluster: &Cluster, folder: &Path, port: u16) {
              client-key: {at}/admin.key}}}}],
            contexts: [{{name: t, context: {{cluster: t, user: t}}}}]}}"
     );
-    std::fs::write(folder.join("kubeconfig"), text).unwrap();
+    std::fs::write(directory.join("kubeconfig"), text).unwrap();
 }
 
 /// Everyday commands.

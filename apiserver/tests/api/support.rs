@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
     pub(crate) authority: Authority,
     pub(crate) tasks: Tasks,
     pub(crate) options: Options,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 /// A client with an identity.
@@ -52,9 +52,9 @@ impl Cluster {
     /// A server with other settings than the default ones.
     pub(crate) async fn start_with(set: impl FnOnce(&mut Options)) -> Cluster {
         tls::install_provider();
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let tasks = Tasks::new();
-        let store = open_store(&folder, &tasks).await;
+        let store = open_store(&directory, &tasks).await;
         let authority = Authority::generate("kontiki-cluster").unwrap();
         let front_proxy = Authority::generate("kontiki-front-proxy").unwrap();
         let secrets = Secrets {
@@ -76,7 +76,7 @@ impl Cluster {
         set(&mut options);
         let server = ApiServer::new(options.clone(), store.clone(), &tasks).unwrap();
         server.ready().wait_for(|ready| *ready).await.unwrap();
-        Cluster { server, store, authority, tasks, options, _folder: folder }
+        Cluster { server, store, authority, tasks, options, _directory: directory }
     }
 
     pub(crate) fn admin(&self) -> Caller {
@@ -131,13 +131,13 @@ impl Cluster {
     }
 }
 
-async fn open_store(folder: &tempfile::TempDir, tasks: &Tasks) -> Store {
+async fn open_store(directory: &tempfile::TempDir, tasks: &Tasks) -> Store {
     let authority = Authority::generate("kontiki-store").unwrap();
     let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
     let request =
         CertificateRequest::serving("test", vec!["localhost".to_owned()], vec![local], Usage::Peer);
     let options = kontiki_raft::Options {
-        data_dir: folder.path().join("store"),
+        data_dir: directory.path().join("store"),
         name: "test".to_owned(),
         listen: SocketAddr::new(local, 0),
         peer_address: "127.0.0.1:0".to_owned(),

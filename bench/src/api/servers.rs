@@ -52,16 +52,16 @@ pub async fn run(
     name: &str,
     tasks: &Tasks,
 ) -> Result<()> {
-    let folder = servers.dir.clone().unwrap_or_else(|| PathBuf::from("target/bench"));
-    fs::create_dir_all(&folder)?;
+    let directory = servers.dir.clone().unwrap_or_else(|| PathBuf::from("target/bench"));
+    fs::create_dir_all(&directory)?;
     let mut out = std::io::stdout();
-    writeln!(out, "{}. {} clients.\n", host::describe(&folder)?, args.clients)?;
+    writeln!(out, "{}. {} clients.\n", host::describe(&directory)?, args.clients)?;
     let mut reports = Vec::new();
     for count in &servers.members {
         ensure!(*count > 0, "a cluster has at least one member");
         let flags = servers.flags.clone();
         let product = Product::Servers { program: program.clone(), flags, count: *count };
-        let cluster = Cluster::start(&product, &folder, tasks).await?;
+        let cluster = Cluster::start(&product, &directory, tasks).await?;
         let title = if *count == 1 { "1 server".to_owned() } else { format!("{count} servers") };
         let report = one(&cluster, args, name, tasks).await.context(title.clone())?;
         writeln!(std::io::stderr(), "{}", report.json())?;

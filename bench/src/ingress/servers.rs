@@ -41,19 +41,19 @@ pub(super) struct Server {
 
 impl Server {
     /// Answers `/small` with 1 KiB and `/large` with 256 KiB.
-    pub(super) async fn pod(folder: &Path) -> Result<Server> {
-        fs::write(folder.join("large"), vec![b'x'; 256 << 10])?;
+    pub(super) async fn pod(directory: &Path) -> Result<Server> {
+        fs::write(directory.join("large"), vec![b'x'; 256 << 10])?;
         let small = "x".repeat(1 << 10);
         let server = format!("root .; sendfile on; location /small {{ return 200 {small}; }}");
-        Server::configured("pod", OTHERS_CORE, folder, "", &server).await
+        Server::configured("pod", OTHERS_CORE, directory, "", &server).await
     }
 
-    pub(super) async fn nginx(folder: &Path, pod: &Server) -> Result<Server> {
+    pub(super) async fn nginx(directory: &Path, pod: &Server) -> Result<Server> {
         let upstream = format!(
             "upstream pod {{ server 127.0.0.1:{}; keepalive 1024; keepalive_requests 100000000; }}",
             pod.http
         );
-        Server::configured("nginx", PROXY_CORE, folder, &upstream, PROXY).await
+        Server::configured("nginx", PROXY_CORE, directory, &upstream, PROXY).await
     }
 
     pub(super) async fn ours(program: &Path, pod: &Server) -> Result<Server> {
@@ -67,12 +67,12 @@ impl Server {
     async fn configured(
         name: &str,
         core: &str,
-        folder: &Path,
+        directory: &Path,
         upstream: &str,
         server: &str,
     ) -> Result<Server> {
         let Authority { certificate_pem, key_pem } = Authority::generate(name)?;
-        fs::write(folder.join(format!("{name}.pem")), certificate_pem + &key_pem)?;
+        fs::write(directory.join(format!("{name}.pem")), certificate_pem + &key_pem)?;
         let [http, https] = ports::reserve::<2>()?;
         let configuration = format!(
             "daemon off; master_process off; pid {name}.pid; error_log stderr;
@@ -86,10 +86,10 @@ impl Server {
                 }}
             }}"
         );
-        let file = folder.join(format!("{name}.conf"));
+        let file = directory.join(format!("{name}.conf"));
         fs::write(&file, configuration)?;
         let mut command = pinned(core, "nginx");
-        command.arg("-p").arg(folder).arg("-c").arg(file);
+        command.arg("-p").arg(directory).arg("-c").arg(file);
         Server::start(name, command, [http, https]).await.context("is nginx installed?")
     }
 

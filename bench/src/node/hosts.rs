@@ -23,7 +23,7 @@ const DEFAULT_MAX_PODS: usize = 110;
 /// Starts both. Dropping the cluster removes all that they have made.
 pub(super) fn start(args: &NodeArgs) -> Result<Cluster> {
     let mut cluster = Cluster::builder().binary(&args.kontiki).workers(1).build()?;
-    let binary = cluster.lab().folder().join("kontiki");
+    let binary = cluster.lab().directory().join("kontiki");
     install(&args.kontiki, &binary)?;
     cluster.set_binary(binary.clone());
     cluster.start_first_server()?;

@@ -54,7 +54,7 @@ pub async fn run(args: &ChurnArgs, tasks: &Tasks) -> Result<()> {
         out,
         "{}. {} overwrites of {} keys of 256 B, in transactions of {BATCH} by {CLIENTS} clients; {} \
          revisions are kept.\n",
-        host::describe(&args.products.folder())?,
+        host::describe(&args.products.directory())?,
         args.writes,
         args.keys,
         args.retention_revisions
@@ -66,7 +66,7 @@ pub async fn run(args: &ChurnArgs, tasks: &Tasks) -> Result<()> {
     )?;
     for product in args.products.products() {
         let product = product.retaining(args.retention_revisions);
-        let cluster = Cluster::start(&product, &args.products.folder(), tasks).await?;
+        let cluster = Cluster::start(&product, &args.products.directory(), tasks).await?;
         churn(&cluster, args, tasks).await?;
     }
     Ok(())

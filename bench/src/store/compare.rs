@@ -69,8 +69,8 @@ impl ProductArgs {
         [Some(ours).filter(|_| !self.peer_only), peer].into_iter().flatten().collect()
     }
 
-    /// Where the members' folders go.
-    pub(super) fn folder(&self) -> PathBuf {
+    /// Where the members' directories go.
+    pub(super) fn directory(&self) -> PathBuf {
         self.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 }
@@ -85,11 +85,11 @@ struct Memory {
 
 pub async fn run(args: &CompareArgs, tasks: &Tasks) -> Result<()> {
     let rows = rows::chosen(&args.rows)?;
-    let folder = args.products.folder();
-    let conditions = host::describe(&folder)?;
+    let directory = args.products.directory();
+    let conditions = host::describe(&directory)?;
     let mut clusters = Vec::new();
     for product in args.products.products() {
-        clusters.push(Cluster::start(&product, &folder, tasks).await?);
+        clusters.push(Cluster::start(&product, &directory, tasks).await?);
     }
     let sides: Result<Vec<Side>> = clusters.iter().map(Cluster::side).collect();
     let sides = sides?;

@@ -65,7 +65,7 @@ pub async fn run(args: &FailoverArgs, tasks: &Tasks) -> Result<()> {
     writeln!(
         out,
         "{}. {CLIENTS_PER_MEMBER} clients on each member that stays.\n",
-        host::describe(&args.products.folder())?
+        host::describe(&args.products.directory())?
     )?;
     writeln!(
         out,
@@ -73,7 +73,7 @@ pub async fn run(args: &FailoverArgs, tasks: &Tasks) -> Result<()> {
          failed requests | mean tick lag ms |\n|---|---|---:|---:|---:|---:|---:|---:|---:|"
     )?;
     for product in args.products.products() {
-        let mut cluster = Cluster::start(&product, &args.products.folder(), tasks).await?;
+        let mut cluster = Cluster::start(&product, &args.products.directory(), tasks).await?;
         let load = Load::default();
         let mut kills = Part::default();
         for _ in 0..args.kills {

@@ -20,18 +20,18 @@ const PROBE_BYTES: usize = 4_096;
 /// Bytes of a read that fills the page cache.
 const READ_BYTES: usize = 1 << 20;
 
-/// Cores, kernel, load, and the disk under a folder, as one line.
-pub(crate) fn describe(folder: &Path) -> Result<String> {
+/// Cores, kernel, load, and the disk under a directory, as one line.
+pub(crate) fn describe(directory: &Path) -> Result<String> {
     let cores = std::thread::available_parallelism()?;
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let mounts = read("/proc/self/mounts");
-    let file_system = file_system(&mounts, &folder.canonicalize()?).unwrap_or("?").to_owned();
+    let file_system = file_system(&mounts, &directory.canonicalize()?).unwrap_or("?").to_owned();
     ensure!(
         !["tmpfs", "ramfs"].contains(&file_system.as_str()),
         "{} is in memory, where fsync costs nothing; name a folder on a disk with --dir",
-        folder.display()
+        directory.display()
     );
-    let (p50, p99) = probe(folder)?;
+    let (p50, p99) = probe(directory)?;
     let load = read("/proc/loadavg");
     let cpuinfo = read("/proc/cpuinfo");
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
@@ -55,8 +55,8 @@ fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
     above.max_by_key(|(point, _)| point.len()).map(|(_, kind)| kind)
 }
 
-fn probe(folder: &Path) -> Result<(Duration, Duration)> {
-    let path = folder.join("fsync-probe");
+fn probe(directory: &Path) -> Result<(Duration, Duration)> {
+    let path = directory.join("fsync-probe");
     let mut file = File::create(&path).context("cannot write where the members would")?;
     let mut latencies = Latencies::default();
     for _ in 0..PROBES {
@@ -69,9 +69,9 @@ fn probe(folder: &Path) -> Result<(Duration, Duration)> {
     Ok((latencies.percentile(50), latencies.percentile(99)))
 }
 
-/// The files below a folder.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// The files below a directory.
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let below = |entry: fs::DirEntry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => files(&entry.path()),
         Ok(kind) if kind.is_file() => vec![entry.path()],
@@ -80,9 +80,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     entries.flat_map(below).collect()
 }
 
-/// Bytes on disk below a folder. Files may go while they are counted.
-pub(super) fn disk_bytes(folder: &Path) -> u64 {
-    files(folder).iter().flat_map(fs::metadata).map(|file| file.blocks() * 512).sum()
+/// Bytes on disk below a directory. Files may go while they are counted.
+pub(super) fn disk_bytes(directory: &Path) -> u64 {
+    files(directory).iter().flat_map(fs::metadata).map(|file| file.blocks() * 512).sum()
 }
 
 /// Whether files are in the page cache when a measurement begins.
@@ -103,9 +103,9 @@ impl PageCache {
         }
     }
 
-    /// Reads the files below a folder, or drops their pages.
-    pub(super) fn prepare(self, folder: &Path) -> Result<()> {
-        for file in files(folder).iter().flat_map(File::open) {
+    /// Reads the files below a directory, or drops their pages.
+    pub(super) fn prepare(self, directory: &Path) -> Result<()> {
+        for file in files(directory).iter().flat_map(File::open) {
             match self {
                 PageCache::Warm => {
                     io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut io::sink())?;

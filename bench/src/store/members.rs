@@ -105,14 +105,14 @@ impl Product {
 pub(crate) struct Member {
     program: PathBuf,
     arguments: Vec<String>,
-    folder: PathBuf,
+    directory: PathBuf,
     child: Option<Child>,
 }
 
 impl Member {
     pub(super) fn start(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "the member runs already");
-        fs::create_dir_all(&self.folder)?;
+        fs::create_dir_all(&self.directory)?;
         let log = File::options().create(true).append(true).open(self.log())?;
         let child = Command::new(&self.program)
             .args(&self.arguments)
@@ -127,7 +127,7 @@ impl Member {
 
     pub(crate) fn process(&self) -> Result<Process> {
         let child = self.child.as_ref().context("the member does not run")?;
-        Ok(Process { name: self.folder.display().to_string(), pid: child.id() })
+        Ok(Process { name: self.directory.display().to_string(), pid: child.id() })
     }
 
     pub(super) fn kill(&mut self) -> Result<()> {
@@ -137,18 +137,18 @@ impl Member {
         Ok(())
     }
 
-    /// The folder with its data and its log.
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    /// The directory with its data and its log.
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
-    /// Bytes that its folder takes on disk.
+    /// Bytes that its directory takes on disk.
     pub(super) fn disk_bytes(&self) -> u64 {
-        super::host::disk_bytes(&self.folder)
+        super::host::disk_bytes(&self.directory)
     }
 
     fn log(&self) -> PathBuf {
-        self.folder.join("log")
+        self.directory.join("log")
     }
 
     /// An error if the process has ended by itself.
@@ -177,7 +177,7 @@ impl Drop for Member {
     }
 }
 
-/// A running cluster. Dropping it kills its processes and deletes its folder.
+/// A running cluster. Dropping it kills its processes and deletes its directory.
 pub(crate) struct Cluster {
     /// Its members, in the order of the side's endpoints.
     pub(crate) members: Vec<Member>,
@@ -187,26 +187,30 @@ pub(crate) struct Cluster {
     pub(crate) api_endpoints: Vec<String>,
     version: String,
     tls: Arc<ClientConfig>,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Cluster {
-    /// Starts the members below a folder and waits until each of them serves.
-    pub(crate) async fn start(product: &Product, folder: &Path, tasks: &Tasks) -> Result<Cluster> {
+    /// Starts the members below a directory and waits until each of them serves.
+    pub(crate) async fn start(
+        product: &Product,
+        directory: &Path,
+        tasks: &Tasks,
+    ) -> Result<Cluster> {
         let count = product.members();
         let ports = (0..count).map(|_| ports::reserve::<3>()).collect::<Result<Vec<_>>>()?.concat();
         let port = ports.first().context("a cluster needs a member")?;
-        let folder = folder.join(format!("{}-{}-{port}", product.name(), std::process::id()));
-        fs::create_dir_all(&folder)?;
+        let directory = directory.join(format!("{}-{}-{port}", product.name(), std::process::id()));
+        fs::create_dir_all(&directory)?;
         let version = product.version()?;
         let started = match product {
             Product::Kontiki { program, flags } => {
-                start_kontiki(program, "--store-only", flags, &folder, &ports, tasks).await
+                start_kontiki(program, "--store-only", flags, &directory, &ports, tasks).await
             }
             Product::Servers { program, flags, .. } => {
-                start_kontiki(program, "--no-agent", flags, &folder, &ports, tasks).await
+                start_kontiki(program, "--no-agent", flags, &directory, &ports, tasks).await
             }
-            Product::Etcd { program, flags } => start_etcd(program, flags, &folder, &ports),
+            Product::Etcd { program, flags } => start_etcd(program, flags, &directory, &ports),
         };
         let (members, tls) = started.with_context(|| format!("starting {}", product.name()))?;
         let at = |port: u16| format!("127.0.0.1:{port}");
@@ -214,14 +218,14 @@ impl Cluster {
         let api_endpoints = (0..count).map(|n| at(ports_of(&ports, n).2)).collect();
         let product = product.clone();
         let mut cluster =
-            Cluster { members, product, endpoints, api_endpoints, version, tls, folder };
+            Cluster { members, product, endpoints, api_endpoints, version, tls, directory };
         cluster.ready(tasks).await?;
         Ok(cluster)
     }
 
     /// The kubeconfig of the administrator, which the first member writes.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.folder.join("m0/data/admin.kubeconfig")
+        self.directory.join("m0/data/admin.kubeconfig")
     }
 
     /// The cluster as something to be measured, with its processes of this moment.
@@ -262,8 +266,8 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.members.clear();
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            tracing::warn!("cannot remove {}: {error}", self.folder.display());
+        if let Err(error) = fs::remove_dir_all(&self.directory) {
+            tracing::warn!("cannot remove {}: {error}", self.directory.display());
         }
     }
 }
@@ -278,19 +282,19 @@ async fn start_kontiki(
     program: &Path,
     mode: &str,
     flags: &[String],
-    folder: &Path,
+    directory: &Path,
     ports: &[u16],
     tasks: &Tasks,
 ) -> Result<(Vec<Member>, Arc<ClientConfig>)> {
     let start = |number: usize, join: &[String]| -> Result<Member> {
         let (client, peer, api) = ports_of(ports, number);
         let name = format!("m{number}");
-        let member_folder = folder.join(&name);
+        let member_directory = directory.join(&name);
         let mut arguments = vec![
             "server".to_owned(),
             mode.to_owned(),
             format!("--node-name={name}"),
-            format!("--data-dir={}", member_folder.join("data").display()),
+            format!("--data-dir={}", member_directory.join("data").display()),
             "--bind-address=127.0.0.1".to_owned(),
             format!("--store-port={client}"),
             format!("--peer-port={peer}"),
@@ -298,13 +302,13 @@ async fn start_kontiki(
         ];
         arguments.extend(join.iter().chain(flags).cloned());
         let program = program.to_path_buf();
-        let mut member = Member { program, arguments, folder: member_folder, child: None };
+        let mut member = Member { program, arguments, directory: member_directory, child: None };
         member.start()?;
         Ok(member)
     };
     let mut first = start(0, &[])?;
-    let token = appears(&folder.join("m0/data/server-token"), &mut first).await?;
-    let pki = folder.join("m0/data/pki/store");
+    let token = appears(&directory.join("m0/data/server-token"), &mut first).await?;
+    let pki = directory.join("m0/data/pki/store");
     let roots = Roots::load(&pki.join("ca.crt"))?;
     for file in ["client.crt", "client.key"] {
         appears(&pki.join(file), &mut first).await?;
@@ -357,7 +361,7 @@ const ETCD_QUOTA_BYTES: u64 = 32 << 30;
 fn start_etcd(
     program: &Path,
     flags: &[String],
-    folder: &Path,
+    directory: &Path,
     ports: &[u16],
 ) -> Result<(Vec<Member>, Arc<ClientConfig>)> {
     let authority = Authority::generate("bench")?;
@@ -369,7 +373,8 @@ fn start_etcd(
         Usage::Peer,
     );
     let identity = authority.issue(&local)?;
-    let (ca, cert, key) = (folder.join("ca.crt"), folder.join("tls.crt"), folder.join("tls.key"));
+    let (ca, cert, key) =
+        (directory.join("ca.crt"), directory.join("tls.crt"), directory.join("tls.key"));
     fs::write(&ca, &roots.pem)?;
     fs::write(&cert, &identity.chain_pem)?;
     fs::write(&key, &identity.key_pem)?;
@@ -381,7 +386,7 @@ fn start_etcd(
         let client_url = format!("https://127.0.0.1:{}", ports_of(ports, number).0);
         let mut arguments = vec![
             format!("--name={name}"),
-            format!("--data-dir={}", folder.join(&name).join("data").display()),
+            format!("--data-dir={}", directory.join(&name).join("data").display()),
             format!("--listen-client-urls={client_url}"),
             format!("--advertise-client-urls={client_url}"),
             format!("--listen-peer-urls={}", peer_url(number)),
@@ -402,7 +407,7 @@ fn start_etcd(
         let mut member = Member {
             program: program.to_path_buf(),
             arguments,
-            folder: folder.join(&name),
+            directory: directory.join(&name),
             child: None,
         };
         member.start()?;

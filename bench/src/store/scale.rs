@@ -78,16 +78,16 @@ struct Row<'a> {
 }
 
 pub async fn run(args: &ScaleArgs, tasks: &Tasks) -> Result<()> {
-    let (folder, mut out) = (args.products.folder(), std::io::stdout());
-    writeln!(out, "{}. {CLIENTS} clients; values of 256 B.\n", host::describe(&folder)?)?;
+    let (directory, mut out) = (args.products.directory(), std::io::stdout());
+    writeln!(out, "{}. {CLIENTS} clients; values of 256 B.\n", host::describe(&directory)?)?;
     writeln!(
         out,
         "| side, keys | page cache | puts/s | p99 ms | CPU µs/put | gets/s | p99 ms | RSS MiB | \
          anonymous MiB | disk MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|"
     )?;
     for (number, product) in args.products.products().iter().enumerate() {
-        let baseline = Cluster::start(product, &folder, tasks).await?;
-        let mut cluster = Cluster::start(product, &folder, tasks).await?;
+        let baseline = Cluster::start(product, &directory, tasks).await?;
+        let mut cluster = Cluster::start(product, &directory, tasks).await?;
         load(&baseline.side()?, 0, SMALL, tasks).await?;
         let last = if number == 0 { args.keys } else { args.keys.min(MIDDLE) };
         let (mut from, mut seed) = (0, 0);
@@ -137,7 +137,7 @@ async fn take_turns(
             *seed += 1;
             let (side, keys, seed) = (row.cluster.side()?, row.keys, *seed);
             for member in &row.cluster.members {
-                row.page_cache.prepare(member.folder())?;
+                row.page_cache.prepare(member.directory())?;
             }
             let connections = drive::connections_for(CLIENTS, side.endpoints.len());
             let connections = side.connect(connections, tasks).await?;

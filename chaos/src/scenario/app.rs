@@ -38,7 +38,7 @@ pub(super) fn apply_text(cluster: &Cluster, name: &str, text: &str) -> anyhow::R
 }
 
 fn write(cluster: &Cluster, name: &str, text: &str) -> anyhow::Result<String> {
-    let path = cluster.lab().folder().join(name);
+    let path = cluster.lab().directory().join(name);
     fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
     Ok(path.to_string_lossy().into_owned())
 }

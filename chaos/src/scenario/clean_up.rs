@@ -65,8 +65,8 @@ fn left_on_workers(stage: &Stage) -> anyhow::Result<Vec<String>> {
 
 fn groups(parent: &Path) -> impl Iterator<Item = String> {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let names = folders.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let names = directories.map(|entry| entry.file_name().to_string_lossy().into_owned());
     // Classes of service stay, pods do not.
     names.filter(|name| name.contains("pod"))
 }

@@ -63,7 +63,7 @@ pub(crate) enum Command {
     Replay {
         /// Folder with the run's report.json
         #[arg(value_name = "DIR")]
-        folder: PathBuf,
+        directory: PathBuf,
         #[command(flatten)]
         settings: Settings,
     },
@@ -131,8 +131,8 @@ impl Command {
             Command::Run { selection, settings } => {
                 settings.run(&selection.plans()?, selection.all)
             }
-            Command::Replay { folder, settings } => {
-                settings.run(&[report::load_plan(&folder)?], false)
+            Command::Replay { directory, settings } => {
+                settings.run(&[report::load_plan(&directory)?], false)
             }
         }
     }
@@ -205,26 +205,28 @@ impl Settings {
     fn run_one(&self, plan: &Plan, options: &Options, summary: &Mutex<Summary>) -> Result<()> {
         let Plan { name, seed, scenario, .. } = plan;
         Progress::default().heading(&format!("{name}, seed {seed}: {}", scenario.description));
-        let folder = self.new_folder(plan)?;
+        let directory = self.new_directory(plan)?;
         let label = (self.jobs.get() > 1).then(|| format!("{name}-{seed}"));
-        let (history, outcome) = run::run(plan, &Options { label, ..options.clone() }, &folder)?;
-        let report = Report::new(plan, &history, outcome.err(), replay_command(&folder, options));
-        report.save(&history, &folder)?;
-        summary.lock().add(&report, &folder);
-        Ok(writeln!(stdout(), "{report}  {}", folder.join("report.html").display())?)
+        let (history, outcome) = run::run(plan, &Options { label, ..options.clone() }, &directory)?;
+        let report =
+            Report::new(plan, &history, outcome.err(), replay_command(&directory, options));
+        report.save(&history, &directory)?;
+        summary.lock().add(&report, &directory);
+        Ok(writeln!(stdout(), "{report}  {}", directory.join("report.html").display())?)
     }
 
     /// Never that of an earlier run: a violation may not happen again.
-    fn new_folder(&self, Plan { name, seed, .. }: &Plan) -> Result<PathBuf> {
+    fn new_directory(&self, Plan { name, seed, .. }: &Plan) -> Result<PathBuf> {
         let suffixes = [String::new()].into_iter().chain((2..).map(|n| format!(".{n}")));
-        let mut folders = suffixes.map(|suffix| self.report.join(format!("{name}-{seed}{suffix}")));
+        let mut directories =
+            suffixes.map(|suffix| self.report.join(format!("{name}-{seed}{suffix}")));
         let context = || format!("make a folder in {}", self.report.display());
         fs::create_dir_all(&self.report).with_context(context)?;
         loop {
-            let folder = folders.next().expect("numbers do not end");
-            match fs::create_dir(&folder) {
+            let directory = directories.next().expect("numbers do not end");
+            match fs::create_dir(&directory) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                made => return made.map(|()| folder).with_context(context),
+                made => return made.map(|()| directory).with_context(context),
             }
         }
     }
@@ -247,12 +249,12 @@ fn runnable<'a>(plans: &'a [Plan], options: &Options, may_skip: bool) -> Result<
     Ok(rest)
 }
 
-fn replay_command(folder: &Path, options: &Options) -> String {
+fn replay_command(directory: &Path, options: &Options) -> String {
     let earlier =
         options.upgrade_from.as_ref().map(|path| format!(" --upgrade-from {}", path.display()));
     format!(
         "kontiki-chaos replay {} --binary {}{}",
-        folder.display(),
+        directory.display(),
         options.binary.display(),
         earlier.unwrap_or_default()
     )

@@ -56,7 +56,7 @@ pub(crate) struct History {
     pub(crate) finalized: BTreeMap<String, Seconds>,
     /// The containers that ran on all workers.
     pub(crate) containers: Vec<(Seconds, Vec<Container>)>,
-    /// The largest size of each server's data folder in megabytes, and when it had it.
+    /// The largest size of each server's data directory in megabytes, and when it had it.
     pub(crate) disks: BTreeMap<String, (Seconds, u64)>,
     /// Requests to the Service, by the path that they took.
     pub(crate) probes: BTreeMap<String, Vec<Probe>>,

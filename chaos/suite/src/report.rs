@@ -119,15 +119,15 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(crate) fn save(&self, history: &History, folder: &Path) -> Result<()> {
+    pub(crate) fn save(&self, history: &History, directory: &Path) -> Result<()> {
         let files = [
             ("report.json", serde_json::to_string_pretty(self)?),
             ("report.html", html::render(self, history)),
             ("history.json", serde_json::to_string(history)?),
         ];
         files.into_iter().try_for_each(|(name, text)| {
-            fs::write(folder.join(name), text)
-                .with_context(|| format!("write {name} in {}", folder.display()))
+            fs::write(directory.join(name), text)
+                .with_context(|| format!("write {name} in {}", directory.display()))
         })
     }
 }
@@ -150,12 +150,12 @@ impl fmt::Display for Report<'_> {
 }
 
 /// The plan of a saved report.
-pub(crate) fn load_plan(folder: &Path) -> Result<Plan> {
+pub(crate) fn load_plan(directory: &Path) -> Result<Plan> {
     #[derive(Deserialize)]
     struct Saved {
         plan: Plan,
     }
-    let path = folder.join("report.json");
+    let path = directory.join("report.json");
     let load = || anyhow::Ok(serde_json::from_slice::<Saved>(&fs::read(&path)?)?.plan);
     load().with_context(|| format!("read {}", path.display()))
 }

@@ -29,7 +29,7 @@ pub(crate) fn check() -> Result<()> {
     );
     let path = env::var_os("PATH").unwrap_or_default();
     let is_installed =
-        |program| env::split_paths(&path).any(|folder| folder.join(program).exists());
+        |program| env::split_paths(&path).any(|directory| directory.join(program).exists());
     let missing: BTreeSet<_> =
         PROGRAMS.iter().filter(|(program, _)| !is_installed(program)).map(|row| row.1).collect();
     ensure!(

@@ -28,7 +28,11 @@ pub(crate) struct Plan {
 }
 
 /// Runs a plan and saves the logs of its hosts. Also returns why it ended early, if it did.
-pub(crate) fn run(plan: &Plan, options: &Options, folder: &Path) -> Result<(History, Result<()>)> {
+pub(crate) fn run(
+    plan: &Plan,
+    options: &Options,
+    directory: &Path,
+) -> Result<(History, Result<()>)> {
     let Scenario { servers, workers, .. } = plan.scenario;
     let cluster = build_cluster(servers, workers, &options.binary)?;
     let network = cluster.lab().lan().network()?;
@@ -52,7 +56,7 @@ pub(crate) fn run(plan: &Plan, options: &Options, folder: &Path) -> Result<(Hist
     let mut history = std::mem::take(&mut *testbed.history());
     for host in testbed.hosts() {
         history.hosts.insert(host.clone(), testbed.summary(host));
-        fs::write(folder.join(format!("{host}.log")), testbed.log(host))?;
+        fs::write(directory.join(format!("{host}.log")), testbed.log(host))?;
     }
     Ok((history, outcome))
 }

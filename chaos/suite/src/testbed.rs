@@ -30,7 +30,7 @@ pub(crate) use self::{
 };
 use crate::history::{History, RESTORE_INCREMENT, Seconds};
 
-/// The data folder of a server, on its own disk.
+/// The data directory of a server, on its own disk.
 pub(crate) const DATA_DIR: &str = "/var/lib/kontiki/data";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -9,10 +9,10 @@ use std::{
 use anyhow::Result;
 use kontiki_json::{Value, json};
 
-/// Runs the suite in a folder; returns its exit code and all that it printed.
-fn chaos(folder: &Path, arguments: &str) -> Result<(i32, String)> {
+/// Runs the suite in a directory; returns its exit code and all that it printed.
+fn chaos(directory: &Path, arguments: &str) -> Result<(i32, String)> {
     let mut command = Command::new(std::env::current_exe()?.with_file_name("../kontiki-chaos"));
-    command.args(arguments.split(' ')).current_dir(folder);
+    command.args(arguments.split(' ')).current_dir(directory);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let lab = format!("kontiki-lab-{}-", child.id());
     let output = child.wait_with_output()?;
@@ -61,10 +61,10 @@ fn rendered(run: &Path) -> Result<Value> {
 
 #[test]
 fn the_cluster_survives_a_partition_a_crash_and_a_power_loss() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (code, text) = chaos(folder.path(), "run smoke --seed 1")?;
-    assert_eq!(code, 0, "{text}\nThe report is in {}", folder.keep().display());
-    let run = folder.path().join("chaos-reports/smoke-1");
+    let directory = tempfile::tempdir()?;
+    let (code, text) = chaos(directory.path(), "run smoke --seed 1")?;
+    assert_eq!(code, 0, "{text}\nThe report is in {}", directory.keep().display());
+    let run = directory.path().join("chaos-reports/smoke-1");
     for invariant in report(&run)?["invariants"].as_array().unwrap() {
         assert_ne!(invariant["observations"], 0, "{invariant}");
     }
@@ -78,18 +78,18 @@ fn the_cluster_survives_a_partition_a_crash_and_a_power_loss() -> Result<()> {
 
 #[test]
 fn a_deliberate_bug_is_found_and_replayed() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let scenario = "workers: 0\nload: 25\nsteps: [[{fault: pause, target: follower, seconds: 8}]]";
-    fs::write(folder.path().join("own.yaml"), scenario)?;
+    fs::write(directory.path().join("own.yaml"), scenario)?;
     for arguments in
         ["run own.yaml --seed 7 --mutation ignore-compare", "replay chaos-reports/own-7"]
     {
-        let (code, text) = chaos(folder.path(), arguments)?;
+        let (code, text) = chaos(directory.path(), arguments)?;
         assert_eq!(code, 1, "{text}");
         assert!(text.contains("a conditional write contradicts"), "{text}");
     }
     let [first, replay] =
-        ["own-7", "own-7.2"].map(|run| folder.path().join("chaos-reports").join(run));
+        ["own-7", "own-7.2"].map(|run| directory.path().join("chaos-reports").join(run));
     assert_eq!(report(&first)?["plan"], report(&replay)?["plan"]);
     let page = rendered(&replay)?;
     assert_eq!([&page["heading"], &page["hasViolation"]], [&json!("Failed: own"), &json!(true)]);
@@ -98,7 +98,7 @@ fn a_deliberate_bug_is_found_and_replayed() -> Result<()> {
 
 #[test]
 fn wrong_arguments_are_explained_before_anything_starts() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for (arguments, expected_code, expected) in [
         ("list", 0, "leader-killed"),
         ("run", 2, "--random"),
@@ -109,9 +109,9 @@ fn wrong_arguments_are_explained_before_anything_starts() -> Result<()> {
         ("run failpoints --binary /bin/true", 2, "needs a binary with failpoints"),
         ("replay absent", 2, "read absent/report.json"),
     ] {
-        let (code, text) = chaos(folder.path(), arguments)?;
+        let (code, text) = chaos(directory.path(), arguments)?;
         assert!(code == expected_code && text.contains(expected), "{arguments}: {code}, {text}");
     }
-    assert_eq!(fs::read_dir(folder.path())?.count(), 0);
+    assert_eq!(fs::read_dir(directory.path())?.count(), 0);
     Ok(())
 }

@@ -39,13 +39,13 @@ pub(crate) struct Stage<'a> {
     view: View,
     /// Each version of the nodes since they were first ready.
     pub(crate) nodes: Arc<Mutex<Vec<Arc<Node>>>>,
-    /// The folder `/test` of hostile pods.
+    /// The directory `/test` of hostile pods.
     shared: PathBuf,
 }
 
 impl Stage<'_> {
     pub(crate) async fn start<'a>(cluster: &'a Cluster, tasks: &Tasks) -> Result<Stage<'a>> {
-        let shared = cluster.lab().folder().join("shared");
+        let shared = cluster.lab().directory().join("shared");
         compile(&shared)?;
         start_hosts(cluster).await?;
         let client = cluster.client(&[SERVER])?;
@@ -162,13 +162,13 @@ pub(crate) fn number(text: &str, prefix: &str) -> Result<u64> {
     Ok(word.with_context(|| format!("{prefix} in {text}"))?.parse()?)
 }
 
-fn compile(folder: &Path) -> Result<()> {
-    fs::create_dir_all(folder)?;
-    let source = folder.join("program.rs");
+fn compile(directory: &Path) -> Result<()> {
+    fs::create_dir_all(directory)?;
+    let source = directory.join("program.rs");
     fs::write(&source, include_str!("program.rs"))?;
     let mut rustc = Command::new("rustc");
     rustc.args(["--edition=2024", "-O", "-Ctarget-feature=+crt-static", "--out-dir"]);
-    ensure!(rustc.arg(folder).arg(source).status()?.success(), "the program does not compile");
+    ensure!(rustc.arg(directory).arg(source).status()?.success(), "the program does not compile");
     Ok(())
 }
 
@@ -199,7 +199,7 @@ async fn start_hosts(cluster: &Cluster) -> Result<()> {
 fn prepare_host(cluster: &Cluster, host: &Host, flags: &str) -> Result<()> {
     let image = host.disk().join("disk.img").display().to_string();
     host.run(&["mkfs.ext4", "-q", "-m", "0", "-N", "20000", &image, "1G"])?;
-    // Otherwise the disk would also hide the folder that is bound here.
+    // Otherwise the disk would also hide the directory that is bound here.
     host.run(&["mount", "--make-private", DATA])?;
     host.run(&["mount", "-o", "loop", &image, DATA])?;
     host.run(&["mount", "--make-shared", DATA])?;

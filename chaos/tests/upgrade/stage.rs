@@ -41,7 +41,7 @@ pub(crate) struct Stage {
 impl Stage {
     pub(crate) fn new(cluster: Cluster) -> Result<Stage> {
         let lab = cluster.lab();
-        let (old, new) = (lab.folder().join("old"), lab.folder().join("new"));
+        let (old, new) = (lab.directory().join("old"), lab.directory().join("new"));
         // Every host reads all of it, several times.
         ensure!(Command::new("strip").arg(product()?).arg("-o").arg(&old).status()?.success());
         fs::copy(&old, &new)?;
@@ -97,7 +97,7 @@ impl Stage {
     }
 
     fn servers_config(&self) -> PathBuf {
-        self.cluster.lab().folder().join("servers.yaml")
+        self.cluster.lab().directory().join("servers.yaml")
     }
 
     /// From their next start on, servers would raise the cluster version, as a newer release does.
@@ -135,7 +135,7 @@ impl Stage {
     }
 
     pub(crate) fn script(&self, name: &str, text: &str) -> Result<PathBuf> {
-        let path = self.cluster.lab().folder().join(name);
+        let path = self.cluster.lab().directory().join(name);
         fs::write(&path, text)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
         Ok(path)

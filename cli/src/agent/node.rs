@@ -27,7 +27,7 @@ pub(crate) struct NodeIdentity {
     pub(crate) serving: Credentials,
     pub(crate) roots: Roots,
     pub(crate) cluster: ClusterSettings,
-    /// The folder of the store, on a server.
+    /// The directory of the store, on a server.
     pub(crate) store_dir: Option<PathBuf>,
 }
 

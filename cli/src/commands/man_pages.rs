@@ -1,4 +1,4 @@
-//! `kontiki man-pages FOLDER`: one page for each command.
+//! `kontiki man-pages DIRECTORY`: one page for each command.
 
 use std::path::PathBuf;
 
@@ -9,13 +9,13 @@ use clap::{Args, CommandFactory};
 pub(crate) struct Arguments {
     /// Folder for the pages, one for each command
     #[arg(value_name = "FOLDER")]
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    std::fs::create_dir_all(&arguments.folder)
-        .and_then(|()| clap_mangen::generate_to(super::Arguments::command(), &arguments.folder))
-        .with_context(|| format!("cannot write manual pages to {}", arguments.folder.display()))
+    std::fs::create_dir_all(&arguments.directory)
+        .and_then(|()| clap_mangen::generate_to(super::Arguments::command(), &arguments.directory))
+        .with_context(|| format!("cannot write manual pages to {}", arguments.directory.display()))
 }
 
 #[cfg(test)]
@@ -24,10 +24,10 @@ mod tests {
 
     #[test]
     fn every_command_has_a_page() {
-        let folder = tempfile::tempdir().unwrap();
-        run(&Arguments { folder: folder.path().to_owned() }).unwrap();
-        let page = std::fs::read_to_string(folder.path().join("kontiki-server.1")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        run(&Arguments { directory: directory.path().to_owned() }).unwrap();
+        let page = std::fs::read_to_string(directory.path().join("kontiki-server.1")).unwrap();
         assert!(page.contains("api\\-port"), "{page}");
-        assert!(folder.path().join("kontiki-member-status.1").exists());
+        assert!(directory.path().join("kontiki-member-status.1").exists());
     }
 }

@@ -21,9 +21,9 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn listen(config: &Server, folder: &Path) -> Result<Clients> {
+    pub(super) fn listen(config: &Server, directory: &Path) -> Result<Clients> {
         let listener = super::foundation::open_port(config.store_listen(), "--store-port")?;
-        write_environment(config, folder)?;
+        write_environment(config, directory)?;
         Ok(Clients {
             listener: Mutex::new(Some(listener)),
             read_only: None,
@@ -57,17 +57,17 @@ impl Clients {
 }
 
 /// Writes the environment file for etcdctl.
-fn write_environment(config: &Server, folder: &Path) -> Result<()> {
-    let folder = std::path::absolute(folder)
-        .with_context(|| format!("cannot resolve the path {}", folder.display()))?;
+fn write_environment(config: &Server, directory: &Path) -> Result<()> {
+    let directory = std::path::absolute(directory)
+        .with_context(|| format!("cannot resolve the path {}", directory.display()))?;
     let host = match config.bind_address {
         address if address.is_unspecified() => [127, 0, 0, 1].into(),
         address => address,
     };
     let endpoint = std::net::SocketAddr::new(host, config.store_port);
-    let pki = folder.join("pki/store");
+    let pki = directory.join("pki/store");
     let text = environment(&format!("https://{endpoint}"), &pki);
-    kontiki_files::write_private(&folder.join(ENVIRONMENT), &text)
+    kontiki_files::write_private(&directory.join(ENVIRONMENT), &text)
 }
 
 fn environment(endpoint: &str, pki: &Path) -> String {

@@ -15,7 +15,7 @@ use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Server, second_address};
 use kontiki_kubelet::options::RESERVED_SPACE_FILE;
 use kontiki_membership::{
-    join::state::{DataFolder, Origin, State},
+    join::state::{DataDirectory, Origin, State},
     server::{
         bootstrap::Prepared, certificates::Certificates, membership, operations::Operations,
         rotation::ServerKeys,
@@ -51,7 +51,7 @@ impl BaseServer {
     /// Opens the store. Also returns the API's port, which is not served yet.
     pub(super) async fn start(
         config: &Server,
-        folder: &DataFolder,
+        directory: &DataDirectory,
         prepared: &Prepared,
         tasks: &Tasks,
     ) -> Result<(BaseServer, TcpListener)> {
@@ -59,19 +59,19 @@ impl BaseServer {
         let node_addresses = node_addresses(config, &prepared.state.cluster, advertised).await;
         let api_address = SocketAddr::new(advertised, config.api_port);
         let certificates =
-            Certificates::issue(config, folder, prepared, api_address, &node_addresses)?;
+            Certificates::issue(config, directory, prepared, api_address, &node_addresses)?;
         let identities = certificates.identities.clone();
         // Ports first: one that is in use is the most likely error.
         let listener = open_port(config.api_listen(), "--api-port")?;
-        let clients = Clients::listen(config, &folder.path)?;
+        let clients = Clients::listen(config, &directory.path)?;
         drop(open_port(config.peer_listen(), "--peer-port")?);
         let (store_tasks, api_tasks) = (tasks.child(), tasks.child());
         certificates.clone().renew_before_expiry(&api_tasks)?;
-        let options = store_options(config, folder, prepared, &identities, advertised);
+        let options = store_options(config, directory, prepared, &identities, advertised);
         let store = Store::open(options, &store_tasks)
             .await
             .map_err(|error| anyhow!(error_chain(&error)))?;
-        let keys = ServerKeys::new(store.clone(), certificates.clone(), folder.path.clone());
+        let keys = ServerKeys::new(store.clone(), certificates.clone(), directory.path.clone());
         let base = BaseServer {
             store,
             clients,
@@ -102,7 +102,7 @@ impl BaseServer {
     /// The endpoints below `/kontiki/v1/`.
     pub(super) fn operations(
         &self,
-        folder: &DataFolder,
+        directory: &DataDirectory,
         prepared: &Prepared,
         api: Option<Client>,
     ) -> Operations {
@@ -111,7 +111,7 @@ impl BaseServer {
             keys: self.keys.clone(),
             cluster: prepared.state.cluster.clone(),
             names: self.certificates.server.clone(),
-            data_dir: folder.path.clone(),
+            data_dir: directory.path.clone(),
             api,
         }
     }
@@ -129,10 +129,14 @@ impl BaseServer {
         self.clients.serve(&self.store, &self.identities, &roots, &self.api_tasks)
     }
 
-    /// The list of servers in the data folder.
-    pub(super) fn server_list(&self, folder: &DataFolder, prepared: &Prepared) -> SavedServers {
+    /// The list of servers in the data directory.
+    pub(super) fn server_list(
+        &self,
+        directory: &DataDirectory,
+        prepared: &Prepared,
+    ) -> SavedServers {
         SavedServers {
-            path: folder.path.clone(),
+            path: directory.path.clone(),
             certificates: self.certificates.clone(),
             state: prepared.state.clone(),
         }
@@ -182,7 +186,7 @@ pub(super) async fn drain(tasks: &Tasks) {
     }
 }
 
-/// The list of servers in the data folder and in the administrator's kubeconfig.
+/// The list of servers in the data directory and in the administrator's kubeconfig.
 pub(super) struct SavedServers {
     path: PathBuf,
     certificates: Arc<Certificates>,
@@ -220,13 +224,13 @@ pub(super) fn open_port(address: SocketAddr, flag: &str) -> Result<TcpListener> 
 
 fn store_options(
     config: &Server,
-    folder: &DataFolder,
+    directory: &DataDirectory,
     prepared: &Prepared,
     identities: &ServerIdentities,
     advertised: IpAddr,
 ) -> kontiki_raft::Options {
     kontiki_raft::Options {
-        data_dir: folder.path.join("store"),
+        data_dir: directory.path.join("store"),
         name: config.common.node_name.clone(),
         listen: config.peer_listen(),
         peer_address: SocketAddr::new(advertised, config.peer_port).to_string(),

@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_config::Server;
 use kontiki_membership::{
-    join::state::DataFolder,
+    join::state::DataDirectory,
     server::{bootstrap::Prepared, operations},
 };
 use kontiki_upgrade::signals::Signals;
@@ -26,15 +26,15 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(30);
 /// Runs a member of a store until it is stopped.
 pub(super) async fn run(
     config: &Server,
-    folder: &DataFolder,
+    directory: &DataDirectory,
     prepared: &Prepared,
     tasks: &Tasks,
     signals: &mut Signals,
 ) -> Result<()> {
-    let base = start(config, folder, prepared, tasks).await?;
+    let base = start(config, directory, prepared, tasks).await?;
     let outcome = match signals.unless_stopped(tasks, base.go_live(config, prepared)).await {
         Ok(Some(())) => {
-            follow_servers(&base, folder, prepared);
+            follow_servers(&base, directory, prepared);
             tracing::info!("ready: etcd's API on https://{}", config.store_listen());
             signals.stopped(tasks).await
         }
@@ -47,7 +47,7 @@ pub(super) async fn run(
 
 async fn start(
     config: &Server,
-    folder: &DataFolder,
+    directory: &DataDirectory,
     prepared: &Prepared,
     tasks: &Tasks,
 ) -> Result<BaseServer> {
@@ -57,17 +57,17 @@ async fn start(
          save` from a timer"
     );
     let token = token::derive(&prepared.secrets)?;
-    kontiki_files::write_private(&folder.path.join("server-token"), &format!("{token}\n"))?;
-    let (base, listener) = BaseServer::start(config, folder, prepared, tasks).await?;
-    let endpoint = Arc::new(Endpoint::new(base.operations(folder, prepared, None), &token));
+    kontiki_files::write_private(&directory.path.join("server-token"), &format!("{token}\n"))?;
+    let (base, listener) = BaseServer::start(config, directory, prepared, tasks).await?;
+    let endpoint = Arc::new(Endpoint::new(base.operations(directory, prepared, None), &token));
     let roots = prepared.secrets.cluster.roots();
     endpoint.serve(listener, &base.identities.api, &roots, &base.api_tasks)?;
     Ok(base)
 }
 
-/// Keeps the list of servers in the data folder and in the administrator's kubeconfig current.
-fn follow_servers(base: &BaseServer, folder: &DataFolder, prepared: &Prepared) {
-    let (mut server_list, store) = (base.server_list(folder, prepared), base.store.clone());
+/// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
+fn follow_servers(base: &BaseServer, directory: &DataDirectory, prepared: &Prepared) {
+    let (mut server_list, store) = (base.server_list(directory, prepared), base.store.clone());
     let shutdown = base.api_tasks.shutdown();
     base.api_tasks.spawn_infallible(TaskKind::logged("server list"), async move {
         loop {

@@ -29,14 +29,14 @@ pub(crate) struct Cluster {
     authority: Authority,
     store: Store,
     tasks: Tasks,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Cluster {
     pub(crate) async fn start() -> Cluster {
         tls::install_provider();
-        let (folder, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
-        let store = open_store(&folder, &tasks).await;
+        let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
+        let store = open_store(&directory, &tasks).await;
         let cluster = Authority::generate("kontiki-cluster").unwrap();
         let front_proxy = Authority::generate("kontiki-front-proxy").unwrap();
         let client = |authority: &Authority, name: &str| {
@@ -62,7 +62,7 @@ impl Cluster {
         start_controller(&server, &store, &tasks).await;
         let admin = UserInfo::new("admin", &["system:masters"]);
         let client = Client::in_process(server.in_process(admin));
-        let cluster = Cluster { client, authority, store, tasks, _folder: folder };
+        let cluster = Cluster { client, authority, store, tasks, _directory: directory };
         cluster.create_service(address).await;
         cluster
     }
@@ -174,13 +174,13 @@ async fn start_controller(server: &ApiServer, store: &Store, tasks: &Tasks) {
     });
 }
 
-async fn open_store(folder: &tempfile::TempDir, tasks: &Tasks) -> Store {
+async fn open_store(directory: &tempfile::TempDir, tasks: &Tasks) -> Store {
     let authority = Authority::generate("kontiki-store").unwrap();
     let local = "127.0.0.1".parse().unwrap();
     let names = vec!["localhost".to_owned()];
     let request = CertificateRequest::serving("test", names, vec![local], Usage::Peer);
     let options = kontiki_raft::Options {
-        data_dir: folder.path().join("store"),
+        data_dir: directory.path().join("store"),
         name: "test".to_owned(),
         listen: SocketAddr::new(local, 0),
         peer_address: "127.0.0.1:0".to_owned(),

@@ -38,8 +38,8 @@ pub async fn serve(socket: &Path, services: impl Fn() -> Router) {
 }
 
 async fn try_serve(socket: &Path, services: Router) -> io::Result<()> {
-    if let Some(folder) = socket.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o750).create(folder)?;
+    if let Some(directory) = socket.parent() {
+        fs::DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
     }
     match fs::remove_file(socket) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

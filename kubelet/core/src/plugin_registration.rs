@@ -1,4 +1,4 @@
-//! Registers plugins: programs that put a socket into the folder `plugins_registry`.
+//! Registers plugins: programs that put a socket into the directory `plugins_registry`.
 //!
 //! A plugin says what it is (`GetInfo`) and is told whether the kubelet uses it
 //! (`NotifyRegistrationStatus`). There is one [`Handler`] for each type of plugin. A plugin is gone
@@ -28,7 +28,7 @@ use tonic::transport::Channel;
 
 use crate::grpc;
 
-/// The folder is read at least this often.
+/// The directory is read at least this often.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a plugin may take to say what it is, or to take note of its registration.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,10 +63,10 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
 type Handlers = Arc<[Box<dyn Handler>]>;
 
-/// Registers the plugins in a folder until the task is stopped. They stay registered then.
-pub async fn follow(folder: PathBuf, handlers: Vec<Box<dyn Handler>>) {
+/// Registers the plugins in a directory until the task is stopped. They stay registered then.
+pub async fn follow(directory: PathBuf, handlers: Vec<Box<dyn Handler>>) {
     let handlers: Handlers = handlers.into();
-    let mut sockets = Sockets::new(folder);
+    let mut sockets = Sockets::new(directory);
     let mut plugins = Plugins::default();
     let mut operations = FuturesUnordered::new();
     loop {

@@ -11,9 +11,9 @@ use serde::{Deserialize, de::IgnoredAny};
 
 use crate::Settings;
 
-/// Where the files are. What is in the last folder takes precedence.
-const FOLDERS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-/// Largest file that is read, and most files of a folder.
+/// Where the files are. What is in the last directory takes precedence.
+const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+/// Largest file that is read, and most files of a directory.
 const FILE_SIZE_MAX: u64 = 1 << 20;
 const FILES_MAX: usize = 1000;
 
@@ -93,7 +93,7 @@ pub async fn apply(runtime: &Runtime, settings: &mut Settings) -> Result<(), Err
         return Ok(());
     }
     let names = std::mem::take(&mut settings.cdi_devices);
-    let read = || read(&FOLDERS.map(Path::new));
+    let read = || read(&DIRECTORIES.map(Path::new));
     let specs = tokio::task::spawn_blocking(read).await?;
     resolve(&specs, &names, settings)
 }
@@ -106,10 +106,10 @@ fn is_supported(name: &str, version: &str) -> bool {
 }
 
 /// Reads all files. Those that are not valid are left out, as runtimes do.
-fn read(folders: &[&Path]) -> Vec<Spec> {
+fn read(directories: &[&Path]) -> Vec<Spec> {
     let mut specs = Vec::new();
-    for folder in folders {
-        let Ok(entries) = fs::read_dir(folder) else { continue };
+    for directory in directories {
+        let Ok(entries) = fs::read_dir(directory) else { continue };
         for entry in entries.flatten().take(FILES_MAX) {
             let path = entry.path();
             let extension = path.extension().and_then(|extension| extension.to_str());
@@ -203,13 +203,13 @@ devices:
 "#;
 
     fn resolved(names: &[&str]) -> Result<Settings, Error> {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("vendor.yaml"), SPEC).unwrap();
-        fs::write(folder.path().join("broken.json"), "{").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("vendor.yaml"), SPEC).unwrap();
+        fs::write(directory.path().join("broken.json"), "{").unwrap();
         let names: Vec<String> =
             names.iter().map(|name| format!("vendor.com/gpu={name}")).collect();
         let mut settings = Settings::default();
-        resolve(&read(&[folder.path()]), &names, &mut settings).map(|()| settings)
+        resolve(&read(&[directory.path()]), &names, &mut settings).map(|()| settings)
     }
 
     #[test]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::allocations::{Allocation, Allocations, Key};
 
-/// Name of the file in the folder of device plugins.
+/// Name of the file in the directory of device plugins.
 pub(crate) const FILE: &str = "kubelet_internal_checkpoint";
 /// The NUMA node of devices without one.
 const NO_NODE: i64 = -1;

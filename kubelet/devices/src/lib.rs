@@ -8,7 +8,7 @@
 //!                               PreStartContainer             <- container
 //! ```
 //!
-//! Allocations are kept in a file, so they outlive the kubelet and the plugin. Files and folders are
+//! Allocations are kept in a file, so they outlive the kubelet and the plugin. Files and directories are
 //! those of Kubernetes, because plugins and monitoring agents look at them.
 //!
 //! Devices that pods claim from DRA drivers are in [`dra`].

@@ -29,7 +29,7 @@ pub type DeviceOfResource = (String, String, Vec<i64>);
 pub struct DeviceManager {
     pub(crate) node: NodeHandle,
     /// Where plugins and the kubelet have their sockets.
-    folder: PathBuf,
+    directory: PathBuf,
     state: Arc<Mutex<State>>,
     /// Wakes pods that wait for devices.
     changed: Notify,
@@ -65,8 +65,8 @@ impl Resource {
 
 impl DeviceManager {
     /// The devices that an earlier kubelet knew. Their plugins have to register again.
-    pub fn open(folder: PathBuf, node: NodeHandle) -> DeviceManager {
-        let file = StateFile::new(folder.join(checkpoint::FILE));
+    pub fn open(directory: PathBuf, node: NodeHandle) -> DeviceManager {
+        let file = StateFile::new(directory.join(checkpoint::FILE));
         let Checkpoint { allocations, resources } =
             Checkpoint::read(file.path()).unwrap_or_else(|problem| {
                 let path = file.path().display();
@@ -82,7 +82,7 @@ impl DeviceManager {
         let resources = known.into_iter().map(|name| (name, Resource::expected(now))).collect();
         DeviceManager {
             node,
-            folder,
+            directory,
             state: Arc::new(Mutex::new(State { resources, allocations })),
             changed: Notify::new(),
             file,
@@ -90,8 +90,8 @@ impl DeviceManager {
     }
 
     /// Where plugins and the kubelet have their sockets.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// How many devices the node has, by resource.

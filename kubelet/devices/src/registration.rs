@@ -20,25 +20,26 @@ use tonic::{Request, Response, Status, transport::Server};
 
 use crate::{DeviceManager, Error, metrics, offers, plugin::Plugin};
 
-/// The kubelet's socket in the folder of device plugins.
+/// The kubelet's socket in the directory of device plugins.
 const SOCKET: &str = "kubelet.sock";
 
 impl DeviceManager {
     /// Serves the kubelet's own socket until the task is stopped. Plugins watch for it, and register
     /// again when it is new.
     pub async fn serve_registration(self: Arc<Self>) {
-        let folder = self.folder();
-        if let Err(error) = remove_sockets(folder) {
-            tracing::warn!("cannot remove old sockets from {}: {error}", folder.display());
+        let directory = self.directory();
+        if let Err(error) = remove_sockets(directory) {
+            tracing::warn!("cannot remove old sockets from {}: {error}", directory.display());
         }
         let service = RegistrationServer::new(Registrar(self.clone()));
-        grpc::serve(&folder.join(SOCKET), || Server::builder().add_service(service.clone())).await;
+        grpc::serve(&directory.join(SOCKET), || Server::builder().add_service(service.clone()))
+            .await;
     }
 }
 
 /// Removes the sockets that an earlier kubelet and its plugins left, as Kubernetes does.
-fn remove_sockets(folder: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(folder) {
+fn remove_sockets(directory: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
@@ -68,7 +69,7 @@ impl Registration for Registrar {
             return Err(refuse(Error::UnsupportedVersion { version }));
         }
         check_resource(&resource_name).map_err(refuse)?;
-        let socket = self.0.folder().join(endpoint.trim_start_matches('/'));
+        let socket = self.0.directory().join(endpoint.trim_start_matches('/'));
         connect(&self.0, &resource_name, &socket).await.map_err(refuse)?;
         tracing::info!(resource = resource_name, "registered a device plugin");
         Ok(Response::new(Empty {}))

@@ -1,4 +1,4 @@
-//! How a plugin introduces itself: it serves `Registration` on a socket in the kubelet's folder
+//! How a plugin introduces itself: it serves `Registration` on a socket in the kubelet's directory
 //! `plugins_registry`.
 
 #[expect(

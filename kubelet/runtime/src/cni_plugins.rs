@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn other_plugins_are_those_of_the_system() {
-        let folder = tempfile::tempdir().unwrap();
-        let (system, own) = (folder.path().join("it's"), folder.path().join("own"));
+        let directory = tempfile::tempdir().unwrap();
+        let (system, own) = (directory.path().join("it's"), directory.path().join("own"));
         fs::create_dir(&system).unwrap();
         for name in ["ptp", "host-local"] {
             let path = system.join(name);

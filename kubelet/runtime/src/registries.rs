@@ -199,21 +199,21 @@ impl Registries {
 
     /// Writes the files below `certs.d`, and removes those of registries that are not named any more.
     pub(crate) fn write_hosts(&self, root: &Path) -> io::Result<()> {
-        let folder = |name| root.join(if name == ALL { "_default" } else { name });
+        let directory = |name| root.join(if name == ALL { "_default" } else { name });
         let wanted: BTreeMap<PathBuf, &str> =
-            self.names().map(|name| (folder(name), name)).collect();
+            self.names().map(|name| (directory(name), name)).collect();
         for entry in fs::read_dir(root)? {
-            let folder = entry?.path();
-            let file = folder.join("hosts.toml");
+            let directory = entry?.path();
+            let file = directory.join("hosts.toml");
             let is_own = fs::read_to_string(&file).is_ok_and(|text| text.starts_with(HEADER));
-            if is_own && !wanted.contains_key(&folder) {
+            if is_own && !wanted.contains_key(&directory) {
                 fs::remove_file(file)?;
                 // It may hold an administrator's certificates.
-                let _ = fs::remove_dir(folder);
+                let _ = fs::remove_dir(directory);
             }
         }
-        for (folder, name) in wanted {
-            let (file, text) = (folder.join("hosts.toml"), self.render_hosts(name));
+        for (directory, name) in wanted {
+            let (file, text) = (directory.join("hosts.toml"), self.render_hosts(name));
             match fs::read_to_string(&file) {
                 Ok(old) if old == text => {}
                 Ok(old) if !old.starts_with(HEADER) => tracing::warn!(

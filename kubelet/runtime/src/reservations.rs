@@ -9,21 +9,21 @@ use tokio::fs;
 
 use crate::Runtime;
 
-/// The plugin's folder for the network of [`super::config::cni_conflist`].
+/// The plugin's directory for the network of [`super::config::cni_conflist`].
 const NETWORK: &str = "kontiki";
 /// Written with every allocation.
 const LAST_RESERVED: &str = "last_reserved_ip.0";
 
-/// Reserves the addresses of running sandboxes if the plugin's folder is empty or gone.
+/// Reserves the addresses of running sandboxes if the plugin's directory is empty or gone.
 pub async fn restore_if_lost(runtime: &Runtime, data_dir: &Path) -> io::Result<()> {
-    let folder = data_dir.join(NETWORK);
-    if fs::try_exists(folder.join(LAST_RESERVED)).await? {
+    let directory = data_dir.join(NETWORK);
+    if fs::try_exists(directory.join(LAST_RESERVED)).await? {
         return Ok(());
     }
-    fs::create_dir_all(&folder).await?;
+    fs::create_dir_all(&directory).await?;
     for sandbox in runtime.sandboxes(None).await.map_err(io::Error::other)? {
         for address in addresses(runtime, &sandbox.id).await? {
-            let file = folder.join(&address);
+            let file = directory.join(&address);
             if fs::try_exists(&file).await? {
                 continue;
             }

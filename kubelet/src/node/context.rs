@@ -23,9 +23,7 @@ use crate::{
     pod::workers::Workers,
     resources::huge_pages,
     runtime::Runtime,
-    volumes::{
-        VolumeManager, {self},
-    },
+    volumes::{self, VolumeManager},
 };
 
 pub struct Context {

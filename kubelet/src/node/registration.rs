@@ -321,7 +321,7 @@ async fn write_cni(context: &Context, node: &Node) -> bool {
     if tokio::fs::read_to_string(&file).await.is_ok_and(|old| old == text) {
         return false;
     }
-    // containerd reads the folder when a file is written or renamed in it, but not when one arrives. A
+    // containerd reads the directory when a file is written or renamed in it, but not when one arrives. A
     // write there would come too early, and make it log an error.
     let outside = paths.cni_conf().with_extension("next");
     let next = paths.cni_conf().join(".10-kontiki.conflist.next");

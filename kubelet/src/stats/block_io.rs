@@ -63,8 +63,8 @@ pub(super) fn start_counting(version: Version, cgroup: &str) {
     if version != Version::V1 || STARTED.load(Ordering::Relaxed) {
         return;
     }
-    let folder = Path::new("/sys/fs/cgroup/blkio").join(cgroup.trim_start_matches('/'));
-    let file = folder.join("blkio.throttle.read_iops_device");
+    let directory = Path::new("/sys/fs/cgroup/blkio").join(cgroup.trim_start_matches('/'));
+    let file = directory.join("blkio.throttle.read_iops_device");
     // The runtime makes the cgroup for the first pod.
     let Ok(limits) = fs::read_to_string(&file) else { return };
     STARTED.store(true, Ordering::Relaxed);

@@ -186,8 +186,8 @@ async fn volume_is_staged_again_after_a_failed_unstage() {
     node.eventually("the call", async || count("NodeUnstageVolume v3") == 1).await;
     let second = pod(&node, "default", "second", web(&claim));
     let uid = api.get(&second).unwrap()["metadata"]["uid"].as_str().unwrap().to_owned();
-    let folder = node.dir().join("pods").join(uid);
-    node.eventually("the second pod to be set up", async || folder.exists()).await;
+    let directory = node.dir().join("pods").join(uid);
+    node.eventually("the second pod to be set up", async || directory.exists()).await;
     tasks.stop().await;
     let (driver, tasks) = serve(&node, |_| {});
     api.wait("the second pod to be ready", |api| ready(api, &second)).await;
@@ -223,7 +223,7 @@ async fn failed_stage_leaves_a_volume_that_is_in_use() {
     node.eventually("two failed calls", async || count("NodeStageVolume v4") >= 3).await;
     let staged = node.dir().join(format!("plugins/kubernetes.io/csi/{DRIVER}"));
     let mut staged = std::fs::read_dir(staged).unwrap().map(|entry| entry.unwrap().path());
-    assert!(staged.any(|folder| folder.join("globalmount/made").exists()), "it is unmounted");
+    assert!(staged.any(|directory| directory.join("globalmount/made").exists()), "it is unmounted");
     delete(&api, &second).await;
     delete(&api, &first).await;
     node.eventually("the volume to be unstaged", async || count("NodeUnstageVolume v4") > 0).await;

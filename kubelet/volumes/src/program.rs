@@ -132,16 +132,16 @@ mod tests {
 
     #[tokio::test]
     async fn program_that_rewrites_a_file_system_outlives_its_caller() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let [begun, allowed, done] =
-            ["begun", "allowed", "done"].map(|name| folder.path().join(name));
+            ["begun", "allowed", "done"].map(|name| directory.path().join(name));
         let script = "cd $0; touch begun; until [ -e allowed ]; do sleep 0.01; done; echo a; echo b >&2; touch done";
         let exists = async |path: &std::path::Path| {
             while !path.exists() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let arguments = ["-c", script, folder.path().to_str().unwrap()];
+        let arguments = ["-c", script, directory.path().to_str().unwrap()];
         tokio::select! { biased;
             ended = run_to_end("sh", &arguments) => panic!("{ended:?}"),
             () = exists(&begun) => {}

@@ -10,8 +10,8 @@ use kontiki_base::fs::{PRIVATE, sync_directory, write_atomic};
 /// Where a host keeps its state, unless `--data-dir` is given.
 pub const DATA_DIR: &str = "/var/lib/kontiki";
 
-/// Creates a folder for its owner only.
-pub fn create_private_folder(path: &Path) -> Result<()> {
+/// Creates a directory for its owner only.
+pub fn create_private_directory(path: &Path) -> Result<()> {
     fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))?;
     fs::set_permissions(path, Permissions::from_mode(0o700))
         .with_context(|| format!("cannot restrict {}", path.display()))
@@ -23,11 +23,11 @@ pub fn write_private(path: &Path, contents: &str) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Makes a folder with all its contents durable, if it exists. Files that were just copied by hand
+/// Makes a directory with all its contents durable, if it exists. Files that were just copied by hand
 /// would be empty after a power loss.
 pub fn sync_tree(path: &Path) -> Result<()> {
-    fn sync(folder: &Path) -> std::io::Result<()> {
-        for entry in fs::read_dir(folder)? {
+    fn sync(directory: &Path) -> std::io::Result<()> {
+        for entry in fs::read_dir(directory)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
                 sync(&entry.path())?;
@@ -35,7 +35,7 @@ pub fn sync_tree(path: &Path) -> Result<()> {
                 fs::File::open(entry.path())?.sync_all()?;
             }
         }
-        sync_directory(folder)
+        sync_directory(directory)
     }
     match sync(path).and_then(|()| sync_directory(&path.join(".."))) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -73,8 +73,8 @@ mod tests {
 
     #[test]
     fn replaced_files_keep_mode_0600() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
         assert_eq!(read_if_exists(&path).unwrap(), None);
         write_private(&path, "one").unwrap();
         write_private(&path, "two").unwrap();

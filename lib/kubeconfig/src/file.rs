@@ -130,20 +130,21 @@ impl Kubeconfig {
     pub(super) fn read(paths: &[PathBuf]) -> Result<Kubeconfig> {
         let mut merged = Kubeconfig::default();
         for path in paths {
-            let folder = path.parent().unwrap_or(Path::new("."));
-            let config = Kubeconfig::parse(&text::read(path)?, folder)
+            let directory = path.parent().unwrap_or(Path::new("."));
+            let config = Kubeconfig::parse(&text::read(path)?, directory)
                 .with_context(|| format!("kubeconfig {}", path.display()))?;
             merged.add(config);
         }
         Ok(merged)
     }
 
-    /// Parses a text. Its relative paths start at `folder`.
-    pub(super) fn parse(text: &str, folder: &Path) -> Result<Kubeconfig> {
+    /// Parses a text. Its relative paths start at `directory`.
+    pub(super) fn parse(text: &str, directory: &Path) -> Result<Kubeconfig> {
         let config: Option<Kubeconfig> = kontiki_files::parse_secret_yaml(text)?;
         let mut config = config.unwrap_or_default();
         let locate = |path: &mut Option<PathBuf>| {
-            *path = path.take().filter(|path| !path.as_os_str().is_empty()).map(|p| folder.join(p));
+            *path =
+                path.take().filter(|path| !path.as_os_str().is_empty()).map(|p| directory.join(p));
         };
         config.clusters.iter_mut().for_each(|one| locate(&mut one.cluster.certificate_authority));
         for Named { user, .. } in &mut config.users {
@@ -153,7 +154,7 @@ impl Kubeconfig {
             if let Some(exec) = &mut user.exec
                 && exec.command.components().count() > 1
             {
-                exec.command = folder.join(&exec.command);
+                exec.command = directory.join(&exec.command);
             }
         }
         Ok(config)

@@ -221,8 +221,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn renamed_file_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("access.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("access.log");
         let (log, lines) = mpsc::channel(10);
         let writing = write_file(lines, &path);
         let rotating = async {
@@ -230,13 +230,13 @@ mod tests {
             while std::fs::read_to_string(&path).unwrap_or_default().is_empty() {
                 tokio::task::yield_now().await;
             }
-            std::fs::rename(&path, folder.path().join("old")).unwrap();
+            std::fs::rename(&path, directory.path().join("old")).unwrap();
             tokio::time::advance(ROTATION_CHECK).await;
             log.send("second\n".to_owned()).await.unwrap();
             drop(log);
         };
         tokio::join!(writing, rotating);
-        let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+        let read = |name: &str| std::fs::read_to_string(directory.path().join(name)).unwrap();
         assert_eq!((read("old"), read("access.log")), ("first\n".into(), "second\n".into()));
     }
 }

@@ -153,13 +153,13 @@ mod tests {
 
     #[test]
     fn private_key_is_readable_by_its_owner_only() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("wireguard.key");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("wireguard.key");
         save(&path, "old\n").expect("a new file");
         save(&path, "new\n").expect("the file is replaced");
         assert_eq!(fs::read_to_string(&path).expect("the file"), "new\n");
         let mode = fs::metadata(&path).expect("the file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(fs::read_dir(folder.path()).expect("the folder").count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).expect("the folder").count(), 1);
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use kontiki_command::{output::Output, render::columns};
 use kontiki_files::DATA_DIR;
-use kontiki_membership::join::state::{DataFolder, State};
+use kontiki_membership::join::state::{DataDirectory, State};
 use kontiki_raft::{backup, backup::Survivor};
 
 #[derive(Args, Debug)]
@@ -23,11 +23,11 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> Result<()> {
-    let folder = DataFolder::open(&arguments.data_dir)?;
-    let Some(mut state) = folder.state()? else {
-        bail!("{} is not the data folder of a server", folder.path.display());
+    let directory = DataDirectory::open(&arguments.data_dir)?;
+    let Some(mut state) = directory.state()? else {
+        bail!("{} is not the data folder of a server", directory.path.display());
     };
-    let own = folder.path.join("store");
+    let own = directory.path.join("store");
     let survivors = survey(&own, &arguments.from)?;
     let Some(chosen) = backup::most_advanced(&survivors)?.cloned() else {
         bail!("nothing survived in {}", own.display());
@@ -40,7 +40,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         );
     }
     let (recovered, kept) = backup::recover(&chosen, &own, &state.node_name)?;
-    clear_servers(&mut state, &folder)?;
+    clear_servers(&mut state, &directory)?;
     if let Some(kept) = kept {
         Output.note(&format!(
             "The previous store is kept in {}; delete it once the cluster works.",
@@ -55,15 +55,15 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         recovered.cluster,
         recovered.member,
         recovered.revision,
-        folder.path.display()
+        directory.path.display()
     ))
 }
 
-/// Reads the state of all folders. Unreadable ones are skipped if others are readable.
+/// Reads the state of all directories. Unreadable ones are skipped if others are readable.
 fn survey(own: &Path, from: &[PathBuf]) -> Result<Vec<Survivor>> {
-    let stores = [own.to_path_buf()].into_iter().chain(from.iter().map(|folder| {
-        let store = folder.join("store");
-        if store.is_dir() { store } else { folder.clone() }
+    let stores = [own.to_path_buf()].into_iter().chain(from.iter().map(|directory| {
+        let store = directory.join("store");
+        if store.is_dir() { store } else { directory.clone() }
     }));
     let mut survivors = Vec::new();
     let mut problem = None;
@@ -82,7 +82,7 @@ fn survey(own: &Path, from: &[PathBuf]) -> Result<Vec<Survivor>> {
     }
 }
 
-/// Prints the state of the folders, and which writes may be lost.
+/// Prints the state of the directories, and which writes may be lost.
 fn report(survivors: &[Survivor], chosen: &Survivor) -> Result<()> {
     let header = ["STORE", "MEMBER", "GENERATION", "TERM", "LAST ENTRY", "COMMITTED", "REVISION"];
     let mut lines = vec![header.map(str::to_owned).to_vec()];
@@ -125,7 +125,7 @@ fn report(survivors: &[Survivor], chosen: &Survivor) -> Result<()> {
 }
 
 /// Removes the former servers from the state, because they are not members any more.
-fn clear_servers(state: &mut State, folder: &DataFolder) -> Result<()> {
+fn clear_servers(state: &mut State, directory: &DataDirectory) -> Result<()> {
     state.servers.clear();
-    folder.save_state(state)
+    directory.save_state(state)
 }

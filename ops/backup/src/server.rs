@@ -1,7 +1,7 @@
 //! Scheduled backups, and the endpoint that lists them and takes one on request.
 //!
 //! ```text
-//! scheduler (on the leader) -> contents -> destination: folder or s3
+//! scheduler (on the leader) -> contents -> destination: directory or s3
 //!     |
 //!     '-> record (in the store) -> metrics (on every server), the next leader's schedule
 //! ```
@@ -10,8 +10,8 @@
 
 mod contents;
 mod destination;
+mod directory;
 mod endpoint;
-mod folder;
 mod metrics;
 mod name;
 mod plan;
@@ -25,7 +25,7 @@ use anyhow::{Context, Result};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_config::{ClusterSettings, Server};
-use kontiki_pki::Folder;
+use kontiki_pki::Directory;
 use kontiki_raft::Store;
 use kontiki_routes::paths::BACKUPS_PATH;
 
@@ -46,7 +46,7 @@ pub fn start(
     tasks: &Tasks,
 ) -> Result<()> {
     let server = &config.common.node_name;
-    let pki = Folder::new(&config.common.data_dir);
+    let pki = Directory::new(&config.common.data_dir);
     let contents = Arc::new(Contents::new(store.clone(), cluster, pki)?);
     let mut endpoint = Endpoint {
         store: store.clone(),

@@ -80,12 +80,12 @@ impl ConnectionArguments {
         })
     }
 
-    /// The folder of a server on this host.
+    /// The directory of a server on this host.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// The same flags with another folder.
+    /// The same flags with another directory.
     pub fn with_data_dir(&self, data_dir: &Path) -> ConnectionArguments {
         ConnectionArguments { data_dir: data_dir.to_owned(), ..self.clone() }
     }

@@ -53,11 +53,11 @@ pub struct Schedule {
 
 #[derive(Clone, Debug)]
 pub enum Location {
-    Folder(PathBuf),
+    Directory(PathBuf),
     S3(Box<S3Location>),
 }
 
-/// A folder in a bucket.
+/// A directory in a bucket.
 #[derive(Clone, Debug)]
 pub struct S3Location {
     /// Scheme, host and port only.
@@ -74,7 +74,7 @@ impl Backups {
     pub(crate) fn from_settings(settings: &BackupSettings) -> Result<Backups> {
         let location = match (&settings.backup_dir, &settings.backup_s3_bucket) {
             (Some(_), Some(_)) => bail!("give --backup-dir or --backup-s3-bucket, not both"),
-            (Some(folder), None) => {
+            (Some(directory), None) => {
                 let s3 = [
                     settings.backup_s3_endpoint.is_some(),
                     settings.backup_s3_prefix.is_some(),
@@ -83,7 +83,7 @@ impl Backups {
                     settings.backup_s3_credentials_file.is_some(),
                 ];
                 ensure!(!s3.contains(&true), "--backup-s3-* flags do not go with --backup-dir");
-                Location::Folder(std::path::absolute(folder).context("--backup-dir")?)
+                Location::Directory(std::path::absolute(directory).context("--backup-dir")?)
             }
             (None, Some(bucket)) => Location::S3(Box::new(s3_location(settings, bucket)?)),
             (None, None) => {
@@ -119,15 +119,16 @@ fn s3_location(settings: &BackupSettings, bucket: &str) -> Result<S3Location> {
     let region = settings.backup_s3_region();
     ensure!(is_name(&region), "--backup-s3-region {region:?} is no name of a region");
     let prefix = settings.backup_s3_prefix.as_deref().unwrap_or_default();
-    let folders: Vec<&str> = prefix.split('/').filter(|folder| !folder.is_empty()).collect();
+    let directories: Vec<&str> =
+        prefix.split('/').filter(|directory| !directory.is_empty()).collect();
     ensure!(
-        !folders.iter().any(|folder| matches!(*folder, "." | "..")),
+        !directories.iter().any(|directory| matches!(*directory, "." | "..")),
         "--backup-s3-prefix {prefix:?} may not have the folders . and .."
     );
     Ok(S3Location {
         endpoint: endpoint(settings.backup_s3_endpoint.as_deref())?,
         bucket: bucket.to_owned(),
-        prefix: folders.iter().map(|folder| format!("{folder}/")).collect(),
+        prefix: directories.iter().map(|directory| format!("{directory}/")).collect(),
         region,
         ca_file: settings.backup_s3_ca_file.clone(),
         credentials_file: settings.backup_s3_credentials_file.clone(),

@@ -71,11 +71,11 @@ fn coerce<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value> {
     })
 }
 
-fn drop_ins(folder: &Path) -> Result<Vec<PathBuf>> {
-    let Ok(entries) = std::fs::read_dir(folder) else { return Ok(Vec::new()) };
+fn drop_ins(directory: &Path) -> Result<Vec<PathBuf>> {
+    let Ok(entries) = std::fs::read_dir(directory) else { return Ok(Vec::new()) };
     let mut paths = Vec::new();
     for entry in entries {
-        let path = entry.with_context(|| format!("cannot list {}", folder.display()))?.path();
+        let path = entry.with_context(|| format!("cannot list {}", directory.display()))?.path();
         if path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
             paths.push(path);
         }
@@ -95,10 +95,10 @@ mod tests {
 
     #[test]
     fn flags_override_drop_ins_and_drop_ins_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let main = folder.path().join("config.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let main = directory.path().join("config.yaml");
         std::fs::write(&main, "api-port: 1\npeer-port: 2\nstore-port: 3\n").unwrap();
-        let drop_in = folder.path().join("config.yaml.d");
+        let drop_in = directory.path().join("config.yaml.d");
         std::fs::create_dir(&drop_in).unwrap();
         std::fs::write(drop_in.join("10.yaml"), "peer-port: 20\nstore-port: 30\n").unwrap();
         std::fs::write(drop_in.join("20.yaml"), "# nothing here\n").unwrap();
@@ -109,8 +109,8 @@ mod tests {
 
     #[test]
     fn errors_have_the_name_of_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let main = folder.path().join("config.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let main = directory.path().join("config.yaml");
         assert!(read(Some(&main), &settings("{}")).is_err());
         std::fs::write(&main, "api-prot: 1\n").unwrap();
         let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
@@ -132,8 +132,8 @@ mod tests {
 
     #[test]
     fn keys_take_what_their_flags_take() {
-        let folder = tempfile::tempdir().unwrap();
-        let main = folder.path().join("config.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let main = directory.path().join("config.yaml");
         let read = |line: &str| {
             std::fs::write(&main, line).unwrap();
             read(Some(&main), &settings("{}")).map(|all| kontiki_json::to_value(all).unwrap())

@@ -1,6 +1,6 @@
 //! Configuration: three layers, one checked struct.
 //!
-//! `/etc/kontiki/config.yaml`, then the files of `config.yaml.d/` in the same folder in order of their
+//! `/etc/kontiki/config.yaml`, then the files of `config.yaml.d/` in the same directory in order of their
 //! names, then `KONTIKI_*` variables, then flags: later layers win, key by key. Keys of the files are
 //! the names of the flags. Settings are validated here, once.
 //!

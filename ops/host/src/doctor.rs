@@ -135,7 +135,7 @@ impl Environment {
     }
 }
 
-/// A user who may not read the data folder can still check the cluster.
+/// A user who may not read the data directory can still check the cluster.
 fn unreadable(error: &anyhow::Error) -> Finding {
     let cause = error.root_cause().downcast_ref::<std::io::Error>();
     match cause.map(std::io::Error::kind) {

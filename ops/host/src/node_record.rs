@@ -1,4 +1,4 @@
-//! What a worker uses outside of its data folder. `kontiki reset` does not know the flags of the
+//! What a worker uses outside of its data directory. `kontiki reset` does not know the flags of the
 //! service, so the worker writes them down.
 
 use std::path::{Path, PathBuf};

@@ -31,10 +31,10 @@ pub fn check(config: &Common) -> Result<()> {
     bail!("an agent runs containers, for which this machine lacks {}", missing.join(", "))
 }
 
-/// Programs and plugins that are in none of the folders. With `--container-runtime-endpoint`, the
+/// Programs and plugins that are in none of the directories. With `--container-runtime-endpoint`, the
 /// other containerd has its own, and may start later.
 fn missing_files(search: &[PathBuf], plugins: &Path, has_own_runtime: bool) -> Vec<String> {
-    let found = |program: &str| search.iter().any(|folder| folder.join(program).exists());
+    let found = |program: &str| search.iter().any(|directory| directory.join(program).exists());
     let own: &[(&str, &str)] = if has_own_runtime { RUNTIME_PROGRAMS } else { &[] };
     let programs = own.iter().chain(PROGRAMS).filter(|(program, _)| !found(program));
     let mut missing: Vec<String> = programs
@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn all_missing_programs_are_listed() {
-        let folder = tempfile::tempdir().unwrap();
-        let (programs, plugins) = (folder.path().join("bin"), folder.path().join("cni"));
+        let directory = tempfile::tempdir().unwrap();
+        let (programs, plugins) = (directory.path().join("bin"), directory.path().join("cni"));
         let search = [programs.clone()];
         let missing = |own| missing_files(&search, &plugins, own).join("\n");
         let all = missing(true);

@@ -1,7 +1,7 @@
 //! The keyring: the value in the store by which rotated keys reach all servers.
 //!
 //! It is encrypted (ChaCha20-Poly1305) with a key that is derived (HKDF-SHA256) from the private key
-//! of the store's authority, which is in the `pki` folder and never in the store in any other form.
+//! of the store's authority, which is in the `pki` directory and never in the store in any other form.
 //! While two authorities are trusted there is a copy for each. So every server that the others accept
 //! as a member can open it, and so can a backup's keys.
 
@@ -36,7 +36,7 @@ pub struct Keyring {
     pub secrets: Secrets,
     /// `None` while Secrets are not encrypted.
     pub encryption: Option<Encryption>,
-    /// `ID.SECRET` of the join tokens in the servers' data folders, by role.
+    /// `ID.SECRET` of the join tokens in the servers' data directories, by role.
     pub tokens: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! Keys and certificates in the data folder.
+//! Keys and certificates in the data directory.
 //!
 //! A cluster has separate authorities, so that a leaked key affects one of them only: `cluster` (API
 //! servers, clients, kubelets), `store` (members and the store's port) and `front-proxy` (aggregated
@@ -35,13 +35,13 @@ pub const API_SERVER_NAME: &str = "kubernetes.default.svc";
 /// The end of each certificate in a bundle.
 pub const PEM_END: &str = "-----END CERTIFICATE-----\n";
 
-/// The `pki` folder of a data folder.
+/// The `pki` directory of a data directory.
 #[derive(Clone, Debug)]
-pub struct Folder {
+pub struct Directory {
     path: PathBuf,
 }
 
-/// Files of the shared secrets, relative to the folder.
+/// Files of the shared secrets, relative to the directory.
 const CLUSTER: (&str, &str) = ("ca.crt", "ca.key");
 const STORE: (&str, &str) = ("store/ca.crt", "store/ca.key");
 const FRONT_PROXY: (&str, &str) = ("front-proxy/ca.crt", "front-proxy/ca.key");
@@ -53,10 +53,10 @@ const NODE_SERVING: &str = "kubelet";
 /// Extension of a key that is being replaced.
 const OLD_KEY: &str = "key.old";
 
-impl Folder {
-    /// The folder in `data_dir`, which need not exist.
-    pub fn new(data_dir: &Path) -> Folder {
-        Folder { path: data_dir.join("pki") }
+impl Directory {
+    /// The directory in `data_dir`, which need not exist.
+    pub fn new(data_dir: &Path) -> Directory {
+        Directory { path: data_dir.join("pki") }
     }
 
     /// Makes files durable that someone has copied here, as after a restore.
@@ -64,7 +64,7 @@ impl Folder {
         kontiki_files::sync_tree(&self.path)
     }
 
-    /// The shared secrets; `None` in a new folder. The cluster's CA is written last: if it exists, a
+    /// The shared secrets; `None` in a new directory. The cluster's CA is written last: if it exists, a
     /// missing file is an error, because a new key would not match those of the other servers.
     pub fn load(&self) -> Result<Option<Secrets>> {
         if kontiki_files::read_if_exists(&self.path.join(CLUSTER.0))?.is_none() {
@@ -95,8 +95,8 @@ impl Folder {
 
     /// Writes the shared secrets, the cluster's CA last: it marks the set as complete.
     pub fn save(&self, secrets: &Secrets) -> Result<()> {
-        for folder in ["", "store", "front-proxy"] {
-            kontiki_files::create_private_folder(&self.path.join(folder))?;
+        for directory in ["", "store", "front-proxy"] {
+            kontiki_files::create_private_directory(&self.path.join(directory))?;
         }
         let write =
             |name: &str, text: &str| kontiki_files::write_private(&self.path.join(name), text);
@@ -156,7 +156,7 @@ impl Folder {
         Ok(self.identity(NODE_CLIENT)?.zip(self.identity(NODE_SERVING)?))
     }
 
-    /// Path of a file in the folder.
+    /// Path of a file in the directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
@@ -324,47 +324,47 @@ mod tests {
     #[test]
     fn secrets_are_read_as_they_were_written() {
         let data = tempfile::tempdir().unwrap();
-        let folder = Folder::new(data.path());
-        assert!(folder.load().unwrap().is_none());
+        let directory = Directory::new(data.path());
+        assert!(directory.load().unwrap().is_none());
         let secrets = Secrets::generate().unwrap();
-        folder.save(&secrets).unwrap();
-        let loaded = folder.load().unwrap().unwrap();
+        directory.save(&secrets).unwrap();
+        let loaded = directory.load().unwrap().unwrap();
         assert_eq!(loaded.fingerprint().unwrap(), secrets.fingerprint().unwrap());
         assert_eq!(loaded.service_account_key, secrets.service_account_key);
         let mut rotated = secrets;
         rotated.rotate_authorities(jiff::Timestamp::now()).unwrap();
-        folder.save(&rotated).unwrap();
-        assert!(folder.load().unwrap().unwrap() == rotated);
-        assert_eq!(Roots::load(&folder.file("ca.crt")).unwrap(), rotated.cluster.roots());
+        directory.save(&rotated).unwrap();
+        assert!(directory.load().unwrap().unwrap() == rotated);
+        assert_eq!(Roots::load(&directory.file("ca.crt")).unwrap(), rotated.cluster.roots());
     }
 
     #[test]
     fn missing_key_is_an_error_and_not_replaced() {
         let data = tempfile::tempdir().unwrap();
-        let folder = Folder::new(data.path());
-        folder.save(&Secrets::generate().unwrap()).unwrap();
-        std::fs::remove_file(folder.file("store/ca.key")).unwrap();
-        let error = folder.load().err().unwrap().to_string();
+        let directory = Directory::new(data.path());
+        directory.save(&Secrets::generate().unwrap()).unwrap();
+        std::fs::remove_file(directory.file("store/ca.key")).unwrap();
+        let error = directory.load().err().unwrap().to_string();
         assert!(error.contains("store/ca.key is missing"), "{error}");
     }
 
     #[test]
     fn partly_written_identity_is_ignored() {
         let data = tempfile::tempdir().unwrap();
-        let folder = Folder::new(data.path());
-        kontiki_files::create_private_folder(&folder.file("")).unwrap();
+        let directory = Directory::new(data.path());
+        kontiki_files::create_private_directory(&directory.file("")).unwrap();
         let root = Authority::generate("test").unwrap();
         let issue = || root.issue(&CertificateRequest::client("jane", None)).unwrap();
         let (before, after) = (issue(), issue());
-        folder.save_identity("jane", &before).unwrap();
-        kontiki_files::write_private(&folder.file("jane.key.old"), &before.key_pem).unwrap();
-        assert!(folder.identity("jane").unwrap().unwrap() == before);
-        kontiki_files::write_private(&folder.file("jane.key"), &after.key_pem).unwrap();
-        assert!(folder.identity("jane").unwrap().unwrap() == before);
-        kontiki_files::write_private(&folder.file("jane.crt"), &after.chain_pem).unwrap();
-        assert!(folder.identity("jane").unwrap().unwrap() == after);
-        folder.save_identity("jane", &after).unwrap();
-        assert!(!folder.file("jane.key.old").exists());
+        directory.save_identity("jane", &before).unwrap();
+        kontiki_files::write_private(&directory.file("jane.key.old"), &before.key_pem).unwrap();
+        assert!(directory.identity("jane").unwrap().unwrap() == before);
+        kontiki_files::write_private(&directory.file("jane.key"), &after.key_pem).unwrap();
+        assert!(directory.identity("jane").unwrap().unwrap() == before);
+        kontiki_files::write_private(&directory.file("jane.crt"), &after.chain_pem).unwrap();
+        assert!(directory.identity("jane").unwrap().unwrap() == after);
+        directory.save_identity("jane", &after).unwrap();
+        assert!(!directory.file("jane.key.old").exists());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The mark of a data folder whose store still has the join tokens of a backup. They may have been
+//! The mark of a data directory whose store still has the join tokens of a backup. They may have been
 //! revoked since it was made, so its server replaces them before any machine can join.
 
 use std::path::Path;
@@ -11,7 +11,7 @@ pub fn mark(data_dir: &Path) -> Result<()> {
     kontiki_files::write_private(&data_dir.join(FILE), "")
 }
 
-/// Whether a folder has the mark.
+/// Whether a directory has the mark.
 pub fn exist(data_dir: &Path) -> bool {
     data_dir.join(FILE).exists()
 }

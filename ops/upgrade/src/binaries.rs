@@ -1,4 +1,4 @@
-//! The installed binary, and `PATH.next` and `PATH.previous` in its folder.
+//! The installed binary, and `PATH.next` and `PATH.previous` in its directory.
 //!
 //! They take each other's places by links and renames, so the installed path always has a whole
 //! binary, and going back needs no free space.
@@ -43,7 +43,7 @@ impl Binaries {
         let name = PathBuf::from(std::env::args_os().next().unwrap_or_default());
         let search = std::env::var_os("PATH").unwrap_or_default();
         let paths = match name.components().count() {
-            1 => std::env::split_paths(&search).map(|folder| folder.join(&name)).collect(),
+            1 => std::env::split_paths(&search).map(|directory| directory.join(&name)).collect(),
             _ => vec![name],
         };
         let own = FileId::read(Path::new(RUNNING));
@@ -109,7 +109,7 @@ impl Binaries {
     }
 }
 
-/// Removes the binaries that upgrades of this data folder's service have kept.
+/// Removes the binaries that upgrades of this data directory's service have kept.
 pub fn remove_kept_binaries(data_dir: &Path) -> Result<()> {
     let Some(installed) = Record::load(data_dir).installed else { return Ok(()) };
     let binaries = Binaries { installed };
@@ -189,16 +189,16 @@ mod tests {
 
     /// A host that runs "old", and has "new" installed.
     struct Host {
-        folder: tempfile::TempDir,
+        directory: tempfile::TempDir,
         binaries: Binaries,
     }
 
     impl Host {
         fn new() -> Host {
-            let folder = tempfile::tempdir().unwrap();
-            let binaries = Binaries { installed: folder.path().join("kontiki") };
-            let host = Host { folder, binaries };
-            fs::write(host.folder.path().join("running"), "old").unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            let binaries = Binaries { installed: directory.path().join("kontiki") };
+            let host = Host { directory, binaries };
+            fs::write(host.directory.path().join("running"), "old").unwrap();
             host.install("new");
             host
         }
@@ -208,13 +208,13 @@ mod tests {
         }
 
         fn stage(&self) {
-            self.binaries.keep(&self.folder.path().join("running")).unwrap();
-            self.binaries.install_previous(self.folder.path()).unwrap();
+            self.binaries.keep(&self.directory.path().join("running")).unwrap();
+            self.binaries.install_previous(self.directory.path()).unwrap();
         }
 
         /// The installed, the newest and the previous binary.
         fn files(&self) -> [String; 3] {
-            let newest = self.binaries.newest(&Record::load(self.folder.path()));
+            let newest = self.binaries.newest(&Record::load(self.directory.path()));
             [self.binaries.installed.clone(), newest, self.binaries.previous()]
                 .map(|path| fs::read_to_string(path).unwrap_or_default())
         }
@@ -229,12 +229,12 @@ mod tests {
             assert_eq!(host.files(), ["old", "new", "old"]);
         }
         for _ in 0..2 {
-            host.binaries.install_next(host.folder.path()).unwrap();
+            host.binaries.install_next(host.directory.path()).unwrap();
             assert_eq!(host.files(), ["new", "new", "old"]);
         }
-        host.binaries.install_previous(host.folder.path()).unwrap();
+        host.binaries.install_previous(host.directory.path()).unwrap();
         assert_eq!(host.files(), ["old", "new", "old"]);
-        remove_kept_binaries(host.folder.path()).unwrap();
+        remove_kept_binaries(host.directory.path()).unwrap();
         assert_eq!(host.files(), ["old", "", ""]);
     }
 
@@ -244,7 +244,7 @@ mod tests {
         host.stage();
         host.install("newer");
         assert_eq!(host.files(), ["newer", "newer", "old"]);
-        host.binaries.install_next(host.folder.path()).unwrap();
+        host.binaries.install_next(host.directory.path()).unwrap();
         assert_eq!(host.files(), ["newer", "newer", "old"]);
         host.stage();
         assert_eq!(host.files(), ["old", "newer", "old"]);
@@ -253,11 +253,11 @@ mod tests {
     #[test]
     fn an_installed_symbolic_link_comes_back_with_the_commit() {
         let host = Host::new();
-        fs::rename(&host.binaries.installed, host.folder.path().join("v2")).unwrap();
+        fs::rename(&host.binaries.installed, host.directory.path().join("v2")).unwrap();
         std::os::unix::fs::symlink("v2", &host.binaries.installed).unwrap();
         host.stage();
         assert_eq!(host.files(), ["old", "new", "old"]);
-        host.binaries.install_next(host.folder.path()).unwrap();
+        host.binaries.install_next(host.directory.path()).unwrap();
         assert_eq!(fs::read_link(&host.binaries.installed).unwrap(), Path::new("v2"));
     }
 

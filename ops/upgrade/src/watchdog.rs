@@ -37,8 +37,8 @@ pub(crate) struct Arguments {
     service: i32,
     #[arg(long)]
     timeout_seconds: u64,
-    #[arg(long)]
-    folder: PathBuf,
+    #[arg(long = "folder", value_name = "FOLDER")]
+    directory: PathBuf,
     #[arg(long)]
     installed: PathBuf,
     /// The arguments of the service
@@ -79,27 +79,27 @@ pub(super) fn watch(pid: Pid) -> io::Result<AsyncFd<OwnedFd>> {
 
 /// Runs until the service has died and another one is on its way.
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
-    let Arguments { service, timeout_seconds, folder, installed, words } = arguments;
+    let Arguments { service, timeout_seconds, directory, installed, words } = arguments;
     let pid = Pid::from_raw(service).context("--service is no process id")?;
     let process = watch(pid);
     // Otherwise it has died already, and the id may be that of another process.
     if getppid() == Some(pid) {
         let process = process.context("cannot watch the service")?;
         let limit = Duration::from_secs(timeout_seconds);
-        if timeout(limit, process.readable()).await.is_err() && !Record::load(&folder).ready {
-            Record::note_failure(&folder, &format!("it was not ready within {limit:?}"));
+        if timeout(limit, process.readable()).await.is_err() && !Record::load(&directory).ready {
+            Record::note_failure(&directory, &format!("it was not ready within {limit:?}"));
             let _ = pidfd_send_signal(process.get_ref(), Signal::KILL);
         }
         let _ = process.readable().await;
     }
-    Record::note_failure(&folder, "it has exited");
-    let failure = Record::load(&folder).failure.unwrap_or_default();
+    Record::note_failure(&directory, "it has exited");
+    let failure = Record::load(&directory).failure.unwrap_or_default();
     tracing::error!("going back to the old binary, because the new one has failed: {failure}");
     if std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|main| main == service.to_string()) {
         return Ok(());
     }
     sleep(MANAGER_MAX).await;
-    if File::open(folder.join("lock")).is_ok_and(|lock| lock.try_lock().is_err()) {
+    if File::open(directory.join("lock")).is_ok_and(|lock| lock.try_lock().is_err()) {
         return Ok(());
     }
     let error = Command::new(&installed).args(words).exec();

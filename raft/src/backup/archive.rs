@@ -292,9 +292,9 @@ mod tests {
 
     /// An archive of two files and an attachment.
     fn archive() -> Vec<u8> {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let files = [("000001.sst", CHUNK_BYTES + 1), ("CURRENT", 0)].map(|(name, bytes)| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::write(&path, vec![7u8; bytes]).unwrap();
             path
         });

@@ -14,7 +14,7 @@ use openraft::{
     storage::{RaftLogStorage, RaftStateMachine},
 };
 
-use super::{BackupError, Restored, folder, restore};
+use super::{BackupError, Restored, directory, restore};
 use crate::{
     identity::{ClusterIdentity, stored_identity},
     log::LogStore,
@@ -30,7 +30,7 @@ const BATCH_ENTRIES: u64 = 1_024;
 /// The store of a surviving member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor {
-    /// The folder of its store.
+    /// The directory of its store.
     pub store: PathBuf,
     pub member: MemberId,
     pub cluster: u64,
@@ -62,7 +62,7 @@ pub fn survey(store: &Path) -> Result<Survivor, BackupError> {
 
 fn read_survivor(store: &Path) -> io::Result<Survivor> {
     let (header, entry) = {
-        let db = StateDb::open_read_only(&folder::current_state(store)?)?;
+        let db = StateDb::open_read_only(&directory::current_state(store)?)?;
         let view = db.read();
         (Header::load(&view)?, AppliedEntry::load(&view)?)
     };
@@ -107,26 +107,26 @@ pub fn most_advanced(survivors: &[Survivor]) -> Result<Option<&Survivor>, Backup
 }
 
 /// Recovers from a survivor: applies its whole log, and makes it the only member of the cluster's
-/// next generation, in the folder `store`. The previous contents of that folder are kept at the
+/// next generation, in the directory `store`. The previous contents of that directory are kept at the
 /// returned path.
 pub fn recover(
     survivor: &Survivor,
     store: &Path,
     name: &str,
 ) -> Result<(Restored, Option<PathBuf>), BackupError> {
-    let fresh = folder::sibling(store, "recovering");
-    folder::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
+    let fresh = directory::sibling(store, "recovering");
+    directory::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
     let unusable = BackupError::store(&survivor.store);
     copy(&survivor.store, &fresh, survivor.last_index).map_err(&unusable)?;
     let before = ClusterIdentity { id: survivor.cluster, generation: survivor.generation };
     let restored = restore::perform(&fresh, before, name).map_err(&unusable)?;
     let failed = BackupError::io("write", store);
     let replace = || -> io::Result<Option<PathBuf>> {
-        folder::replace(&fresh, store)?;
+        directory::replace(&fresh, store)?;
         if !fresh.try_exists()? {
             return Ok(None);
         }
-        let keep = folder::unused(store, &format!("generation-{}", survivor.generation))?;
+        let keep = directory::unused(store, &format!("generation-{}", survivor.generation))?;
         fs::rename(&fresh, &keep)?;
         Ok(Some(keep))
     };
@@ -136,7 +136,7 @@ pub fn recover(
 
 /// Copies the state of a stopped store and applies its log to the copy, up to an index.
 pub(super) fn copy(from: &Path, to: &Path, up_to: u64) -> io::Result<()> {
-    folder::copy_state(from, to)?;
+    directory::copy_state(from, to)?;
     let mut log = LogStore::open(&from.join("log"))?;
     let (shared, machine, entry) = state::open(to)?;
     let mut next = entry.log_id.map_or(0, |id| id.index + 1);

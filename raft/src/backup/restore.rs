@@ -24,7 +24,7 @@ use crate::{
 /// with the other members.
 const REVISION_LEAP: u64 = 1_000_000_000;
 
-/// Turns the state in the folder of a store, which has no log yet, into the first member of the
+/// Turns the state in the directory of a store, which has no log yet, into the first member of the
 /// cluster's next generation.
 pub(super) fn perform(store: &Path, before: ClusterIdentity, name: &str) -> io::Result<Restored> {
     let after = ClusterIdentity { generation: before.generation + 1, ..before };

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio::sync::mpsc;
 
-use super::{Attachment, BackupError, Manifest, archive::Plan, folder, recover};
+use super::{Attachment, BackupError, Manifest, archive::Plan, directory, recover};
 use crate::{
     error::Error,
     identity::ClusterIdentity,
@@ -83,24 +83,24 @@ pub(crate) async fn save(
     Ok(Backup { manifest, bytes, chunks })
 }
 
-/// Writes a backup of a stopped member's folder to a file, durably: all entries that it knows to be
+/// Writes a backup of a stopped member's directory to a file, durably: all entries that it knows to be
 /// committed, and no others.
-pub fn save_folder(
+pub fn save_directory(
     store: &Path,
     target: &Path,
     attachments: Vec<Attachment>,
 ) -> Result<Manifest, BackupError> {
-    let copy = folder::sibling(store, "saving");
-    folder::remove(&copy).map_err(BackupError::io("remove", &copy))?;
+    let copy = directory::sibling(store, "saving");
+    directory::remove(&copy).map_err(BackupError::io("remove", &copy))?;
     let unusable = BackupError::store(store);
     let survivor = recover::survey(store)?;
     recover::copy(store, &copy, survivor.committed.min(survivor.last_index)).map_err(&unusable)?;
-    let state = folder::current_state(&copy).map_err(&unusable)?;
+    let state = directory::current_state(&copy).map_err(&unusable)?;
     let cluster = ClusterIdentity { id: survivor.cluster, generation: survivor.generation };
     let manifest = manifest(&state, survivor.member, cluster).map_err(|error| {
         BackupError::Store { path: store.to_owned(), reason: error.to_string() }
     })?;
-    let files = folder::files(&state).map_err(&unusable)?;
+    let files = directory::files(&state).map_err(&unusable)?;
     let plan = Plan::new(manifest.clone(), files, attachments).map_err(&unusable)?;
     let write = || -> io::Result<()> {
         let mut file = std::fs::OpenOptions::new().write(true).create_new(true).open(target)?;
@@ -108,7 +108,7 @@ pub fn save_folder(
         file.sync_all()
     };
     write().map_err(BackupError::io("write", target))?;
-    folder::remove(&copy).map_err(BackupError::io("remove", &copy))?;
+    directory::remove(&copy).map_err(BackupError::io("remove", &copy))?;
     Ok(manifest)
 }
 

@@ -66,7 +66,7 @@ impl CorruptionSignal {
 
 /// Explains why a database could not be opened, with the file and the offset where RocksDB does not
 /// report them.
-pub(crate) fn explain(folder: &Path, error: rocksdb::Error) -> io::Error {
+pub(crate) fn explain(directory: &Path, error: rocksdb::Error) -> io::Error {
     let missing =
         error.kind() == ErrorKind::IOError && error.as_ref().contains("No such file or directory");
     let error = io_error(error);
@@ -76,7 +76,7 @@ pub(crate) fn explain(folder: &Path, error: rocksdb::Error) -> io::Error {
     let text = error.to_string();
     if text.contains("/MANIFEST-")
         && !text.contains(".sst")
-        && let Some(tables) = table::damaged(folder, &files(folder, "sst"))
+        && let Some(tables) = table::damaged(directory, &files(directory, "sst"))
     {
         return corrupt(format!("{text} What is damaged is {tables}"));
     }
@@ -84,8 +84,9 @@ pub(crate) fn explain(folder: &Path, error: rocksdb::Error) -> io::Error {
         return corrupt(text);
     }
     let places: Vec<String> =
-        files(folder, "log").into_iter().filter_map(|log| place(&log)).collect();
-    let places = if places.is_empty() { folder.display().to_string() } else { places.join(", ") };
+        files(directory, "log").into_iter().filter_map(|log| place(&log)).collect();
+    let places =
+        if places.is_empty() { directory.display().to_string() } else { places.join(", ") };
     corrupt(format!("{text}, in {places}"))
 }
 
@@ -97,10 +98,10 @@ fn place(log: &Path) -> Option<String> {
 }
 
 /// The newest write-ahead log of a database and its length.
-pub(crate) fn end_of_log(folder: &Path) -> String {
-    let newest = files(folder, "log").pop();
+pub(crate) fn end_of_log(directory: &Path) -> String {
+    let newest = files(directory, "log").pop();
     newest.map_or_else(
-        || format!("{} has no write-ahead log", folder.display()),
+        || format!("{} has no write-ahead log", directory.display()),
         |log| {
             let length = fs::metadata(&log).map_or(0, |metadata| metadata.len());
             format!("{} ends at offset {length}", log.display())
@@ -109,8 +110,8 @@ pub(crate) fn end_of_log(folder: &Path) -> String {
 }
 
 /// The files of a database with an extension, oldest first.
-pub(crate) fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+pub(crate) fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|own| own == extension))
@@ -120,19 +121,19 @@ pub(crate) fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// Refuses a database whose `CURRENT` is missing: RocksDB would start an empty one.
-pub(crate) fn check_current_exists(folder: &Path) -> io::Result<()> {
-    if folder.join("CURRENT").exists() {
+pub(crate) fn check_current_exists(directory: &Path) -> io::Result<()> {
+    if directory.join("CURRENT").exists() {
         return Ok(());
     }
     // A member that crashed during its first start has no tables and only empty logs.
-    let used = files(folder, "sst").pop().or_else(|| {
-        let mut logs = files(folder, "log").into_iter();
+    let used = files(directory, "sst").pop().or_else(|| {
+        let mut logs = files(directory, "log").into_iter();
         logs.find(|log| fs::metadata(log).is_ok_and(|metadata| metadata.len() > 0))
     });
     used.map_or(Ok(()), |file| {
         Err(corrupt(format!(
             "{} is missing, next to {}",
-            folder.join("CURRENT").display(),
+            directory.join("CURRENT").display(),
             file.display()
         )))
     })

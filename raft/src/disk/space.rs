@@ -1,4 +1,4 @@
-//! The free space on the disk of the data folder, and what a member still does with it.
+//! The free space on the disk of the data directory, and what a member still does with it.
 //!
 //! ```text
 //!   enough   everything                                available >= 1.5 reserves
@@ -77,16 +77,16 @@ impl SpareFile {
         SpareFile { path, short_checks: AtomicU32::new(0) }
     }
 
-    /// The space of the disk that holds `folder`, with that of the file. Its owner gets some time to stop
+    /// The space of the disk that holds `directory`, with that of the file. Its owner gets some time to stop
     /// whatever fills the disk, which would take the file's space as well.
     pub(crate) fn space_with_it(
         &self,
-        folder: &Path,
+        directory: &Path,
         reserve: Option<u64>,
     ) -> io::Result<DiskSpace> {
-        let device = folder.metadata()?.dev();
+        let device = directory.metadata()?.dev();
         let file = self.path.metadata().ok().filter(|file| file.dev() == device);
-        let space = DiskSpace::measure(folder)?;
+        let space = DiskSpace::measure(directory)?;
         let Some(file) = file.filter(|_| space.available < space.reserve(reserve)) else {
             self.short_checks.store(0, Relaxed);
             return Ok(space);
@@ -121,14 +121,14 @@ pub(crate) fn level(before: SpaceLevel, available: u64, reserve: u64) -> SpaceLe
 
 /// Waits for the space that is needed to start: otherwise a member with a full disk would be
 /// restarted again and again.
-pub(crate) fn wait_to_start(folder: &Path) {
+pub(crate) fn wait_to_start(directory: &Path) {
     let mut looks = 0u32;
-    while let Ok(space) = DiskSpace::measure(folder)
+    while let Ok(space) = DiskSpace::measure(directory)
         && space.available < START_BYTES_MIN
     {
         if looks.is_multiple_of(START_CHECKS_PER_LOG) {
             tracing::error!(
-                folder = %folder.display(), available = space.available, needed = START_BYTES_MIN,
+                folder = %directory.display(), available = space.available, needed = START_BYTES_MIN,
                 "the disk is full: waiting for free space to start"
             );
         }
@@ -163,12 +163,12 @@ mod tests {
 
     #[test]
     fn spare_file_is_removed_only_when_space_stays_short() {
-        let folder = tempfile::tempdir().unwrap();
-        let spare = SpareFile::new(folder.path().join("spare"));
+        let directory = tempfile::tempdir().unwrap();
+        let spare = SpareFile::new(directory.path().join("spare"));
         fs::write(&spare.path, "x").unwrap();
         let (short, enough) = (u64::MAX, 0);
         let stays = [short, short, enough, short, short, short].map(|reserve| {
-            spare.space_with_it(folder.path(), Some(reserve)).unwrap();
+            spare.space_with_it(directory.path(), Some(reserve)).unwrap();
             spare.path.exists()
         });
         assert_eq!(stays, [true, true, true, true, true, false]);

@@ -18,8 +18,8 @@ const PROPERTIES: &[u8] = b"rocksdb.properties";
 const TAIL_BYTES: usize = 64 << 10;
 
 /// The tables that RocksDB cannot open, with the offset of the damage.
-pub(super) fn damaged(folder: &Path, tables: &[PathBuf]) -> Option<String> {
-    let scratch_path = folder.join(SCRATCH);
+pub(super) fn damaged(directory: &Path, tables: &[PathBuf]) -> Option<String> {
+    let scratch_path = directory.join(SCRATCH);
     let _ = fs::remove_dir_all(&scratch_path);
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -64,22 +64,22 @@ mod tests {
     use super::*;
 
     /// A database with one table, and that table.
-    fn create_table(folder: &Path) -> PathBuf {
-        let db = DB::open_default(folder).unwrap();
+    fn create_table(directory: &Path) -> PathBuf {
+        let db = DB::open_default(directory).unwrap();
         for key in 0..100_u32 {
             db.put(key.to_be_bytes(), [7; 100]).unwrap();
         }
         db.flush().unwrap();
         let name = db.live_files().unwrap()[0].name.trim_start_matches('/').to_owned();
-        folder.join(name)
+        directory.join(name)
     }
 
     #[test]
     fn damaged_table_is_reported_with_its_offset() {
-        let folder = tempfile::tempdir().unwrap();
-        let table = create_table(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let table = create_table(directory.path());
         let whole = fs::read(&table).unwrap();
-        assert_eq!(damaged(folder.path(), std::slice::from_ref(&table)), None);
+        assert_eq!(damaged(directory.path(), std::slice::from_ref(&table)), None);
         let at = properties(&whole).unwrap();
         let name = table.file_name().unwrap().to_str().unwrap().to_owned();
         // All bytes of the first entries, which RocksDB has to parse.
@@ -87,11 +87,11 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[usize::try_from(flipped).unwrap()] ^= 0x90;
             fs::write(&table, &bytes).unwrap();
-            let said = damaged(folder.path(), std::slice::from_ref(&table)).unwrap();
+            let said = damaged(directory.path(), std::slice::from_ref(&table)).unwrap();
             let place = format!("{name}, properties at offset {at} of {}", whole.len());
             assert!(said.contains(&place), "{flipped}: {said}");
         }
-        assert!(!folder.path().join(SCRATCH).exists());
+        assert!(!directory.path().join(SCRATCH).exists());
         assert_eq!(fs::read(&table).unwrap().len(), whole.len());
     }
 }

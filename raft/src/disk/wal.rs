@@ -278,10 +278,10 @@ mod tests {
 
     #[test]
     fn damaged_end_is_ignored_if_the_next_log_continues() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let found = |logs: &[Vec<u8>]| {
             let paths = logs.iter().enumerate().map(|(nth, bytes)| {
-                let path = folder.path().join(format!("{nth:06}.log"));
+                let path = directory.path().join(format!("{nth:06}.log"));
                 std::fs::write(&path, bytes).unwrap();
                 path
             });

@@ -32,12 +32,12 @@ use crate::{
 const PROGRESS_EVERY: Duration = Duration::from_secs(600);
 
 /// A cluster with one member.
-pub(super) async fn member(folder: &Path) -> Store {
+pub(super) async fn member(directory: &Path) -> Store {
     let authority = Authority::generate("store").unwrap();
     let host = [127, 0, 0, 1];
     let request = CertificateRequest::serving("m", vec![], vec![host.into()], Usage::Peer);
     let options = Options {
-        data_dir: folder.to_owned(),
+        data_dir: directory.to_owned(),
         name: "m".to_owned(),
         listen: (host, 0).into(),
         peer_address: "127.0.0.1:1".to_owned(),
@@ -99,8 +99,8 @@ async fn answers(store: &Store) -> Vec<Code> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_ends_streams_and_requests_as_unavailable() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = member(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let store = member(directory.path()).await;
     put(&store, "a").await.unwrap();
     let mut session = watching(&store).await;
     store.mark_removed("it was removed");
@@ -113,8 +113,8 @@ async fn removed_member_ends_streams_and_requests_as_unavailable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_member_ends_streams_and_refuses_requests() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = member(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let store = member(directory.path()).await;
     put(&store, "a").await.unwrap();
     let mut session = watching(&store).await;
     store.mark_corrupt("it differs").await;
@@ -125,8 +125,8 @@ async fn corrupt_member_ends_streams_and_refuses_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn progress_requests_do_not_delay_other_requests_of_an_unsynced_watch() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = member(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let store = member(directory.path()).await;
     // More changes than are kept in memory, so that the watch begins on disk.
     let puts = join_all((0..1_100).map(|_| put(&store, "a"))).await;
     assert!(puts.iter().all(Result::is_ok));
@@ -154,8 +154,8 @@ async fn progress_requests_do_not_delay_other_requests_of_an_unsynced_watch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_reports_size_and_auth_revision_is_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = member(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let store = member(directory.path()).await;
     put(&store, "a").await.unwrap();
     let status =
         MaintenanceService(api(&store)).status(Request::new(StatusRequest {})).await.unwrap();
@@ -168,8 +168,8 @@ async fn status_reports_size_and_auth_revision_is_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_of_a_future_revision_gets_progress_from_a_current_member() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = member(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let store = member(directory.path()).await;
     let watch = WatchCreateRequest {
         key: "k".into(),
         start_revision: 3,

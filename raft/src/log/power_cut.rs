@@ -24,21 +24,21 @@ use crate::disk::{
     wal::{self, Damage, ScanDepth},
 };
 
-/// The folder of the copy, in the log's folder.
+/// The directory of the copy, in the log's directory.
 const SCRATCH: &str = "examined";
 
 /// Whether RocksDB would skip something that is missing in the middle of the log.
-pub(super) fn has_hole(folder: &Path) -> io::Result<bool> {
-    let found = wal::first_damage(&damage::files(folder, "log"), ScanDepth::Headers)?;
+pub(super) fn has_hole(directory: &Path) -> io::Result<bool> {
+    let found = wal::first_damage(&damage::files(directory, "log"), ScanDepth::Headers)?;
     Ok(found.is_some_and(|damage| damage.is_followed))
 }
 
 /// Opens a log without its damaged end. `None` if the write-ahead log has no such damage: then the
 /// cause is elsewhere.
-pub(super) fn open(folder: &Path, synced: u64) -> io::Result<Option<DB>> {
-    let found = wal::first_damage(&damage::files(folder, "log"), ScanDepth::Checksums)?;
+pub(super) fn open(directory: &Path, synced: u64) -> io::Result<Option<DB>> {
+    let found = wal::first_damage(&damage::files(directory, "log"), ScanDepth::Checksums)?;
     let Some(found) = found else { return Ok(None) };
-    let last = examine(folder, &found)?;
+    let last = examine(directory, &found)?;
     let (file, offset) = (found.file.display(), found.offset);
     if last < synced {
         return Err(damage::corrupt(format!(
@@ -51,8 +51,8 @@ pub(super) fn open(folder: &Path, synced: u64) -> io::Result<Option<DB>> {
          damaged by a power failure and never acknowledged"
     );
     cut(&found.file, offset)?;
-    let db = DB::open_cf_descriptors(&up_to_damage(), folder, columns());
-    db.map(Some).map_err(|error| damage::explain(folder, error))
+    let db = DB::open_cf_descriptors(&up_to_damage(), directory, columns());
+    db.map(Some).map_err(|error| damage::explain(directory, error))
 }
 
 /// RocksDB's options for a truncated log.
@@ -63,11 +63,11 @@ fn up_to_damage() -> rocksdb::Options {
 }
 
 /// The last write before the damage, determined on a copy.
-fn examine(folder: &Path, found: &Damage) -> io::Result<u64> {
-    let desk = folder.join(SCRATCH);
+fn examine(directory: &Path, found: &Damage) -> io::Result<u64> {
+    let desk = directory.join(SCRATCH);
     clear(&desk)?;
     fs::create_dir(&desk)?;
-    let last = copy(folder, &desk, &found.file).and_then(|copy| {
+    let last = copy(directory, &desk, &found.file).and_then(|copy| {
         cut(&copy, found.offset)?;
         let db = DB::open_cf_descriptors_read_only(&up_to_damage(), &desk, columns(), false);
         let db = db.map_err(|error| damage::explain(&desk, error))?;
@@ -85,9 +85,9 @@ fn clear(desk: &Path) -> io::Result<()> {
 }
 
 /// Copies the file that will be changed, and links the others. Returns the path of the copy.
-fn copy(folder: &Path, desk: &Path, changed: &Path) -> io::Result<PathBuf> {
+fn copy(directory: &Path, desk: &Path, changed: &Path) -> io::Result<PathBuf> {
     let target = |file: &Path| desk.join(file.file_name().unwrap_or_default());
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let (path, kind) = entry.map(|entry| (entry.path(), entry.file_type()))?;
         if !kind?.is_file() || path.ends_with("LOCK") || path.ends_with("LOG") {
             continue;

@@ -26,7 +26,7 @@ const SYNC_BYTES_MAX: usize = 16 << 10;
 
 /// The zeros at the end of a log.
 pub(super) struct Preallocation {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Bytes that were written since the last sync.
     unsynced: AtomicUsize,
     /// About how many zeros are left.
@@ -34,10 +34,10 @@ pub(super) struct Preallocation {
 }
 
 impl Preallocation {
-    /// For the database in a folder.
-    pub(super) fn new(folder: &Path) -> Preallocation {
+    /// For the database in a directory.
+    pub(super) fn new(directory: &Path) -> Preallocation {
         let (unsynced, left) = (AtomicUsize::new(0), Mutex::new(0));
-        Preallocation { folder: folder.to_owned(), unsynced, left }
+        Preallocation { directory: directory.to_owned(), unsynced, left }
     }
 
     /// Counts a write batch.
@@ -59,7 +59,7 @@ impl Preallocation {
     }
 
     fn extend(&self) -> io::Result<()> {
-        let newest = damage::files(&self.folder, "log").pop().ok_or(io::ErrorKind::NotFound)?;
+        let newest = damage::files(&self.directory, "log").pop().ok_or(io::ErrorKind::NotFound)?;
         OpenOptions::new().append(true).open(newest)?.write_all(&vec![0; STEP_BYTES])
     }
 }

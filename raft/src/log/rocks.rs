@@ -19,7 +19,7 @@ use super::{
     sync_mark::SyncMark,
 };
 use crate::{
-    disk::{damage, database, folder, io_error},
+    disk::{damage, database, directory, io_error},
     mutations::Mutation,
 };
 
@@ -43,7 +43,7 @@ pub(super) struct RocksLog {
 impl RocksLog {
     /// Opens or creates it in `path`.
     pub(super) fn open(path: &Path) -> io::Result<RocksLog> {
-        folder::create(path)?;
+        directory::create(path)?;
         damage::check_current_exists(path)?;
         let (mark, synced) = SyncMark::open(path)?;
         let db = open(path, synced)?;
@@ -181,9 +181,9 @@ mod tests {
     const PAGE: usize = 4 << 10;
     const BLOCK: usize = 32 << 10;
 
-    /// A log's folder after a power failure: some entries are synced, more are written.
+    /// A log's directory after a power failure: some entries are synced, more are written.
     struct AfterPowerFailure {
-        folder: tempfile::TempDir,
+        directory: tempfile::TempDir,
         log: PathBuf,
         /// Where the log ended when it was synced.
         synced: usize,
@@ -206,28 +206,28 @@ mod tests {
         let path = damage::files(lived.path(), "log").pop().unwrap();
         let synced = usize::try_from(fs::metadata(&path).unwrap().len()).unwrap();
         write(&log, SYNCED..ALL);
-        let folder = crashed(lived.path());
-        let log = folder.path().join(path.file_name().unwrap());
-        AfterPowerFailure { folder, log, synced }
+        let directory = crashed(lived.path());
+        let log = directory.path().join(path.file_name().unwrap());
+        AfterPowerFailure { directory, log, synced }
     }
 
     /// The files of an open log, as a crash would leave them.
     fn crashed(lived: &Path) -> tempfile::TempDir {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for entry in fs::read_dir(lived).unwrap() {
             let path = entry.unwrap().path();
-            fs::copy(&path, folder.path().join(path.file_name().unwrap())).unwrap();
+            fs::copy(&path, directory.path().join(path.file_name().unwrap())).unwrap();
         }
-        folder
+        directory
     }
 
     /// A log whose entries were synced one by one, and the lengths of its file after each.
-    fn small_syncs(folder: &Path, entries: u64) -> (RocksLog, Vec<u64>) {
-        let log = RocksLog::open(folder).unwrap();
+    fn small_syncs(directory: &Path, entries: u64) -> (RocksLog, Vec<u64>) {
+        let log = RocksLog::open(directory).unwrap();
         let append = |index| {
             write(&log, index..index + 1);
             log.sync().unwrap();
-            fs::metadata(damage::files(folder, "log").pop().unwrap()).unwrap().len()
+            fs::metadata(damage::files(directory, "log").pop().unwrap()).unwrap().len()
         };
         let lengths = (0..entries).map(append).collect();
         (log, lengths)
@@ -304,7 +304,7 @@ mod tests {
             let (what, zeros) = cuts(left.synced, bytes.len()).swap_remove(nth);
             bytes[zeros].fill(0);
             fs::write(&left.log, bytes).unwrap();
-            let log = RocksLog::open(left.folder.path())
+            let log = RocksLog::open(left.directory.path())
                 .unwrap_or_else(|error| panic!("{what}: {error}"));
             let found = count(&log);
             assert!((SYNCED..=ALL).contains(&found), "{what}: {found}");
@@ -312,16 +312,16 @@ mod tests {
             write(&log, found..ALL + 10);
             log.sync().unwrap();
             drop(log);
-            let log = RocksLog::open(left.folder.path()).unwrap();
+            let log = RocksLog::open(left.directory.path()).unwrap();
             assert_eq!(count(&log), ALL + 10, "{what}");
         }
     }
 
     #[test]
     fn column_families_have_their_options() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(RocksLog::open(folder.path()).unwrap());
-        let options = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let directory = tempfile::tempdir().unwrap();
+        drop(RocksLog::open(directory.path()).unwrap());
+        let options = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
         let is_options = |path: &PathBuf| path.to_str().unwrap().contains("OPTIONS-");
         let options = fs::read_to_string(options.filter(is_options).max().unwrap()).unwrap();
         for name in [META, ENTRIES] {
@@ -346,7 +346,7 @@ mod tests {
             let (what, zeros) = cuts(left.synced, bytes.len()).swap_remove(nth);
             bytes[zeros].fill(0);
             fs::write(&left.log, bytes).unwrap();
-            let opened = DB::open_cf_descriptors(&options(), left.folder.path(), columns());
+            let opened = DB::open_cf_descriptors(&options(), left.directory.path(), columns());
             assert_eq!(opened.expect_err(what).kind(), ErrorKind::Corruption);
         }
     }
@@ -363,7 +363,7 @@ mod tests {
             how(&mut bytes[at..at + length]);
             fs::write(&left.log, &bytes).unwrap();
             for _ in 0..2 {
-                let refused = RocksLog::open(left.folder.path()).err().expect("it is refused");
+                let refused = RocksLog::open(left.directory.path()).err().expect("it is refused");
                 assert_eq!(refused.kind(), io::ErrorKind::InvalidData);
                 let refused = refused.to_string();
                 let name = left.log.file_name().unwrap().to_str().unwrap();

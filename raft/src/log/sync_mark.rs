@@ -23,9 +23,9 @@ const BYTES: usize = 12;
 pub(super) struct SyncMark(File);
 
 impl SyncMark {
-    /// Opens or creates the mark in the log's folder, and reads it.
-    pub(super) fn open(folder: &Path) -> io::Result<(SyncMark, u64)> {
-        let path = folder.join(NAME);
+    /// Opens or creates the mark in the log's directory, and reads it.
+    pub(super) fn open(directory: &Path) -> io::Result<(SyncMark, u64)> {
+        let path = directory.join(NAME);
         if !path.exists() {
             write_atomic(&path, encode(0), PRIVATE)?;
         }
@@ -66,16 +66,16 @@ mod tests {
 
     #[test]
     fn sync_mark_is_read_back_and_its_damage_is_detected() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mark, number) = SyncMark::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let (mark, number) = SyncMark::open(directory.path()).unwrap();
         assert_eq!(number, 0);
         mark.advance(77).unwrap();
-        assert_eq!(SyncMark::open(folder.path()).unwrap().1, 77);
-        let path = folder.path().join(NAME);
+        assert_eq!(SyncMark::open(directory.path()).unwrap().1, 77);
+        let path = directory.path().join(NAME);
         let mut bytes = fs::read(&path).unwrap();
         bytes[3] ^= 1;
         fs::write(&path, bytes).unwrap();
-        let error = SyncMark::open(folder.path()).err().unwrap();
+        let error = SyncMark::open(directory.path()).err().unwrap();
         assert!(error.to_string().ends_with("SYNCED at offset 0: no valid mark"), "{error}");
     }
 }

@@ -44,8 +44,8 @@ impl LogDisk for RecordingDisk {
 
 #[tokio::test]
 async fn files_are_deleted_only_after_the_purge_is_durable() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RocksLog::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RocksLog::open(directory.path()).unwrap();
     let (syncs, reclaimed) = (Mutex::default(), Mutex::default());
     let disk = Arc::new(RecordingDisk { disk, syncs, reclaimed });
     let mut log = LogStore::on(disk.clone()).unwrap();
@@ -56,9 +56,9 @@ async fn files_are_deleted_only_after_the_purge_is_durable() {
 
 #[tokio::test]
 async fn committed_index_is_written_with_the_next_write_or_at_the_end() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [first, second] = [3, 4].map(|index| Some(log_id::<TypeConfig>(1, 1, index)));
-    let mut log = LogStore::open(folder.path()).unwrap();
+    let mut log = LogStore::open(directory.path()).unwrap();
     log.save_committed(first).await.unwrap();
     assert_eq!(log.read_meta(COMMITTED).unwrap(), None);
     log.purge(log_id::<TypeConfig>(1, 1, 2)).await.unwrap();
@@ -66,6 +66,6 @@ async fn committed_index_is_written_with_the_next_write_or_at_the_end() {
     log.save_committed(second).await.unwrap();
     log.close();
     drop(log);
-    let mut log = LogStore::open(folder.path()).unwrap();
+    let mut log = LogStore::open(directory.path()).unwrap();
     assert_eq!(log.read_committed().await.unwrap(), second);
 }

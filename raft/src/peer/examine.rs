@@ -48,7 +48,7 @@ pub(crate) struct MemberHealth {
     pub(crate) fsync_p99: Duration,
     /// Whether fsyncs are repeatedly late.
     pub(crate) slow: bool,
-    /// Free space on the disk of the data folder.
+    /// Free space on the disk of the data directory.
     pub(crate) space: SpaceLevel,
     /// Whether its state differs from the majority's.
     pub(crate) corrupt: bool,

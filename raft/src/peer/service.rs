@@ -145,7 +145,7 @@ impl Service {
             shutdown: tasks.shutdown(),
             lost,
             rejection_log: RejectionLog::default(),
-            snapshots: snapshot::Receiver::new(member.state.snapshot_folder()),
+            snapshots: snapshot::Receiver::new(member.state.snapshot_directory()),
             handler,
             member,
         }

@@ -133,8 +133,8 @@ mod tests {
     use crate::{peer::decode, state::snapshot::SnapshotFiles};
 
     /// A snapshot with files of these sizes.
-    fn snapshot(folder: &Path, files: &[(&str, usize)]) -> Snapshot {
-        let reserved = SnapshotFiles::reserve(folder).unwrap();
+    fn snapshot(directory: &Path, files: &[(&str, usize)]) -> Snapshot {
+        let reserved = SnapshotFiles::reserve(directory).unwrap();
         std::fs::create_dir_all(reserved.path()).unwrap();
         for (name, bytes) in files {
             std::fs::write(reserved.path().join(name), vec![7u8; *bytes]).unwrap();

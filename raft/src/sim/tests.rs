@@ -21,7 +21,7 @@ use super::{
 const PLAN: &str = "KONTIKI_SIM_PLAN";
 /// Seeds for `chosen_seeds`, as `from..to`.
 const CHOSEN: &str = "KONTIKI_SIM_SEEDS";
-/// A folder for the traces.
+/// A directory for the traces.
 const TRACES: &str = "KONTIKI_SIM_TRACES";
 
 /// The filter for the members' logs.
@@ -70,8 +70,8 @@ fn child() {
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false).init();
     }
     let report = simulate(Plan { seed: seed.parse().unwrap(), mutation });
-    if let Ok(folder) = std::env::var(TRACES) {
-        std::fs::write(format!("{folder}/{seed}"), &report.trace).unwrap();
+    if let Ok(directory) = std::env::var(TRACES) {
+        std::fs::write(format!("{directory}/{seed}"), &report.trace).unwrap();
     }
     println!("seed {seed}: {}", report.summary);
     println!("fingerprint {}", report.fingerprint);

@@ -42,7 +42,7 @@ pub(super) struct World {
     pub(super) history: History,
     dice: Mutex<Dice>,
     hosts: Mutex<Vec<Arc<Host>>>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     disk_times: DiskTimes,
 }
 
@@ -70,7 +70,7 @@ impl World {
             trace,
             dice: Mutex::new(dice.fork()),
             hosts: Mutex::default(),
-            folder: tempfile::tempdir().expect("a folder for snapshots"),
+            directory: tempfile::tempdir().expect("a folder for snapshots"),
             disk_times,
         }
     }
@@ -97,7 +97,7 @@ impl World {
         self.trace.line(format_args!("host {} starts", host.number));
         host.life.send_replace(Some(life.clone()));
         let environment = SimEnvironment { world: self.clone(), host: host.clone(), gate };
-        let options = host.options(self.folder.path());
+        let options = host.options(self.directory.path());
         let (world, host) = (self.clone(), host.clone());
         life.gate.clone().start(async move {
             match Store::open_on(Arc::new(environment), options, &tasks).await {
@@ -147,7 +147,7 @@ impl World {
     /// Handles a process that stopped by itself: that is allowed only if its member was removed.
     fn stopped(&self, host: &Host, reason: &str) {
         // The name does not depend on the seed.
-        let reason = reason.replace(&*self.folder.path().to_string_lossy(), "");
+        let reason = reason.replace(&*self.directory.path().to_string_lossy(), "");
         if reason.contains("removed from its cluster") {
             self.trace.line(format_args!("host {}: {reason}", host.number));
         } else {
@@ -198,10 +198,10 @@ impl Host {
         Member { id: store.id(), name, peer_address, api_address, client_address, voter: false }
     }
 
-    fn options(&self, folder: &Path) -> Options {
+    fn options(&self, directory: &Path) -> Options {
         let pem = Identity { chain_pem: String::new(), key_pem: String::new() };
         Options {
-            data_dir: folder.join(self.number.to_string()),
+            data_dir: directory.join(self.number.to_string()),
             name: format!("host-{}", self.number),
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             peer_address: self.address(),
@@ -234,11 +234,11 @@ impl Environment for SimEnvironment {
         config.replication_lag_threshold = SNAPSHOT_ENTRIES + LOG_ENTRIES_KEPT;
     }
 
-    fn open_log(&self, _folder: &Path) -> std::io::Result<LogStore> {
+    fn open_log(&self, _directory: &Path) -> std::io::Result<LogStore> {
         LogStore::on(Arc::new(self.host.disk.open_log()))
     }
 
-    fn open_state(&self, _folder: &Path) -> std::io::Result<StateDb> {
+    fn open_state(&self, _directory: &Path) -> std::io::Result<StateDb> {
         Ok(StateDb::on(Box::new(self.host.disk.open_state())))
     }
 

@@ -1,4 +1,4 @@
-//! `CURRENT`: the name of the state's folder in use. A wrong name would open an empty state, so it
+//! `CURRENT`: the name of the state's directory in use. A wrong name would open an empty state, so it
 //! has a checksum.
 
 use std::{fs, io, path::Path};
@@ -10,10 +10,10 @@ use crate::{
 
 const CURRENT: &str = "CURRENT";
 
-/// The first folder of a state.
+/// The first directory of a state.
 pub(crate) const FIRST: &str = "000001";
 
-/// The folder in use below `root`; `None` for a new state.
+/// The directory in use below `root`; `None` for a new state.
 pub(crate) fn read(root: &Path) -> io::Result<Option<String>> {
     let path = root.join(CURRENT);
     let text = match fs::read(&path) {
@@ -38,7 +38,7 @@ pub(crate) fn read(root: &Path) -> io::Result<Option<String>> {
     Ok(Some(name.to_owned()))
 }
 
-/// Switches to a folder, atomically and durably.
+/// Switches to a directory, atomically and durably.
 pub(crate) fn write(root: &Path, name: &str) -> io::Result<()> {
     // Not `write_atomic`: tests crash between the write and the rename.
     let fresh = root.join("CURRENT.new");

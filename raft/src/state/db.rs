@@ -1,7 +1,7 @@
 //! The state's RocksDB database.
 //!
 //! ```text
-//! state/CURRENT     the name of the folder in use
+//! state/CURRENT     the name of the directory in use
 //! state/000001/     a RocksDB; a snapshot from the leader becomes the next one
 //! ```
 
@@ -28,13 +28,13 @@ use super::{
     tables,
 };
 use crate::{
-    disk::{CorruptionSignal, damage, database, folder},
+    disk::{CorruptionSignal, damage, database, directory},
     failpoints::{Step, pass},
     mvcc::{Space, View, view::Visit},
 };
 
 pub(super) struct RocksState {
-    // Closed before the folder is removed.
+    // Closed before the directory is removed.
     db: Option<DB>,
     path: PathBuf,
     obsolete: AtomicBool,
@@ -42,9 +42,9 @@ pub(super) struct RocksState {
 }
 
 impl RocksState {
-    /// Opens the folder that `CURRENT` names, and removes all others.
+    /// Opens the directory that `CURRENT` names, and removes all others.
     pub(super) fn open_current(root: &Path) -> io::Result<RocksState> {
-        folder::create(root)?;
+        directory::create(root)?;
         let name = match current::read(root)? {
             Some(name) => name,
             None => {
@@ -59,7 +59,7 @@ impl RocksState {
             }
         }
         let state = root.join(name);
-        folder::create(&state)?;
+        directory::create(&state)?;
         RocksState::open(&state, CorruptionSignal::default())
     }
 
@@ -315,8 +315,8 @@ mod tests {
 
     #[test]
     fn full_scan_does_not_evict_block_cache() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = RocksState::open_current(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let state = RocksState::open_current(directory.path()).unwrap();
         let record = |n: u32| {
             let value = Bytes::from(vec![b'v'; 256]);
             ((Space::Current, n.to_be_bytes().to_vec()), Some(value))

@@ -55,7 +55,7 @@ pub(crate) trait StateDisk: Send + Sync {
     /// Bytes of the tables and memtables.
     fn bytes(&self) -> u64;
 
-    /// Writes a checkpoint of the current state, or a slightly later one, to the new folder `path`.
+    /// Writes a checkpoint of the current state, or a slightly later one, to the new directory `path`.
     fn checkpoint(&self, path: &Path) -> io::Result<()>;
 
     /// Opens a checkpoint read-only.
@@ -80,7 +80,7 @@ pub(crate) trait StateDisk: Send + Sync {
 pub(crate) struct StateDb(Box<dyn StateDisk>);
 
 impl StateDb {
-    /// Opens the state in the folder `root`, or creates an empty one.
+    /// Opens the state in the directory `root`, or creates an empty one.
     pub(crate) fn open_current(root: &Path) -> io::Result<StateDb> {
         Ok(StateDb(Box::new(RocksState::open_current(root)?)))
     }

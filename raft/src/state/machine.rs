@@ -224,7 +224,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> io::Result<()> {
         pass(Step::SnapshotInstall)?;
         let before = self.shared.db();
-        let root = self.shared.state_folder();
+        let root = self.shared.state_directory();
         let db = before.successor(&root, files.path())?;
         let (machine, entry, removed) = {
             let view = db.read();

@@ -1,4 +1,4 @@
-//! Snapshots: each is a RocksDB checkpoint in its own folder, which is deleted when it is dropped.
+//! Snapshots: each is a RocksDB checkpoint in its own directory, which is deleted when it is dropped.
 
 use std::{
     fs, io,
@@ -26,7 +26,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(15 * 60);
 /// A snapshot with its metadata.
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
 
-/// A folder with the files of a state.
+/// A directory with the files of a state.
 #[derive(Debug)]
 pub(crate) struct SnapshotFiles {
     path: PathBuf,
@@ -51,12 +51,12 @@ impl Drop for Transfer {
 }
 
 impl SnapshotFiles {
-    /// Reserves a new folder name below `folder`.
-    pub(crate) fn reserve(folder: &Path) -> io::Result<SnapshotFiles> {
+    /// Reserves a new directory name below `directory`.
+    pub(crate) fn reserve(directory: &Path) -> io::Result<SnapshotFiles> {
         static LAST: AtomicU64 = AtomicU64::new(0);
-        fs::create_dir_all(folder)?;
+        fs::create_dir_all(directory)?;
         let number = LAST.fetch_add(1, Ordering::Relaxed);
-        Ok(SnapshotFiles { path: folder.join(format!("{number:06}")), transfer: None })
+        Ok(SnapshotFiles { path: directory.join(format!("{number:06}")), transfer: None })
     }
 
     /// Where the files are.
@@ -80,7 +80,7 @@ impl SnapshotFiles {
 
 impl Drop for SnapshotFiles {
     fn drop(&mut self) {
-        // The folder is gone if it became the state.
+        // The directory is gone if it became the state.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
@@ -88,7 +88,7 @@ impl Drop for SnapshotFiles {
 /// Makes a snapshot of the applied state, or a slightly later one.
 pub(crate) fn take(shared: &AppliedState) -> io::Result<Snapshot> {
     pass(Step::SnapshotBuild)?;
-    let files = SnapshotFiles::reserve(&shared.snapshot_folder())?;
+    let files = SnapshotFiles::reserve(&shared.snapshot_directory())?;
     let db = shared.db();
     db.checkpoint(files.path())?;
     // Entries may be applied meanwhile: the checkpoint itself has the last one.

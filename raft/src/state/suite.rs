@@ -17,12 +17,12 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Bui
     async fn build(
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
-        let folder = tempfile::tempdir().unwrap();
-        let log = LogStore::open(&folder.path().join("log")).unwrap();
-        let (shared, machine, entry) = super::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let log = LogStore::open(&directory.path().join("log")).unwrap();
+        let (shared, machine, entry) = super::open(directory.path()).unwrap();
         // The suite applies entries that it never appended.
         let machine = StateMachine::new(shared, machine, entry, Durable::unlimited());
-        Ok((folder, log, machine))
+        Ok((directory, log, machine))
     }
 }
 

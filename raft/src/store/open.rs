@@ -1,4 +1,4 @@
-//! Starts a member: its folder, identity, runtime and tasks.
+//! Starts a member: its directory, identity, runtime and tasks.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -31,7 +31,7 @@ use crate::{
 };
 
 impl Store {
-    /// Starts a member in its folder.
+    /// Starts a member in its directory.
     pub async fn open(options: Options, tasks: &Tasks) -> Result<Store, Error> {
         Store::open_on(Arc::new(Host), options, tasks).await
     }
@@ -43,10 +43,10 @@ impl Store {
         tasks: &Tasks,
     ) -> Result<Store, Error> {
         let tasks = tasks.child();
-        let folder = options.data_dir.clone();
+        let directory = options.data_dir.clone();
         let (disks, first) = (environment.clone(), options.start);
         let versions = Versions { protocol: options.tuning.version, cluster: options.tuning.level };
-        let opened = blocking(move || prepare(&*disks, &folder, first, versions))
+        let opened = blocking(move || prepare(&*disks, &directory, first, versions))
             .await
             .map_err(|error| Error::Storage(io::Error::other(error)))??;
         let runtime = environment.runtime()?;
@@ -80,7 +80,7 @@ impl Store {
     }
 }
 
-/// The opened folder of a member.
+/// The opened directory of a member.
 struct Opened {
     log: LogStore,
     identity: MemberIdentity,
@@ -93,19 +93,19 @@ struct Opened {
 
 fn prepare(
     disks: &dyn Environment,
-    folder: &Path,
+    directory: &Path,
     start: Start,
     versions: Versions,
 ) -> Result<Opened, Error> {
-    let unusable = |error: io::Error| unusable(folder, &error);
-    crate::disk::folder::create(folder).map_err(unusable)?;
-    space::wait_to_start(folder);
-    let log = disks.open_log(folder).map_err(unusable)?;
+    let unusable = |error: io::Error| unusable(directory, &error);
+    crate::disk::directory::create(directory).map_err(unusable)?;
+    space::wait_to_start(directory);
+    let log = disks.open_log(directory).map_err(unusable)?;
     let identity =
         MemberIdentity::load(&log, start == Start::Bootstrap, versions).map_err(unusable)?;
     let boot = identity::count_boot(&log).map_err(unusable)?;
-    let state = disks.open_state(folder).map_err(unusable)?;
-    let (state, machine, entry) = state::from_db(folder, state).map_err(unusable)?;
+    let state = disks.open_state(directory).map_err(unusable)?;
+    let (state, machine, entry) = state::from_db(directory, state).map_err(unusable)?;
     check_log_reaches_state(&log, &entry).map_err(unusable)?;
     let corrupt = log.read_meta(CORRUPT).map_err(unusable)?;
     let machine = StateMachine::new(state.clone(), machine, entry, log.durable())
@@ -116,12 +116,12 @@ fn prepare(
     Ok(Opened { log, identity, boot, state, machine, corrupt })
 }
 
-fn unusable(folder: &Path, error: &io::Error) -> Error {
+fn unusable(directory: &Path, error: &io::Error) -> Error {
     let mut reason = kontiki_base::errors::error_chain(error);
     if error.kind() == io::ErrorKind::InvalidData {
         reason = format!("{reason}; {}", damage::ADVICE);
     }
-    Error::DataFolder { path: folder.to_owned(), reason }
+    Error::DataDirectory { path: directory.to_owned(), reason }
 }
 
 /// The state must hold every entry that was purged from the log: otherwise one of them has lost
@@ -156,7 +156,7 @@ fn raft_config(
     environment: &dyn Environment,
     options: &Options,
 ) -> Result<openraft::Config, Error> {
-    let config = options.timing.raft_config().map_err(|error| Error::DataFolder {
+    let config = options.timing.raft_config().map_err(|error| Error::DataDirectory {
         path: options.data_dir.clone(),
         reason: format!("timing: {error}"),
     });

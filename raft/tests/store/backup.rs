@@ -11,7 +11,7 @@ use kontiki_raft::{
 
 use crate::{
     cluster::{Node, leader_of, stop, three},
-    lab::{Folder, Lab, all, delete, dump, put},
+    lab::{Directory, Lab, all, delete, dump, put},
 };
 
 /// Writes a backup to a file.
@@ -24,26 +24,26 @@ pub(crate) async fn download(mut backup: Backup, path: &Path) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Opens the folder of a single member, and waits until it is ready.
+/// Opens the directory of a single member, and waits until it is ready.
 pub(crate) async fn reopen(lab: &Lab, store: &Path) -> Store {
     let store = lab.open("m1", store, Start::Join).await;
     store.ready().await.unwrap();
     store
 }
 
-fn store_of(folder: &Folder, name: &str) -> PathBuf {
-    folder.path().join(name)
+fn store_of(directory: &Directory, name: &str) -> PathBuf {
+    directory.path().join(name)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_backup_is_a_new_generation() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let first = lab.open("m1", &store_of(&folder, "one"), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let first = lab.open("m1", &store_of(&directory, "one"), Start::Bootstrap).await;
     for (key, value) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4")] {
         first.txn(put(key, value)).await.unwrap();
     }
     first.txn(delete("c")).await.unwrap();
-    let path = store_of(&folder, "backup");
+    let path = store_of(&directory, "backup");
     let note = Attachment { name: "note".to_owned(), contents: "kept".into() };
     let backup = first.backup(vec![note.clone()]).await.unwrap();
     // Later writes are not in the backup.
@@ -58,7 +58,7 @@ async fn restored_backup_is_a_new_generation() {
     assert_eq!((manifest.member, manifest.cluster), (first.id(), first.cluster_id()));
     assert_eq!(inspection.attachments, [note]);
 
-    let fresh = store_of(&folder, "restored");
+    let fresh = store_of(&directory, "restored");
     let (_, report) = backup::restore(&path, &fresh, "m1").unwrap();
     assert_eq!((report.before, report.revision), (Revision(6), Revision(1_000_000_006)));
     assert_ne!(report.member, first.id());
@@ -87,9 +87,9 @@ async fn restored_backup_is_a_new_generation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backup_of_a_stopped_folder_does_not_change_it() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let one = store_of(&folder, "one");
+async fn backup_of_a_stopped_directory_does_not_change_it() {
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let one = store_of(&directory, "one");
     let first = lab.open("m1", &one, Start::Bootstrap).await;
     first.txn(put("a", "1")).await.unwrap();
     first.snapshot_and_purge().await.unwrap();
@@ -97,8 +97,8 @@ async fn backup_of_a_stopped_folder_does_not_change_it() {
     // The second write is only in the log.
     first.crash();
     drop(first);
-    let path = store_of(&folder, "backup");
-    let manifest = when_free(|| backup::save_folder(&one, &path, vec![])).await;
+    let path = store_of(&directory, "backup");
+    let manifest = when_free(|| backup::save_directory(&one, &path, vec![])).await;
     assert_eq!((manifest.keys, manifest.revision), (2, Revision(3)));
     assert_eq!(backup::inspect(&path).unwrap().manifest, manifest);
     let first = reopen(&lab, &one).await;
@@ -115,13 +115,13 @@ async fn when_free<T>(attempt: impl Fn() -> Result<T, backup::BackupError>) -> T
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn folder_without_a_store_is_refused() {
-    let folder = Folder::new();
-    let error = backup::survey(folder.path()).unwrap_err().to_string();
+async fn directory_without_a_store_is_refused() {
+    let directory = Directory::new();
+    let error = backup::survey(directory.path()).unwrap_err().to_string();
     assert!(error.contains("specify the data folder of a server"), "{error}");
     // A member that was never added to a cluster has no data.
     let lab = Lab::new();
-    let waiting = store_of(&folder, "waiting");
+    let waiting = store_of(&directory, "waiting");
     let options = lab.options("m1", waiting.clone(), Start::Join);
     Store::open(options, &Tasks::new()).await.unwrap().shutdown().await.unwrap();
     let error = backup::survey(&waiting).unwrap_err().to_string();
@@ -144,7 +144,7 @@ async fn lost_quorum_is_recovered_from_the_most_advanced_survivor() {
     let mut stopped = vec![behind];
     for node in nodes {
         node.store.crash();
-        stopped.push((node.options.clone(), node.folder));
+        stopped.push((node.options.clone(), node.directory));
         drop(node.store);
     }
     let [behind, lost, survivor] = <[_; 3]>::try_from(stopped).ok().unwrap();
@@ -171,9 +171,9 @@ async fn lost_quorum_is_recovered_from_the_most_advanced_survivor() {
     let old = stale.member();
     let refused = recovered.store.add_member(old).await.unwrap_err().to_string();
     assert!(refused.contains("belongs to cluster") || refused.contains("generation"), "{refused}");
-    let (options, _folder) = stale.stop().await;
+    let (options, _directory) = stale.stop().await;
     drop(lost);
-    // They can join with empty folders.
+    // They can join with empty directories.
     let fresh = Node::start(&lab, "m2", Start::Join).await;
     recovered.store.add_member(fresh.member()).await.unwrap();
     fresh.store.ready().await.unwrap();

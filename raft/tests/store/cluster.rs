@@ -7,20 +7,20 @@ use kontiki_raft::{
     WatchEventKind, WatchRequest,
 };
 
-use crate::lab::{Folder, Lab, all, dump, eventually, free_address, put, revision};
+use crate::lab::{Directory, Lab, all, dump, eventually, free_address, put, revision};
 
 pub(crate) struct Node {
     pub(crate) store: Store,
     pub(crate) options: Options,
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
 }
 
 impl Node {
     pub(crate) async fn start(lab: &Lab, name: &str, start: Start) -> Node {
-        let folder = Folder::new();
-        let options = lab.options(name, folder.path().to_owned(), start);
+        let directory = Directory::new();
+        let options = lab.options(name, directory.path().to_owned(), start);
         let store = Store::open(options.clone(), &Tasks::new()).await.unwrap();
-        Node { store, options, folder }
+        Node { store, options, directory }
     }
 
     pub(crate) fn member(&self) -> Member {
@@ -34,14 +34,14 @@ impl Node {
         }
     }
 
-    pub(crate) async fn stop(self) -> (Options, Folder) {
+    pub(crate) async fn stop(self) -> (Options, Directory) {
         self.store.shutdown().await.unwrap();
-        (self.options, self.folder)
+        (self.options, self.directory)
     }
 
-    pub(crate) async fn reopen((options, folder): (Options, Folder)) -> Node {
+    pub(crate) async fn reopen((options, directory): (Options, Directory)) -> Node {
         let store = Store::open(options.clone(), &Tasks::new()).await.unwrap();
-        Node { store, options, folder }
+        Node { store, options, directory }
     }
 }
 
@@ -305,10 +305,10 @@ async fn cluster_recovers_after_all_members_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn port_in_use_is_an_error_and_releases_the_folder() {
+async fn port_in_use_is_an_error_and_releases_the_directory() {
     let lab = Lab::new();
-    let folder = Folder::new();
-    let mut options = lab.options("m1", folder.path().to_owned(), Start::Bootstrap);
+    let directory = Directory::new();
+    let mut options = lab.options("m1", directory.path().to_owned(), Start::Bootstrap);
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let free = std::mem::replace(&mut options.listen, taken.local_addr().unwrap());
     let refused = Store::open(options.clone(), &Tasks::new()).await.unwrap_err().to_string();
@@ -329,10 +329,10 @@ async fn member_announces_its_new_address() {
     let mut nodes = three(&lab).await;
     let leader = leader_of(&nodes, None).await;
     nodes.rotate_left(leader);
-    let (mut options, folder) = nodes.remove(1).stop().await;
+    let (mut options, directory) = nodes.remove(1).stop().await;
     options.listen = free_address();
     options.peer_address = options.listen.to_string();
-    let moved = Node::reopen((options.clone(), folder)).await;
+    let moved = Node::reopen((options.clone(), directory)).await;
     let id = moved.store.id();
     eventually("the new address is known", async || {
         let members = nodes[0].store.members();
@@ -378,8 +378,8 @@ async fn peer_with_a_foreign_certificate_is_refused() {
     let first = Node::start(&lab, "m1", Start::Bootstrap).await;
     // With another authority TLS fails, with another cluster the handshake.
     let foreign = Node::start(&other, "x1", Start::Join).await;
-    let folder = Folder::new();
-    let options = lab.options("m2", folder.path().to_owned(), Start::Bootstrap);
+    let directory = Directory::new();
+    let options = lab.options("m2", directory.path().to_owned(), Start::Bootstrap);
     let elsewhere = Store::open(options.clone(), &Tasks::new()).await.unwrap();
     elsewhere.txn(put("mine", "1")).await.unwrap();
     let wrong = Member {

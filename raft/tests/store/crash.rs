@@ -9,18 +9,18 @@ use std::{
 use kontiki_base::tasks::Tasks;
 use kontiki_raft::{Error, KeyRange, RangeRequest, Revision, Start, Store};
 
-use crate::lab::{Folder, Lab, put};
+use crate::lab::{Directory, Lab, put};
 
-const FOLDER: &str = "KONTIKI_TEST_CRASH_FOLDER";
+const DIRECTORY: &str = "KONTIKI_TEST_CRASH_FOLDER";
 const WRITERS: usize = 8;
 
 /// The process that is killed: writes, and prints which writes were acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn victim() {
     // Runs only as a child process of another test.
-    let Some(folder) = std::env::var_os(FOLDER) else { return };
+    let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let lab = Lab::new();
-    let store = lab.open("m1", Path::new(&folder), Start::Bootstrap).await;
+    let store = lab.open("m1", Path::new(&directory), Start::Bootstrap).await;
     let writers = (0..WRITERS).map(|writer| write(store.clone(), writer));
     futures::future::join_all(writers).await;
 }
@@ -41,10 +41,10 @@ async fn write(store: Store, writer: usize) {
     }
 }
 
-fn start_victim(folder: &Path) -> Child {
+fn start_victim(directory: &Path) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "crash::victim", "--nocapture"])
-        .env(FOLDER, folder)
+        .env(DIRECTORY, directory)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
@@ -74,14 +74,14 @@ fn kill_behind(mut victim: Child, acknowledgements: usize) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_member_keeps_all_acknowledged_writes() {
-    let (lab, folder) = (Lab::new(), Folder::new());
+    let (lab, directory) = (Lab::new(), Directory::new());
     let mut before = [0; WRITERS];
     for acknowledgements in [1, 60, 300, 777] {
-        let path = folder.path().to_owned();
+        let path = directory.path().to_owned();
         let killed = move || kill_behind(start_victim(&path), acknowledgements);
         let acknowledged = tokio::task::spawn_blocking(killed).await.unwrap();
 
-        let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+        let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
         store.ready().await.unwrap();
         for (writer, last) in acknowledged.iter().enumerate() {
             let request = RangeRequest::new(KeyRange::key(format!("w{writer}")));
@@ -105,8 +105,8 @@ async fn killed_member_keeps_all_acknowledged_writes() {
 }
 
 /// The newest write-ahead log of a stopped member.
-fn write_ahead_log(folder: &Path) -> std::path::PathBuf {
-    let mut logs: Vec<_> = std::fs::read_dir(folder.join("log"))
+fn write_ahead_log(directory: &Path) -> std::path::PathBuf {
+    let mut logs: Vec<_> = std::fs::read_dir(directory.join("log"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
@@ -115,8 +115,8 @@ fn write_ahead_log(folder: &Path) -> std::path::PathBuf {
     logs.pop().unwrap()
 }
 
-async fn some_writes(lab: &Lab, folder: &Path) {
-    let store = lab.open("m1", folder, Start::Bootstrap).await;
+async fn some_writes(lab: &Lab, directory: &Path) {
+    let store = lab.open("m1", directory, Start::Bootstrap).await;
     for number in 0..20 {
         store.txn(put("a", &number.to_string())).await.unwrap();
     }
@@ -125,14 +125,14 @@ async fn some_writes(lab: &Lab, folder: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_with_an_incomplete_last_record_is_opened() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    some_writes(&lab, folder.path()).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    some_writes(&lab, directory.path()).await;
     let mut log =
-        std::fs::OpenOptions::new().append(true).open(write_ahead_log(folder.path())).unwrap();
+        std::fs::OpenOptions::new().append(true).open(write_ahead_log(directory.path())).unwrap();
     // An incomplete record.
     log.write_all(&[0x5a, 0x11, 0x22, 0x33, 0xff, 0x0f, 0x01, 1, 2, 3]).unwrap();
     drop(log);
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.ready().await.unwrap();
     assert_eq!(store.revision(), Revision(21));
     store.shutdown().await.unwrap();
@@ -140,16 +140,16 @@ async fn log_with_an_incomplete_last_record_is_opened() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_with_damaged_acknowledged_writes_is_refused() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    some_writes(&lab, folder.path()).await;
-    let path = write_ahead_log(folder.path());
+    let (lab, directory) = (Lab::new(), Directory::new());
+    some_writes(&lab, directory.path()).await;
+    let path = write_ahead_log(directory.path());
     let mut bytes = std::fs::read(&path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0x40;
     std::fs::write(&path, bytes).unwrap();
-    let options = lab.options("m1", folder.path().to_owned(), Start::Bootstrap);
+    let options = lab.options("m1", directory.path().to_owned(), Start::Bootstrap);
     match Store::open(options, &Tasks::new()).await {
-        Err(Error::DataFolder { reason, .. }) => {
+        Err(Error::DataDirectory { reason, .. }) => {
             assert!(reason.contains("the log is damaged in"), "{reason}");
         }
         other => panic!("opened a damaged log: {other:?}"),

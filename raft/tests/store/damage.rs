@@ -11,7 +11,7 @@ use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_raft::{Error, Revision, Start, Store};
 use tokio::time::timeout;
 
-use crate::lab::{Folder, Lab, all, dump, put};
+use crate::lab::{Directory, Lab, all, dump, put};
 
 /// The damage to a file.
 #[derive(Clone, Copy, Debug)]
@@ -52,9 +52,9 @@ fn damage(path: &Path, how: Damage) {
 }
 
 /// A member with tables, write-ahead logs in both databases, and a purged log.
-async fn lived(lab: &Lab, folder: &Path) -> (String, (Revision, u64)) {
+async fn lived(lab: &Lab, directory: &Path) -> (String, (Revision, u64)) {
     for life in 0..3 {
-        let store = lab.open("m1", folder, Start::Bootstrap).await;
+        let store = lab.open("m1", directory, Start::Bootstrap).await;
         for number in 0..40 {
             let padding = "x".repeat(900);
             store.txn(put(&format!("k{number}"), &format!("{life} {padding}"))).await.unwrap();
@@ -86,10 +86,10 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The files below a folder whose names begin or end with `name`.
-fn files(folder: &Path, kind: &str) -> Vec<PathBuf> {
+/// The files below a directory whose names begin or end with `name`.
+fn files(directory: &Path, kind: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         if name.starts_with(kind) || name.ends_with(kind) {
@@ -115,9 +115,9 @@ async fn read_everything(store: &Store) -> Result<(String, (Revision, u64)), Err
     Ok((dump(store, all()).await, store.hash(None).await?))
 }
 
-async fn outcome(lab: &Lab, folder: &Path, held: &(String, (Revision, u64))) -> Outcome {
+async fn outcome(lab: &Lab, directory: &Path, held: &(String, (Revision, u64))) -> Outcome {
     let tasks = Tasks::new();
-    let options = lab.options("m1", folder.to_owned(), Start::Bootstrap);
+    let options = lab.options("m1", directory.to_owned(), Start::Bootstrap);
     let store = match Store::open(options, &tasks).await {
         Ok(store) => store,
         Err(error) => return Outcome::Refused(error_chain(&error)),
@@ -144,7 +144,7 @@ async fn outcome(lab: &Lab, folder: &Path, held: &(String, (Revision, u64))) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_file_is_reported_by_name_or_harmless() {
-    let (lab, template) = (Lab::new(), Folder::new());
+    let (lab, template) = (Lab::new(), Directory::new());
     let held = lived(&lab, template.path()).await;
     let root = template.path();
     let kinds = [
@@ -160,14 +160,14 @@ async fn damaged_file_is_reported_by_name_or_harmless() {
     ];
     let mut found = [0, 0];
     let mut wrong = Vec::new();
-    for (folder, kind) in kinds {
-        let paths = files(&root.join(folder), kind);
-        let path = paths.last().unwrap_or_else(|| panic!("no {kind} in {folder}"));
+    for (directory, kind) in kinds {
+        let paths = files(&root.join(directory), kind);
+        let path = paths.last().unwrap_or_else(|| panic!("no {kind} in {directory}"));
         let name = path.file_name().unwrap().to_str().unwrap();
         for how in DAMAGES {
-            let broken = Folder::new();
+            let broken = Directory::new();
             copy(root, broken.path());
-            damage(&broken.path().join(folder).join(name), how);
+            damage(&broken.path().join(directory).join(name), how);
             match outcome(&lab, broken.path(), &held).await {
                 Outcome::Exact => found[0] += 1,
                 Outcome::Refused(why) | Outcome::Stopped(why) => {
@@ -176,10 +176,10 @@ async fn damaged_file_is_reported_by_name_or_harmless() {
                     // entries.
                     let named = why.contains(name) || why.contains("had been made durable");
                     if !named || !why.contains("let it join again") {
-                        wrong.push(format!("{folder}/{name} {how:?}: {why}"));
+                        wrong.push(format!("{directory}/{name} {how:?}: {why}"));
                     }
                 }
-                other => wrong.push(format!("{folder}/{name} {how:?}: {other:?}")),
+                other => wrong.push(format!("{directory}/{name} {how:?}: {other:?}")),
             }
         }
     }
@@ -189,23 +189,23 @@ async fn damaged_file_is_reported_by_name_or_harmless() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_older_than_the_purged_log_is_refused() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.txn(put("a", "1")).await.unwrap();
     store.shutdown().await.unwrap();
     drop(store);
-    let old = Folder::new();
-    copy(&folder.path().join("state"), old.path());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let old = Directory::new();
+    copy(&directory.path().join("state"), old.path());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     for number in 0..10 {
         store.txn(put("a", &number.to_string())).await.unwrap();
     }
     store.snapshot_and_purge().await.unwrap();
     store.shutdown().await.unwrap();
     drop(store);
-    fs::remove_dir_all(folder.path().join("state")).unwrap();
-    copy(old.path(), &folder.path().join("state"));
-    let options = lab.options("m1", folder.path().to_owned(), Start::Bootstrap);
+    fs::remove_dir_all(directory.path().join("state")).unwrap();
+    copy(old.path(), &directory.path().join("state"));
+    let options = lab.options("m1", directory.path().to_owned(), Start::Bootstrap);
     let error = error_chain(&Store::open(options, &Tasks::new()).await.err().unwrap());
     assert!(error.contains("the state ends with entry"), "{error}");
     assert!(error.contains("let it join again"), "{error}");

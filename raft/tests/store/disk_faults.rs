@@ -8,7 +8,7 @@ use kontiki_raft::Start;
 use tokio::process::Command;
 
 use crate::{
-    lab::{Folder, Lab, eventually},
+    lab::{Directory, Lab, eventually},
     pause::{check_counter, raise},
     process::{Process, leader_first, three, write_options},
 };
@@ -138,13 +138,13 @@ async fn leader_with_a_hanging_disk_is_replaced() {
     assert_eq!(members[2].must(&order).await, members[0].must(&order).await);
 }
 
-/// A member with a small file system for its data folder, in its own mount namespace.
+/// A member with a small file system for its data directory, in its own mount namespace.
 async fn start_on_small_disk(lab: &Lab, start: Start) -> Process {
-    let folder = Arc::new(Folder::new());
-    let mut options = lab.options("m1", folder.path().to_owned(), start);
+    let directory = Arc::new(Directory::new());
+    let mut options = lab.options("m1", directory.path().to_owned(), start);
     options.tuning.disk_reserve = Some(24 << 20);
-    write_options(&options, folder.path());
-    fs::create_dir(folder.path().join("data")).unwrap();
+    write_options(&options, directory.path());
+    fs::create_dir(directory.path().join("data")).unwrap();
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
         command.args(["--user", "--map-root-user"]);
@@ -152,16 +152,16 @@ async fn start_on_small_disk(lab: &Lab, start: Start) -> Process {
     let mount = "mount -t tmpfs -o size=192m none \"$0\" && exec \"$@\"";
     command
         .args(["--mount", "--propagation", "private", "sh", "-c", mount])
-        .arg(folder.path().join("data"))
+        .arg(directory.path().join("data"))
         .arg(std::env::current_exe().unwrap());
-    let started = Process::open_with(folder.clone(), command, "").await;
+    let started = Process::open_with(directory.clone(), command, "").await;
     started
         .unwrap_or_else(|error| panic!("mounting a tmpfs needs root or user namespaces: {error}"))
 }
 
 /// A file that fills a member's disk, from outside of its namespace.
 fn filler(member: &Process) -> PathBuf {
-    let inside = member.folder.path().join("data/filler");
+    let inside = member.directory.path().join("data/filler");
     let outside = inside.strip_prefix("/").unwrap();
     PathBuf::from(format!("/proc/{}/root", member.pid())).join(outside)
 }
@@ -259,10 +259,10 @@ async fn member_that_cannot_append_stops_without_affecting_the_others() {
     members[1].must("trap log.append=full@1").await;
     members[0].must("put a x").await;
     let member = members.remove(1);
-    let folder = member.ended().await;
+    let directory = member.ended().await;
     assert!(member.said().contains("No space left on device"), "{}", member.said());
     members[0].must("put b x").await;
-    members.push(Process::open(folder, "").await.unwrap());
+    members.push(Process::open(directory, "").await.unwrap());
     members[2].must("ready").await;
     let revision = converge(&members).await;
     let order = format!("hash {revision}");

@@ -81,21 +81,21 @@ async fn killed_alone(steps: &[(&str, u32)]) {
     let lab = Lab::new();
     let member = Process::start(&lab, "m1", Start::Bootstrap).await;
     member.must("put first x").await;
-    let mut folder = member.kill().await;
+    let mut directory = member.kill().await;
     let mut before = vec![0; WRITERS];
     for (step, nth) in steps {
         let trap = format!("{step}=kill@{nth}");
-        let acknowledged = match Process::open(folder.clone(), &trap).await {
+        let acknowledged = match Process::open(directory.clone(), &trap).await {
             Ok(member) => {
                 let acknowledged = load(&member).await;
-                folder = tokio::time::timeout(Duration::from_secs(10), member.ended())
+                directory = tokio::time::timeout(Duration::from_secs(10), member.ended())
                     .await
                     .unwrap_or_else(|_| panic!("{step} was never passed {nth} times"));
                 acknowledged
             }
             Err(_) => vec![0; WRITERS],
         };
-        let member = Process::open(folder.clone(), "").await.unwrap();
+        let member = Process::open(directory.clone(), "").await.unwrap();
         member.must("ready").await;
         let after = versions(&member).await;
         for writer in 0..WRITERS {
@@ -112,11 +112,11 @@ async fn killed_alone(steps: &[(&str, u32)]) {
         let from = revision.saturating_sub(5).max(2);
         let events = member.must(&format!("events {from} {revision}")).await;
         member.kill().await;
-        let member = Process::open(folder.clone(), "").await.unwrap();
+        let member = Process::open(directory.clone(), "").await.unwrap();
         member.must("ready").await;
         assert_eq!(member.must("hash").await, hash, "{trap}");
         assert_eq!(member.must(&format!("events {from} {revision}")).await, events, "{trap}");
-        folder = member.kill().await;
+        directory = member.kill().await;
     }
 }
 
@@ -170,7 +170,7 @@ async fn member_killed_at_any_step_of_joining_joins_after_a_restart() {
         let order = format!("add {} {} {}", joiner.id, joiner.name, joiner.address);
         let _ = first.tell(&order).await;
         let id = joiner.id;
-        let folder = if trap.starts_with("state.flushed") {
+        let directory = if trap.starts_with("state.flushed") {
             let _ = joiner.tell("ready").await;
             let _ = joiner.tell("purge").await;
             joiner.ended().await
@@ -179,7 +179,7 @@ async fn member_killed_at_any_step_of_joining_joins_after_a_restart() {
                 .await
                 .unwrap_or_else(|_| panic!("{trap} did not spring"))
         };
-        let joiner = Process::open(folder, "").await.unwrap();
+        let joiner = Process::open(directory, "").await.unwrap();
         first.must(&order).await;
         joiner.must("ready").await;
         first.must(&format!("put after {at}")).await;
@@ -206,10 +206,10 @@ async fn cluster_survives_a_leader_killed_during_membership_change_or_snapshot()
         let joiner = Process::start(&lab, &format!("j{at}"), Start::Join).await;
         let order = format!("add {} {} {}", joiner.id, joiner.name, joiner.address);
         let _ = members[0].tell(&order).await;
-        let folder = members.remove(0).ended().await;
+        let directory = members.remove(0).ended().await;
         // The others continue with or without the change, and the leader comes back.
         members[0].must("put while x").await;
-        members.push(Process::open(folder, "").await.unwrap());
+        members.push(Process::open(directory, "").await.unwrap());
         members[0].must(&order).await;
         joiner.must("ready").await;
         members[2].must("ready").await;
@@ -241,8 +241,8 @@ async fn member_killed_during_truncation_converges() {
             let _ = members[0].tell(&format!("trap {trap}")).await;
         };
         tokio::join!(lost, heal);
-        let folder = members.remove(0).ended().await;
-        members.push(Process::open(folder, "").await.unwrap());
+        let directory = members.remove(0).ended().await;
+        members.push(Process::open(directory, "").await.unwrap());
         members[2].must("ready").await;
         alike(&members[0], &members[2]).await;
     }
@@ -279,11 +279,11 @@ async fn members_killed_in_turn_under_load_lose_and_repeat_no_write() {
             let other = members.read().await[(at + 1) % 3].clone();
             let before = other.number("revision").await;
             eventually("progress", async || other.number("revision").await > before + 20).await;
-            let folder = {
+            let directory = {
                 let member = members.read().await[at].clone();
                 member.kill().await
             };
-            let back = Process::open(folder, "").await.unwrap();
+            let back = Process::open(directory, "").await.unwrap();
             back.must("ready").await;
             members.write().await[at] = Arc::new(back);
         }

@@ -1,4 +1,4 @@
-//! Creates members with data folders and certificates of one authority.
+//! Creates members with data directories and certificates of one authority.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -16,19 +16,19 @@ use kontiki_raft::{
     Store, Timing, Txn, TxnReply,
 };
 
-/// A temporary data folder.
-pub(crate) struct Folder {
+/// A temporary data directory.
+pub(crate) struct Directory {
     path: PathBuf,
-    /// Also removes what a recovery leaves next to the folder.
+    /// Also removes what a recovery leaves next to the directory.
     _around: tempfile::TempDir,
 }
 
-impl Folder {
-    pub(crate) fn new() -> Folder {
+impl Directory {
+    pub(crate) fn new() -> Directory {
         let around = tempfile::tempdir().unwrap();
         let path = around.path().join("store");
         std::fs::create_dir(&path).unwrap();
-        Folder { path, _around: around }
+        Directory { path, _around: around }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -48,11 +48,11 @@ impl Lab {
         Lab { authority: Authority::generate("kontiki-store").unwrap() }
     }
 
-    pub(crate) fn options(&self, name: &str, folder: PathBuf, start: Start) -> Options {
+    pub(crate) fn options(&self, name: &str, directory: PathBuf, start: Start) -> Options {
         let listen = free_address();
         let request = CertificateRequest::serving(name, vec![], vec![listen.ip()], Usage::Peer);
         Options {
-            data_dir: folder,
+            data_dir: directory,
             name: name.to_owned(),
             listen,
             peer_address: listen.to_string(),
@@ -68,8 +68,8 @@ impl Lab {
         }
     }
 
-    pub(crate) async fn open(&self, name: &str, folder: &Path, start: Start) -> Store {
-        Store::open(self.options(name, folder.to_owned(), start), &Tasks::new()).await.unwrap()
+    pub(crate) async fn open(&self, name: &str, directory: &Path, start: Start) -> Store {
+        Store::open(self.options(name, directory.to_owned(), start), &Tasks::new()).await.unwrap()
     }
 }
 

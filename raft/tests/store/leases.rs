@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::{
     cluster::{leader_of, stop, three},
-    lab::{Folder, Lab, all, all_at, dump, put, put_with},
+    lab::{Directory, Lab, all, all_at, dump, put, put_with},
 };
 
 fn chosen(id: i64, millis: u64) -> LeaseGrant {
@@ -86,8 +86,8 @@ async fn lease_is_not_shortened_by_a_new_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compacted_history_is_deleted_for_good() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     for round in 0..30 {
         for key in ["a", "b", "c"] {
             store.txn(put(key, &round.to_string())).await.unwrap();
@@ -99,7 +99,7 @@ async fn compacted_history_is_deleted_for_good() {
     assert_eq!(store.hash(None).await.unwrap(), hash);
     store.shutdown().await.unwrap();
     drop(store);
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.wait_reclaimed(Revision(80)).await.unwrap();
     assert_eq!(store.hash(None).await.unwrap(), hash);
     assert!(matches!(store.range(all_at(79)).await, Err(Error::Compacted { .. })));
@@ -109,8 +109,8 @@ async fn compacted_history_is_deleted_for_good() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_is_compacted_after_the_retention_period() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let mut options = lab.options("m1", folder.path().to_owned(), Start::Bootstrap);
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let mut options = lab.options("m1", directory.path().to_owned(), Start::Bootstrap);
     let period = Some(Duration::from_secs(1));
     options.tuning.retention = Retention { revisions: Some(5), period };
     let store = Store::open(options, &Tasks::new()).await.unwrap();

@@ -6,7 +6,7 @@ use kontiki_raft::{Error, MemberId, Start, Store, Tuning};
 
 use crate::{
     cluster::{Node, leader_of, stop, three, voters, write_until},
-    lab::{Folder, Lab, all, dump, eventually, free_address, put},
+    lab::{Directory, Lab, all, dump, eventually, free_address, put},
 };
 
 /// Three members, the leader first.
@@ -18,11 +18,11 @@ async fn led(lab: &Lab) -> Vec<Node> {
 }
 
 async fn start_with(lab: &Lab, name: &str, start: Start, tuning: Tuning) -> Node {
-    let folder = Folder::new();
-    let mut options = lab.options(name, folder.path().to_owned(), start);
+    let directory = Directory::new();
+    let mut options = lab.options(name, directory.path().to_owned(), start);
     options.tuning = tuning;
     let store = Store::open(options.clone(), &Tasks::new()).await.unwrap();
-    Node { store, options, folder }
+    Node { store, options, directory }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,10 +81,10 @@ async fn removed_member_stops_campaigning() {
     nodes[0].store.txn(put("a", "2")).await.unwrap();
     let statuses = nodes[0].store.member_statuses().await;
     assert!(statuses.iter().all(|status| status.report.as_ref().unwrap().term == term));
-    // Its id and its folder cannot be used again.
+    // Its id and its directory cannot be used again.
     let again = nodes[0].store.add_member(removed.member()).await.unwrap_err().to_string();
     assert!(again.contains("an id never comes back"), "{again}");
-    let (options, _folder) = removed.stop().await;
+    let (options, _directory) = removed.stop().await;
     let reopened = Store::open(options, &Tasks::new()).await.unwrap_err().to_string();
     assert!(reopened.contains("start with an empty folder"), "{reopened}");
     stop(nodes).await;
@@ -194,8 +194,8 @@ async fn waiting_member_is_found_by_its_address_without_joining() {
     assert_eq!(waiting.store.cluster_id(), 0, "asking is not adopting");
     let missing = first.store.member_at("127.0.0.1:1").await.unwrap_err().to_string();
     assert!(missing.contains("127.0.0.1:1"), "{missing}");
-    let folder = Folder::new();
-    let options = lab.options("m3", folder.path().to_owned(), Start::Bootstrap);
+    let directory = Directory::new();
+    let options = lab.options("m3", directory.path().to_owned(), Start::Bootstrap);
     let other = Store::open(options.clone(), &Tasks::new()).await.unwrap();
     let foreign = first.store.member_at(&options.peer_address).await.unwrap_err().to_string();
     assert!(foreign.contains("belongs to cluster"), "{foreign}");
@@ -212,10 +212,10 @@ async fn members_find_each_other_after_all_addresses_changed() {
     nodes[0].store.txn(put("a", "1")).await.unwrap();
     let mut stopped = Vec::new();
     for node in nodes {
-        let (mut options, folder) = node.stop().await;
+        let (mut options, directory) = node.stop().await;
         options.listen = free_address();
         options.peer_address = options.listen.to_string();
-        stopped.push((options, folder));
+        stopped.push((options, directory));
     }
     // The first two are configured with one address each; the last one is announced by the second.
     let addresses: Vec<String> = stopped.iter().map(|(o, _)| o.peer_address.clone()).collect();
@@ -267,9 +267,9 @@ async fn rolling_upgrade_raises_the_cluster_version_at_its_end() {
     eventually("present", async || is(&nodes, present)).await;
     for upgraded in 0..3 {
         assert!(is(&nodes, present), "{upgraded}");
-        let (mut options, folder) = nodes.remove(0).stop().await;
+        let (mut options, directory) = nodes.remove(0).stop().await;
         options.tuning = Tuning { cluster_version_max: Some(present), ..supporting(next) };
-        nodes.push(Node::reopen((options, folder)).await);
+        nodes.push(Node::reopen((options, directory)).await);
         nodes[2].store.ready().await.unwrap();
         eventually("the others know", async || {
             let statuses = nodes[0].store.member_statuses().await;
@@ -281,13 +281,13 @@ async fn rolling_upgrade_raises_the_cluster_version_at_its_end() {
     nodes[0].store.txn(put("a", "1")).await.unwrap();
     assert!(is(&nodes, present), "held back");
     for _ in 0..3 {
-        let (mut options, folder) = nodes.remove(0).stop().await;
+        let (mut options, directory) = nodes.remove(0).stop().await;
         options.tuning = supporting(next);
-        nodes.push(Node::reopen((options, folder)).await);
+        nodes.push(Node::reopen((options, directory)).await);
         nodes[2].store.ready().await.unwrap();
     }
     eventually("raised", async || is(&nodes, next)).await;
-    let (mut options, _folder) = nodes.remove(0).stop().await;
+    let (mut options, _directory) = nodes.remove(0).stop().await;
     options.tuning = supporting(present);
     let refused = Store::open(options, &Tasks::new()).await.err().unwrap().to_string();
     assert!(refused.contains("install the release of the other members"), "{refused}");

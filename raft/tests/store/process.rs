@@ -30,9 +30,9 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::lab::{Folder, Lab, eventually, put, put_if};
+use crate::lab::{Directory, Lab, eventually, put, put_if};
 
-const FOLDER: &str = "KONTIKI_TEST_MEMBER_FOLDER";
+const DIRECTORY: &str = "KONTIKI_TEST_MEMBER_FOLDER";
 /// The prefix of a member's output; the test harness prints other lines.
 const MARK: &str = "member says: ";
 /// The timeout of a command.
@@ -41,10 +41,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(40);
 /// The process of a member: opens its store, and executes commands until its input ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn member() {
-    let Some(folder) = std::env::var_os(FOLDER) else { return };
+    let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let _lab = Lab::new();
     let tasks = Tasks::new();
-    let store = match Store::open(read_options(Path::new(&folder)), &tasks).await {
+    let store = match Store::open(read_options(Path::new(&directory)), &tasks).await {
         Ok(store) => store,
         Err(error) => {
             say(0, &Err(kontiki_base::errors::error_chain(&error)));
@@ -234,8 +234,8 @@ fn watch_all(from: u64) -> WatchRequest {
     WatchRequest { range: KeyRange::prefix(""), from: Some(Revision(from)), previous: false }
 }
 
-pub(crate) fn write_options(options: &Options, folder: &Path) {
-    let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
+pub(crate) fn write_options(options: &Options, directory: &Path) {
+    let write = |name: &str, text: &str| std::fs::write(directory.join(name), text).unwrap();
     let identity = options.tls.identity.identity();
     write("chain.pem", &identity.chain_pem);
     write("key.pem", &identity.key_pem);
@@ -246,8 +246,8 @@ pub(crate) fn write_options(options: &Options, folder: &Path) {
     write("options", &line);
 }
 
-fn read_options(folder: &Path) -> Options {
-    let read = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap();
+fn read_options(directory: &Path) -> Options {
+    let read = |name: &str| std::fs::read_to_string(directory.join(name)).unwrap();
     let line = read("options");
     let words: Vec<&str> = line.split(' ').collect();
     let listen: SocketAddr = words[1].parse().unwrap();
@@ -256,7 +256,7 @@ fn read_options(folder: &Path) -> Options {
         roots: Roots { pem: read("roots.pem") },
     };
     Options {
-        data_dir: folder.join("data"),
+        data_dir: directory.join("data"),
         name: words[0].to_owned(),
         listen,
         peer_address: listen.to_string(),
@@ -280,7 +280,7 @@ pub(crate) struct Process {
     pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    pub(crate) folder: Arc<Folder>,
+    pub(crate) directory: Arc<Directory>,
     pid: Pid,
     child: tokio::sync::Mutex<Child>,
     input: tokio::sync::Mutex<ChildStdin>,
@@ -289,33 +289,33 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts a member in a new folder.
+    /// Starts a member in a new directory.
     pub(crate) async fn start(lab: &Lab, name: &str, start: Start) -> Process {
-        let folder = Arc::new(Folder::new());
-        write_options(&lab.options(name, folder.path().to_owned(), start), folder.path());
-        Process::open(folder, "").await.unwrap()
+        let directory = Arc::new(Directory::new());
+        write_options(&lab.options(name, directory.path().to_owned(), start), directory.path());
+        Process::open(directory, "").await.unwrap()
     }
 
-    /// Starts the member of a folder with failpoints; or returns why it does not start.
-    pub(crate) async fn open(folder: Arc<Folder>, traps: &str) -> Result<Process, String> {
-        Process::open_with(folder, Command::new(std::env::current_exe().unwrap()), traps).await
+    /// Starts the member of a directory with failpoints; or returns why it does not start.
+    pub(crate) async fn open(directory: Arc<Directory>, traps: &str) -> Result<Process, String> {
+        Process::open_with(directory, Command::new(std::env::current_exe().unwrap()), traps).await
     }
 
     /// Starts it with a command that ends with the test binary.
     pub(crate) async fn open_with(
-        folder: Arc<Folder>,
+        directory: Arc<Directory>,
         mut command: Command,
         traps: &str,
     ) -> Result<Process, String> {
-        let options = read_options(folder.path());
+        let options = read_options(directory.path());
         let said = std::fs::OpenOptions::new()
             .create(true)
             .append(true)
-            .open(folder.path().join("stderr"))
+            .open(directory.path().join("stderr"))
             .unwrap();
         command
             .args(["--exact", "process::member", "--nocapture"])
-            .env(FOLDER, folder.path())
+            .env(DIRECTORY, directory.path())
             .env("KONTIKI_TEST_LOG", "info,openraft=error")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -354,7 +354,7 @@ impl Process {
             id,
             name: options.name,
             address: options.listen,
-            folder,
+            directory,
             pid,
             child: tokio::sync::Mutex::new(child),
             input,
@@ -395,7 +395,7 @@ impl Process {
     }
 
     pub(crate) fn said(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("stderr")).unwrap_or_default()
+        std::fs::read_to_string(self.directory.path().join("stderr")).unwrap_or_default()
     }
 
     pub(crate) fn pid(&self) -> i32 {
@@ -418,16 +418,16 @@ impl Process {
         .await;
     }
 
-    /// Waits until it has exited by itself; the folder is kept.
-    pub(crate) async fn ended(&self) -> Arc<Folder> {
+    /// Waits until it has exited by itself; the directory is kept.
+    pub(crate) async fn ended(&self) -> Arc<Directory> {
         self.child.lock().await.wait().await.unwrap();
-        self.folder.clone()
+        self.directory.clone()
     }
 
-    /// Kills it with SIGKILL; the folder is kept.
-    pub(crate) async fn kill(&self) -> Arc<Folder> {
+    /// Kills it with SIGKILL; the directory is kept.
+    pub(crate) async fn kill(&self) -> Arc<Directory> {
         self.child.lock().await.kill().await.unwrap();
-        self.folder.clone()
+        self.directory.clone()
     }
 
     /// Adds another member to the cluster of this one.

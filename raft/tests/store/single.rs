@@ -8,7 +8,7 @@ use kontiki_raft::{
     Revision, Start, Store, Txn, WatchBatch, WatchError, WatchEventKind, WatchRequest,
 };
 
-use crate::lab::{Folder, Lab, all, all_at, delete, dump, put, put_if, put_with, revision};
+use crate::lab::{Directory, Lab, all, all_at, delete, dump, put, put_if, put_with, revision};
 
 fn watch_from(from: u64) -> WatchRequest {
     WatchRequest { range: KeyRange::prefix("a"), from: Some(Revision(from)), previous: false }
@@ -33,14 +33,14 @@ fn render(batch: &WatchBatch) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_member_knows_the_members_at_once() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.ready().await.unwrap();
     let id = store.id();
     store.shutdown().await.unwrap();
     drop(store);
     for _ in 0..8 {
-        let store = lab.open("m1", folder.path(), Start::Join).await;
+        let store = lab.open("m1", directory.path(), Start::Join).await;
         let members: Vec<_> = store.members().iter().map(|member| member.id).collect();
         assert_eq!(members, [id]);
         store.shutdown().await.unwrap();
@@ -49,8 +49,8 @@ async fn restarted_member_knows_the_members_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_are_readable_watchable_and_durable() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.ready().await.unwrap();
     let mut live = store.watch(watch_from(2)).await.unwrap();
     assert_eq!(revision(&store.txn(put("a1", "x")).await.unwrap()), 2);
@@ -77,7 +77,7 @@ async fn writes_are_readable_watchable_and_durable() {
     store.shutdown().await.unwrap();
     drop((store, live));
 
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.ready().await.unwrap();
     assert_eq!((store.id(), store.cluster_id()), (id, cluster));
     assert_eq!(store.revision(), Revision(5));
@@ -94,8 +94,8 @@ async fn writes_are_readable_watchable_and_durable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_watch_reports_progress_on_request() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     let mut watch = store.watch(watch_from(2)).await.unwrap();
     let reply = store.txn(put("b", "y")).await.unwrap();
     watch.progress_request().request();
@@ -112,8 +112,8 @@ async fn idle_watch_reports_progress_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compacted_revisions_cannot_be_read_or_watched() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     for value in ["1", "2", "3"] {
         store.txn(put("a", value)).await.unwrap();
     }
@@ -138,8 +138,8 @@ fn brief() -> LeaseGrant {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_lease_deletes_its_keys() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     let lease = store.lease_grant(brief()).await.unwrap().id;
     let mut watch = store.watch(watch_from(2)).await.unwrap();
     store.txn(put_with("a1", "x", lease)).await.unwrap();
@@ -160,8 +160,8 @@ async fn expired_lease_deletes_its_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_with_an_outdated_fence_is_refused() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     let mut leadership = store.leadership();
     let own = leadership.wait_for(|now| now.fence.is_some()).await.unwrap().fence.unwrap();
     let fenced = |fence| Txn { fence: Some(fence), ..put("a", "x") };
@@ -174,8 +174,8 @@ async fn write_with_an_outdated_fence_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn delete_too_large_for_one_transaction_is_split() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     store.ready().await.unwrap();
     let value = "x".repeat(1 << 20);
     for number in 0..12 {
@@ -228,8 +228,8 @@ async fn delete_too_large_for_one_transaction_is_split() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_with_large_entries_stays_within_its_size_limit() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let mut options = lab.options("m1", folder.path().to_owned(), Start::Bootstrap);
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let mut options = lab.options("m1", directory.path().to_owned(), Start::Bootstrap);
     options.tuning.log_bytes = 8 << 20;
     let store = Store::open(options, &Tasks::new()).await.unwrap();
     store.ready().await.unwrap();
@@ -237,7 +237,7 @@ async fn log_with_large_entries_stays_within_its_size_limit() {
     for _ in 0..300 {
         store.txn(put("a", &value)).await.unwrap();
     }
-    let log = folder.path().join("log");
+    let log = directory.path().join("log");
     let bytes = || -> u64 {
         let files = std::fs::read_dir(&log).unwrap();
         files.map(|file| file.unwrap().metadata().map_or(0, |file| file.len())).sum()

@@ -1,7 +1,7 @@
-//! Tests that this release opens the data folders of earlier ones.
+//! Tests that this release opens the data directories of earlier ones.
 //!
-//! `tests/data/RELEASE/store` is a member's folder, `tests/data/RELEASE/contents` its contents as
-//! text. A release adds its own: `KONTIKI_WRITE_DATA_FOLDER=1 cargo xtask test -p raft stored`.
+//! `tests/data/RELEASE/store` is a member's directory, `tests/data/RELEASE/contents` its contents as
+//! text. A release adds its own: `KONTIKI_WRITE_DATA_DIRECTORY=1 cargo xtask test -p raft stored`.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use std::{
 
 use kontiki_raft::{LeaseGrant, LeaseId, RangeRequest, Revision, Start, Store};
 
-use crate::lab::{Folder, Lab, all, delete, put, put_with};
+use crate::lab::{Directory, Lab, all, delete, put, put_with};
 
 fn data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
@@ -55,8 +55,8 @@ async fn contents(store: &Store) -> String {
     lines.join("\n") + "\n"
 }
 
-async fn open(lab: &Lab, folder: &Path) -> Store {
-    let store = lab.open("m1", folder, Start::Join).await;
+async fn open(lab: &Lab, directory: &Path) -> Store {
+    let store = lab.open("m1", directory, Start::Join).await;
     store.ready().await.unwrap();
     store
 }
@@ -76,8 +76,8 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_this_release_survives_a_restart() {
-    let (lab, folder) = (Lab::new(), Folder::new());
-    let store = lab.open("m1", folder.path(), Start::Bootstrap).await;
+    let (lab, directory) = (Lab::new(), Directory::new());
+    let store = lab.open("m1", directory.path(), Start::Bootstrap).await;
     write(&store).await;
     let written = contents(&store).await;
     store.shutdown().await.unwrap();
@@ -85,10 +85,10 @@ async fn data_of_this_release_survives_a_restart() {
     if std::env::var_os("KONTIKI_WRITE_DATA_FOLDER").is_some() {
         let target = data().join(env!("CARGO_PKG_VERSION"));
         let _ = fs::remove_dir_all(&target);
-        copy(folder.path(), &target.join("store"));
+        copy(directory.path(), &target.join("store"));
         fs::write(target.join("contents"), &written).unwrap();
     }
-    let store = open(&lab, folder.path()).await;
+    let store = open(&lab, directory.path()).await;
     assert_eq!(contents(&store).await, written);
     store.shutdown().await.unwrap();
 }
@@ -96,14 +96,15 @@ async fn data_of_this_release_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_earlier_releases_is_opened() {
     let lab = Lab::new();
-    let folders = fs::read_dir(data()).unwrap().map(|entry| entry.unwrap().path());
+    let directories = fs::read_dir(data()).unwrap().map(|entry| entry.unwrap().path());
     // The others have backups of whole servers, which the tests of the binary restore.
-    let releases: Vec<PathBuf> = folders.filter(|folder| folder.join("store").exists()).collect();
+    let releases: Vec<PathBuf> =
+        directories.filter(|directory| directory.join("store").exists()).collect();
     assert!(!releases.is_empty(), "no folder of any release");
     for release in releases {
-        let folder = Folder::new();
-        copy(&release.join("store"), folder.path());
-        let store = open(&lab, folder.path()).await;
+        let directory = Directory::new();
+        copy(&release.join("store"), directory.path());
+        let store = open(&lab, directory.path()).await;
         let expected = fs::read_to_string(release.join("contents")).unwrap();
         assert_eq!(contents(&store).await, expected, "{}", release.display());
         store.txn(put("goes", "on")).await.unwrap();

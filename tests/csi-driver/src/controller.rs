@@ -21,7 +21,7 @@ use crate::{
 
 impl Driver {
     pub(crate) fn images(&self) -> Images<'_> {
-        Images(&self.0.options.folder)
+        Images(&self.0.options.directory)
     }
 }
 

@@ -12,7 +12,7 @@ use tonic::Status;
 /// Size of a volume that was not created by the controller.
 const DEFAULT_SIZE: u64 = 64 << 20;
 
-/// The volumes in a folder.
+/// The volumes in a directory.
 pub(crate) struct Images<'a>(pub(crate) &'a Path);
 
 impl Images<'_> {

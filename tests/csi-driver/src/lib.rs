@@ -1,5 +1,5 @@
 //! A CSI driver for tests. Its volumes are images with ext4 on loop devices, and directories for
-//! inline volumes, all in one folder. It answers over real sockets, needs root, and fails on demand
+//! inline volumes, all in one directory. It answers over real sockets, needs root, and fails on demand
 //! ([`Fault`]).
 
 mod controller;
@@ -132,8 +132,8 @@ impl Drop for RemovedOnDrop {
 
 impl Socket {
     fn bind(path: &Path) -> io::Result<Socket> {
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)?;
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory)?;
         }
         // What a killed driver left.
         let _ = std::fs::remove_file(path);

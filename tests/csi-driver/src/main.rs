@@ -1,4 +1,4 @@
-//! `kontiki-csi-driver --folder FOLDER`: the driver as a program, for tests on whole clusters.
+//! `kontiki-csi-driver --directory DIRECTORY`: the driver as a program, for tests on whole clusters.
 
 use std::{io::Write, process::ExitCode};
 

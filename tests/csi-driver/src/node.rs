@@ -35,14 +35,14 @@ impl Driver {
     /// An inline volume: a directory with a file for each entry of the volume context, so that a
     /// pod sees what the kubelet said.
     async fn publish_inline(&self, request: &NodePublishVolumeRequest) -> Result<(), Status> {
-        let folder = self.images().path(&request.volume_id)?.with_extension("inline");
-        fs::create_dir_all(&folder).map_err(failed)?;
+        let directory = self.images().path(&request.volume_id)?.with_extension("inline");
+        fs::create_dir_all(&directory).map_err(failed)?;
         let secrets = request.secrets.iter().map(|(key, value)| (format!("secret.{key}"), value));
         let context = request.volume_context.iter().map(|(key, value)| (key.clone(), value));
         for (key, value) in context.chain(secrets) {
-            fs::write(folder.join(key.replace('/', "_")), value).map_err(failed)?;
+            fs::write(directory.join(key.replace('/', "_")), value).map_err(failed)?;
         }
-        bind(&folder, Path::new(&request.target_path), request.readonly).await
+        bind(&directory, Path::new(&request.target_path), request.readonly).await
     }
 }
 

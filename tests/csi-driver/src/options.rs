@@ -14,8 +14,8 @@ pub struct Options {
     #[arg(long, default_value = "node")]
     pub node_id: String,
     /// Where it keeps its volumes.
-    #[arg(long)]
-    pub folder: PathBuf,
+    #[arg(long = "folder")]
+    pub directory: PathBuf,
     /// The kubelet's directory.
     #[arg(long, default_value = "/var/lib/kubelet")]
     pub kubelet_dir: PathBuf,
@@ -31,12 +31,12 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults, for a folder and a kubelet's directory.
-    pub fn new(folder: impl Into<PathBuf>, kubelet_dir: impl Into<PathBuf>) -> Options {
+    /// The defaults, for a directory and a kubelet's directory.
+    pub fn new(directory: impl Into<PathBuf>, kubelet_dir: impl Into<PathBuf>) -> Options {
         Options {
             name: "csi.kontiki.test".to_owned(),
             node_id: "node".to_owned(),
-            folder: folder.into(),
+            directory: directory.into(),
             kubelet_dir: kubelet_dir.into(),
             volumes_max: 0,
             zone: None,

@@ -33,8 +33,8 @@ impl Drop for File {
 
 impl Socket {
     pub(crate) fn bind(path: &Path) -> io::Result<Socket> {
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)?;
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory)?;
         }
         // What a killed driver left.
         let _ = std::fs::remove_file(path);

@@ -14,16 +14,16 @@ const CLOUD_SDK: &str = "/usr/lib/google-cloud-sdk/bin";
 /// A binary of the workspace, from the same build as the running test.
 pub fn built(name: &str) -> Result<PathBuf> {
     let test = std::env::current_exe().context("cannot find the test's own file")?;
-    let folder = test.ancestors().nth(2).context("a test without a target folder")?;
-    let binary = folder.join(name);
+    let directory = test.ancestors().nth(2).context("a test without a target folder")?;
+    let binary = directory.join(name);
     ensure!(binary.exists(), "{} is not built; run `cargo xtask test`", binary.display());
     Ok(binary)
 }
 
-/// A file or folder that `cargo xtask setup` has put into its cache.
+/// A file or directory that `cargo xtask setup` has put into its cache.
 pub fn installed(name: &str) -> Result<PathBuf> {
     let cache = match std::env::var_os("XDG_CACHE_HOME") {
-        Some(folder) => PathBuf::from(folder),
+        Some(directory) => PathBuf::from(directory),
         None => Path::new(&std::env::var_os("HOME").context("HOME is not set")?).join(".cache"),
     };
     let path = cache.join("kontiki").join(name);
@@ -74,7 +74,7 @@ pub fn kubectls(count: usize) -> Result<Vec<Kubectl>> {
 fn own_and_on_path() -> impl Iterator<Item = PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path: Vec<PathBuf> =
-        std::env::split_paths(&path).map(|folder| folder.join("kubectl")).collect();
+        std::env::split_paths(&path).map(|directory| directory.join("kubectl")).collect();
     installed("kubectl/bin/kubectl").into_iter().chain(on_path).filter(|path| path.is_file())
 }
 

@@ -25,9 +25,9 @@ pub fn import(cluster: &Cluster, hosts: &[&str]) -> Result<()> {
 
 /// The same for hosts whose agents were started in another way.
 pub fn import_into(lab: &Lab, hosts: &[&str]) -> Result<()> {
-    let folder = tempfile::Builder::new().prefix("kontiki-busybox-").tempdir()?;
-    let archive = folder.path().join("image.tar");
-    make_image(folder.path(), &archive)?;
+    let directory = tempfile::Builder::new().prefix("kontiki-busybox-").tempdir()?;
+    let archive = directory.path().join("image.tar");
+    make_image(directory.path(), &archive)?;
     for host in hosts {
         let (host, archive) = (lab.host(host)?, archive.display().to_string());
         host.run(&["ctr", "-a", SOCKET, "-n", "k8s.io", "images", "import", &archive])?;
@@ -45,9 +45,9 @@ pub fn run(cluster: &Cluster, host: &str, container: &str, script: &str) -> Resu
 }
 
 /// An archive that `ctr` imports: one layer with busybox under all of its names.
-fn make_image(folder: &Path, archive: &Path) -> Result<()> {
-    fs::create_dir_all(folder.join("root/bin"))?;
-    fs::write(folder.join("idle"), IDLE)?;
+fn make_image(directory: &Path, archive: &Path) -> Result<()> {
+    fs::create_dir_all(directory.join("root/bin"))?;
+    fs::write(directory.join("idle"), IDLE)?;
     let script = r#"
         set -e
         cp /bin/busybox root/bin/busybox
@@ -64,7 +64,7 @@ fn make_image(folder: &Path, archive: &Path) -> Result<()> {
         tar -cf "$ARCHIVE" config.json layer.tar manifest.json
     "#;
     let mut command = Command::new("bash");
-    command.args(["-c", script]).current_dir(folder);
+    command.args(["-c", script]).current_dir(directory);
     let output = command.env("IMAGE", IMAGE).env("ARCHIVE", archive).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())

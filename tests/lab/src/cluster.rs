@@ -28,7 +28,7 @@ pub const API_PORT: u16 = 6443;
 
 /// Where a server or agent keeps everything, seen from inside its host.
 const DATA_DIR: &str = "/var/lib/kontiki";
-/// The same folder on the host's disk.
+/// The same directory on the host's disk.
 const DATA_ON_DISK: &str = "var-lib-kontiki";
 
 pub struct Cluster {
@@ -177,7 +177,7 @@ impl Cluster {
 
     /// A kubeconfig that names one of the balancers.
     pub fn kubeconfig(&self, name: &str) -> PathBuf {
-        self.lab.folder().join(name)
+        self.lab.directory().join(name)
     }
 
     fn write_kubeconfig(&self, name: &str, server: SocketAddr) -> anyhow::Result<()> {
@@ -196,7 +196,7 @@ impl Cluster {
 
     /// Runs `kontiki apply` with this text as its file.
     pub fn apply(&self, manifest: &str) -> anyhow::Result<String> {
-        let file = tempfile::Builder::new().suffix(".yaml").tempfile_in(self.lab.folder())?;
+        let file = tempfile::Builder::new().suffix(".yaml").tempfile_in(self.lab.directory())?;
         fs::write(&file, manifest)?;
         self.kontiki(&["apply", "-f", &file.path().to_string_lossy()])
     }
@@ -214,7 +214,7 @@ impl Cluster {
         stdout_of(&format!("kubectl {}", words.join(" ")), &self.lab.lan().output(&mut command)?)
     }
 
-    /// The folder of a host's service, on its disk.
+    /// The directory of a host's service, on its disk.
     pub fn data(&self, host: &str) -> anyhow::Result<PathBuf> {
         Ok(self.lab.host(host)?.disk().join(DATA_ON_DISK))
     }
@@ -256,18 +256,18 @@ fn behind_balancer(kubeconfig: &str, balancer: SocketAddr) -> String {
 
 pub fn has_kubectl() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join("kubectl").exists())
+    std::env::split_paths(&path).any(|directory| directory.join("kubectl").exists())
 }
 
-/// The `kontiki` binary: `$KONTIKI_BIN`, or the one in this program's folder, or for tests in the
-/// folder above.
+/// The `kontiki` binary: `$KONTIKI_BIN`, or the one in this program's directory, or for tests in the
+/// directory above.
 pub fn product() -> anyhow::Result<PathBuf> {
     let path = match std::env::var_os("KONTIKI_BIN") {
         Some(path) => PathBuf::from(path),
         None => {
             let own = std::env::current_exe()?;
             let sibling = own.with_file_name("kontiki");
-            let above = own.ancestors().nth(2).map(|folder| folder.join("kontiki"));
+            let above = own.ancestors().nth(2).map(|directory| directory.join("kontiki"));
             if sibling.exists() { sibling } else { above.unwrap_or(sibling) }
         }
     };

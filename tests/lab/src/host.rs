@@ -2,7 +2,7 @@
 //!
 //! Power is the life of process 1. When it is killed the kernel ends everything in the host at once:
 //! daemons, containers, mounts, the network with its rules and routes. What a real machine keeps
-//! over a power cut is kept here too, and nothing else: the disk folder.
+//! over a power cut is kept here too, and nothing else: the disk directory.
 
 use std::{
     fs,
@@ -23,7 +23,7 @@ use crate::{
 
 const LOG_TAIL_LINES: usize = 20;
 
-/// Folders that programs insist on, each bound to a folder of the host's own disk.
+/// Directories that programs insist on, each bound to a directory of the host's own disk.
 const DISK_BINDS: [(&str, &str); 6] = [
     ("var-lib-cni", "/var/lib/cni"),
     ("var-lib-containerd", "/var/lib/containerd"),
@@ -45,13 +45,13 @@ pub struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(lab: &str, name: &str, addresses: Vec<IpAddr>, folder: &Path) -> Host {
+    pub(crate) fn new(lab: &str, name: &str, addresses: Vec<IpAddr>, directory: &Path) -> Host {
         Host {
             name: name.to_owned(),
             full_name: format!("{lab}.{name}"),
             addresses: Mutex::new(addresses),
-            disk: folder.join(name),
-            init_program: folder.join("lab-init"),
+            disk: directory.join(name),
+            init_program: directory.join("lab-init"),
             init: Mutex::new(None),
         }
     }
@@ -75,7 +75,7 @@ impl Host {
         *self.addresses.lock().expect("no code panics while it holds this lock") = vec![address];
     }
 
-    /// Its disk: the folder that survives a power cut.
+    /// Its disk: the directory that survives a power cut.
     pub fn disk(&self) -> &Path {
         &self.disk
     }
@@ -166,8 +166,8 @@ impl Host {
         ensure!(guard.is_none(), "host {} is on already", self.name);
         let mut command = Command::new(&self.init_program);
         command.arg0("kontiki-lab-init").arg(&self.full_name).arg(&self.name);
-        for (folder, target) in DISK_BINDS {
-            let source = self.disk.join(folder);
+        for (directory, target) in DISK_BINDS {
+            let source = self.disk.join(directory);
             for path in [source.as_path(), Path::new(target)] {
                 fs::create_dir_all(path).with_context(|| format!("make {}", path.display()))?;
             }

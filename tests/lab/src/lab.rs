@@ -3,7 +3,7 @@
 //! ```text
 //!   the machine
 //!   ├── lan                      the outside world: clients, balancer, prober; bridge br0 10.99.0.1
-//!   ├── n1 10.99.0.11, fd99::11  process 1, network, mounts, processes, hostname, disk folder, cgroup
+//!   ├── n1 10.99.0.11, fd99::11  process 1, network, mounts, processes, hostname, disk directory, cgroup
 //!   ├── n2 10.99.0.12, fd99::12
 //!   └── …
 //! ```
@@ -12,7 +12,7 @@
 //!
 //! Every host is a set of namespaces that live exactly as long as its process 1 ([`Host`]), so
 //! nothing has to be undone: killing that process takes daemons, containers, mounts, rules and
-//! routes with it. What a kernel does not take back by itself (cgroups, the disk folder, one raised
+//! routes with it. What a kernel does not take back by itself (cgroups, the disk directory, one raised
 //! kernel limit) is written down in [`registry`] before it is made, and cleared by the next lab if
 //! this one dies without doing so. Labs do not see one another: names are unique, and the addresses
 //! are the same in each because no two share a network.
@@ -39,18 +39,18 @@ const INIT_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/lab-init")
 pub struct Options {
     /// Names of its hosts; the first gets 10.99.0.11 and fd99::11, and so on.
     pub hosts: Vec<String>,
-    /// Where the lab makes its own folder with the hosts' disks. Mind that socket paths are short.
-    pub folder: PathBuf,
+    /// Where the lab makes its own directory with the hosts' disks. Mind that socket paths are short.
+    pub directory: PathBuf,
     /// Leave the disks behind when the lab ends, to look at logs.
     pub keep_disks: bool,
 }
 
 impl Options {
-    /// A lab of these hosts with its disks in the system's temporary folder.
+    /// A lab of these hosts with its disks in the system's temporary directory.
     pub fn new<'a>(hosts: impl IntoIterator<Item = &'a str>) -> Options {
         Options {
             hosts: hosts.into_iter().map(str::to_owned).collect(),
-            folder: std::env::temp_dir(),
+            directory: std::env::temp_dir(),
             keep_disks: false,
         }
     }
@@ -61,7 +61,7 @@ impl Options {
 pub struct Lab {
     lan: Host,
     hosts: Vec<Host>,
-    folder: PathBuf,
+    directory: PathBuf,
     keep_disks: bool,
     // Last: the registration ends when everything else is gone.
     registration: registry::Registration,
@@ -79,21 +79,21 @@ impl Lab {
     }
 
     fn build(options: &Options, addresses: fn(u8) -> Vec<IpAddr>) -> anyhow::Result<Lab> {
-        let registration = registry::Registration::new(&options.folder, options.keep_disks)?;
+        let registration = registry::Registration::new(&options.directory, options.keep_disks)?;
         let name = registration.name().to_owned();
-        let folder = options.folder.join(&name);
-        fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
-        let init = folder.join("lab-init");
+        let directory = options.directory.join(&name);
+        fs::create_dir_all(&directory).with_context(|| format!("make {}", directory.display()))?;
+        let init = directory.join("lab-init");
         fs::write(&init, INIT_PROGRAM).with_context(|| format!("write {}", init.display()))?;
         fs::set_permissions(&init, fs::Permissions::from_mode(0o755))?;
         let host = |(index, host_name): (usize, &String)| {
             let last = u8::try_from(11 + index).context("too many hosts")?;
-            Ok(Host::new(&name, host_name, addresses(last), &folder))
+            Ok(Host::new(&name, host_name, addresses(last), &directory))
         };
         let hosts = options.hosts.iter().enumerate().map(host).collect::<anyhow::Result<_>>()?;
-        let lan = Host::new(&name, "lan", addresses(1), &folder);
+        let lan = Host::new(&name, "lan", addresses(1), &directory);
         let keep_disks = options.keep_disks;
-        let lab = Lab { lan, hosts, folder, keep_disks, registration };
+        let lab = Lab { lan, hosts, directory, keep_disks, registration };
         lab.lan.boot()?;
         wire::build(&lab.lan)?;
         for host in &lab.hosts {
@@ -107,9 +107,9 @@ impl Lab {
         self.registration.name()
     }
 
-    /// The folder with the hosts' disks.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    /// The directory with the hosts' disks.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// The outside world: the host that has the bridge.
@@ -202,9 +202,9 @@ impl Drop for Lab {
             }
         }
         if !self.keep_disks
-            && let Err(error) = fs::remove_dir_all(&self.folder)
+            && let Err(error) = fs::remove_dir_all(&self.directory)
         {
-            tracing::warn!("cannot remove {}: {error}", self.folder.display());
+            tracing::warn!("cannot remove {}: {error}", self.directory.display());
         }
     }
 }

@@ -52,7 +52,7 @@ impl Sample {
 #[derive(Debug)]
 pub struct Prometheus {
     options: Options,
-    folder: PathBuf,
+    directory: PathBuf,
     network: Network,
 }
 
@@ -64,34 +64,34 @@ impl Prometheus {
         server: IpAddr,
         client: &Client,
     ) -> Result<Prometheus> {
-        let folder = lab.lan().disk().join("prometheus");
-        fs::create_dir_all(folder.join("rules"))?;
+        let directory = lab.lan().disk().join("prometheus");
+        fs::create_dir_all(directory.join("rules"))?;
         let data = client.get::<Secret>("kube-system", "prometheus").await?.data;
         for name in ["ca.crt", "token"] {
             let content = data.as_ref().and_then(|data| data.get(name));
-            fs::write(folder.join(name), &content.with_context(|| format!("no {name}"))?.0)?;
+            fs::write(directory.join(name), &content.with_context(|| format!("no {name}"))?.0)?;
         }
         let mut text = CONFIGURATION.replace("SERVER", &server.to_string());
         text = text.replace("interval: 15s", &format!("interval: {}s", options.interval_seconds));
         if options.kubernetes_discovery {
             text = text.replace("http_sd", "# http_sd").replace("# kubernetes_sd", "kubernetes_sd");
         }
-        fs::write(folder.join("prometheus.yml"), text)?;
-        Ok(Prometheus { options: options.clone(), folder, network: lab.lan().network()? })
+        fs::write(directory.join("prometheus.yml"), text)?;
+        Ok(Prometheus { options: options.clone(), directory, network: lab.lan().network()? })
     }
 
-    /// The folder from which it reads rules when it starts.
+    /// The directory from which it reads rules when it starts.
     pub fn rules(&self) -> PathBuf {
-        self.folder.join("rules")
+        self.directory.join("rules")
     }
 
     /// Starts it, with the data of earlier runs.
     pub fn start(&self, lab: &Lab) -> Result<Daemon> {
         let mut command = Command::new(&self.options.program);
-        let folder = self.folder.display();
+        let directory = self.directory.display();
         command.args([
-            format!("--config.file={folder}/prometheus.yml"),
-            format!("--storage.tsdb.path={folder}/data"),
+            format!("--config.file={directory}/prometheus.yml"),
+            format!("--storage.tsdb.path={directory}/data"),
             // Otherwise the targets from before a restart would seem to exist for five minutes.
             format!("--query.lookback-delta={}s", 12 * self.options.interval_seconds),
             format!("--web.listen-address={ADDRESS}"),
@@ -100,7 +100,7 @@ impl Prometheus {
     }
 
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.with_extension("log")).unwrap_or_default()
+        fs::read_to_string(self.directory.with_extension("log")).unwrap_or_default()
     }
 
     /// The result of a query now.

@@ -1,7 +1,7 @@
 //! The labs of this machine, and removal of those whose owner has exited.
 //!
-//! One line per lab in a folder under `/run`, written before the lab makes anything: owner, the
-//! owner's start time (process ids come back), disk folder, whether to keep it. The folder is
+//! One line per lab in a directory under `/run`, written before the lab makes anything: owner, the
+//! owner's start time (process ids come back), disk directory, whether to keep it. The directory is
 //! locked while labs come and go. The first lab raises the kernel's limit of inotify instances,
 //! which is one for the whole machine, and the last puts it back.
 
@@ -30,14 +30,14 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    pub(crate) fn new(folder: &Path, keep_disks: bool) -> anyhow::Result<Registration> {
+    pub(crate) fn new(directory: &Path, keep_disks: bool) -> anyhow::Result<Registration> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let pid = std::process::id();
         let name = format!("kontiki-lab-{pid}-{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let entry = Entry {
             owner: pid,
             owner_start: start_time(pid).context("read when this process started")?,
-            folder: folder.join(&name),
+            directory: directory.join(&name),
             keep_disks,
         };
         let _lock = lock()?;
@@ -69,14 +69,14 @@ impl Drop for Registration {
 struct Entry {
     owner: u32,
     owner_start: u64,
-    folder: PathBuf,
+    directory: PathBuf,
     keep_disks: bool,
 }
 
 impl Entry {
     fn line(&self) -> String {
-        let Entry { owner, owner_start, folder, keep_disks } = self;
-        format!("{owner} {owner_start} {keep_disks} {}\n", folder.display())
+        let Entry { owner, owner_start, directory, keep_disks } = self;
+        format!("{owner} {owner_start} {keep_disks} {}\n", directory.display())
     }
 
     fn parse(line: &str) -> Option<Entry> {
@@ -85,7 +85,7 @@ impl Entry {
             owner: words.next()?.parse().ok()?,
             owner_start: words.next()?.parse().ok()?,
             keep_disks: words.next()?.parse().ok()?,
-            folder: words.next()?.into(),
+            directory: words.next()?.into(),
         })
     }
 
@@ -105,7 +105,7 @@ fn sweep() {
             tracing::warn!("cannot remove the cgroups of dead lab {name}: {error:#}");
         }
         if !entry.keep_disks {
-            let _ = fs::remove_dir_all(&entry.folder);
+            let _ = fs::remove_dir_all(&entry.directory);
         }
         let _ = fs::remove_file(Path::new(REGISTRY).join(name));
     }
@@ -125,8 +125,8 @@ pub fn left_behind(lab: &str) -> Vec<String> {
         }
     }
     let root = Path::new("/sys/fs/cgroup");
-    let hierarchies = folders(root).unwrap_or_default().into_iter().chain([root.to_owned()]);
-    for group in hierarchies.flat_map(|parent| folders(&parent).unwrap_or_default()) {
+    let hierarchies = directories(root).unwrap_or_default().into_iter().chain([root.to_owned()]);
+    for group in hierarchies.flat_map(|parent| directories(&parent).unwrap_or_default()) {
         if group.file_name().is_some_and(|name| name.to_string_lossy().starts_with(lab)) {
             left.push(format!("cgroup {}", group.display()));
         }
@@ -171,9 +171,9 @@ fn wait_until_gone(pid: u32) {
 pub(crate) fn remove_cgroups(prefix: &str) -> io::Result<()> {
     let root = Path::new("/sys/fs/cgroup");
     let with_dot = format!("{prefix}.");
-    // Version 1 has a folder per hierarchy; version 2 is the root itself.
-    for parent in folders(root)?.into_iter().chain([root.to_owned()]) {
-        for group in folders(&parent).unwrap_or_default() {
+    // Version 1 has a directory per hierarchy; version 2 is the root itself.
+    for parent in directories(root)?.into_iter().chain([root.to_owned()]) {
+        for group in directories(&parent).unwrap_or_default() {
             let name = group.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if name == prefix || name.starts_with(&with_dot) {
                 remove_tree(&group)?;
@@ -184,7 +184,7 @@ pub(crate) fn remove_cgroups(prefix: &str) -> io::Result<()> {
 }
 
 fn remove_tree(group: &Path) -> io::Result<()> {
-    for child in folders(group)? {
+    for child in directories(group)? {
         remove_tree(&child)?;
     }
     match fs::remove_dir(group) {
@@ -193,10 +193,10 @@ fn remove_tree(group: &Path) -> io::Result<()> {
     }
 }
 
-fn folders(path: &Path) -> io::Result<Vec<PathBuf>> {
+fn directories(path: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(path)?.flatten();
-    let is_folder = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
-    Ok(entries.filter(is_folder).map(|entry| entry.path()).collect())
+    let is_directory = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
+    Ok(entries.filter(is_directory).map(|entry| entry.path()).collect())
 }
 
 fn lock() -> anyhow::Result<File> {
@@ -252,7 +252,7 @@ mod tests {
         let entry = Entry {
             owner: 42,
             owner_start: 77,
-            folder: "/tmp/a folder/with spaces".into(),
+            directory: "/tmp/a folder/with spaces".into(),
             keep_disks: true,
         };
         assert_eq!(Entry::parse(&entry.line()), Some(entry));
@@ -262,7 +262,8 @@ mod tests {
     fn a_process_is_known_by_its_start_time() {
         let own = std::process::id();
         assert!(start_time(own).is_some());
-        let entry = Entry { owner: own, owner_start: 1, folder: PathBuf::new(), keep_disks: false };
+        let entry =
+            Entry { owner: own, owner_start: 1, directory: PathBuf::new(), keep_disks: false };
         assert!(!entry.is_alive());
     }
 }

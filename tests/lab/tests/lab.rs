@@ -181,7 +181,7 @@ async fn balancer_stops_using_a_stopped_server() {
 
 #[test]
 fn dropped_lab_leaves_nothing_behind() {
-    let (name, folder, pid) = {
+    let (name, directory, pid) = {
         let lab = lab(&["n1"]);
         let n1 = lab.host("n1").unwrap();
         let group = format!("/sys/fs/cgroup/memory{}/pod1", n1.pods_cgroup());
@@ -190,9 +190,9 @@ fn dropped_lab_leaves_nothing_behind() {
         });
         made.unwrap();
         n1.spawn("sleeper", Command::new("sleep").arg("1000")).unwrap();
-        (lab.name().to_owned(), lab.folder().to_owned(), n1.init_pid().unwrap())
+        (lab.name().to_owned(), lab.directory().to_owned(), n1.init_pid().unwrap())
     };
-    assert!(!folder.exists());
+    assert!(!directory.exists());
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     let pattern = format!("{name}*");
     let places = ["/sys/fs/cgroup", "/run/kontiki-labs", "-name", &pattern];
@@ -217,11 +217,11 @@ fn lab_of_a_killed_owner() {
 
 #[test]
 fn next_lab_removes_the_lab_of_a_killed_owner() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut owner = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "lab::lab_of_a_killed_owner", "--nocapture"])
         .env("LAB_REPORT", "stdout")
-        .env("TMPDIR", folder.path())
+        .env("TMPDIR", directory.path())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -233,7 +233,7 @@ fn next_lab_removes_the_lab_of_a_killed_owner() {
     let report = report.expect("the owner says what it made before it gives up");
     let (name, init) = report.split_once(' ').unwrap();
     drop(lab(&[]));
-    assert!(!folder.path().join(name).exists());
+    assert!(!directory.path().join(name).exists());
     assert!(!std::path::Path::new(&format!("/proc/{init}/root/proc")).exists());
     assert!(!std::path::Path::new(&format!("/run/kontiki-labs/{name}")).exists());
 }

@@ -34,8 +34,8 @@ impl<'a> Machine<'a> {
     fn new(host: &'a Host) -> Result<Machine<'a>> {
         let disk = host.disk();
         let root = disk.join("root");
-        for folder in ["root", "upper", "work"] {
-            fs::create_dir_all(disk.join(folder))?;
+        for directory in ["root", "upper", "work"] {
+            fs::create_dir_all(disk.join(directory))?;
         }
         let layers = format!(
             "lowerdir={},upperdir={},workdir={}",
@@ -45,13 +45,13 @@ impl<'a> Machine<'a> {
         );
         // runc cannot change the root of a container where the mount above is shared.
         host.run(&["mount", "--make-private", "/"])?;
-        let target = |folder: &str| format!("{}{folder}", root.display());
+        let target = |directory: &str| format!("{}{directory}", root.display());
         host.run(&["mount", "-t", "overlay", "-o", &layers, "overlay", &target("")])?;
         host.run(&["mount", "--make-shared", &target("")])?;
         host.run(&["mount", "-t", "proc", "proc", &target("/proc")])?;
         host.run(&["mount", "-t", "tmpfs", "tmpfs", &target("/run")])?;
-        for folder in ["/dev", "/sys"] {
-            host.run(&["mount", "--rbind", folder, &target(folder)])?;
+        for directory in ["/dev", "/sys"] {
+            host.run(&["mount", "--rbind", directory, &target(directory)])?;
         }
         // containerd's layers cannot lie on an overlay.
         host.run(&["mkdir", "-p", &target("/var/lib/kontiki")])?;
@@ -99,7 +99,7 @@ async fn an_installed_package_runs_a_cluster_and_is_purged() {
     let package = package().unwrap();
     let lab = Lab::start(&Options::new(["n1"])).expect("a lab needs root and iproute2");
     let machine = Machine::new(lab.host("n1").unwrap()).unwrap();
-    // What is copied below the data folder is seen in it.
+    // What is copied below the data directory is seen in it.
     let copy = machine.host.disk().join("var-lib-kontiki/kontiki.deb");
     fs::copy(package, copy).unwrap();
     let install = ["apt-get", "install", "--yes", "--no-install-recommends"];

@@ -26,7 +26,7 @@ fn the_tutorial_works_as_it_is_written() -> Result<()> {
     for block in PAGE.split("```").skip(1).step_by(2) {
         if let Some(file) = block.strip_prefix("yaml\n# ") {
             let name = file.lines().next().unwrap_or_default();
-            fs::write(reader.cluster.lab().folder().join(name), format!("# {file}"))?;
+            fs::write(reader.cluster.lab().directory().join(name), format!("# {file}"))?;
             continue;
         }
         let mut lines = block.strip_prefix("console\n").context(block)?.lines().peekable();
@@ -65,10 +65,12 @@ impl Reader {
         if command.starts_with("kontiki server") {
             return self.start_server(name, command);
         }
-        let folder = product()?.parent().context("the binary's folder")?.display().to_string();
+        let directory = product()?.parent().context("the binary's folder")?.display().to_string();
         let exports = self.exports.get(name).unwrap_or(&":");
-        let script =
-            format!("cd {}; PATH={folder}:$PATH; {exports}; {command}", lab.folder().display());
+        let script = format!(
+            "cd {}; PATH={directory}:$PATH; {exports}; {command}",
+            lab.directory().display()
+        );
         self.last_output = self.cluster.eventually_blocking("the output fits", PATIENCE, || {
             let mut shell = Command::new("timeout");
             shell.args(["100", "sh", "-c", &script]).env_remove("KUBECONFIG").env("no_proxy", "*");

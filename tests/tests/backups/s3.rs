@@ -25,28 +25,28 @@ const FOREIGN: [&str; 3] = [
 
 struct S3 {
     _helper: Helper,
-    folder: TempDir,
+    directory: TempDir,
     port: String,
 }
 
 impl S3 {
     fn start(python: &Path) -> Result<S3> {
-        let (folder, authority) = (tempfile::tempdir()?, Authority::generate("s3")?);
+        let (directory, authority) = (tempfile::tempdir()?, Authority::generate("s3")?);
         let addresses = vec![Ipv4Addr::LOCALHOST.into()];
         let request = CertificateRequest::serving("s3-server", vec![], addresses, Usage::Server);
         let identity = authority.issue(&request)?;
-        fs::write(folder.path().join("server.pem"), identity.chain_pem + &identity.key_pem)?;
-        fs::write(folder.path().join("ca.crt"), &authority.certificate_pem)?;
+        fs::write(directory.path().join("server.pem"), identity.chain_pem + &identity.key_pem)?;
+        fs::write(directory.path().join("ca.crt"), &authority.certificate_pem)?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/s3_server.py");
-        let (helper, port) = Helper::start(Command::new(python).arg(script).arg(folder.path()))?;
-        let s3 = S3 { _helper: helper, folder, port };
+        let (helper, port) = Helper::start(Command::new(python).arg(script).arg(directory.path()))?;
+        let s3 = S3 { _helper: helper, directory, port };
         fs::create_dir_all(s3.objects())?;
         FOREIGN.iter().try_for_each(|name| fs::write(s3.objects().join(name), "x"))?;
         Ok(s3)
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn objects(&self) -> PathBuf {

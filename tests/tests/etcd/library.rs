@@ -204,7 +204,7 @@ async fn store_only_and_full_servers_do_not_join_each_other() -> Result<()> {
     unknown.start()?;
     assert!(!unknown.ended().await?.success());
     assert!(unknown.log().contains("does not accept the token"), "{}", unknown.log());
-    // The data folder records `--store-only`.
+    // The data directory records `--store-only`.
     store.signal("TERM")?;
     store.ended().await?;
     let arguments: Vec<OsString> = store

@@ -10,9 +10,9 @@ use super::fixture::{Fixture, VIEWER, has, says, workload};
 
 #[test]
 fn host_is_checked_before_the_first_start() -> Result<()> {
-    let (folder, taken) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0")?);
-    let (config, port) = (folder.path().join("config.yaml"), taken.local_addr()?.port());
-    let data = folder.path().join("data");
+    let (directory, taken) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0")?);
+    let (config, port) = (directory.path().join("config.yaml"), taken.local_addr()?.port());
+    let data = directory.path().join("data");
     let flags =
         [format!("--config={}", config.display()), format!("--data-dir={}", data.display())];
     let doctor =

@@ -15,20 +15,20 @@ pub(crate) const VIEWER: &str = "token-of-the-viewer";
 
 pub(crate) struct Fixture {
     pub(crate) server: Server,
-    pub(crate) folder: TempDir,
+    pub(crate) directory: TempDir,
 }
 
 impl Fixture {
     /// With the nodes `a` and `b` of two CPUs each, and the namespace `shop`.
     pub(crate) async fn start(flags: &[&str]) -> Result<Fixture> {
-        let folder = tempfile::tempdir()?;
-        let users = folder.path().join("users.csv");
+        let directory = tempfile::tempdir()?;
+        let users = directory.path().join("users.csv");
         fs::write(&users, format!("{EDITOR},editor,1\n{VIEWER},viewer,2\n"))?;
         let users = format!("--token-auth-file={}", users.display());
         let mut server =
             Server::new("one")?.with(&[&users, "--node-monitor-grace-period=1h"]).with(flags);
         server.start_ready().await?;
-        let fixture = Fixture { server, folder };
+        let fixture = Fixture { server, directory };
         let binding = |user: &str, role: &str| {
             format!(
                 "---\n{{apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, \
@@ -89,7 +89,7 @@ impl Fixture {
             }}],
             "users": [{"name": "u", "user": {"token": token}}],
         });
-        let path = self.folder.path().join(token);
+        let path = self.directory.path().join(token);
         fs::write(&path, config.to_string())?;
         Ok(path)
     }

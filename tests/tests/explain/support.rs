@@ -47,13 +47,13 @@ async fn archive_has_logs_metrics_settings_and_objects_but_no_secret() -> Result
     fixture.says(&["get", "pods", "-n", "shop"], &["web-"]).await?;
     let data = fixture.server.data_dir();
     let key = fs::read_to_string(data.join("pki/ca.key"))?;
-    let log = fixture.folder.path().join("own.log");
+    let log = fixture.directory.path().join("own.log");
     let lines = format!(
         "first line\n{agent_token} {EDITOR}\n{key}https://u:planted-1@example.invalid password=planted-2\n"
     );
     fs::write(&log, lines)?;
 
-    let archive = fixture.folder.path().join("support.tar.gz");
+    let archive = fixture.directory.path().join("support.tar.gz");
     let flags = [("data-dir", &data), ("log-file", &log), ("output", &archive)]
         .map(|(flag, path)| format!("--{flag}={}", path.display()));
     let support =

@@ -29,8 +29,9 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     let mut server = Server::new("one")?;
     server.start_ready().await?;
     create(&server, "saved")?;
-    let folder = tempfile::tempdir()?;
-    let (backup, passphrase) = (folder.path().join("backup"), folder.path().join("passphrase"));
+    let directory = tempfile::tempdir()?;
+    let (backup, passphrase) =
+        (directory.path().join("backup"), directory.path().join("passphrase"));
     std::fs::write(&passphrase, "correct horse battery\n")?;
     server.kontiki(&["rotate", "tokens", "--agent"])?.success()?;
     let with = ["--passphrase-file", text(&passphrase)?];
@@ -43,7 +44,7 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     ensure!(status.contains("Cluster keys:") && status.contains("encrypted"), "{status}");
     let (old, old_agent) = (server.token("server").await?, server.token("agent").await?);
 
-    // The server and its folder are gone; another one takes its place.
+    // The server and its directory are gone; another one takes its place.
     server.kill()?;
     std::fs::remove_dir_all(server.data_dir())?;
     let data = server.data_dir();

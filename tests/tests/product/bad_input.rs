@@ -18,8 +18,8 @@ fn one_sentence(stderr: &str) {
 
 #[test]
 fn invalid_settings_are_reported_with_their_value() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let data = folder.path().to_string_lossy().into_owned();
+    let directory = tempfile::tempdir()?;
+    let data = directory.path().to_string_lossy().into_owned();
     let cases: &[(&[&str], &str)] = &[
         (
             &["server", "--api-port=7000", "--peer-port=7000"],
@@ -56,8 +56,8 @@ fn invalid_settings_are_reported_with_their_value() -> Result<()> {
 
 #[test]
 fn unknown_key_in_a_configuration_file_is_reported_with_the_file() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("config.yaml");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("config.yaml");
     std::fs::write(&file, "api-prot: 1\n")?;
     let path = file.to_string_lossy().into_owned();
     let stderr = run_kontiki(&["server", "--config", &path])?.failure()?;
@@ -68,9 +68,9 @@ fn unknown_key_in_a_configuration_file_is_reported_with_the_file() -> Result<()>
 
 #[test]
 fn missing_kubeconfig_error_lists_the_searched_paths() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let mut command = kontiki(&["get", "pods", "--data-dir"])?;
-    command.arg(folder.path()).env("HOME", folder.path());
+    command.arg(directory.path()).env("HOME", directory.path());
     let stderr = run(command, None)?.failure()?;
     assert!(stderr.starts_with("error: no kubeconfig at "), "{stderr}");
     assert!(stderr.contains("name one with --kubeconfig"), "{stderr}");
@@ -80,10 +80,10 @@ fn missing_kubeconfig_error_lists_the_searched_paths() -> Result<()> {
 
 #[test]
 fn refused_connection_is_reported_with_the_address() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let token = format!("K10{}::abcdef.0123456789abcdef", "0a".repeat(32));
     let mut command = kontiki(&["server", "--no-agent", "--node-name=x", "--join=127.0.0.1:1"])?;
-    command.arg(format!("--token={token}")).arg("--data-dir").arg(folder.path());
+    command.arg(format!("--token={token}")).arg("--data-dir").arg(directory.path());
     let stderr = run(command, None)?.failure()?;
     assert!(stderr.contains("error: cannot reach 127.0.0.1:1: "), "{stderr}");
     assert!(stderr.contains("is a Kontiki server running there?"), "{stderr}");
@@ -137,7 +137,7 @@ async fn foreign_and_expired_credentials_have_different_errors() -> Result<()> {
 
 /// Errors of joining an existing cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_tokens_and_data_folders_have_different_errors() -> Result<()> {
+async fn wrong_tokens_and_data_directories_have_different_errors() -> Result<()> {
     let mut server = Server::new("one")?;
     server.start_ready().await?;
     let server_token = server.token("server").await?;
@@ -161,7 +161,7 @@ async fn wrong_tokens_and_data_folders_have_different_errors() -> Result<()> {
     let elsewhere = format!("K10{}::{credential}", "0a".repeat(32));
     refuse(&join(&elsewhere)?, "it belongs to another cluster: its CA hash is")?;
 
-    // The same folder, once with the process alive and once as another cluster's.
+    // The same directory, once with the process alive and once as another cluster's.
     refuse(&server.twin(), "is in use by another kontiki process")?;
     server.signal("TERM")?;
     assert!(server.ended().await?.success(), "{}", server.log());

@@ -12,13 +12,13 @@ fn demonstration_has_no_failures() -> Result<()> {
     let product = kontiki_binary()?;
     let demonstration = programs::built("kontiki-demo")?;
     // The demo leaves out the steps with kubectl unless it is on the path.
-    let mut kubectl_folder = programs::kubectl()?;
-    kubectl_folder.pop();
+    let mut kubectl_directory = programs::kubectl()?;
+    kubectl_directory.pop();
     let path = std::env::var("PATH")?;
     let output = Command::new(&demonstration)
         .arg("--check")
         .env("KONTIKI_BIN", &product)
-        .env("PATH", format!("{}:{path}", kubectl_folder.display()))
+        .env("PATH", format!("{}:{path}", kubectl_directory.display()))
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot start {}", demonstration.display()))?;

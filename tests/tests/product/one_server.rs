@@ -11,7 +11,7 @@ use kontiki_tests::{
 use super::manifests::config_map;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_in_the_data_folder_have_mode_0600() -> Result<()> {
+async fn secrets_in_the_data_directory_have_mode_0600() -> Result<()> {
     let mut server = Server::new("one")?;
     server.start_ready().await?;
     server.token("agent").await?;

@@ -14,11 +14,11 @@ fn figure(line: &kontiki_json::Value, name: &str) -> f64 {
 fn store_bench_measures_all_rows() -> Result<()> {
     let kontiki = kontiki_binary()?;
     let binaries = kontiki.parent().context("a binary lies in a folder")?;
-    let folder = tempfile::tempdir_in(binaries)?;
+    let directory = tempfile::tempdir_in(binaries)?;
     let rows = ["get-lin", "range", "watch-3", "txn", "lease", "mixed", "put-256b-64"];
     let mut command = Command::new(kontiki_testkit::programs::built("kontiki-bench")?);
     command.args(["store", "compare", "--turns=1", "--seconds=0.2", "--kontiki"]);
-    command.arg(&kontiki).arg("--dir").arg(folder.path()).args(rows);
+    command.arg(&kontiki).arg("--dir").arg(directory.path()).args(rows);
     let finished = run(command, None)?;
     let turns: Vec<kontiki_json::Value> =
         finished.stderr.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
@@ -35,10 +35,10 @@ fn store_bench_measures_all_rows() -> Result<()> {
     // Each of the three members syncs once for a batch, so there are fewer than three for a put.
     let fsyncs = figure(put, "fsyncs_per_op");
     assert!(fsyncs > 0.0 && fsyncs < 3.0, "{put}");
-    assert_eq!(left_behind(folder.path())?, 0, "members' folders go with them");
+    assert_eq!(left_behind(directory.path())?, 0, "members' folders go with them");
     Ok(())
 }
 
-fn left_behind(folder: &Path) -> Result<usize> {
-    Ok(std::fs::read_dir(folder)?.count())
+fn left_behind(directory: &Path) -> Result<usize> {
+    Ok(std::fs::read_dir(directory)?.count())
 }

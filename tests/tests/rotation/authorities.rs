@@ -61,8 +61,8 @@ pub(crate) async fn rotate(
     load: &Load,
 ) -> Result<()> {
     let (old_client, old_store) = (two.client()?, two.store()?);
-    let folder = tempfile::tempdir()?;
-    let old_kubeconfig = folder.path().join("kubeconfig").display().to_string();
+    let directory = tempfile::tempdir()?;
+    let old_kubeconfig = directory.path().join("kubeconfig").display().to_string();
     std::fs::copy(one.kubeconfig(), &old_kubeconfig)?;
 
     calls::rotate(two, &["ca"])?;

@@ -66,8 +66,8 @@ async fn stored_key_ids(server: &Server) -> Result<Vec<u32>> {
 
 /// Whether a backup without a passphrase holds a text.
 fn backup_shows(server: &Server, text: &str) -> Result<bool> {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("backup");
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().join("backup");
     server.kontiki(&["snapshot", "save", &path.display().to_string()])?.success()?;
     Ok(std::fs::read(path)?.windows(text.len()).any(|window| window == text.as_bytes()))
 }

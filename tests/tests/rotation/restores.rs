@@ -15,11 +15,11 @@ use super::{
 
 const AUDIT_POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: RequestResponse, users: [admin]}]}";
 
-fn text(folder: &Path, name: &str) -> String {
-    folder.join(name).display().to_string()
+fn text(directory: &Path, name: &str) -> String {
+    directory.join(name).display().to_string()
 }
 
-/// A server that is not started, with a restored data folder, and what the command has noted.
+/// A server that is not started, with a restored data directory, and what the command has noted.
 fn restore(backup: &str, flags: &[&str]) -> Result<(Server, String)> {
     let server = Server::new("one")?;
     let data = server.data_dir().display().to_string();
@@ -32,9 +32,9 @@ fn restore(backup: &str, flags: &[&str]) -> Result<(Server, String)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let [plain, encrypted, passphrase, policy, audit] =
-        ["plain", "encrypted", "passphrase", "policy", "audit"].map(|n| text(folder.path(), n));
+        ["plain", "encrypted", "passphrase", "policy", "audit"].map(|n| text(directory.path(), n));
     std::fs::write(&passphrase, "correct horse battery\n")?;
     std::fs::write(&policy, AUDIT_POLICY)?;
     let flags = ["--audit-policy-file", &policy, "--audit-log-path", &audit];
@@ -83,7 +83,7 @@ async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()
 }
 
 /// The kept backup has the first formats of encrypted objects and of the keyring. Its own keys are
-/// encrypted too. With `KONTIKI_WRITE_DATA_FOLDER=1` this release writes one in its place.
+/// encrypted too. With `KONTIKI_WRITE_DATA_DIRECTORY=1` this release writes one in its place.
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypted_secrets_of_an_earlier_release_are_read() -> Result<()> {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../raft/tests/data/encrypted-secrets");

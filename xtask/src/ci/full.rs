@@ -7,9 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{linting, tests, timings::Timings};
 use crate::{
-    build::{
-        Profile, {self},
-    },
+    build::{self, Profile},
     deny,
     environment::{Environment, run as run_command},
     fuzz, pgo,

@@ -19,18 +19,18 @@ pub(super) fn text(environment: &Environment) -> Result<String> {
     let tree = capture(environment.cargo(tree).arg("--format={p}|{l}|{r}"))?;
     let metadata =
         capture(&mut environment.cargo(["metadata", "--locked", "--format-version", "1"]))?;
-    let folders: BTreeMap<&str, &str> = folders(&metadata).collect();
+    let directories: BTreeMap<&str, &str> = directories(&metadata).collect();
     let mut crates: Vec<&str> = tree.lines().collect();
     crates.sort_unstable();
     crates.dedup();
     // Most crates bring the same few texts.
     let mut texts: BTreeMap<String, String> = BTreeMap::new();
     for line in crates {
-        let Some((package, folder)) = linked_crate(line, &folders) else { continue };
+        let Some((package, directory)) = linked_crate(line, &directories) else { continue };
         let mut fields = line.split('|').skip(1);
         let (licence, source) = (fields.next().unwrap_or(""), fields.next().unwrap_or(""));
         text.push_str(&format!("\n{package}: {licence} {source}\n"));
-        for (name, licence) in licences(Path::new(folder))? {
+        for (name, licence) in licences(Path::new(directory))? {
             let title = format!("{package}/{name}");
             match texts.get(&licence) {
                 Some(first) => text.push_str(&format!("  {name} is the same as {first}\n")),
@@ -44,32 +44,35 @@ pub(super) fn text(environment: &Environment) -> Result<String> {
     Ok(text)
 }
 
-/// Names of folders, `NAME-VERSION`, and the folders of all packages in cargo's metadata.
-fn folders(metadata: &str) -> impl Iterator<Item = (&str, &str)> {
+/// Names of directories, `NAME-VERSION`, and the directories of all packages in cargo's metadata.
+fn directories(metadata: &str) -> impl Iterator<Item = (&str, &str)> {
     metadata.split("\"manifest_path\":\"").filter_map(|rest| {
-        let folder = rest.split('"').next()?.strip_suffix("/Cargo.toml")?;
-        Some((folder.rsplit_once('/')?.1, folder))
+        let directory = rest.split('"').next()?.strip_suffix("/Cargo.toml")?;
+        Some((directory.rsplit_once('/')?.1, directory))
     })
 }
 
-/// `NAME-VERSION` and the folder of a crate in a line of `cargo tree`; `None` for the workspace's.
-fn linked_crate<'a>(line: &str, folders: &BTreeMap<&str, &'a str>) -> Option<(String, &'a str)> {
+/// `NAME-VERSION` and the directory of a crate in a line of `cargo tree`; `None` for the workspace's.
+fn linked_crate<'a>(
+    line: &str,
+    directories: &BTreeMap<&str, &'a str>,
+) -> Option<(String, &'a str)> {
     let mut words = line.split('|').next()?.split_whitespace();
     let package = format!("{}-{}", words.next()?, words.next()?.strip_prefix('v')?);
-    let folder = folders.get(package.as_str())?;
-    Some((package, folder))
+    let directory = directories.get(package.as_str())?;
+    Some((package, directory))
 }
 
-/// Licences in a crate's folder and in the folders of what it bundles.
-fn licences(folder: &Path) -> Result<Vec<(String, String)>> {
+/// Licences in a crate's directory and in the directories of what it bundles.
+fn licences(directory: &Path) -> Result<Vec<(String, String)>> {
     let mut licences = Vec::new();
-    for entry in WalkDir::new(folder).max_depth(2).sort_by_file_name() {
+    for entry in WalkDir::new(directory).max_depth(2).sort_by_file_name() {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().to_lowercase();
         if entry.file_type().is_file() && LICENCE_FILES.iter().any(|start| name.starts_with(start))
         {
             let text = String::from_utf8_lossy(&fs::read(entry.path())?).into_owned();
-            let name = entry.path().strip_prefix(folder)?.display().to_string();
+            let name = entry.path().strip_prefix(directory)?.display().to_string();
             licences.push((name, text.trim().to_owned()));
         }
     }
@@ -84,9 +87,9 @@ mod tests {
     fn crates_are_found_by_name_and_version() {
         let metadata =
             r#"{"manifest_path":"/r/tar-0.4.46/Cargo.toml"},{"manifest_path":"/c/api/Cargo.toml"}"#;
-        let folders: BTreeMap<&str, &str> = folders(metadata).collect();
-        let found = linked_crate("tar v0.4.46|MIT|https://tar", &folders);
+        let directories: BTreeMap<&str, &str> = directories(metadata).collect();
+        let found = linked_crate("tar v0.4.46|MIT|https://tar", &directories);
         assert_eq!(found, Some(("tar-0.4.46".to_owned(), "/r/tar-0.4.46")));
-        assert_eq!(linked_crate("kontiki-api v0.1.0 (/c/api)||", &folders), None);
+        assert_eq!(linked_crate("kontiki-api v0.1.0 (/c/api)||", &directories), None);
     }
 }

@@ -27,7 +27,7 @@ const COMPILER: &str = "clang++";
 const OPT_LEVEL: &str = "2";
 /// Original files in a combined one.
 const FILES_EACH: usize = 48;
-/// Folders whose sources are left out. Code that calls into one of them fails to link.
+/// Directories whose sources are left out. Code that calls into one of them fails to link.
 const UNUSED: &[&str] = &[
     "tools/",
     "utilities/backup/",
@@ -35,7 +35,7 @@ const UNUSED: &[&str] = &[
     "utilities/persistent_cache/",
     "utilities/transactions/",
 ];
-/// The one file in those folders that the database itself calls.
+/// The one file in those directories that the database itself calls.
 const USED: &str = "utilities/transactions/snapshot_checker.cc";
 /// The crate's list of what to compile.
 const LIST: &str = "rocksdb_lib_sources.txt";
@@ -111,7 +111,7 @@ fn prepare(original: &Path, copy: &Path) -> Result<usize> {
 /// The texts of the combined files, from the crate's list.
 fn combine(list: &str) -> Vec<String> {
     let is_needed = |file: &&str| {
-        let is_unused = UNUSED.iter().any(|folder| file.starts_with(folder));
+        let is_unused = UNUSED.iter().any(|directory| file.starts_with(directory));
         !file.is_empty() && *file != REPLACED && (!is_unused || *file == USED)
     };
     let files: Vec<&str> = list.lines().map(str::trim).filter(is_needed).collect();
@@ -135,8 +135,8 @@ fn watch(child: &mut Child, target: &Path, parts: usize) -> Result<()> {
     Ok(())
 }
 
-fn find(folder: &Path, wanted: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> {
-    WalkDir::new(folder)
+fn find(directory: &Path, wanted: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> {
+    WalkDir::new(directory)
         .into_iter()
         .filter_map(Result::ok)
         .filter(move |entry| entry.file_name().to_str().is_some_and(wanted))

@@ -54,9 +54,9 @@ fn foreign_features(manifest: &str) -> BTreeSet<String> {
 pub(super) fn undeclared_tests(tree: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for main in tree.iter().filter(|file| file.path.ends_with("/tests/main.rs")) {
-        let folder = main.path.trim_end_matches("main.rs");
+        let directory = main.path.trim_end_matches("main.rs");
         let names =
-            tree.iter().filter_map(|file| file.path.strip_prefix(folder)?.strip_suffix(".rs"));
+            tree.iter().filter_map(|file| file.path.strip_prefix(directory)?.strip_suffix(".rs"));
         for name in names.filter(|name| !name.contains('/') && *name != "main") {
             if !main.text.contains(&format!("\nmod {name};")) {
                 violations.push(format!("{} lacks `mod {name};`", main.path));

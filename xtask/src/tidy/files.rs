@@ -5,7 +5,7 @@ use super::SourceFile;
 /// Lines of a file with its tests; 300 is the target.
 const LINES_MAX: usize = 600;
 
-/// Folders that depend on the machine. Split, so that this file does not violate the rule.
+/// Directories that depend on the machine. Split, so that this file does not violate the rule.
 const MACHINE_PATHS: &[&str] =
     &[concat!("/ro", "ot/"), concat!("/ho", "me/"), concat!("/wo", "rk/")];
 

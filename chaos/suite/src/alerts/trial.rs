@@ -116,7 +116,7 @@ impl<'a> Trial<'a> {
 pub(super) fn with_manifest(testbed: &Testbed, verb: &str, manifest: &str) -> Result<()> {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let path =
-        testbed.lab().folder().join(format!("{}.yaml", NUMBER.fetch_add(1, Ordering::Relaxed)));
+        testbed.lab().directory().join(format!("{}.yaml", NUMBER.fetch_add(1, Ordering::Relaxed)));
     fs::write(&path, manifest)?;
     let path = path.to_string_lossy();
     let mut words = vec![verb, "-f", &path];

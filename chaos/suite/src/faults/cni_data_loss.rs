@@ -16,12 +16,12 @@ pub(super) const FAULT: Fault = Fault {
     inject,
 };
 
-const FOLDERS: [&str; 2] = ["/var/lib/cni", "/var/lib/kontiki/kubelet/cni/data"];
+const DIRECTORIES: [&str; 2] = ["/var/lib/cni", "/var/lib/kontiki/kubelet/cni/data"];
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     fault.each(|testbed, worker| {
         testbed.stop(worker, Signal::Terminate);
-        testbed.run(worker, &["find", FOLDERS[0], FOLDERS[1], "-type", "f", "-delete"])?;
+        testbed.run(worker, &["find", DIRECTORIES[0], DIRECTORIES[1], "-type", "f", "-delete"])?;
         rolling_restart::start(testbed, worker)
     })?;
     // The workloads create pods meanwhile.

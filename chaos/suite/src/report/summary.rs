@@ -27,7 +27,8 @@ struct Run {
     seed: u64,
     verdict: Verdict,
     violations: usize,
-    folder: PathBuf,
+    #[serde(rename = "folder")]
+    directory: PathBuf,
 }
 
 /// All uses of one fault.
@@ -44,13 +45,13 @@ fn percentiles<S: Serializer>(times: &[Seconds], serializer: S) -> Result<S::Ok,
 }
 
 impl Summary {
-    pub(crate) fn add(&mut self, report: &Report<'_>, folder: &Path) {
+    pub(crate) fn add(&mut self, report: &Report<'_>, directory: &Path) {
         self.runs.push(Run {
             name: report.plan.name.clone(),
             seed: report.plan.seed,
             verdict: report.verdict,
             violations: report.invariants.iter().map(|checked| checked.violation_count).sum(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
         });
         self.operations += report.operations;
         for checked in &report.invariants {
@@ -73,9 +74,9 @@ impl Summary {
         [Verdict::Failed, Verdict::Incomplete].into_iter().find(occurs).unwrap_or(Verdict::Passed)
     }
 
-    pub(crate) fn save(&self, folder: &Path) -> Result<()> {
-        fs::write(folder.join("summary.json"), serde_json::to_string_pretty(self)?)
-            .with_context(|| format!("write summary.json in {}", folder.display()))
+    pub(crate) fn save(&self, directory: &Path) -> Result<()> {
+        fs::write(directory.join("summary.json"), serde_json::to_string_pretty(self)?)
+            .with_context(|| format!("write summary.json in {}", directory.display()))
     }
 }
 
@@ -93,7 +94,7 @@ impl fmt::Display for Summary {
         writeln!(f, "{injected} faults injected, {} operations checked", self.operations)?;
         let mut passed = self.runs.len();
         for run in self.runs.iter().filter(|run| run.verdict != Verdict::Passed) {
-            writeln!(f, "{:?}: {}", run.verdict, run.folder.display())?;
+            writeln!(f, "{:?}: {}", run.verdict, run.directory.display())?;
             passed -= 1;
         }
         writeln!(f, "{passed} of {} runs passed", self.runs.len())

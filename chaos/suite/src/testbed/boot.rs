@@ -80,7 +80,7 @@ impl Testbed {
         self.start(host)
     }
 
-    /// Kills a server and deletes its data folder.
+    /// Kills a server and deletes its data directory.
     pub(crate) fn erase(&self, server: &str) -> Result<()> {
         self.stop(server, Signal::Kill);
         Ok(fs::remove_dir_all(self.path(server, DATA_DIR)?)?)

@@ -52,7 +52,7 @@ pub(crate) fn open(testbed: &Testbed, server: &str) -> Result<File> {
     Ok(root)
 }
 
-/// The folder in sysfs of the block device that has a file.
+/// The directory in sysfs of the block device that has a file.
 fn device(file: &File) -> Result<PathBuf> {
     let device = rustix::fs::fstat(file)?.st_dev;
     Ok(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device)).into())

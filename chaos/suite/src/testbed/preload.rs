@@ -22,8 +22,8 @@ pub(crate) enum Setting {
 }
 
 pub(crate) fn install(testbed: &Testbed, server: &str) -> Result<()> {
-    let folder = testbed.lab().host(server)?.disk();
-    let (library, settings) = (folder.join("preload.so"), folder.join(SETTINGS_FILE));
+    let directory = testbed.lab().host(server)?.disk();
+    let (library, settings) = (directory.join("preload.so"), directory.join(SETTINGS_FILE));
     fs::write(&library, LIBRARY)?;
     fs::write(&settings, [0; size_of::<[i64; 3]>()])?;
     let variables = [("LD_PRELOAD", library.into()), ("CHAOS_SETTINGS", settings.into())];

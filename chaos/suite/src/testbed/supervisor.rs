@@ -134,7 +134,7 @@ impl Testbed {
     /// What all processes of a host have printed; empty if none was started.
     pub(crate) fn log(&self, host: &str) -> String {
         let bytes =
-            fs::read(self.lab().folder().join(host).join("kontiki.log")).unwrap_or_default();
+            fs::read(self.lab().directory().join(host).join("kontiki.log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 

@@ -52,8 +52,8 @@ pub(super) async fn disks(mut workload: Workload) {
 
 /// Counts allocated blocks, so also the space that RocksDB reserves behind the end of a file.
 fn measure(testbed: &Testbed, server: &str) {
-    let Ok(folder) = testbed.path(server, DATA_DIR) else { return };
-    let files = WalkDir::new(folder).into_iter().filter_map(|file| file.ok()?.metadata().ok());
+    let Ok(directory) = testbed.path(server, DATA_DIR) else { return };
+    let files = WalkDir::new(directory).into_iter().filter_map(|file| file.ok()?.metadata().ok());
     // A snapshot consists of links to the files of the state.
     let blocks: BTreeMap<u64, u64> = files.map(|file| (file.ino(), file.blocks())).collect();
     let megabytes = blocks.values().sum::<u64>() * 512 / 1_000_000;

@@ -1,4 +1,4 @@
-//! Finds the sockets in a folder and the folders in it.
+//! Finds the sockets in a directory and the directories in it.
 
 use std::{
     collections::BTreeMap,
@@ -11,9 +11,9 @@ use walkdir::{DirEntry, WalkDir};
 
 use crate::directory_watch::DirectoryWatch;
 
-/// Files and folders that are looked at. Plugins are few.
+/// Files and directories that are looked at. Plugins are few.
 const ENTRIES_MAX: usize = 1000;
-/// Folders whose changes are seen at once, the outermost first.
+/// Directories whose changes are seen at once, the outermost first.
 const WATCHES_MAX: usize = 32;
 
 /// Tells a socket from a later one at the same path.
@@ -24,21 +24,21 @@ pub(super) struct SocketId {
     changed: (i64, i64),
 }
 
-/// The sockets in a folder, which is created if it does not exist.
+/// The sockets in a directory, which is created if it does not exist.
 pub(super) struct Sockets {
-    folder: PathBuf,
+    directory: PathBuf,
     watches: BTreeMap<PathBuf, DirectoryWatch>,
 }
 
 impl Sockets {
-    pub(super) fn new(folder: PathBuf) -> Sockets {
-        Sockets { folder, watches: BTreeMap::new() }
+    pub(super) fn new(directory: PathBuf) -> Sockets {
+        Sockets { directory, watches: BTreeMap::new() }
     }
 
     /// The sockets that are there now. Names that start with a dot are ignored, as in Kubernetes.
     pub(super) async fn read(&mut self) -> BTreeMap<PathBuf, SocketId> {
-        if let Err(error) = tokio::fs::create_dir_all(&self.folder).await {
-            tracing::warn!("cannot create {}: {error}", self.folder.display());
+        if let Err(error) = tokio::fs::create_dir_all(&self.directory).await {
+            tracing::warn!("cannot create {}: {error}", self.directory.display());
         }
         // Watches come first, so that nothing is missed between them and the reading.
         let mut known = usize::MAX;
@@ -46,12 +46,13 @@ impl Sockets {
         while known != self.watches.len() {
             known = self.watches.len();
             entries = self.entries().await;
-            let folders = entries.iter().filter(|entry| entry.file_type().is_dir());
-            let folders: Vec<&Path> = folders.map(DirEntry::path).take(WATCHES_MAX).collect();
-            self.watches.retain(|path, _| folders.contains(&path.as_path()));
-            for folder in folders {
-                let watch = || DirectoryWatch::new(folder);
-                self.watches.entry(folder.to_owned()).or_insert_with(watch);
+            let directories = entries.iter().filter(|entry| entry.file_type().is_dir());
+            let directories: Vec<&Path> =
+                directories.map(DirEntry::path).take(WATCHES_MAX).collect();
+            self.watches.retain(|path, _| directories.contains(&path.as_path()));
+            for directory in directories {
+                let watch = || DirectoryWatch::new(directory);
+                self.watches.entry(directory.to_owned()).or_insert_with(watch);
             }
         }
         let sockets = entries.iter().filter(|entry| entry.file_type().is_socket());
@@ -59,12 +60,13 @@ impl Sockets {
     }
 
     async fn entries(&self) -> Vec<DirEntry> {
-        let folder = self.folder.clone();
+        let directory = self.directory.clone();
         let read = move || {
             let visible = |entry: &DirEntry| {
                 entry.depth() == 0 || !entry.file_name().as_encoded_bytes().starts_with(b".")
             };
-            let walk = WalkDir::new(folder).sort_by_file_name().into_iter().filter_entry(visible);
+            let walk =
+                WalkDir::new(directory).sort_by_file_name().into_iter().filter_entry(visible);
             walk.filter_map(Result::ok).take(ENTRIES_MAX).collect()
         };
         tokio::task::spawn_blocking(read).await.unwrap_or_default()
@@ -105,8 +107,8 @@ mod tests {
 
     #[tokio::test]
     async fn new_and_replaced_sockets_are_seen() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("registry");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("registry");
         let mut sockets = Sockets::new(path.clone());
         assert!(sockets.read().await.is_empty());
         std::fs::create_dir(path.join("inner")).unwrap();

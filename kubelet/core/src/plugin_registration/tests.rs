@@ -40,8 +40,8 @@ impl Recorder {
     }
 }
 
-fn driver(folder: &Path, name: &str) -> Driver {
-    Driver::new(Options { name: name.to_owned(), ..Options::new(folder, folder) })
+fn driver(directory: &Path, name: &str) -> Driver {
+    Driver::new(Options { name: name.to_owned(), ..Options::new(directory, directory) })
 }
 
 fn serve(driver: &Driver, tasks: &Tasks) -> Tasks {
@@ -58,10 +58,10 @@ fn serve(driver: &Driver, tasks: &Tasks) -> Tasks {
 
 #[tokio::test]
 async fn plugins_are_registered_while_their_sockets_exist() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let tasks = Tasks::new();
     let recorder = Recorder::default();
-    let (registry, shutdown) = (folder.path().join("plugins_registry"), tasks.shutdown());
+    let (registry, shutdown) = (directory.path().join("plugins_registry"), tasks.shutdown());
     let following = follow(registry, vec![Box::new(recorder.clone())]);
     tasks.spawn_infallible(TaskKind::logged("registration"), async move {
         tokio::select! { biased;
@@ -70,7 +70,7 @@ async fn plugins_are_registered_while_their_sockets_exist() {
         }
     });
     let [hanging, refused, good] =
-        ["hanging", "refused", "good"].map(|name| driver(folder.path(), name));
+        ["hanging", "refused", "good"].map(|name| driver(directory.path(), name));
     hanging.faults().add("GetInfo", Fault::Late(Duration::from_secs(600)));
     let others = [serve(&hanging, &tasks), serve(&refused, &tasks)];
     recorder.wait("+refused").await;

@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn claims_are_prepared_once_and_again_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("claims.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("claims.json");
         let mut claims = PreparedClaims::read(&path).unwrap();
         assert!(claims.begin("p1", &claim("u")).unwrap());
         claims.0.values_mut().for_each(|claim| claim.is_prepared = true);

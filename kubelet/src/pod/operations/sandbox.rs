@@ -65,10 +65,10 @@ async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<Stri
         runtime.stop_pod_sandbox(&sandbox.id).await?;
     }
     if context.options.containerd_endpoint.is_none() {
-        let folder = context.options.paths().cni_data();
-        let restored = reservations::restore_if_lost(runtime, &folder).await;
+        let directory = context.options.paths().cni_data();
+        let restored = reservations::restore_if_lost(runtime, &directory).await;
         restored
-            .map_err(|e| Error::RestoreAddresses { directory: folder.to_owned(), source: e })?;
+            .map_err(|e| Error::RestoreAddresses { directory: directory.to_owned(), source: e })?;
     }
     metrics::pods::observe_cgroup("create", cgroups::prepare(context, pod)).await;
     let logs = create::log_directory(&context.options, pod);

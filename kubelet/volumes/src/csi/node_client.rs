@@ -124,8 +124,8 @@ mod tests {
 
     #[tokio::test]
     async fn errors_of_drivers_read_as_in_kubernetes_and_connections_recover() {
-        let folder = tempfile::tempdir().unwrap();
-        let options = Options::new(folder.path(), folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let options = Options::new(directory.path(), directory.path());
         let client = NodeClient::new("d", &options.endpoint());
         let ask = async || client.node_get_info(csi::NodeGetInfoRequest {}).await;
         let absent = ask().await.unwrap_err();

@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn well_known_path_leads_to_data_directory_unless_it_is_in_use() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         let (data, known) = (path("kontiki/kubelet"), path("kubelet"));
         assert_eq!(link(&data, None), data);
         assert_eq!(link(&data, Some(&known)), known);

@@ -29,7 +29,7 @@ pub(super) async fn stage(one: &PodVolume<'_>, pod: &Pod) -> Result<(), Error> {
     let publish_context = publish_context(manager, volume, &policy).await?;
     let capabilities = client.capabilities().await?;
     let has = |capability| capabilities.contains(&capability);
-    let (path, data_folder) = {
+    let (path, data_directory) = {
         let paths = one.paths();
         (paths.staging(volume), paths.staging_data(volume))
     };
@@ -44,11 +44,11 @@ pub(super) async fn stage(one: &PodVolume<'_>, pod: &Pod) -> Result<(), Error> {
     } else {
         volume_data::staged(volume, selinux.as_deref())
     };
-    let was_staged = volume_data::exists(&data_folder);
-    let (folder, staging) = (data_folder.clone(), path.clone());
+    let was_staged = volume_data::exists(&data_directory);
+    let (directory, staging) = (data_directory.clone(), path.clone());
     in_background(move || {
         create_directory(&staging)?;
-        volume_data::write(&folder, &data)
+        volume_data::write(&directory, &data)
     })
     .await?;
     let group = group(pod).filter(|_| has(NodeCapability::VolumeMountGroup));
@@ -78,11 +78,11 @@ pub(super) async fn stage(one: &PodVolume<'_>, pod: &Pod) -> Result<(), Error> {
 /// Undoes [`stage`]. The file next to the staging path says whether there is anything to undo.
 pub(super) async fn unstage(one: &PodVolume<'_>) -> Result<(), Error> {
     let PodVolume { manager, volume, .. } = one;
-    let (path, data_folder) = {
+    let (path, data_directory) = {
         let paths = one.paths();
         (paths.staging(volume), paths.staging_data(volume))
     };
-    if volume.is_inline || !volume_data::exists(&data_folder) {
+    if volume.is_inline || !volume_data::exists(&data_directory) {
         return Ok(());
     }
     let client = manager.csi.client(&volume.driver)?;
@@ -100,7 +100,7 @@ pub(super) async fn unstage(one: &PodVolume<'_>) -> Result<(), Error> {
 /// Removes what [`stage`] created.
 async fn remove(one: &PodVolume<'_>) -> Result<(), Error> {
     let paths = one.paths();
-    let (path, data_folder) = (paths.staging(&one.volume), paths.staging_data(&one.volume));
+    let (path, data_directory) = (paths.staging(&one.volume), paths.staging_data(&one.volume));
     let is_block = one.volume.is_block;
     Ok(in_background(move || {
         if is_block {
@@ -109,7 +109,7 @@ async fn remove(one: &PodVolume<'_>) -> Result<(), Error> {
         } else {
             unmount_and_remove_empty(&path)?;
         }
-        volume_data::remove(&data_folder)
+        volume_data::remove(&data_directory)
     })
     .await?)
 }

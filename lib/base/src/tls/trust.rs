@@ -175,9 +175,7 @@ mod tests {
     use super::*;
     use crate::{
         pki::{Authority, CertificateRequest, Usage},
-        tls::{
-            Credentials, {self},
-        },
+        tls::{self, Credentials},
     };
 
     fn roots(authorities: &[&Authority]) -> Roots {

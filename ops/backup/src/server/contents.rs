@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use kontiki_base::digest::sha256;
 use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings};
-use kontiki_pki::Folder;
+use kontiki_pki::Directory;
 use kontiki_raft::{
     Store,
     backup::{Attachment, Backup},
@@ -17,14 +17,14 @@ use crate::{encrypted_keys, encrypted_keys::SECRETS};
 pub(super) struct Contents {
     store: Store,
     cluster: Bytes,
-    pki: Folder,
+    pki: Directory,
     /// The keys as they were last encrypted, with a hash of keys and passphrase. Encrypting them
     /// takes 64 MiB, so it is done one at a time, and again only after a change.
     sealed: Mutex<Option<([u8; 32], Bytes)>>,
 }
 
 impl Contents {
-    pub(super) fn new(store: Store, cluster: &ClusterSettings, pki: Folder) -> Result<Contents> {
+    pub(super) fn new(store: Store, cluster: &ClusterSettings, pki: Directory) -> Result<Contents> {
         let cluster = serde_json::to_vec(cluster)?.into();
         Ok(Contents { store, cluster, pki, sealed: Mutex::default() })
     }

@@ -1,4 +1,4 @@
-//! Where backups are written: a folder or a bucket.
+//! Where backups are written: a directory or a bucket.
 
 use std::fmt;
 
@@ -8,14 +8,14 @@ use kontiki_config::backups::Location;
 use kontiki_raft::backup::Backup;
 
 use super::{
-    folder::Folder,
+    directory::Directory,
     name::{Name, Stored},
     s3::Bucket,
 };
 
 /// A place for backups, which may have other files too.
 pub(super) enum Destination {
-    Folder(Folder),
+    Directory(Directory),
     S3(Box<Bucket>),
 }
 
@@ -23,7 +23,7 @@ impl Destination {
     /// Checks the settings without reaching the destination.
     pub(super) fn new(location: &Location) -> Result<Destination> {
         Ok(match location {
-            Location::Folder(path) => Destination::Folder(Folder::new(path.clone())),
+            Location::Directory(path) => Destination::Directory(Directory::new(path.clone())),
             Location::S3(location) => Destination::S3(Box::new(Bucket::new((**location).clone())?)),
         })
     }
@@ -31,7 +31,7 @@ impl Destination {
     /// The backups of any cluster, in no order.
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {
         match self {
-            Destination::Folder(folder) => folder.list().await,
+            Destination::Directory(directory) => directory.list().await,
             Destination::S3(bucket) => bucket.list().await,
         }
     }
@@ -40,14 +40,16 @@ impl Destination {
     pub(super) async fn write(&self, backup: Backup, cancel: &CancellationToken) -> Result<()> {
         let file = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
         match self {
-            Destination::Folder(folder) => folder.write(file, backup, cancel.clone()).await,
+            Destination::Directory(directory) => {
+                directory.write(file, backup, cancel.clone()).await
+            }
             Destination::S3(bucket) => bucket.write(file, backup, cancel).await,
         }
     }
 
     pub(super) async fn delete(&self, name: Name) -> Result<()> {
         match self {
-            Destination::Folder(folder) => folder.delete(name).await,
+            Destination::Directory(directory) => directory.delete(name).await,
             Destination::S3(bucket) => bucket.delete(name).await,
         }
     }
@@ -56,7 +58,7 @@ impl Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Destination::Folder(folder) => folder.fmt(f),
+            Destination::Directory(directory) => directory.fmt(f),
             Destination::S3(bucket) => bucket.fmt(f),
         }
     }

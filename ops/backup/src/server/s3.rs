@@ -33,7 +33,7 @@ const PAGES_MAX: usize = 1_000;
 /// How long aborting an upload may take. If it fails, the next backup does it.
 const ABORT_MAX: Duration = Duration::from_secs(2);
 
-/// A folder in a bucket.
+/// A directory in a bucket.
 pub(super) struct Bucket {
     client: Client,
     name: String,

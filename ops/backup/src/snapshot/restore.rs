@@ -7,8 +7,8 @@ use clap::Args;
 use kontiki_command::output::Output;
 use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, node_name};
 use kontiki_files::DATA_DIR;
-use kontiki_membership::join::state::{DataFolder, Origin, State};
-use kontiki_pki::{Folder, Secrets, keyring, restored_tokens};
+use kontiki_membership::join::state::{DataDirectory, Origin, State};
+use kontiki_pki::{Directory, Secrets, keyring, restored_tokens};
 use kontiki_raft::{backup, backup::Inspection};
 
 use super::SECRETS;
@@ -34,17 +34,17 @@ pub struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> Result<()> {
     let node_name = node_name(arguments.node_name.clone())?;
-    let folder = DataFolder::open(&arguments.data_dir)?;
-    let at = folder.path.display();
-    if folder.state()?.is_some() {
+    let directory = DataDirectory::open(&arguments.data_dir)?;
+    let at = directory.path.display();
+    if directory.state()?.is_some() {
         bail!("{at} is the data folder of an existing server; restore into a new one");
     }
     let inspection = backup::inspect(&arguments.path)?;
-    let pki = Folder::new(&folder.path);
+    let pki = Directory::new(&directory.path);
     let secrets = secrets(arguments, &inspection, &pki)?;
-    restored_tokens::mark(&folder.path)?;
+    restored_tokens::mark(&directory.path)?;
     let (inspection, restored) =
-        backup::restore(&arguments.path, &folder.path.join("store"), &node_name)?;
+        backup::restore(&arguments.path, &directory.path.join("store"), &node_name)?;
     if let Some(secrets) = &secrets {
         pki.save(secrets)?;
     }
@@ -53,7 +53,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
             let cluster: ClusterSettings =
                 serde_json::from_slice(text).context("the cluster's settings in the backup")?;
             let servers = Vec::new();
-            folder.save_state(&State { origin: Origin::Founder, node_name, cluster, servers })?;
+            directory.save_state(&State {
+                origin: Origin::Founder,
+                node_name,
+                cluster,
+                servers,
+            })?;
         }
         None => Output.note(
             "The backup does not say which networks the cluster used: start the server with the \
@@ -65,11 +70,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
         Output.note(&format!(
             "The cluster's keys are not in this backup: before the server is started, put the \
              `pki` folder of a former server at {}.",
-            folder.path.join("pki").display()
+            directory.path.join("pki").display()
         ));
     }
     if let Some(secrets) = pki.load()?
-        && keyring::lacks_keys(&folder.path.join("store"), &secrets)?
+        && keyring::lacks_keys(&directory.path.join("store"), &secrets)?
     {
         Output.note(&format!("The server will not start yet: {}.", keyring::OTHER_KEYS));
     }
@@ -80,11 +85,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
     ))
 }
 
-/// The keys of the restored cluster; `None` if the folder has them already.
+/// The keys of the restored cluster; `None` if the directory has them already.
 fn secrets(
     arguments: &Arguments,
     inspection: &Inspection,
-    pki: &Folder,
+    pki: &Directory,
 ) -> Result<Option<Secrets>> {
     if pki.load()?.is_some() {
         return Ok(None);

@@ -19,11 +19,11 @@ use kontiki_command::{
 };
 use kontiki_config::CLUSTER_ATTACHMENT;
 use kontiki_membership::join::{
-    state::DataFolder,
+    state::DataDirectory,
     wire,
     wire::{SecretsReply, SnapshotRequest},
 };
-use kontiki_pki::{Folder, Secrets};
+use kontiki_pki::{Directory, Secrets};
 use kontiki_raft::{
     backup,
     backup::{Attachment, Manifest},
@@ -114,21 +114,21 @@ async fn online(
     Ok(backup::inspect(path)?.manifest)
 }
 
-fn offline(folder: &Path, passphrase: Option<&str>, path: &Path) -> Result<Manifest> {
-    let folder = DataFolder::open(folder)?;
+fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<Manifest> {
+    let directory = DataDirectory::open(directory)?;
     let mut attachments = Vec::new();
-    if let Some(state) = folder.state()? {
+    if let Some(state) = directory.state()? {
         let contents = serde_json::to_vec_pretty(&state.cluster)?.into();
         attachments.push(Attachment { name: CLUSTER_ATTACHMENT.to_owned(), contents });
     }
     if let Some(passphrase) = passphrase {
-        let secrets: Secrets = Folder::new(&folder.path)
+        let secrets: Secrets = Directory::new(&directory.path)
             .load()?
-            .with_context(|| format!("{} has no pki folder", folder.path.display()))?;
+            .with_context(|| format!("{} has no pki folder", directory.path.display()))?;
         let contents = encrypted_keys::seal(&secrets, passphrase)?.into();
         attachments.push(Attachment { name: SECRETS.to_owned(), contents });
     }
-    let manifest = backup::save_folder(&folder.path.join("store"), path, attachments)?;
+    let manifest = backup::save_directory(&directory.path.join("store"), path, attachments)?;
     fs::set_permissions(path, Permissions::from_mode(0o600))
         .with_context(|| format!("cannot restrict {}", path.display()))?;
     Ok(manifest)

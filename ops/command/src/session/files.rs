@@ -1,4 +1,4 @@
-//! Manifests: YAML or JSON, several documents in a file, several files in a folder, or stdin.
+//! Manifests: YAML or JSON, several documents in a file, several files in a directory, or stdin.
 
 use std::path::{Path, PathBuf};
 
@@ -36,7 +36,7 @@ impl Manifest {
     }
 }
 
-/// Reads all manifests of the given files; `-` is stdin, a folder is its `.yaml`, `.yml` and
+/// Reads all manifests of the given files; `-` is stdin, a directory is its `.yaml`, `.yml` and
 /// `.json` files.
 pub fn read(files: &[PathBuf]) -> Result<Vec<Manifest>> {
     ensure!(!files.is_empty(), "must specify what to do with -f FILE; `-f -` reads stdin");

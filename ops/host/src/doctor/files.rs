@@ -1,4 +1,4 @@
-//! The checks of the data folder: its disk, the modes of its secrets, and its certificates.
+//! The checks of the data directory: its disk, the modes of its secrets, and its certificates.
 
 use std::{
     fs,
@@ -26,29 +26,37 @@ const FSYNCS: usize = 9;
 /// Renewal is due much earlier, so a certificate that ends within this time was not renewed.
 const VALIDITY_MIN: SignedDuration = SignedDuration::from_hours(30 * 24);
 
-/// The data folder, or before the first start the folder in which it will be.
-fn existing_folder(host: &Installation) -> &Path {
-    host.data_dir.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("."))
+/// The data directory, or before the first start the directory in which it will be.
+fn existing_directory(host: &Installation) -> &Path {
+    host.data_dir.ancestors().find(|directory| directory.exists()).unwrap_or(Path::new("."))
 }
 
 pub(super) fn disk(host: &Installation) -> Outcome {
-    let folder = existing_folder(host);
-    match rustix::fs::statvfs(folder) {
+    let directory = existing_directory(host);
+    match rustix::fs::statvfs(directory) {
         Ok(disk) => {
             let bytes =
                 [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-            Outcome::Found(space(folder, bytes, [disk.f_favail, disk.f_files], host.is_worker))
+            Outcome::Found(space(directory, bytes, [disk.f_favail, disk.f_files], host.is_worker))
         }
-        Err(error) => Outcome::Skipped(format!("{}: {error}", folder.display())),
+        Err(error) => Outcome::Skipped(format!("{}: {error}", directory.display())),
     }
 }
 
 /// Bytes and inodes are each the free ones, then all.
-fn space(folder: &Path, [free, all]: [u64; 2], inodes: [u64; 2], is_worker: bool) -> Vec<Finding> {
-    let (folder, reserve) = (folder.display(), STORE_RESERVE_MAX.min(all / 20));
+fn space(
+    directory: &Path,
+    [free, all]: [u64; 2],
+    inodes: [u64; 2],
+    is_worker: bool,
+) -> Vec<Finding> {
+    let (directory, reserve) = (directory.display(), STORE_RESERVE_MAX.min(all / 20));
     let gigabytes = |bytes: u64| bytes as f64 / 1e9;
-    let left =
-        format!("the disk of {folder} has {:.1} of {:.1} GB free", gigabytes(free), gigabytes(all));
+    let left = format!(
+        "the disk of {directory} has {:.1} of {:.1} GB free",
+        gigabytes(free),
+        gigabytes(all)
+    );
     let remedy = "free space on it, or enlarge it";
     let mut findings = Vec::new();
     if free < reserve {
@@ -62,7 +70,7 @@ fn space(folder: &Path, [free, all]: [u64; 2], inodes: [u64; 2], is_worker: bool
         findings.push(Finding::warning(format!("{left}: it is nearly full"), remedy));
     }
     if inodes[0] < inodes[1] / 20 {
-        let message = format!("the disk of {folder} has only {} free inodes", inodes[0]);
+        let message = format!("the disk of {directory} has only {} free inodes", inodes[0]);
         findings.push(Finding::warning(message, "remove files from it"));
     }
     findings
@@ -72,23 +80,26 @@ pub(super) fn fsync(host: &Installation) -> Outcome {
     if host.server.is_none() {
         return Outcome::Irrelevant;
     }
-    let folder = existing_folder(host);
-    let finding = match median_fsync(folder) {
+    let directory = existing_directory(host);
+    let finding = match median_fsync(directory) {
         Ok(time) if time <= FSYNC_MAX => return Outcome::Found(Vec::new()),
         Ok(time) => Finding::warning(
             format!(
                 "an fsync in {} takes {} ms, and every write waits for one",
-                folder.display(),
+                directory.display(),
                 time.as_millis()
             ),
             "put the data folder on a faster disk, or stop what else uses it",
         ),
         Err(error) => match error.kind() {
             std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::Unsupported => {
-                return Outcome::Skipped(format!("cannot write in {}: {error}", folder.display()));
+                return Outcome::Skipped(format!(
+                    "cannot write in {}: {error}",
+                    directory.display()
+                ));
             }
             _ => Finding::error(
-                format!("cannot write in {}: {error}", folder.display()),
+                format!("cannot write in {}: {error}", directory.display()),
                 "check the disk and its mount",
             ),
         },
@@ -97,9 +108,9 @@ pub(super) fn fsync(host: &Installation) -> Outcome {
 }
 
 /// The file has no name, so nothing is left if the process is killed.
-fn median_fsync(folder: &Path) -> std::io::Result<Duration> {
+fn median_fsync(directory: &Path) -> std::io::Result<Duration> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?);
+    let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?);
     let mut times = Vec::new();
     for _ in 0..FSYNCS {
         let began = Instant::now();
@@ -111,9 +122,9 @@ fn median_fsync(folder: &Path) -> std::io::Result<Duration> {
     Ok(times[FSYNCS / 2])
 }
 
-/// The files of a folder, and of its folders to a depth.
-fn files_in(folder: &Path, depth: usize) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// The files of a directory, and of its directories to a depth.
+fn files_in(directory: &Path, depth: usize) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files = Vec::new();
     for path in entries.map(|entry| entry.path()) {
         match depth.checked_sub(1) {

@@ -61,12 +61,12 @@ fn read(path: &str) -> Option<String> {
 }
 
 fn process(host: &Installation) -> Outcome {
-    let (folder, unit) = (host.data_dir.display(), host.unit());
+    let (directory, unit) = (host.data_dir.display(), host.unit());
     match (&host.state, &host.process) {
         (None, None) => Outcome::Irrelevant,
         (_, Some(_)) => Outcome::Found(Vec::new()),
         (Some(_), None) => Outcome::Found(vec![Finding::error(
-            format!("no kontiki process uses the data folder {folder}"),
+            format!("no kontiki process uses the data folder {directory}"),
             format!(
                 "start it: systemctl start {unit}; if it ends, see why: journalctl -u {unit} -n 20"
             ),
@@ -84,7 +84,8 @@ fn programs(host: &Installation) -> Outcome {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let search: Vec<_> =
         std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).collect();
-    let is_missing = |program: &str| !search.iter().any(|folder| folder.join(program).exists());
+    let is_missing =
+        |program: &str| !search.iter().any(|directory| directory.join(program).exists());
     let optional = OPTIONAL_PROGRAMS.iter().filter(|(program, ..)| is_missing(program));
     let optional = optional.map(|(program, package, user)| {
         Finding::warning(
@@ -102,7 +103,7 @@ fn cgroups(host: &Installation) -> Outcome {
     }
 }
 
-/// Version 2 lists its controllers in a file, version 1 has a folder for each.
+/// Version 2 lists its controllers in a file, version 1 has a directory for each.
 fn missing_controllers(root: &Path) -> Vec<Finding> {
     let listed = fs::read_to_string(root.join("cgroup.controllers")).ok();
     let is_missing = |name: &&str| match &listed {

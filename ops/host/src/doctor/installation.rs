@@ -1,4 +1,4 @@
-//! The server or agent of this host: its data folder, its process, and the settings that it runs with.
+//! The server or agent of this host: its data directory, its process, and the settings that it runs with.
 
 use std::{
     fs,
@@ -41,7 +41,7 @@ pub(crate) struct Installation {
     pub is_worker: bool,
 }
 
-/// The process that has locked the data folder.
+/// The process that has locked the data directory.
 pub(crate) struct Process {
     pub id: u32,
     is_server: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Process {
 }
 
 impl Installation {
-    /// Fails if the data folder or the settings cannot be read, or if these are invalid.
+    /// Fails if the data directory or the settings cannot be read, or if these are invalid.
     pub(super) fn find(
         data_dir: &Path,
         file: Option<&Path>,

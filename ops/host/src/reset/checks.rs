@@ -14,14 +14,14 @@ use super::{layout::Layout, processes};
 const MEMBERS_MAX: Duration = Duration::from_secs(10);
 const STOP_IT: &str = "stop it first, as with `systemctl disable --now kontiki kontiki-agent`";
 
-/// Fails while a server or agent runs, also with another data folder: the network is that of the
-/// whole host. Returns the lock of the data folder.
+/// Fails while a server or agent runs, also with another data directory: the network is that of the
+/// whole host. Returns the lock of the data directory.
 pub(super) fn stopped(layout: &Layout) -> Result<Option<File>> {
-    let folder = layout.data_dir.display();
+    let directory = layout.data_dir.display();
     let lock = match File::open(layout.data_dir.join("lock")) {
         Ok(lock) => Some(lock),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => bail!("cannot open the data folder {folder}: {error}; run this with sudo"),
+        Err(error) => bail!("cannot open the data folder {directory}: {error}; run this with sudo"),
     };
     let all = processes::all();
     if let Some(service) = all.iter().find(|process| process.is_service()) {
@@ -32,7 +32,7 @@ pub(super) fn stopped(layout: &Layout) -> Result<Option<File>> {
         bail!("the containers of this host belong to {0}; add --data-dir {0}", other.display());
     }
     let is_free = lock.as_ref().is_none_or(|lock| lock.try_lock().is_ok());
-    ensure!(is_free, "another process uses the data folder {folder}; {STOP_IT}");
+    ensure!(is_free, "another process uses the data folder {directory}; {STOP_IT}");
     ensure!(
         !layout.is_worker() || rustix::process::geteuid().is_root(),
         "only root can reset a worker; run this with sudo"

@@ -89,7 +89,7 @@ async fn kill_all(layout: &Layout) -> Result<()> {
     }
 }
 
-/// Killed shims leave their sockets in the folder that all containerds share.
+/// Killed shims leave their sockets in the directory that all containerds share.
 fn remove_shim_sockets(layout: &Layout) -> Result<()> {
     let tasks = layout.containerd_state().join("io.containerd.runtime.v2.task/k8s.io");
     for task in names(&tasks) {

@@ -1,6 +1,6 @@
-//! Unmounts volumes, and deletes logs and the data folder.
+//! Unmounts volumes, and deletes logs and the data directory.
 //!
-//! Nothing is deleted below a mount, except on disks that hold folders of ours. Symbolic links are not
+//! Nothing is deleted below a mount, except on disks that hold directories of ours. Symbolic links are not
 //! followed.
 
 use std::{
@@ -14,7 +14,7 @@ use kontiki_netproxy::command;
 
 use super::layout::{Layout, is_ours, names};
 
-/// Folders for which an administrator may have mounted a disk. It stays mounted, and is emptied.
+/// Directories for which an administrator may have mounted a disk. It stays mounted, and is emptied.
 const DISKS: [&str; 9] = [
     "kubelet",
     "kubelet/containerd",
@@ -26,7 +26,7 @@ const DISKS: [&str; 9] = [
     "store/snapshots",
     "store/state",
 ];
-/// Folders of the kubelet in which it, containerd or drivers mount volumes and containers.
+/// Directories of the kubelet in which it, containerd or drivers mount volumes and containers.
 const MOUNTED_IN: [&str; 5] =
     ["containerd/root", "containerd/state", "local-volumes", "plugins", "pods"];
 const CONTAINER_LOGS: &str = "/var/log/containers";
@@ -37,7 +37,7 @@ const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
 pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     remove_runtime_state(&layout.containerd_state())?;
     // The table of mounts has paths without links.
-    let Ok(folder) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };
+    let Ok(directory) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };
     for inner in MOUNTED_IN {
         if let Ok(inner) = fs::canonicalize(layout.kubelet().join(inner)) {
             unmount_below(&inner)?;
@@ -54,32 +54,32 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
         kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
     }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
-    empty_data_folder(&folder, &mounts(&folder)?)
+    empty_data_directory(&directory, &mounts(&directory)?)
 }
 
-/// Mount points below a folder, outer ones first.
-fn mounts(folder: &Path) -> Result<Vec<PathBuf>> {
-    let mounts = mounts_below(folder).context("cannot read the table of mounts")?;
-    Ok(mounts.into_iter().map(|mount| mount.path).filter(|path| path != folder).collect())
+/// Mount points below a directory, outer ones first.
+fn mounts(directory: &Path) -> Result<Vec<PathBuf>> {
+    let mounts = mounts_below(directory).context("cannot read the table of mounts")?;
+    Ok(mounts.into_iter().map(|mount| mount.path).filter(|path| path != directory).collect())
 }
 
-fn unmount_below(folder: &Path) -> Result<()> {
+fn unmount_below(directory: &Path) -> Result<()> {
     let mut problem = None;
-    for mount in mounts(folder)?.iter().rev() {
+    for mount in mounts(directory)?.iter().rev() {
         // It also fails for a mount point that is not empty, which does not matter here.
         problem = unmount_and_remove_empty(mount).err().or(problem);
     }
-    let left = mounts(folder)?;
+    let left = mounts(directory)?;
     let problem = problem.map(|error| format!(": {error}")).unwrap_or_default();
     ensure!(left.is_empty(), "cannot unmount {}{problem}", left[0].display());
     Ok(())
 }
 
-fn remove_runtime_state(folder: &Path) -> Result<()> {
-    let Ok(real) = fs::canonicalize(folder) else { return Ok(()) };
+fn remove_runtime_state(directory: &Path) -> Result<()> {
+    let Ok(real) = fs::canonicalize(directory) else { return Ok(()) };
     unmount_below(&real)?;
     delete(&real, &[])?;
-    for parent in folder.ancestors().skip(1).take_while(|parent| *parent != Path::new("/run")) {
+    for parent in directory.ancestors().skip(1).take_while(|parent| *parent != Path::new("/run")) {
         let _ = fs::remove_dir(parent);
     }
     Ok(())
@@ -99,7 +99,7 @@ async fn detach(image: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Another kubelet may have logs in the same folders.
+/// Another kubelet may have logs in the same directories.
 fn remove_logs(layout: &Layout) -> Result<()> {
     let logs = &layout.node.pod_logs_dir;
     let is_of_pod =
@@ -115,22 +115,22 @@ fn remove_logs(layout: &Layout) -> Result<()> {
     let Ok(logs) = fs::canonicalize(logs) else { return Ok(()) };
     let mounts = mounts(&logs)?;
     let of_pods = names(&logs).into_iter().filter(|name| is_of_pod(name));
-    of_pods.map(|name| logs.join(name)).try_for_each(|folder| delete(&folder, &mounts))
+    of_pods.map(|name| logs.join(name)).try_for_each(|directory| delete(&directory, &mounts))
 }
 
-/// Deletes our entries, and the folder if they were all. Returns notes about what is kept.
-fn empty_data_folder(folder: &Path, mounts: &[PathBuf]) -> Result<Vec<String>> {
-    let is_disk = |mount: &&PathBuf| DISKS.iter().any(|disk| folder.join(disk) == **mount);
+/// Deletes our entries, and the directory if they were all. Returns notes about what is kept.
+fn empty_data_directory(directory: &Path, mounts: &[PathBuf]) -> Result<Vec<String>> {
+    let is_disk = |mount: &&PathBuf| DISKS.iter().any(|disk| directory.join(disk) == **mount);
     let (disks, foreign): (Vec<&PathBuf>, Vec<&PathBuf>) = mounts.iter().partition(is_disk);
     let (mut ours, others): (Vec<String>, Vec<String>) =
-        names(folder).into_iter().partition(|name| is_ours(name));
+        names(directory).into_iter().partition(|name| is_ours(name));
     let mut notes = Vec::new();
-    // By these two a second run knows the folder.
+    // By these two a second run knows the directory.
     ours.sort_by_key(|name| (name == "lock", name == "cluster.json"));
-    if mounts.iter().any(|mount| ours.iter().any(|name| mount.starts_with(folder.join(name)))) {
+    if mounts.iter().any(|mount| ours.iter().any(|name| mount.starts_with(directory.join(name)))) {
         ours.retain(|name| name != "lock");
     }
-    for path in ours.iter().map(|name| folder.join(name)) {
+    for path in ours.iter().map(|name| directory.join(name)) {
         if let Ok(target) = fs::read_link(&path) {
             notes.push(format!(
                 "Kept {}, to which {} was a link.",
@@ -147,13 +147,13 @@ fn empty_data_folder(folder: &Path, mounts: &[PathBuf]) -> Result<Vec<String>> {
     let kept = foreign.into_iter().map(|mount| format!("Kept the mount {}.", mount.display()));
     notes.extend(kept);
     let others = others.iter().filter(|name| *name != "lost+found");
-    notes.extend(others.map(|name| format!("Kept {}.", folder.join(name).display())));
+    notes.extend(others.map(|name| format!("Kept {}.", directory.join(name).display())));
     // It may be a mount point, too.
-    let _ = fs::remove_dir(folder);
+    let _ = fs::remove_dir(directory);
     Ok(notes)
 }
 
-/// Deletes a file or a tree, but no mount, and no folder that leads to one.
+/// Deletes a file or a tree, but no mount, and no directory that leads to one.
 fn delete(path: &Path, mounts: &[PathBuf]) -> Result<()> {
     if mounts.iter().any(|mount| mount == path) {
         return Ok(());
@@ -198,7 +198,7 @@ mod tests {
         }
         std::os::unix::fs::symlink("../elsewhere", data.join("manifests")).unwrap();
         let mounts = ["kubelet/seccomp", "store"].map(|mount| data.join(mount));
-        let notes = empty_data_folder(&data, &mounts).unwrap();
+        let notes = empty_data_directory(&data, &mounts).unwrap();
         assert_eq!(files.map(|(file, _)| (file, root.path().join(file).exists())), files);
         assert_eq!(names(&data), ["backup.tar", "kubelet", "lock", "store"]);
         assert_eq!(notes.len(), 3, "{notes:?}");

@@ -27,7 +27,7 @@ struct Settings {
     container_runtime_endpoint: Option<String>,
 }
 
-/// The folders and settings of the service.
+/// The directories and settings of the service.
 pub(super) struct Layout {
     /// Absolute, as the service has named it.
     pub(super) data_dir: PathBuf,
@@ -39,7 +39,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Fails if the data folder is not one of ours.
+    /// Fails if the data directory is not one of ours.
     pub(super) fn find(config: Option<&Path>, data_dir: Option<PathBuf>) -> Result<Layout> {
         let settings =
             kontiki_config::read_layers(config, &Settings { data_dir, ..Settings::default() })?;
@@ -78,7 +78,7 @@ impl Layout {
         self.data_dir.join("kubelet")
     }
 
-    /// The folder of the worker's own containerd.
+    /// The directory of the worker's own containerd.
     pub(super) fn containerd(&self) -> PathBuf {
         self.kubelet().join("containerd")
     }
@@ -90,13 +90,13 @@ impl Layout {
 
     /// The images of local volumes.
     pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
-        let folder = self.kubelet().join("local-volumes");
-        let images = names(&folder).into_iter().filter(|name| name.ends_with(".img"));
-        images.map(|name| folder.join(name)).collect()
+        let directory = self.kubelet().join("local-volumes");
+        let images = names(&directory).into_iter().filter(|name| name.ends_with(".img"));
+        images.map(|name| directory.join(name)).collect()
     }
 }
 
-/// Whether servers or agents make an entry of the data folder.
+/// Whether servers or agents make an entry of the data directory.
 pub(super) fn is_ours(name: &str) -> bool {
     const NAMES: [&str; 20] = [
         "admin.kubeconfig",
@@ -125,9 +125,9 @@ pub(super) fn is_ours(name: &str) -> bool {
         || NAMES.contains(&name.strip_suffix(".partial").unwrap_or(name))
 }
 
-/// The names in a folder, sorted; none if it cannot be read.
-pub(super) fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// The names in a directory, sorted; none if it cannot be read.
+pub(super) fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> =
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn the_record_of_the_worker_counts_more_than_the_configuration() {
-        let folder = tempfile::tempdir().unwrap();
-        let (config, data) = (folder.path().join("config.yaml"), folder.path().join("data"));
+        let directory = tempfile::tempdir().unwrap();
+        let (config, data) = (directory.path().join("config.yaml"), directory.path().join("data"));
         let text = format!("data-dir: {}/\ncgroup-root: /a\njoin: host\n", data.display());
         fs::write(&config, text).unwrap();
         let layout = Layout::find(Some(&config), None).unwrap();

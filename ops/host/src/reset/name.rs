@@ -11,7 +11,7 @@ use kontiki_membership::join::{
     holder::Holder,
     state::{Origin, State},
 };
-use kontiki_pki::Folder;
+use kontiki_pki::Directory;
 
 use super::layout::Layout;
 
@@ -31,7 +31,7 @@ pub(super) async fn release(layout: &Layout) -> Option<String> {
 }
 
 async fn ask(layout: &Layout, state: &State) -> Result<()> {
-    let pki = Folder::new(&layout.data_dir);
+    let pki = Directory::new(&layout.data_dir);
     let (identity, _) = pki.node()?.context("the node has no certificates")?;
     let client = Client::remote(ConnectOptions {
         servers: ServerList::new(state.servers.clone()),

@@ -87,13 +87,13 @@ async fn remove_dns_addresses(layout: &Layout) -> Result<(), Error> {
 
 /// They are left if containerd has not removed the pods.
 fn remove_cni_results() -> Result<()> {
-    let folder = Path::new(CNI_RESULTS);
-    for name in names(folder) {
+    let directory = Path::new(CNI_RESULTS);
+    for name in names(directory) {
         let sandbox = name.strip_prefix(NETWORK).and_then(|rest| rest.strip_suffix("-eth0"));
         let sandbox = sandbox.and_then(|id| id.strip_prefix('-'));
         if let Some(id) = sandbox.filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit())) {
-            kontiki_files::remove_if_exists(&folder.join(format!("cni-loopback-{id}-lo")))?;
-            kontiki_files::remove_if_exists(&folder.join(&name))?;
+            kontiki_files::remove_if_exists(&directory.join(format!("cni-loopback-{id}-lo")))?;
+            kontiki_files::remove_if_exists(&directory.join(&name))?;
         }
     }
     Ok(())

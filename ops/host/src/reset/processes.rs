@@ -49,12 +49,12 @@ impl Process {
             && self.shares_network()
     }
 
-    /// The data folder of the worker whose shim or containerd it is, in the network of this process.
+    /// The data directory of the worker whose shim or containerd it is, in the network of this process.
     pub(super) fn data_dir(&self) -> Option<&Path> {
         let mut found =
             self.words.iter().filter_map(|word| word.split_once("/kubelet/containerd/"));
-        let (folder, _) = found.next().filter(|_| self.program().starts_with("containerd"))?;
-        self.shares_network().then(|| Path::new(folder))
+        let (directory, _) = found.next().filter(|_| self.program().starts_with("containerd"))?;
+        self.shares_network().then(|| Path::new(directory))
     }
 
     fn shares_network(&self) -> bool {
@@ -63,9 +63,9 @@ impl Process {
     }
 
     /// Whether it is the worker's own containerd, or one of its shims.
-    fn is_runtime(&self, folder: &Path) -> bool {
+    fn is_runtime(&self, directory: &Path) -> bool {
         self.program().starts_with("containerd")
-            && self.words.iter().any(|word| Path::new(word).starts_with(folder))
+            && self.words.iter().any(|word| Path::new(word).starts_with(directory))
     }
 
     fn is_in_pod(&self, layout: &Layout) -> bool {
@@ -79,9 +79,9 @@ impl Process {
 
 /// The worker's own containerd, its shims, the processes of its pods, and all their descendants. Pure.
 pub(super) fn worker_processes(all: &[Process], layout: &Layout) -> BTreeSet<i32> {
-    let folder = layout.containerd();
+    let directory = layout.containerd();
     let known =
-        all.iter().filter(|process| process.is_runtime(&folder) || process.is_in_pod(layout));
+        all.iter().filter(|process| process.is_runtime(&directory) || process.is_in_pod(layout));
     let mut found: BTreeSet<i32> = known.map(|process| process.pid).collect();
     loop {
         let children = all.iter().filter(|process| found.contains(&process.parent));

@@ -25,7 +25,7 @@ pub(super) struct Archive {
     tar: tar::Builder<GzEncoder<File>>,
     /// Removed unless the archive is finished.
     unfinished: Option<PathBuf>,
-    folder: String,
+    directory: String,
     began: Instant,
     timeout: Duration,
     bytes_left: usize,
@@ -35,8 +35,8 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Creates the file with mode 0600. Its contents will be in one folder.
-    pub(super) fn create(path: &Path, folder: &str, timeout: Duration) -> Result<Archive> {
+    /// Creates the file with mode 0600. Its contents will be in one directory.
+    pub(super) fn create(path: &Path, directory: &str, timeout: Duration) -> Result<Archive> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let file = file.with_context(|| {
             format!("cannot create {} (--output names another file)", path.display())
@@ -45,7 +45,7 @@ impl Archive {
             redactor: Redactor::default(),
             tar: tar::Builder::new(GzEncoder::new(file, Compression::fast())),
             unfinished: Some(path.to_owned()),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             began: Instant::now(),
             timeout,
             bytes_left: TOTAL_BYTES_MAX,
@@ -114,8 +114,11 @@ impl Archive {
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(jiff::Timestamp::now().as_second().unsigned_abs());
-        let written =
-            self.tar.append_data(&mut header, format!("{}/{name}", self.folder), text.as_bytes());
+        let written = self.tar.append_data(
+            &mut header,
+            format!("{}/{name}", self.directory),
+            text.as_bytes(),
+        );
         written.context("cannot write the archive")
     }
 
@@ -145,8 +148,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn size_and_time_are_limited() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.tar.gz");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.tar.gz");
         let mut archive = Archive::create(&path, "a", Duration::from_secs(600)).unwrap();
         archive.bytes_left = 10;
         archive.add("long", Ok("one\ntwo\nthree\n".to_owned())).unwrap();

@@ -79,11 +79,11 @@ pub(super) async fn collect(
         archive.add_json("host/cluster.json", Ok(kontiki_json::to_value(state)?))?;
     }
     if let Some(process) = &host.process {
-        let folder = Path::new("/proc").join(process.id.to_string());
-        add_file(archive, "host/process.txt", &folder.join("status")).await?;
+        let directory = Path::new("/proc").join(process.id.to_string());
+        add_file(archive, "host/process.txt", &directory.join("status")).await?;
         // Without systemd, the log may be in a file.
-        if fs::metadata(folder.join("fd/2")).is_ok_and(|stderr| stderr.is_file()) {
-            add_file(archive, "host/stderr.log", &folder.join("fd/2")).await?;
+        if fs::metadata(directory.join("fd/2")).is_ok_and(|stderr| stderr.is_file()) {
+            add_file(archive, "host/stderr.log", &directory.join("fd/2")).await?;
         }
     }
     if host.is_worker {

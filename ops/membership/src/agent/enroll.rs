@@ -1,4 +1,4 @@
-//! Joins an agent to its cluster: gets its certificates signed and keeps them in the data folder.
+//! Joins an agent to its cluster: gets its certificates signed and keeps them in the data directory.
 
 use std::net::IpAddr;
 
@@ -9,13 +9,13 @@ use kontiki_base::{
     tls::{Credentials, Identity, Roots},
 };
 use kontiki_config::{ClusterSettings, Common, own_addresses, present_addresses};
-use kontiki_pki::Folder;
+use kontiki_pki::Directory;
 use kontiki_routes::paths::JOIN_AGENT_PATH;
 
 use super::rotation::{CA, Followed};
 use crate::join::{
     call, holder,
-    state::{DataFolder, Origin, State},
+    state::{DataDirectory, Origin, State},
     wire::{AgentReply, AgentRequest},
 };
 
@@ -41,7 +41,7 @@ pub struct Node {
     pub serving: Credentials,
     pub roots: Roots,
     pub state: State,
-    pub pki: Folder,
+    pub pki: Directory,
 }
 
 impl Node {
@@ -49,13 +49,13 @@ impl Node {
     pub fn follow_settings(
         &mut self,
         current: Option<ClusterSettings>,
-        folder: &DataFolder,
+        directory: &DataDirectory,
     ) -> Result<()> {
         let extended = current.and_then(|current| self.state.cluster.with_second_family(&current));
         if let Some(extended) = extended {
             tracing::info!("the cluster has a second address family now");
             self.state.cluster = extended;
-            folder.save_state(&self.state)?;
+            directory.save_state(&self.state)?;
         }
         Ok(())
     }
@@ -69,25 +69,25 @@ impl Node {
     }
 }
 
-/// Reads the data folder, or joins the cluster with the token.
-pub async fn enroll(config: &Common, folder: &DataFolder) -> Result<Node> {
-    let pki = Folder::new(&folder.path);
-    let state = match folder.state()? {
+/// Reads the data directory, or joins the cluster with the token.
+pub async fn enroll(config: &Common, directory: &DataDirectory) -> Result<Node> {
+    let pki = Directory::new(&directory.path);
+    let state = match directory.state()? {
         Some(state) if state.origin != Origin::Agent => bail!(
             "the data folder {} belongs to the server {}; choose another --data-dir",
-            folder.path.display(),
+            directory.path.display(),
             state.node_name
         ),
         Some(state) => {
-            check(config, folder, &pki, &state)?;
+            check(config, directory, &pki, &state)?;
             match unusable(&pki, &state, Timestamp::now())? {
                 None => state,
-                Some(problem) => join_again(config, folder, &pki, &state, &problem).await?,
+                Some(problem) => join_again(config, directory, &pki, &state, &problem).await?,
             }
         }
         None => {
             let host = config.join.as_deref().context(NEEDS_CLUSTER)?;
-            join(config, host, folder, &pki).await?
+            join(config, host, directory, &pki).await?
         }
     };
     let (client, serving) = pki.node()?.context("the node's certificates are gone")?;
@@ -105,19 +105,19 @@ pub async fn enroll(config: &Common, folder: &DataFolder) -> Result<Node> {
     })
 }
 
-/// Checks that the flags match the data folder.
-fn check(config: &Common, folder: &DataFolder, pki: &Folder, state: &State) -> Result<()> {
-    // Without its `pki` folder the node joins again, which it has to if it missed a rotation of the CA.
+/// Checks that the flags match the data directory.
+fn check(config: &Common, directory: &DataDirectory, pki: &Directory, state: &State) -> Result<()> {
+    // Without its `pki` directory the node joins again, which it has to if it missed a rotation of the CA.
     if pki.file(CA).exists() {
         let mut hashes = kontiki_pki::fingerprints(&Roots::load(&pki.file(CA))?)?;
         hashes.extend(Followed::load(pki)?.former_hashes);
-        folder.check_cluster(&hashes, config.token.as_deref())?;
+        directory.check_cluster(&hashes, config.token.as_deref())?;
     }
     if config.node_name != state.node_name {
         bail!(
             "the data folder {} is that of node {}, not of {}; choose another --data-dir or \
              --node-name {}",
-            folder.path.display(),
+            directory.path.display(),
             state.node_name,
             config.node_name,
             state.node_name
@@ -127,7 +127,7 @@ fn check(config: &Common, folder: &DataFolder, pki: &Folder, state: &State) -> R
 }
 
 /// Why the node's certificates cannot be used, if they cannot.
-fn unusable(pki: &Folder, state: &State, now: Timestamp) -> Result<Option<String>> {
+fn unusable(pki: &Directory, state: &State, now: Timestamp) -> Result<Option<String>> {
     let Some((client, _)) = pki.node()? else {
         return Ok(Some(format!("the certificates of node {} are missing", state.node_name)));
     };
@@ -139,8 +139,8 @@ fn unusable(pki: &Folder, state: &State, now: Timestamp) -> Result<Option<String
 /// Gets new certificates with the token when the old ones have expired. Pods and data are kept.
 async fn join_again(
     config: &Common,
-    folder: &DataFolder,
-    pki: &Folder,
+    directory: &DataDirectory,
+    pki: &Directory,
     state: &State,
     problem: &str,
 ) -> Result<State> {
@@ -155,7 +155,7 @@ async fn join_again(
         config.join.as_ref().map_or_else(|| state.servers.clone(), |host| vec![host.clone()]);
     let mut failure = anyhow!("{problem}, and no server is known; give --join HOST");
     for host in hosts {
-        match join(config, &host, folder, pki).await {
+        match join(config, &host, directory, pki).await {
             Ok(state) => return Ok(state),
             Err(error) => failure = error,
         }
@@ -163,7 +163,12 @@ async fn join_again(
     Err(failure)
 }
 
-async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) -> Result<State> {
+async fn join(
+    config: &Common,
+    host: &str,
+    directory: &DataDirectory,
+    pki: &Directory,
+) -> Result<State> {
     // Which of them the node needs depends on the cluster.
     let addresses = match &config.node_ip {
         Some(given) => given.addresses().to_vec(),
@@ -174,7 +179,7 @@ async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) ->
     let (serving_request, serving_key) = signing_request()?;
     let request = AgentRequest {
         node_name: config.node_name.clone(),
-        node_secret: Some(holder::secret(&folder.path)?),
+        node_secret: Some(holder::secret(&directory.path)?),
         addresses,
         client_request,
         serving_request,
@@ -187,7 +192,7 @@ async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) ->
     {
         bail!("{host} has sent a CA certificate that does not match the token's hash");
     }
-    kontiki_files::create_private_folder(&pki.file(""))?;
+    kontiki_files::create_private_directory(&pki.file(""))?;
     kontiki_files::write_private(&pki.file(CA), &roots.pem)?;
     let pair = |chain_pem, key_pem| Identity { chain_pem, key_pem };
     let client = pair(reply.client_chain, client_key);
@@ -200,7 +205,7 @@ async fn join(config: &Common, host: &str, folder: &DataFolder, pki: &Folder) ->
         cluster: reply.cluster,
         servers: reply.servers,
     };
-    folder.save_state(&state)?;
+    directory.save_state(&state)?;
     tracing::info!("joined the cluster of {host} as node {}", config.node_name);
     Ok(state)
 }

@@ -11,7 +11,7 @@ use kontiki_base::{
     tls::{Credentials, Identity, Roots},
 };
 use kontiki_client::Client;
-use kontiki_pki::{Folder, renewal};
+use kontiki_pki::{Directory, renewal};
 use kontiki_routes::paths::RENEW_PATH;
 use tokio::sync::watch;
 
@@ -30,7 +30,7 @@ pub struct Renewal {
     addresses: Vec<IpAddr>,
     client: Credentials,
     serving: Credentials,
-    pki: Folder,
+    pki: Directory,
     api: Client,
 }
 

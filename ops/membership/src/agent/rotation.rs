@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::Node;
 use kontiki_base::{backoff::Backoff, tls::Roots};
 use kontiki_client::{Client, ObjectKey, Patch};
 use kontiki_json::json;
-use kontiki_pki::Folder;
+use kontiki_pki::Directory;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::join::wire::rotation::{AgentReport, REPORT_ANNOTATION};
 
-/// The trusted CAs, in the `pki` folder.
+/// The trusted CAs, in the `pki` directory.
 pub(super) const CA: &str = "ca.crt";
 const FILE: &str = "rotation.json";
 
@@ -30,7 +30,7 @@ pub(super) struct Followed {
 }
 
 impl Followed {
-    pub(super) fn load(pki: &Folder) -> Result<Followed> {
+    pub(super) fn load(pki: &Directory) -> Result<Followed> {
         let path = pki.file(FILE);
         let Some(text) = kontiki_files::read_if_exists(&path)? else {
             return Ok(Followed::default());
@@ -39,7 +39,7 @@ impl Followed {
     }
 
     /// Writes the file, unless the cluster has never rotated anything.
-    pub(super) fn save(&self, pki: &Folder) -> Result<()> {
+    pub(super) fn save(&self, pki: &Directory) -> Result<()> {
         if *self == Followed::default() {
             return kontiki_files::remove_if_exists(&pki.file(FILE));
         }
@@ -47,7 +47,7 @@ impl Followed {
     }
 
     /// Saves the CAs of a serial, if that is later than the one of the saved CAs.
-    pub(super) fn save_roots(pki: &Folder, serial: u64, roots: &Roots) -> Result<bool> {
+    pub(super) fn save_roots(pki: &Directory, serial: u64, roots: &Roots) -> Result<bool> {
         let mut followed = Followed::load(pki)?;
         if serial <= followed.ca_serial {
             return Ok(false);
@@ -96,10 +96,10 @@ mod tests {
     #[test]
     fn answer_of_a_server_that_is_behind_does_not_bring_old_roots_back() {
         let data = tempfile::tempdir().unwrap();
-        let pki = Folder::new(data.path());
+        let pki = Directory::new(data.path());
         let [old, new] = ["old", "new"].map(|name| Authority::generate(name).unwrap());
         let roots = |authority: &Authority| Roots { pem: authority.certificate_pem.clone() };
-        kontiki_files::create_private_folder(&pki.file("")).unwrap();
+        kontiki_files::create_private_directory(&pki.file("")).unwrap();
         kontiki_files::write_private(&pki.file(CA), &old.certificate_pem).unwrap();
         assert!(Followed::save_roots(&pki, 7, &roots(&new)).unwrap());
         assert!(!Followed::save_roots(&pki, 6, &roots(&old)).unwrap());

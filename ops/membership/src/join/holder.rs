@@ -1,6 +1,6 @@
 //! Which machine has a node's name.
 //!
-//! An agent keeps a random secret in its data folder and writes its hash to its Node. A join under
+//! An agent keeps a random secret in its data directory and writes its hash to its Node. A join under
 //! that name then needs the secret, until the Node is deleted or the name is released.
 
 use std::path::Path;
@@ -60,13 +60,13 @@ pub async fn release(client: &Client, name: &str) -> Result<(), Error> {
     client.patch::<Node>(&ObjectKey::new("", name), patch).await.map(drop)
 }
 
-/// The secret in a data folder, if it has one.
+/// The secret in a data directory, if it has one.
 pub fn saved_secret(data_dir: &Path) -> Result<Option<String>> {
     let text = kontiki_files::read_if_exists(&data_dir.join(SECRET_FILE))?;
     Ok(text.map(|text| text.trim().to_owned()).filter(|secret| !secret.is_empty()))
 }
 
-/// The secret in a data folder, which is made at the first use.
+/// The secret in a data directory, which is made at the first use.
 pub fn secret(data_dir: &Path) -> Result<String> {
     if let Some(secret) = saved_secret(data_dir)? {
         return Ok(secret);
@@ -127,9 +127,9 @@ mod tests {
 
     #[test]
     fn the_secret_is_made_once() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(saved_secret(folder.path()).unwrap(), None);
-        let made = secret(folder.path()).unwrap();
-        assert_eq!((made.len(), secret(folder.path()).unwrap()), (43, made));
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(saved_secret(directory.path()).unwrap(), None);
+        let made = secret(directory.path()).unwrap();
+        assert_eq!((made.len(), secret(directory.path()).unwrap()), (43, made));
     }
 }

@@ -1,4 +1,4 @@
-//! The state of a data folder, with which a restart needs no flags.
+//! The state of a data directory, with which a restart needs no flags.
 
 use std::{
     fs::File,
@@ -37,7 +37,7 @@ pub struct State {
 }
 
 impl State {
-    /// Reads the state of the folder at `path`; `None` in a new one.
+    /// Reads the state of the directory at `path`; `None` in a new one.
     pub fn load(path: &Path) -> Result<Option<State>> {
         let path = path.join(FILE);
         let Some(text) = kontiki_files::read_if_exists(&path)? else { return Ok(None) };
@@ -46,23 +46,23 @@ impl State {
             .with_context(|| format!("{} is damaged", path.display()))
     }
 
-    /// Writes the state of the folder at `path`, which this process must have locked.
+    /// Writes the state of the directory at `path`, which this process must have locked.
     pub fn save(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_string_pretty(self).context("cannot write the state")?;
         kontiki_files::write_private(&path.join(FILE), &format!("{text}\n"))
     }
 }
 
-/// The data folder, locked by this process.
-pub struct DataFolder {
+/// The data directory, locked by this process.
+pub struct DataDirectory {
     pub path: PathBuf,
     _lock: File,
 }
 
-impl DataFolder {
-    /// Creates the folder if necessary, and locks it.
-    pub fn open(path: &Path) -> Result<DataFolder> {
-        kontiki_files::create_private_folder(path)?;
+impl DataDirectory {
+    /// Creates the directory if necessary, and locks it.
+    pub fn open(path: &Path) -> Result<DataDirectory> {
+        kontiki_files::create_private_directory(path)?;
         let lock_path = path.join(LOCK);
         let lock = File::create(&lock_path)
             .with_context(|| format!("cannot write {}", lock_path.display()))?;
@@ -73,10 +73,10 @@ impl DataFolder {
                 path.display()
             );
         }
-        Ok(DataFolder { path: path.to_path_buf(), _lock: lock })
+        Ok(DataDirectory { path: path.to_path_buf(), _lock: lock })
     }
 
-    /// The saved state; `None` in a new folder.
+    /// The saved state; `None` in a new directory.
     pub fn state(&self) -> Result<Option<State>> {
         State::load(&self.path)
     }
@@ -85,7 +85,7 @@ impl DataFolder {
         state.save(&self.path)
     }
 
-    /// Refuses a token for a cluster that is not this folder's. `hashes` are those of all CAs that its
+    /// Refuses a token for a cluster that is not this directory's. `hashes` are those of all CAs that its
     /// cluster has had, the current one first.
     pub(crate) fn check_cluster(&self, hashes: &[String], token: Option<&str>) -> Result<()> {
         let Some(token) = token else { return Ok(()) };
@@ -110,10 +110,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_is_locked_and_keeps_its_state() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = DataFolder::open(folder.path()).unwrap();
-        let error = DataFolder::open(folder.path()).err().unwrap().to_string();
+    fn directory_is_locked_and_keeps_its_state() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDirectory::open(directory.path()).unwrap();
+        let error = DataDirectory::open(directory.path()).err().unwrap().to_string();
         assert!(error.contains("is in use by another kontiki process"), "{error}");
         assert_eq!(data.state().unwrap(), None);
         let state = State {
@@ -140,16 +140,16 @@ mod tests {
             "clusterCidr": ["10.42.0.0/16"], "serviceCidr": ["10.43.0.0/16"],
             "clusterDns": ["10.43.0.10"], "clusterDomain": "cluster.local",
             "serviceNodePortRange": "30000-32767"}}"#;
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join(FILE), text).unwrap();
-        let state = State::load(folder.path()).unwrap().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(FILE), text).unwrap();
+        let state = State::load(directory.path()).unwrap().unwrap();
         assert_eq!(state.cluster.pod_network.to_string(), "vxlan-cross-subnet");
     }
 
     #[test]
     fn token_of_another_cluster_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = DataFolder::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDirectory::open(directory.path()).unwrap();
         let own = ["0a".repeat(32), "0c".repeat(32)];
         let token = Token::generate(&"0b".repeat(32)).to_string();
         data.check_cluster(&own, None).unwrap();

@@ -1,13 +1,13 @@
-//! Prepares a server: creates a cluster, joins one, or reads the data folder of an earlier run.
+//! Prepares a server: creates a cluster, joins one, or reads the data directory of an earlier run.
 
 use anyhow::{Context, Result, bail};
 use kontiki_config::Server;
-use kontiki_pki::{Folder, Secrets, fingerprints};
+use kontiki_pki::{Directory, Secrets, fingerprints};
 use kontiki_routes::paths::JOIN_SERVER_PATH;
 
 use crate::join::{
     call,
-    state::{DataFolder, Origin, State},
+    state::{DataDirectory, Origin, State},
     wire::{ServerReply, ServerRequest},
 };
 
@@ -16,22 +16,22 @@ pub struct Prepared {
     /// As they were at the start. `BaseServer::keys` has them after rotations.
     pub secrets: Secrets,
     pub state: State,
-    pub pki: Folder,
+    pub pki: Directory,
     /// Whether the settings of `state` have a second address family that is not saved yet.
     pub adds_family: bool,
 }
 
-/// Reads or creates the data folder. After a crash in between it starts over.
-pub async fn prepare(config: &Server, folder: &DataFolder) -> Result<Prepared> {
-    let pki = Folder::new(&folder.path);
-    let (secrets, mut state) = match (folder.state()?, pki.load()?) {
+/// Reads or creates the data directory. After a crash in between it starts over.
+pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepared> {
+    let pki = Directory::new(&directory.path);
+    let (secrets, mut state) = match (directory.state()?, pki.load()?) {
         (Some(state), _) if state.origin == Origin::Agent => bail!(
             "the data folder {} belongs to the agent {}; choose another --data-dir",
-            folder.path.display(),
+            directory.path.display(),
             state.node_name
         ),
         (Some(state), Some(secrets)) => {
-            folder.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
+            directory.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
             (secrets, state)
         }
         (Some(_), None) => bail!(
@@ -41,10 +41,10 @@ pub async fn prepare(config: &Server, folder: &DataFolder) -> Result<Prepared> {
         (None, saved) => {
             let (secrets, state) = match &config.common.join {
                 None => create(config, saved)?,
-                Some(host) => join(config, host, folder, saved).await?,
+                Some(host) => join(config, host, directory, saved).await?,
             };
             pki.save(&secrets)?;
-            folder.save_state(&state)?;
+            directory.save_state(&state)?;
             (secrets, state)
         }
     };
@@ -88,12 +88,12 @@ fn create(config: &Server, saved: Option<Secrets>) -> Result<(Secrets, State)> {
 async fn join(
     config: &Server,
     host: &str,
-    folder: &DataFolder,
+    directory: &DataDirectory,
     saved: Option<Secrets>,
 ) -> Result<(Secrets, State)> {
     let token = call::required_token(config.common.token.as_deref())?;
     if let Some(secrets) = saved {
-        folder.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
+        directory.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
     }
     let request = ServerRequest { name: config.common.node_name.clone() };
     let reply: ServerReply = call::post(host, &token, JOIN_SERVER_PATH, &request).await?;

@@ -1,5 +1,5 @@
 //! The certificates of a server: issued at its start, and renewed before they expire or when they are
-//! rotated. Those of the administrator are also written to the data folder.
+//! rotated. Those of the administrator are also written to the data directory.
 
 use std::{
     future::ready,
@@ -12,11 +12,11 @@ use anyhow::Result;
 use jiff::Timestamp;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_config::{Server, nth_address};
-use kontiki_pki::{Folder, Secrets, ServerIdentities, ServerNames, renewal};
+use kontiki_pki::{Directory, Secrets, ServerIdentities, ServerNames, renewal};
 use parking_lot::Mutex;
 
 use super::bootstrap::Prepared;
-use crate::join::state::{DataFolder, State};
+use crate::join::state::{DataDirectory, State};
 
 const RENEWAL: TaskKind = TaskKind::logged("certificate renewal");
 
@@ -26,8 +26,8 @@ pub struct Certificates {
     /// Locked while certificates are replaced or written.
     secrets: Mutex<Secrets>,
     pub server: ServerNames,
-    pki: Folder,
-    folder: PathBuf,
+    pki: Directory,
+    directory: PathBuf,
     api_address: SocketAddr,
 }
 
@@ -35,7 +35,7 @@ impl Certificates {
     /// Issues certificates with every address of this server.
     pub fn issue(
         config: &Server,
-        folder: &DataFolder,
+        directory: &DataDirectory,
         prepared: &Prepared,
         api_address: SocketAddr,
         node_addresses: &[IpAddr],
@@ -46,7 +46,7 @@ impl Certificates {
             secrets: Mutex::new(prepared.secrets.clone()),
             server,
             pki: prepared.pki.clone(),
-            folder: folder.path.clone(),
+            directory: directory.path.clone(),
             api_address,
         };
         certificates.save()?;
@@ -110,12 +110,13 @@ impl Certificates {
     pub fn save_kubeconfig(&self) -> Result<()> {
         let secrets = self.secrets.lock();
         let own = self.api_address.to_string();
-        let mut servers = State::load(&self.folder)?.map(|state| state.servers).unwrap_or_default();
+        let mut servers =
+            State::load(&self.directory)?.map(|state| state.servers).unwrap_or_default();
         servers.retain(|server| *server != own);
         servers.insert(0, own);
         let admin = self.identities.admin.identity();
         let text = kontiki_kubeconfig::render(&servers, &secrets.cluster.roots(), &admin)?;
-        kontiki_files::write_private(&self.folder.join("admin.kubeconfig"), &text)
+        kontiki_files::write_private(&self.directory.join("admin.kubeconfig"), &text)
     }
 }
 

@@ -17,13 +17,13 @@ use kontiki_pki::{
 use kontiki_raft::Store;
 
 use super::{rotation, rotation::ServerKeys};
-use crate::join::state::DataFolder;
+use crate::join::state::DataDirectory;
 
 /// Creates the tokens that have no file yet. If the file exists, the token is not created again, so that
 /// a deleted Secret stays deleted.
-pub async fn ensure(client: &Client, folder: &DataFolder, fingerprint: &str) -> Result<()> {
+pub async fn ensure(client: &Client, directory: &DataDirectory, fingerprint: &str) -> Result<()> {
     for role in [Role::Server, Role::Agent] {
-        let path = folder.path.join(format!("{role}-token"));
+        let path = directory.path.join(format!("{role}-token"));
         if kontiki_files::read_if_exists(&path)?.is_some() {
             continue;
         }
@@ -40,9 +40,9 @@ pub async fn ensure(client: &Client, folder: &DataFolder, fingerprint: &str) -> 
 pub async fn delete_restored(
     client: &Client,
     keys: &ServerKeys,
-    folder: &DataFolder,
+    directory: &DataDirectory,
 ) -> Result<()> {
-    if !restored_tokens::exist(&folder.path) {
+    if !restored_tokens::exist(&directory.path) {
         return Ok(());
     }
     let context = "cannot delete the join tokens of the backup";
@@ -51,10 +51,10 @@ pub async fn delete_restored(
     }
     rotation::forget_tokens(keys).await.context(context)?;
     for role in [Role::Server, Role::Agent] {
-        kontiki_files::remove_if_exists(&folder.path.join(format!("{role}-token")))?;
+        kontiki_files::remove_if_exists(&directory.path.join(format!("{role}-token")))?;
     }
     tracing::info!("the join tokens of the backup are replaced by new ones");
-    restored_tokens::unmark(&folder.path)
+    restored_tokens::unmark(&directory.path)
 }
 
 /// Has the server tokens of earlier releases and of their backups replaced by hashes, once all servers
@@ -86,12 +86,12 @@ async fn hash_readable(client: &Client) -> Result<()> {
 /// Rewrites the files after a rotation: with the hash of the current CA, and with the `ID.SECRET` of
 /// the roles that have a new one.
 pub(super) fn update_files(
-    folder: &Path,
+    directory: &Path,
     fingerprint: &str,
     rotated: &BTreeMap<String, String>,
 ) -> Result<()> {
     for role in [Role::Server, Role::Agent] {
-        let path = folder.join(format!("{role}-token"));
+        let path = directory.join(format!("{role}-token"));
         let saved: Option<Token> =
             kontiki_files::read_if_exists(&path)?.and_then(|text| text.parse().ok());
         let bearer = rotated.get(&role.to_string()).cloned().or(saved.as_ref().map(Token::bearer));

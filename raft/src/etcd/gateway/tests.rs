@@ -14,12 +14,12 @@ use super::*;
 use crate::etcd::{api::Api, tests::member};
 
 async fn services() -> (tempfile::TempDir, Arc<Services>) {
-    let folder = tempfile::tempdir().unwrap();
-    let store = member(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let store = member(directory.path()).await;
     let api = Api::new(store, None, CancellationToken::new());
     let every = Duration::from_secs(600);
     let services = Services::new(api, every, HealthReporter::new(), &Tasks::new()).unwrap();
-    (folder, Arc::new(services))
+    (directory, Arc::new(services))
 }
 
 async fn post(services: &Arc<Services>, path: &str, body: &str) -> Response<Body> {
@@ -114,7 +114,7 @@ const STEPS: &[(&str, &str, u16, &str)] = &[
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_equal_those_of_etcds_gateway() {
-    let (_folder, services) = services().await;
+    let (_directory, services) = services().await;
     for (path, body, code, expected) in STEPS {
         let answer = post(&services, &format!("/v3/{path}"), body).await;
         let found = answer.status();
@@ -127,7 +127,7 @@ async fn responses_equal_those_of_etcds_gateway() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_continues_after_the_client_has_sent_everything() {
-    let (_folder, services) = services().await;
+    let (_directory, services) = services().await;
     let put = r#"{"key":"Zm9v","value":"YmFy"}"#;
     post(&services, "/v3/kv/put", put).await;
     let create = r#"{"create_request":{"key":"Zm9v","start_revision":"1"}}"#;

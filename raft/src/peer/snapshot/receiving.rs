@@ -23,7 +23,7 @@ use crate::{
 };
 
 pub(in crate::peer) struct Receiver {
-    folder: PathBuf,
+    directory: PathBuf,
     /// The files of the last transfer if it was interrupted.
     interrupted: Mutex<Option<Incoming>>,
 }
@@ -40,9 +40,9 @@ fn failed(error: impl Into<io::Error>) -> Status {
 }
 
 impl Receiver {
-    /// Receives below a folder.
-    pub(in crate::peer) fn new(folder: PathBuf) -> Receiver {
-        Receiver { folder, interrupted: Mutex::default() }
+    /// Receives below a directory.
+    pub(in crate::peer) fn new(directory: PathBuf) -> Receiver {
+        Receiver { directory, interrupted: Mutex::default() }
     }
 
     /// The files of an interrupted transfer from a member.
@@ -65,7 +65,7 @@ impl Receiver {
         let mut incoming = match interrupted {
             Some(incoming) => incoming,
             None => {
-                let files = SnapshotFiles::reserve(&self.folder).map_err(failed)?;
+                let files = SnapshotFiles::reserve(&self.directory).map_err(failed)?;
                 Incoming { from, files, complete: HeldFiles::new() }
             }
         };

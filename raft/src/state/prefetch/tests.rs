@@ -12,15 +12,15 @@ use crate::{
 
 /// A state in which the keys `a` and `b` have records of so many bytes, and whose reads are slow.
 fn prefetches(bytes: usize) -> (tempfile::TempDir, Prefetches) {
-    let folder = tempfile::tempdir().unwrap();
-    let (state, ..) = crate::state::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let (state, ..) = crate::state::open(directory.path()).unwrap();
     let write = |key: u8| ((Space::Current, vec![key]), Some(vec![key; bytes].into()));
     state.db().write([b'a', b'b'].map(write)).unwrap();
     let times = Arc::new(ReadTimes::default());
     while !times.are_slow() {
         times.count(true);
     }
-    (folder, Prefetches::new(state, times))
+    (directory, Prefetches::new(state, times))
 }
 
 fn entry(index: u64, txn: Txn) -> Entry {
@@ -49,7 +49,7 @@ async fn keys(prefetches: &mut Prefetches, last_index: u64) -> String {
 
 #[tokio::test]
 async fn compared_and_written_keys_get_their_record_or_none() {
-    let (_folder, mut prefetches) = prefetches(2);
+    let (_directory, mut prefetches) = prefetches(2);
     let txn = Txn {
         compares: vec![Compare::absent("a")],
         success: vec![Op::Delete(Delete::new(KeyRange::key("b")))],
@@ -67,7 +67,7 @@ async fn keys_that_may_have_changed_since_their_read_are_left_out() {
     let cases: [(&[&str], &str); 4] =
         [(&[], "ab"), (&["a"], "b"), (&["c"], "ab"), (&["a", "c"], "")];
     for (batches, expected) in cases {
-        let (_folder, mut prefetches) = prefetches(1);
+        let (_directory, mut prefetches) = prefetches(1);
         prefetches.prefetcher().start(&[entry(9, puts("ab"))]);
         for (index, key) in (0..).zip(batches) {
             assert_eq!(keys(&mut prefetches, index).await, "", "the job is for a later entry");
@@ -80,7 +80,7 @@ async fn keys_that_may_have_changed_since_their_read_are_left_out() {
 #[tokio::test]
 async fn reads_are_not_used_after_unknown_writes() {
     for is_snapshot in [true, false] {
-        let (_folder, mut prefetches) = prefetches(1);
+        let (_directory, mut prefetches) = prefetches(1);
         let prefetcher = prefetches.prefetcher();
         prefetcher.start(&[entry(9, puts("ab"))]);
         if is_snapshot {
@@ -97,7 +97,7 @@ async fn reads_are_not_used_after_unknown_writes() {
 
 #[tokio::test]
 async fn jobs_and_their_bytes_are_bounded() {
-    let (_folder, mut prefetches) = prefetches(BYTES_PER_JOB_MAX);
+    let (_directory, mut prefetches) = prefetches(BYTES_PER_JOB_MAX);
     for index in 0..JOBS_MAX as u64 {
         prefetches.prefetcher().start(&[entry(index, puts("ab"))]);
     }
@@ -106,11 +106,11 @@ async fn jobs_and_their_bytes_are_bounded() {
 }
 
 #[tokio::test]
-async fn folder_can_be_opened_again_when_prefetches_have_ended() {
-    let (folder, prefetches) = prefetches(1);
+async fn directory_can_be_opened_again_when_prefetches_have_ended() {
+    let (directory, prefetches) = prefetches(1);
     let prefetcher = prefetches.prefetcher();
     prefetcher.start(&[entry(0, puts(&"ab".repeat(20_000)))]);
     prefetcher.state.prefetches_ended().await;
     drop((prefetches, prefetcher));
-    crate::state::open(folder.path()).unwrap();
+    crate::state::open(directory.path()).unwrap();
 }

@@ -22,7 +22,7 @@ const PROBE_MAX: Duration = Duration::from_millis(200);
 
 /// Reads the free space of a disk that may hang.
 pub(in crate::store) struct SpaceProbe {
-    folder: PathBuf,
+    directory: PathBuf,
     pub(super) reserve: Option<u64>,
     spare: Option<Arc<SpareFile>>,
     /// A reading that has not returned: no other one is started.
@@ -30,17 +30,18 @@ pub(in crate::store) struct SpaceProbe {
 }
 
 impl SpaceProbe {
-    pub(in crate::store) fn new(folder: PathBuf, tuning: &Tuning) -> SpaceProbe {
+    pub(in crate::store) fn new(directory: PathBuf, tuning: &Tuning) -> SpaceProbe {
         let spare = tuning.spare_file.clone().map(|path| Arc::new(SpareFile::new(path)));
-        SpaceProbe { folder, reserve: tuning.disk_reserve, spare, pending: None }
+        SpaceProbe { directory, reserve: tuning.disk_reserve, spare, pending: None }
     }
 
     /// The space now; `None` if it cannot be read in time.
     pub(super) async fn read(&mut self) -> Option<DiskSpace> {
-        let (folder, reserve, spare) = (self.folder.clone(), self.reserve, self.spare.clone());
+        let (directory, reserve, spare) =
+            (self.directory.clone(), self.reserve, self.spare.clone());
         let read = move || match spare {
-            Some(spare) => spare.space_with_it(&folder, reserve).ok(),
-            None => DiskSpace::measure(&folder).ok(),
+            Some(spare) => spare.space_with_it(&directory, reserve).ok(),
+            None => DiskSpace::measure(&directory).ok(),
         };
         let reading = self.pending.get_or_insert_with(|| Box::pin(blocking(read)));
         let read = timeout(PROBE_MAX, reading).await.ok()?;

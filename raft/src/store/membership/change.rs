@@ -80,7 +80,7 @@ impl Inner {
                 member.id
             ));
         }
-        // A wrong address or a folder of another cluster has to be found before the change.
+        // A wrong address or a directory of another cluster has to be found before the change.
         let version = if member.id == self.identity.member {
             self.identity.versions.cluster
         } else {

@@ -28,7 +28,7 @@ impl Builder {
             workers: Vec::new(),
             binary: None,
             // A real disk, and short paths: sockets are in there.
-            lab: Options { folder: "/var/tmp".into(), ..Options::new([]) },
+            lab: Options { directory: "/var/tmp".into(), ..Options::new([]) },
             is_ipv6_only: false,
             flags: Flags::default(),
         }
@@ -88,7 +88,7 @@ impl Builder {
 
     /// Where the hosts' disks go, in place of `/var/tmp`.
     pub fn disks_in(mut self, parent: impl Into<PathBuf>) -> Builder {
-        self.lab.folder = parent.into();
+        self.lab.directory = parent.into();
         self
     }
 

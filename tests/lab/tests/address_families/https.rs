@@ -25,7 +25,7 @@ impl Fixture {
     /// An expired certificate is served until its Secret gets a new one.
     pub(super) fn check_https(&self) -> Result<()> {
         let authority = Authority::generate("shops")?;
-        fs::write(self.0.lab().folder().join("ca.pem"), &authority.certificate_pem)?;
+        fs::write(self.0.lab().directory().join("ca.pem"), &authority.certificate_pem)?;
         self.0.apply(INGRESS)?;
         self.issue(&authority, Duration::ZERO)?;
         self.curl_says(&[URL], "certificate has expired")?;
@@ -51,7 +51,7 @@ impl Fixture {
     /// Waits until the response, or curl's error, contains a text.
     fn curl_says(&self, words: &[&str], expected: &str) -> Result<()> {
         let lab = self.0.lab();
-        let roots = lab.folder().join("ca.pem").display().to_string();
+        let roots = lab.directory().join("ca.pem").display().to_string();
         for address in lab.host("w1")?.addresses() {
             let to = [80, 443].map(|port| format!(":{port}:{}", SocketAddr::new(address, port)));
             let curl = ["curl", "-sSim5", "--noproxy", "*", "--cacert", &roots];

@@ -29,7 +29,7 @@ pub(crate) struct Stage {
     /// Runs the drivers of the worker's pretended GPUs. It ends before their host does.
     _drivers: Runtime,
     cluster: Cluster,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Stage {
@@ -45,24 +45,24 @@ impl Stage {
             .node_flags(&["--node-status-update-frequency=500ms"])
             .start()?;
         cluster.balance()?;
-        let folder = tempfile::Builder::new().prefix("kontiki-kubectl-").tempdir()?;
+        let directory = tempfile::Builder::new().prefix("kontiki-kubectl-").tempdir()?;
         let drivers = offer_gpus(&cluster)?;
-        let stage = Stage { _drivers: drivers, cluster, folder };
+        let stage = Stage { _drivers: drivers, cluster, directory };
         busybox::import(&stage.cluster, &[SERVER, WORKER])?;
         Ok(stage)
     }
 
-    /// A namespace and a folder for one version's transcript.
+    /// A namespace and a directory for one version's transcript.
     pub(crate) fn session<'a>(&'a self, kubectl: &'a Kubectl, name: &str) -> Session<'a> {
         let namespace = format!("v{}-{name}", kubectl.version.replace('.', "-"));
-        let folder = self.folder.path().join(&namespace);
-        fs::create_dir_all(&folder).expect("a folder");
-        let session = Session { stage: self, kubectl, namespace, folder };
+        let directory = self.directory.path().join(&namespace);
+        fs::create_dir_all(&directory).expect("a folder");
+        let session = Session { stage: self, kubectl, namespace, directory };
         session.write("edit.sh", "#!/bin/sh\nsed -i 's/x: .*/x: edited/' \"$1\"\n");
         session.write("spoil.sh", "#!/bin/sh\nsed -i 's/^kind: .*/kind: ConfigMaps/' \"$1\"\n");
         for script in ["edit.sh", "spoil.sh"] {
             let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-            fs::set_permissions(session.folder.join(script), mode).expect("a script");
+            fs::set_permissions(session.directory.join(script), mode).expect("a script");
         }
         // Incompressible, and more than any buffer on the way.
         let mut state = 1u32;
@@ -71,7 +71,7 @@ impl Stage {
             (state >> 24) as u8
         });
         let noise: Vec<u8> = noise.take(3_000_000).collect();
-        fs::write(session.folder.join("blob"), noise).expect("a file");
+        fs::write(session.directory.join("blob"), noise).expect("a file");
         let made = session.run(&["create", "namespace", &session.namespace]);
         assert_eq!(made.code, 0, "{}", made.output);
         let has_account = || {
@@ -106,7 +106,7 @@ pub(crate) struct Session<'a> {
     stage: &'a Stage,
     pub(crate) kubectl: &'a Kubectl,
     pub(crate) namespace: String,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// What a command left behind.
@@ -124,7 +124,7 @@ impl Session<'_> {
             .replace("{ns}", &self.namespace)
             .replace("{node}", WORKER)
             .replace("{image}", busybox::IMAGE)
-            .replace("{here}", &self.folder.display().to_string());
+            .replace("{here}", &self.directory.display().to_string());
         if text.contains("{key}") {
             let own = Authority::generate("test").expect("a certificate");
             text = text.replace("{certificate}", &own.certificate_pem.replace('\n', "\n  "));
@@ -141,18 +141,18 @@ impl Session<'_> {
         let (request, _) = pki::signing_request().expect("a key");
         self.write("request.pem", &request);
         let mut command = Command::new("base64");
-        let output = command.args(["-w0", "request.pem"]).current_dir(&self.folder).output();
+        let output = command.args(["-w0", "request.pem"]).current_dir(&self.directory).output();
         String::from_utf8_lossy(&output.expect("base64 runs").stdout).into_owned()
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) {
-        let path = self.folder.join(name);
+        let path = self.directory.join(name);
         fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
         fs::write(path, text).expect("a file");
     }
 
     pub(crate) fn read(&self, name: &str) -> Vec<u8> {
-        fs::read(self.folder.join(name)).unwrap_or_default()
+        fs::read(self.directory.join(name)).unwrap_or_default()
     }
 
     /// Runs kubectl to its end.
@@ -227,14 +227,14 @@ impl Session<'_> {
         self.confine(command);
     }
 
-    /// Keeps all files that a command writes in this folder.
+    /// Keeps all files that a command writes in this directory.
     fn confine(&self, command: &mut Command) {
-        command.current_dir(&self.folder).env("KUBECONFIG", self.kubeconfig());
-        command.env("HOME", &self.folder).env("TMPDIR", &self.folder);
+        command.current_dir(&self.directory).env("KUBECONFIG", self.kubeconfig());
+        command.env("HOME", &self.directory).env("TMPDIR", &self.directory);
     }
 
     fn cache(&self) -> PathBuf {
-        self.stage.folder.path().join(format!("cache-{}", self.kubectl.version))
+        self.stage.directory.path().join(format!("cache-{}", self.kubectl.version))
     }
 
     fn kubeconfig(&self) -> PathBuf {

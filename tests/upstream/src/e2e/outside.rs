@@ -23,7 +23,7 @@ use crate::server::{items, text};
 const NAME: &str = "org.opencontainers.image.ref.name";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// A folder in the OCI image layout.
+/// A directory in the OCI image layout.
 pub(super) struct Images {
     blobs: PathBuf,
     /// The digest for each `REPOSITORY:TAG`.
@@ -31,8 +31,8 @@ pub(super) struct Images {
 }
 
 impl Images {
-    pub(super) fn open(folder: &Path) -> Result<Images> {
-        let path = folder.join("index.json");
+    pub(super) fn open(directory: &Path) -> Result<Images> {
+        let path = directory.join("index.json");
         let index =
             std::fs::read(&path).with_context(|| format!("--images: {}", path.display()))?;
         let index = Value::parse(&index).with_context(|| format!("read {}", path.display()))?;
@@ -40,7 +40,7 @@ impl Images {
             (text(&one["annotations"][NAME]).to_owned(), text(&one["digest"]).to_owned())
         };
         let tags = items(&index["manifests"]).iter().map(tag).collect();
-        Ok(Images { blobs: folder.canonicalize()?.join("blobs/sha256"), tags })
+        Ok(Images { blobs: directory.canonicalize()?.join("blobs/sha256"), tags })
     }
 
     /// The digest that a path of the registry API names.
@@ -119,12 +119,12 @@ mod tests {
 
     #[tokio::test]
     async fn images_are_found_by_tag_and_by_digest() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let index = json!({"manifests": [{"digest": "sha256:ab", "annotations": {NAME: "a/b:1"}}]});
-        std::fs::write(folder.path().join("index.json"), index.to_vec()).unwrap();
-        std::fs::create_dir_all(folder.path().join("blobs/sha256")).unwrap();
-        std::fs::write(folder.path().join("blobs/sha256/ab"), "{}").unwrap();
-        let images = Images::open(folder.path()).unwrap();
+        std::fs::write(directory.path().join("index.json"), index.to_vec()).unwrap();
+        std::fs::create_dir_all(directory.path().join("blobs/sha256")).unwrap();
+        std::fs::write(directory.path().join("blobs/sha256/ab"), "{}").unwrap();
+        let images = Images::open(directory.path()).unwrap();
         for (path, exists) in [
             ("/v2/a/b/manifests/1", true),
             ("/v2/a/b/manifests/sha256:ab", true),

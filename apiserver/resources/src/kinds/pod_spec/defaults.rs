@@ -121,12 +121,12 @@ fn set_probe_defaults(probe: &mut Value) {
 /// `Always` for an image without tag or with `latest`, else `IfNotPresent`.
 fn default_pull_policy(image: &str) -> &'static str {
     let (name, digest) = image.split_once('@').map_or((image, None), |(n, d)| (n, Some(d)));
-    let (folders, last) = name.rsplit_once('/').unwrap_or(("", name));
+    let (directories, last) = name.rsplit_once('/').unwrap_or(("", name));
     let (last, tag) = last.split_once(':').map_or((last, None), |(l, t)| (l, Some(t)));
     // The first segment may be a registry, which may contain upper-case letters.
-    let (_, folders) = folders.split_once('/').unwrap_or(("", ""));
+    let (_, directories) = directories.split_once('/').unwrap_or(("", ""));
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-/".contains(c);
-    let is_image = !last.is_empty() && last.chars().chain(folders.chars()).all(plain);
+    let is_image = !last.is_empty() && last.chars().chain(directories.chars()).all(plain);
     match tag {
         None if digest.is_none() && is_image => "Always",
         Some("latest") if is_image => "Always",

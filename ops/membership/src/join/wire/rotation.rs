@@ -15,7 +15,7 @@ pub(crate) enum Step {
     EncryptionKey,
     /// Compacts the history that needs older encryption keys.
     CompactHistory,
-    /// `ID.SECRET` of new join tokens by role, for the servers' data folders.
+    /// `ID.SECRET` of new join tokens by role, for the servers' data directories.
     Tokens {
         tokens: BTreeMap<String, String>,
     },

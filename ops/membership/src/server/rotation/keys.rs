@@ -63,7 +63,7 @@ pub struct ServerKeys {
     pub(super) store: Store,
     pub(super) layout: Keys,
     pub(super) certificates: Arc<Certificates>,
-    pub(super) folder: PathBuf,
+    pub(super) directory: PathBuf,
     /// `None` until the keyring has been read.
     pub(super) loaded: watch::Sender<Option<Arc<Loaded>>>,
     /// Why the keyring is not in use, or not saved. Locked while it is put to use.
@@ -73,14 +73,14 @@ pub struct ServerKeys {
 }
 
 impl ServerKeys {
-    /// The keys of the `pki` folder, until the keyring has been read.
-    pub fn new(store: Store, certificates: Arc<Certificates>, folder: PathBuf) -> ServerKeys {
+    /// The keys of the `pki` directory, until the keyring has been read.
+    pub fn new(store: Store, certificates: Arc<Certificates>, directory: PathBuf) -> ServerKeys {
         ServerKeys {
             controller_keys: watch::Sender::new(controller_keys(&certificates.secrets())),
             store,
             layout: Keys::default(),
             certificates,
-            folder,
+            directory,
             loaded: watch::Sender::new(None),
             problem: Mutex::default(),
             token_keys: OnceLock::new(),
@@ -162,7 +162,7 @@ impl ServerKeys {
             self.certificates.adopt(&keyring.secrets)?;
             self.use_secrets(&keyring.secrets)?;
             self.certificates.save()?;
-            tokens::update_files(&self.folder, &keyring.secrets.fingerprint()?, &keyring.tokens)
+            tokens::update_files(&self.directory, &keyring.secrets.fingerprint()?, &keyring.tokens)
         };
         let problem = format!("{:#}", apply().err()?);
         tracing::error!("cannot follow the rotation of keys: {problem}");

@@ -13,7 +13,7 @@ use super::{
     stored_secrets,
 };
 
-/// File in the data folder with the revision before which history is erased.
+/// File in the data directory with the revision before which history is erased.
 const ERASED: &str = "history-erased";
 /// How often files are written again that could not be written.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ pub(super) fn to_erase(keys: &ServerKeys, loaded: &Loaded) -> Option<Revision> {
     let Progress::Done { revision } = loaded.keyring.encryption.as_ref()?.progress else {
         return None;
     };
-    let erased = kontiki_files::read_if_exists(&keys.folder.join(ERASED)).ok().flatten();
+    let erased = kontiki_files::read_if_exists(&keys.directory.join(ERASED)).ok().flatten();
     (erased.as_deref().map(str::trim) != Some(&revision.to_string())).then_some(Revision(revision))
 }
 
@@ -94,7 +94,7 @@ pub(super) async fn erase(keys: &ServerKeys) {
         if let Some(revision) = loaded.and_then(|loaded| to_erase(keys, &loaded)) {
             let erased = async {
                 keys.store.erase_history(revision).await?;
-                kontiki_files::write_private(&keys.folder.join(ERASED), &format!("{revision}\n"))
+                kontiki_files::write_private(&keys.directory.join(ERASED), &format!("{revision}\n"))
             };
             if let Err(error) = erased.await {
                 backoff.failed("erase old versions of Secrets", error).await;

@@ -1,4 +1,4 @@
-//! Backups in a folder.
+//! Backups in a directory.
 //!
 //! A backup leaves twice the store's reserve free, on any disk: file systems that share their space
 //! with the store's cannot be told from those that do not.
@@ -30,19 +30,19 @@ const SYNC_BYTES: u64 = 8 << 20;
 const THREADS_MAX: usize = 4;
 const PARTIAL: &str = ".partial";
 
-/// A folder, which is created with the first backup.
-pub(super) struct Folder {
+/// A directory, which is created with the first backup.
+pub(super) struct Directory {
     path: PathBuf,
     threads: Arc<Semaphore>,
 }
 
-impl Folder {
-    pub(super) fn new(path: PathBuf) -> Folder {
-        Folder { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+impl Directory {
+    pub(super) fn new(path: PathBuf) -> Directory {
+        Directory { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {
-        self.blocking(|folder| find(folder, "")).await
+        self.blocking(|directory| find(directory, "")).await
     }
 
     pub(super) async fn write(
@@ -52,12 +52,14 @@ impl Folder {
         cancel: CancellationToken,
     ) -> Result<()> {
         let chunks = futures::executor::block_on_stream(backup);
-        self.blocking(move |folder| write(folder, file, chunks, &cancel)).await
+        self.blocking(move |directory| write(directory, file, chunks, &cancel)).await
     }
 
     pub(super) async fn delete(&self, name: Name) -> Result<()> {
-        self.blocking(move |folder| kontiki_files::remove_if_exists(&folder.join(name.to_string())))
-            .await
+        self.blocking(move |directory| {
+            kontiki_files::remove_if_exists(&directory.join(name.to_string()))
+        })
+        .await
     }
 
     async fn blocking<T: Send + 'static>(
@@ -73,16 +75,16 @@ impl Folder {
     }
 }
 
-impl fmt::Display for Folder {
+impl fmt::Display for Directory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.path.display().fmt(f)
     }
 }
 
 /// The files whose name is that of a backup followed by `suffix`.
-fn find(folder: &Path, suffix: &str) -> Result<Vec<Stored>> {
-    let failed = || format!("cannot list {}", folder.display());
-    let entries = match fs::read_dir(folder) {
+fn find(directory: &Path, suffix: &str) -> Result<Vec<Stored>> {
+    let failed = || format!("cannot list {}", directory.display());
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.with_context(failed)?,
     };
@@ -102,18 +104,19 @@ fn find(folder: &Path, suffix: &str) -> Result<Vec<Stored>> {
 
 /// Writes a file, which gets its name once it is complete and its checksums are verified.
 fn write(
-    folder: &Path,
+    directory: &Path,
     file: Stored,
     chunks: impl Iterator<Item = io::Result<Bytes>>,
     cancel: &CancellationToken,
 ) -> Result<()> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    created.with_context(|| format!("cannot create {}", folder.display()))?;
-    let partial = |name: Name| folder.join(format!("{name}{PARTIAL}"));
-    for left in find(folder, PARTIAL)?.iter().filter(|left| left.name.has_origin_of(&file.name)) {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.with_context(|| format!("cannot create {}", directory.display()))?;
+    let partial = |name: Name| directory.join(format!("{name}{PARTIAL}"));
+    for left in find(directory, PARTIAL)?.iter().filter(|left| left.name.has_origin_of(&file.name))
+    {
         kontiki_files::remove_if_exists(&partial(left.name))?;
     }
-    let (partial, path) = (partial(file.name), folder.join(file.name.to_string()));
+    let (partial, path) = (partial(file.name), directory.join(file.name.to_string()));
     let written = copy(chunks, &partial, file.bytes, cancel).and_then(|()| {
         backup::inspect(&partial)?;
         kontiki_base::fs::rename(&partial, &path)
@@ -202,17 +205,17 @@ mod tests {
             (data(), CancellationToken::new(), "has no header of a backup"),
             (data(), cancelled, "it was cancelled"),
         ] {
-            let folder = tempfile::tempdir().unwrap();
+            let directory = tempfile::tempdir().unwrap();
             let kept = [name(1, 1).to_string(), format!("{}{PARTIAL}", name(2, 1))];
             for file in kept.iter().chain([&format!("{}{PARTIAL}", name(1, 2))]) {
-                fs::write(folder.path().join(file), "x").unwrap();
+                fs::write(directory.path().join(file), "x").unwrap();
             }
             let file = Stored { name: name(1, 3), bytes: 200 };
-            let error = write(folder.path(), file, [data(), second].into_iter(), &cancel);
+            let error = write(directory.path(), file, [data(), second].into_iter(), &cancel);
             let error = error.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
-            assert!(kept.iter().all(|file| folder.path().join(file).exists()));
-            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), kept.len());
+            assert!(kept.iter().all(|file| directory.path().join(file).exists()));
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), kept.len());
         }
     }
 
@@ -243,10 +246,10 @@ mod tests {
             }
             Ok(Bytes::from(vec![0; 1 << 20]))
         });
-        let (folder, file) = (disk.join("backups"), Stored { name: name(1, 1), bytes: 4 * MIB });
-        let error = write(&folder, file, chunks.take(4), &CancellationToken::new()).unwrap_err();
+        let (directory, file) = (disk.join("backups"), Stored { name: name(1, 1), bytes: 4 * MIB });
+        let error = write(&directory, file, chunks.take(4), &CancellationToken::new()).unwrap_err();
         assert!(error.to_string().starts_with("the disk is too full: 2.0 MiB are"), "{error}");
-        assert_eq!((taken, fs::read_dir(folder).unwrap().count()), (3, 0));
+        assert_eq!((taken, fs::read_dir(directory).unwrap().count()), (3, 0));
         shell.wait().unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Backups to a folder: the schedule, retention, and a disk that is full.
+//! Backups to a directory: the schedule, retention, and a disk that is full.
 
 use std::{
     fs,
@@ -25,11 +25,11 @@ async fn restart(server: &mut Server) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_has_one_backup_per_interval_and_it_can_be_restored() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir()?;
+    let path = |name: &str| directory.path().join(name);
     fs::write(path("passphrase"), "correct horse\n")?;
     let passphrase = text(&path("passphrase"));
-    // Each server has its own folder, so only the store can tell it of the other's backup.
+    // Each server has its own directory, so only the store can tell it of the other's backup.
     let server = |name: &str| {
         let flags = ["--backup-dir", &text(&path(name)), "--backup-passphrase-file", &passphrase];
         anyhow::Ok(Server::new(name)?.with(&flags))
@@ -98,18 +98,18 @@ fn fill(disk: &Path, left: usize) -> Result<()> {
 async fn full_disk_keeps_the_store_and_earlier_backups() -> Result<()> {
     let point = tempfile::tempdir()?;
     let (_helper, disk) = small_disk(point.path())?;
-    let folder = disk.join("backups");
-    fs::create_dir(&folder)?;
+    let directory = disk.join("backups");
+    fs::create_dir(&directory)?;
     let foreign = ["kontiki-0000000000000001-1-20200101T000000Z-1.backup", "notes.txt"];
     for name in foreign {
-        fs::write(folder.join(name), "x")?;
+        fs::write(directory.join(name), "x")?;
     }
     let own = || {
-        let mut names = files(&folder)?;
+        let mut names = files(&directory)?;
         names.retain(|name| !foreign.contains(&name.as_str()));
         anyhow::Ok(names)
     };
-    let flags = ["--backup-dir", &text(&folder), "--backup-interval=2s", "--backup-retention=2"];
+    let flags = ["--backup-dir", &text(&directory), "--backup-interval=2s", "--backup-retention=2"];
     let mut server = Server::new("one")?.with(&flags);
     fs::create_dir(disk.join("data"))?;
     std::os::unix::fs::symlink(disk.join("data"), server.data_dir())?;
@@ -135,7 +135,7 @@ async fn full_disk_keeps_the_store_and_earlier_backups() -> Result<()> {
     let lines = problems(&server);
     ensure!(lines.iter().all(|line| line.contains("the disk is too full")), "{lines:#?}");
     assert_eq!(lines.len() as f64, metric(&server, FAILURES).await?);
-    ensure!(foreign.iter().all(|name| folder.join(name).exists()));
+    ensure!(foreign.iter().all(|name| directory.join(name).exists()));
 
     let other = tempfile::tempdir()?;
     let (_helper, full) = small_disk(other.path())?;
@@ -155,8 +155,8 @@ async fn server_list(server: &Server) -> Result<Vec<(String, i64)>> {
 
 #[test]
 fn server_with_backups_that_cannot_work_does_not_start() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (backups, missing) = (text(folder.path()), text(&folder.path().join("missing")));
+    let directory = tempfile::tempdir()?;
+    let (backups, missing) = (text(directory.path()), text(&directory.path().join("missing")));
     for (flags, expected) in [
         (&["--store-only"][..], "--store-only schedules no backups"),
         (&["--backup-passphrase-file", &missing], "--backup-passphrase-file: cannot read"),

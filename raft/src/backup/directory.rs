@@ -1,4 +1,4 @@
-//! Copies and replaces the folders of stores that are not open.
+//! Copies and replaces the directories of stores that are not open.
 
 use std::{
     fs::{self, File},
@@ -10,44 +10,44 @@ use kontiki_base::fs::sync_directory;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::{
-    disk::folder::create,
+    disk::directory::create,
     state::current::{self, FIRST},
 };
 
-/// Whether a folder exists and is not empty.
-pub(super) fn has_entries(folder: &Path) -> io::Result<bool> {
-    match fs::read_dir(folder) {
+/// Whether a directory exists and is not empty.
+pub(super) fn has_entries(directory: &Path) -> io::Result<bool> {
+    match fs::read_dir(directory) {
         Ok(mut entries) => Ok(entries.next().is_some()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// A path next to `folder`, for temporary or previous contents.
-pub(super) fn sibling(folder: &Path, what: &str) -> PathBuf {
-    folder.with_added_extension(what)
+/// A path next to `directory`, for temporary or previous contents.
+pub(super) fn sibling(directory: &Path, what: &str) -> PathBuf {
+    directory.with_added_extension(what)
 }
 
-/// A path next to `folder` that does not exist yet.
-pub(super) fn unused(folder: &Path, what: &str) -> io::Result<PathBuf> {
-    let mut candidate = sibling(folder, what);
+/// A path next to `directory` that does not exist yet.
+pub(super) fn unused(directory: &Path, what: &str) -> io::Result<PathBuf> {
+    let mut candidate = sibling(directory, what);
     let mut number = 1;
     while candidate.try_exists()? {
         number += 1;
-        candidate = sibling(folder, &format!("{what}-{number}"));
+        candidate = sibling(directory, &format!("{what}-{number}"));
     }
     Ok(candidate)
 }
 
-/// Removes a folder if it exists.
-pub(super) fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+/// Removes a directory if it exists.
+pub(super) fn remove(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Creates the folders of a new store, and returns the one for the files of its state.
+/// Creates the directories of a new store, and returns the one for the files of its state.
 pub(super) fn new_state(store: &Path) -> io::Result<PathBuf> {
     let state = store.join("state");
     let files = state.join(FIRST);
@@ -56,7 +56,7 @@ pub(super) fn new_state(store: &Path) -> io::Result<PathBuf> {
     Ok(files)
 }
 
-/// The folder with the files of a store's state.
+/// The directory with the files of a store's state.
 pub(super) fn current_state(store: &Path) -> io::Result<PathBuf> {
     let state = store.join("state");
     let name = current::read(&state)?.ok_or(io::ErrorKind::NotFound)?;
@@ -81,10 +81,10 @@ pub(super) fn copy_state(from: &Path, to: &Path) -> io::Result<()> {
     sync_all(&files)
 }
 
-/// The files in a folder, in order of their names.
-pub(super) fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// The files in a directory, in order of their names.
+pub(super) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_file() && entry.file_name() != "LOCK" {
             files.push(entry.path());
@@ -94,27 +94,27 @@ pub(super) fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Syncs a folder and its files.
-pub(super) fn sync_all(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+/// Syncs a directory and its files.
+pub(super) fn sync_all(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         File::open(entry?.path())?.sync_all()?;
     }
-    sync_directory(folder)?;
-    match folder.parent() {
+    sync_directory(directory)?;
+    match directory.parent() {
         Some(parent) => sync_directory(parent),
         None => Ok(()),
     }
 }
 
-/// Replaces `folder` by `fresh` atomically. The previous contents are then at `fresh`.
-pub(super) fn replace(fresh: &Path, folder: &Path) -> io::Result<()> {
-    let exists = folder.try_exists()?;
+/// Replaces `directory` by `fresh` atomically. The previous contents are then at `fresh`.
+pub(super) fn replace(fresh: &Path, directory: &Path) -> io::Result<()> {
+    let exists = directory.try_exists()?;
     let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
-    renameat_with(CWD, fresh, CWD, folder, flags)?;
+    renameat_with(CWD, fresh, CWD, directory, flags)?;
     if exists && !has_entries(fresh)? {
         fs::remove_dir(fresh)?;
     }
-    match folder.parent() {
+    match directory.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => Ok(()),
     }
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_is_replaced_atomically() {
+    fn directory_is_replaced_atomically() {
         let root = tempfile::tempdir().unwrap();
         let [old, new] = ["store", "store.fresh"].map(|name| root.path().join(name));
         fs::create_dir(&new).unwrap();

@@ -1,0 +1,41 @@
+//! Creates directories durably.
+
+use std::{
+    fs::{self},
+    io,
+    path::Path,
+};
+
+use kontiki_base::fs::sync_directory;
+
+/// Creates a directory and its missing parents, durably: synced files are lost in a crash if the name
+/// of their directory is not on disk.
+pub(crate) fn create(directory: &Path) -> io::Result<()> {
+    if directory.as_os_str().is_empty() || directory.is_dir() {
+        return Ok(());
+    }
+    let above = directory.parent().unwrap_or(Path::new(""));
+    create(above)?;
+    match fs::create_dir(directory) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
+    sync_directory(above)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_is_created_with_its_parents() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("a/b/c");
+        create(&directory).unwrap();
+        create(&directory).unwrap();
+        assert!(directory.is_dir());
+        fs::write(directory.join("file"), "").unwrap();
+        assert!(create(&directory.join("file/below")).is_err());
+    }
+}
