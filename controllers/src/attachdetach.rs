@@ -79,7 +79,7 @@ impl Controller for AttachDetach {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let volumes = cache.persistent_volumes.iter().filter(|volume| volume.csi().is_some());
-        keys.extend(volumes.map(|volume| Key::of(&**volume)));
+        keys.extend(volumes.map(|volume| Key::from_object(&**volume)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {

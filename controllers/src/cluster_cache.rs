@@ -117,7 +117,7 @@ impl ClusterCache {
 
     /// Inserts or replaces an object; returns the previous one.
     pub fn upsert<T: Cached>(&mut self, object: Arc<T>, now: Moment) -> Option<Arc<T>> {
-        let key = Key::of(&*object);
+        let key = Key::from_object(&*object);
         self.upsert_metadata(T::CACHED_KIND, &key, object.metadata());
         let old_cron_job = self.cron_jobs.get(&key).filter(|_| T::CACHED_KIND == Kind::CronJob);
         let old_cron_job = old_cron_job.cloned();

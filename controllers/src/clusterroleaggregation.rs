@@ -32,7 +32,7 @@ impl Controller for ClusterRoleAggregation {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let aggregating = cache.cluster_roles.iter().filter(|role| selectors(role).is_some());
-        keys.extend(aggregating.map(|role| Key::of(&**role)));
+        keys.extend(aggregating.map(|role| Key::from_object(&**role)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

@@ -52,7 +52,7 @@ impl Controller for CronJobController {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::CronJob(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::CronJob(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::Job(delta) => keys.extend(delta.sides().filter_map(cron_job_of)),
             _ => {}
         }
@@ -188,7 +188,7 @@ fn start(
         return Vec::new();
     }
     let new = job::from_template(cron_job, time);
-    let key = Key::of(&new);
+    let key = Key::from_object(&new);
     if cache.jobs.contains(&key) || cache.unreadable.contains(Kind::Job, &key) {
         plan.because(format!("another Job has the name {}", key.name));
         return Vec::new();

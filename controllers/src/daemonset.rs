@@ -52,7 +52,7 @@ impl Controller for DaemonSetController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::DaemonSet(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::DaemonSet(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::Pod(delta) => {
                 for pod in delta.sides() {
                     keys.extend(daemon_sets_of(cache, pod));
@@ -91,7 +91,7 @@ fn daemon_sets_of(cache: &ClusterCache, pod: &CachedPod) -> Vec<Key> {
         })
     };
     let candidates = cache.daemon_sets.in_namespace(pod.namespace());
-    candidates.filter(selects).map(|one| Key::of(&**one)).collect()
+    candidates.filter(selects).map(|one| Key::from_object(&**one)).collect()
 }
 
 /// Adds the DaemonSets for which a node now means something else.
@@ -108,7 +108,7 @@ fn wake_by_node(cache: &ClusterCache, delta: Delta<'_, Node>, keys: &mut Keys) {
         let requirements = Requirements::new(daemon_set);
         let fit = |node: Option<&Node>| node.map_or(Fit::Rejects, |node| requirements.fit(node));
         if fit(delta.old) != fit(delta.new) {
-            keys.insert(Key::of(&**daemon_set));
+            keys.insert(Key::from_object(&**daemon_set));
         }
     }
 }

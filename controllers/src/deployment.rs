@@ -45,7 +45,7 @@ impl Controller for DeploymentController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Deployment(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::Deployment(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::ReplicaSet(delta) => {
                 for rs in delta.sides() {
                     keys.extend(deployments_of(cache, rs));
@@ -94,7 +94,7 @@ fn deployments_of(cache: &ClusterCache, rs: &ReplicaSet) -> Vec<Key> {
         .deployments
         .in_namespace(rs.namespace())
         .filter(|deployment| selects(deployment, rs))
-        .map(|deployment| Key::of(&**deployment))
+        .map(|deployment| Key::from_object(&**deployment))
         .collect()
 }
 

@@ -26,7 +26,9 @@ impl Controller for DeviceTaintEviction {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Pod(delta) => keys.extend(delta.new.filter(|pod| concerns(pod)).map(Key::of)),
+            Change::Pod(delta) => {
+                keys.extend(delta.new.filter(|pod| concerns(pod)).map(Key::from_object))
+            }
             Change::ResourceClaim(delta) => {
                 keys.extend(delta.new.into_iter().flat_map(users));
             }
@@ -49,7 +51,7 @@ impl Controller for DeviceTaintEviction {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let pods = cache.pods.iter().filter(|pod| concerns(pod));
-        keys.extend(pods.map(|pod| Key::of(&**pod)));
+        keys.extend(pods.map(|pod| Key::from_object(&**pod)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {

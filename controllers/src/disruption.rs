@@ -53,10 +53,10 @@ impl Controller for DisruptionController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::PodDisruptionBudget(delta) => keys.extend(delta.new.map(Key::of)),
+            Change::PodDisruptionBudget(delta) => keys.extend(delta.new.map(Key::from_object)),
             Change::Pod(delta) => {
                 for pod in delta.sides().filter(|_| affects_budgets(delta)) {
-                    keys.extend(budgets_of(cache, pod).map(Key::of));
+                    keys.extend(budgets_of(cache, pod).map(Key::from_object));
                 }
             }
             Change::Deployment(delta) => {
@@ -121,7 +121,7 @@ fn wake_scaled<T: Object>(
             cache
                 .pod_disruption_budgets
                 .in_namespace(changed.namespace())
-                .map(|one| Key::of(&**one)),
+                .map(|one| Key::from_object(&**one)),
         );
     }
 }

@@ -50,11 +50,12 @@ impl Controller for EndpointsController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Service(delta) => keys.extend(delta.latest().map(Key::of)),
+            Change::Service(delta) => keys.extend(delta.latest().map(Key::from_object)),
             // Endpoints that users create before their Service are kept.
             Change::Endpoints(delta) => {
-                let all =
-                    delta.latest().map(|endpoints| (Key::of(endpoints), is_managed(endpoints)));
+                let all = delta
+                    .latest()
+                    .map(|endpoints| (Key::from_object(endpoints), is_managed(endpoints)));
                 let concerned =
                     all.filter(|(key, is_managed)| *is_managed || cache.services.contains(key));
                 keys.extend(concerned.map(|(key, _)| key));
@@ -67,7 +68,7 @@ impl Controller for EndpointsController {
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         keys.extend(cache.services.keys().cloned());
         let endpoints = cache.endpoints.iter().filter(|endpoints| !is_leader_election(endpoints));
-        keys.extend(endpoints.map(|endpoints| Key::of(&**endpoints)));
+        keys.extend(endpoints.map(|endpoints| Key::from_object(&**endpoints)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

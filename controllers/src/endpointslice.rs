@@ -50,7 +50,7 @@ impl Controller for EndpointSliceController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Service(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::Service(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::EndpointSlice(delta) => {
                 for slice in delta.sides().filter(|slice| is_managed(slice)) {
                     let service = service_name(slice).unwrap_or_default();
@@ -68,7 +68,7 @@ impl Controller for EndpointSliceController {
                 if delta.old.and_then(hints::capacity) != delta.new.and_then(hints::capacity) =>
             {
                 let services = cache.services.iter().filter(|one| hints::is_by_capacity(one));
-                keys.extend(services.map(|service| Key::of(&**service)));
+                keys.extend(services.map(|service| Key::from_object(&**service)));
             }
             _ => {}
         }
@@ -94,7 +94,7 @@ pub(crate) fn wake_by_pod(cache: &ClusterCache, delta: &Delta<'_, CachedPod>, ke
         for service in cache.services.in_namespace(pod.namespace()) {
             let pairs = selector_of(service);
             if pairs.is_some_and(|pairs| labels::contain(&pod.metadata.labels, pairs)) {
-                keys.insert(Key::of(&**service));
+                keys.insert(Key::from_object(&**service));
             }
         }
     }

@@ -35,10 +35,10 @@ impl Controller for EphemeralVolumeController {
             // The volumes of a pod never change.
             Change::Pod(Delta { new: Some(pod), old }) => {
                 let is_new = old.is_none_or(|old| old.uid() != pod.uid());
-                keys.extend(Some(*pod).filter(|pod| is_new && concerns(pod)).map(Key::of));
+                keys.extend(Some(*pod).filter(|pod| is_new && concerns(pod)).map(Key::from_object));
             }
             Change::PersistentVolumeClaim(Delta { old: Some(claim), new: None }) => {
-                let pods = cache.volume_index.pods_of_claim(&Key::of(*claim));
+                let pods = cache.volume_index.pods_of_claim(&Key::from_object(*claim));
                 keys.extend(
                     pods.filter(|key| cache.pods.get(key).is_some_and(|p| concerns(p))).cloned(),
                 );
@@ -49,7 +49,7 @@ impl Controller for EphemeralVolumeController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let pods = cache.pods.iter().filter(|pod| concerns(pod));
-        keys.extend(pods.map(|pod| Key::of(&**pod)));
+        keys.extend(pods.map(|pod| Key::from_object(&**pod)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

@@ -61,7 +61,7 @@ impl Controller for HorizontalPodAutoscalerController {
         if let Change::HorizontalPodAutoscaler(delta) = change
             && delta.old.map(|old| &old.spec) != delta.new.map(|new| &new.spec)
         {
-            keys.extend(delta.latest().map(Key::of));
+            keys.extend(delta.latest().map(Key::from_object));
         }
     }
 
@@ -168,7 +168,8 @@ impl Observed<'_> {
         let message = "the HPA controller was able to get the target's current scale";
         status.set("AbleToScale", true, "SucceededGetScale", message);
         let current = self.scale.replicas;
-        let past = self.cache.scaling.get(&Key::of(self.scaler)).cloned().unwrap_or_default();
+        let past =
+            self.cache.scaling.get(&Key::from_object(self.scaler)).cloned().unwrap_or_default();
         if past.is_new() {
             result.recommended.push(current);
         }

@@ -38,7 +38,7 @@ impl Controller for IngressController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Ingress(delta) => keys.extend(delta.new.map(Key::of)),
+            Change::Ingress(delta) => keys.extend(delta.new.map(Key::from_object)),
             Change::IngressClass(_) => self.all(cache, keys),
             Change::Node(delta) if delta.old.map(place) == delta.new.map(place) => {}
             Change::Node(_) => self.all(cache, keys),
@@ -46,7 +46,7 @@ impl Controller for IngressController {
                 let ports =
                     |service: &Service| service.spec.as_ref().map(|spec| spec.ports.clone());
                 if delta.old.map(ports) != delta.new.map(ports) {
-                    let service = delta.latest().map(Key::of).unwrap_or_default();
+                    let service = delta.latest().map(Key::from_object).unwrap_or_default();
                     let names = |ingress: &Ingress| services(ingress).any(|n| n == service.name);
                     naming(cache, &service.namespace, names, keys);
                 }
@@ -109,7 +109,7 @@ fn naming(
     keys: &mut Keys,
 ) {
     let all = cache.ingresses.in_namespace(namespace).filter(|ingress| names(ingress));
-    keys.extend(all.map(|ingress| Key::of(&**ingress)));
+    keys.extend(all.map(|ingress| Key::from_object(&**ingress)));
 }
 
 fn services(ingress: &Ingress) -> impl Iterator<Item = &str> {

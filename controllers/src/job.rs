@@ -46,7 +46,7 @@ impl Controller for JobController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Job(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::Job(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::Pod(delta) => {
                 for pod in delta.sides() {
                     keys.extend(jobs_of(cache, pod));
@@ -58,7 +58,7 @@ impl Controller for JobController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let running = cache.jobs.iter().filter(|job| !finish::is_finished(job));
-        keys.extend(running.map(|job| Key::of(&**job)));
+        keys.extend(running.map(|job| Key::from_object(&**job)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
@@ -74,7 +74,7 @@ fn jobs_of(cache: &ClusterCache, pod: &CachedPod) -> Vec<Key> {
         return is_job.then_some(key).into_iter().collect();
     }
     let jobs = cache.jobs.in_namespace(pod.namespace());
-    jobs.filter(|job| claim::selects(job, pod)).map(|job| Key::of(&**job)).collect()
+    jobs.filter(|job| claim::selects(job, pod)).map(|job| Key::from_object(&**job)).collect()
 }
 
 /// The controller that `spec.managedBy` names, if it is another one.

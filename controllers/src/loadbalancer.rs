@@ -64,7 +64,7 @@ impl Controller for LoadBalancerController {
             Change::Service(delta)
                 if delta.sides().any(|service| wants_balancer(service) || is_managed(service)) =>
             {
-                keys.extend(delta.new.map(Key::of));
+                keys.extend(delta.new.map(Key::from_object));
                 keys.insert(all_addresses());
             }
             Change::Node(delta) if nodes::matters(delta) => {
@@ -86,7 +86,7 @@ impl Controller for LoadBalancerController {
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let services = cache.services.iter();
         let balanced = services.filter(|service| wants_balancer(service) || is_managed(service));
-        keys.extend(balanced.map(|service| Key::of(&**service)));
+        keys.extend(balanced.map(|service| Key::from_object(&**service)));
         keys.insert(all_addresses());
     }
 
@@ -190,7 +190,7 @@ fn plan_addresses(pool: &[AddressRange], cache: &ClusterCache, context: Context<
     // Who has an address keeps it; then the oldest comes first.
     managed.sort_by_cached_key(|service| {
         let created = service.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        (Reverse(!ingress(service).is_empty()), created, Key::of(&***service))
+        (Reverse(!ingress(service).is_empty()), created, Key::from_object(&***service))
     });
     let is_from_pool = |service: &&&Arc<Service>| source(service) == Some(FROM_POOL);
     let (own, shared): (Vec<_>, Vec<_>) = managed.iter().partition(is_from_pool);

@@ -44,7 +44,9 @@ impl Controller for NamespaceController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::Namespace(delta) = change {
-            keys.extend(delta.new.filter(|namespace| namespace.is_deleting()).map(Key::of));
+            keys.extend(
+                delta.new.filter(|namespace| namespace.is_deleting()).map(Key::from_object),
+            );
             return;
         }
         let delta = change.metadata();
@@ -59,7 +61,7 @@ impl Controller for NamespaceController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let deleting = cache.namespaces.iter().filter(|namespace| namespace.is_deleting());
-        keys.extend(deleting.map(|namespace| Key::of(&**namespace)));
+        keys.extend(deleting.map(|namespace| Key::from_object(&**namespace)));
     }
 
     fn query(&self, cache: &ClusterCache, key: &Key) -> Option<Query> {

@@ -53,7 +53,7 @@ impl Controller for NodeLifecycleController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Node(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::Node(delta) => keys.extend(delta.sides().map(Key::from_object)),
             // A pod that became ready on an unreachable node.
             Change::Pod(delta) => {
                 let ready = delta.new.filter(|pod| pods::is_ready(pod));

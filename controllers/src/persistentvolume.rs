@@ -55,7 +55,7 @@ impl Controller for ClaimBinder {
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         let index = &cache.volume_index;
         match change {
-            Change::PersistentVolumeClaim(delta) => keys.extend(delta.new.map(Key::of)),
+            Change::PersistentVolumeClaim(delta) => keys.extend(delta.new.map(Key::from_object)),
             Change::PersistentVolume(delta) => claims_of(cache, delta, keys),
             Change::StorageClass(delta) => {
                 let Some(class) = delta.new else { return };
@@ -122,10 +122,10 @@ impl Controller for VolumeBinder {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::PersistentVolume(delta) => keys.extend(delta.new.map(Key::of)),
+            Change::PersistentVolume(delta) => keys.extend(delta.new.map(Key::from_object)),
             Change::PersistentVolumeClaim(delta) => {
                 for claim in delta.sides() {
-                    let volumes = cache.volume_index.volumes_of_claim(&Key::of(claim));
+                    let volumes = cache.volume_index.volumes_of_claim(&Key::from_object(claim));
                     keys.extend(volumes.map(|name| Key::new("", name.as_str())));
                 }
             }
@@ -133,7 +133,7 @@ impl Controller for VolumeBinder {
             Change::Node(Delta { old: Some(node), new: None }) => {
                 let volumes = cache.persistent_volumes.iter();
                 let volumes = volumes.filter(|volume| local::node(volume) == Some(node.name()));
-                keys.extend(volumes.map(|volume| Key::of(&**volume)));
+                keys.extend(volumes.map(|volume| Key::from_object(&**volume)));
             }
             _ => {}
         }

@@ -54,7 +54,7 @@ impl Controller for PodGarbageCollector {
                     keys.insert(terminated_pods());
                 }
                 if concerns(cache, pod) {
-                    keys.insert(Key::of(pod));
+                    keys.insert(Key::from_object(pod));
                 }
             }
             Change::Node(delta) => {
@@ -63,7 +63,7 @@ impl Controller for PodGarbageCollector {
                 let name = delta.latest().map(Object::name).unwrap_or_default();
                 if gone || stopped {
                     let on_node = cache.pods.iter().filter(|pod| pod.bound_node() == Some(name));
-                    keys.extend(on_node.map(|pod| Key::of(&**pod)));
+                    keys.extend(on_node.map(|pod| Key::from_object(&**pod)));
                 }
             }
             _ => {}
@@ -72,7 +72,9 @@ impl Controller for PodGarbageCollector {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         keys.insert(terminated_pods());
-        keys.extend(cache.pods.iter().filter(|pod| concerns(cache, pod)).map(|p| Key::of(&**p)));
+        keys.extend(
+            cache.pods.iter().filter(|pod| concerns(cache, pod)).map(|p| Key::from_object(&**p)),
+        );
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
@@ -175,7 +177,7 @@ fn delete_surplus(options: &Options, cache: &ClusterCache) -> Plan {
     let mut by_age: BTreeMap<_, &CachedPod> = BTreeMap::new();
     for pod in terminated {
         let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        by_age.insert((created, Key::of(&**pod)), pod);
+        by_age.insert((created, Key::from_object(&**pod)), pod);
     }
     let surplus = by_age.len().saturating_sub(options.terminated_pod_gc_threshold);
     let mut plan = Plan::default();

@@ -35,7 +35,9 @@ impl Controller for ClaimProtection {
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
             Change::PersistentVolumeClaim(delta) => {
-                keys.extend(delta.new.filter(|claim| concerns(*claim, CLAIM)).map(Key::of));
+                keys.extend(
+                    delta.new.filter(|claim| concerns(*claim, CLAIM)).map(Key::from_object),
+                );
             }
             // A pod that was deleted or replaced may have been the last user.
             Change::Pod(delta) => {
@@ -53,7 +55,7 @@ impl Controller for ClaimProtection {
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let concerned =
             cache.persistent_volume_claims.iter().filter(|claim| concerns(&***claim, CLAIM));
-        keys.extend(concerned.map(|claim| Key::of(&**claim)));
+        keys.extend(concerned.map(|claim| Key::from_object(&**claim)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {
@@ -75,14 +77,14 @@ impl Controller for VolumeProtection {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::PersistentVolume(delta) = change {
-            keys.extend(delta.new.filter(|volume| concerns(*volume, VOLUME)).map(Key::of));
+            keys.extend(delta.new.filter(|volume| concerns(*volume, VOLUME)).map(Key::from_object));
         }
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let concerned =
             cache.persistent_volumes.iter().filter(|volume| concerns(&***volume, VOLUME));
-        keys.extend(concerned.map(|volume| Key::of(&**volume)));
+        keys.extend(concerned.map(|volume| Key::from_object(&**volume)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {
@@ -117,7 +119,9 @@ impl Controller for AttributesClassProtection {
                 named(delta.old.map(classes_of_volume).unwrap_or_default());
             }
             Change::VolumeAttributesClass(delta) => {
-                keys.extend(delta.new.filter(|class| concerns(*class, ATTRIBUTES)).map(Key::of));
+                keys.extend(
+                    delta.new.filter(|class| concerns(*class, ATTRIBUTES)).map(Key::from_object),
+                );
             }
             _ => {}
         }
@@ -126,7 +130,7 @@ impl Controller for AttributesClassProtection {
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let concerned =
             cache.volume_attributes_classes.iter().filter(|class| concerns(&***class, ATTRIBUTES));
-        keys.extend(concerned.map(|class| Key::of(&**class)));
+        keys.extend(concerned.map(|class| Key::from_object(&**class)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {
@@ -137,7 +141,7 @@ impl Controller for AttributesClassProtection {
             let mut volumes = cache.persistent_volumes.iter();
             let volume = volumes.find(|one| classes_of_volume(one).contains(&class.name()));
             claim
-                .map(|one| format!("the claim {}", Key::of(&**one)))
+                .map(|one| format!("the claim {}", Key::from_object(&**one)))
                 .or_else(|| volume.map(|one| format!("the volume {}", one.name())))
         })
     }

@@ -44,7 +44,7 @@ impl Controller for ReplicaSetController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::ReplicaSet(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::ReplicaSet(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::Pod(delta) => {
                 for pod in delta.sides() {
                     keys.extend(controllers_of::<ReplicaSet>(cache, pod));
@@ -75,7 +75,7 @@ fn controllers_of<T: Replicated>(cache: &ClusterCache, pod: &CachedPod) -> Vec<K
     T::table(cache)
         .in_namespace(pod.namespace())
         .filter(|rs| rs.selects(pod))
-        .map(|rs| Key::of(&**rs))
+        .map(|rs| Key::from_object(&**rs))
         .collect()
 }
 

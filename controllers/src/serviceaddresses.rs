@@ -53,7 +53,7 @@ impl Controller for AddressController {
                 if old == new {
                     return;
                 }
-                keys.extend(delta.new.map(Key::of));
+                keys.extend(delta.new.map(Key::from_object));
                 keys.extend(old.into_iter().flatten().map(|address| address_key(&address)));
             }
             Change::IPAddress(delta) => {

@@ -52,7 +52,7 @@ impl Controller for StatefulSetController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::StatefulSet(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::StatefulSet(delta) => keys.extend(delta.sides().map(Key::from_object)),
             // The name of a pod contains that of its StatefulSet.
             Change::Pod(delta) => {
                 let pods = delta.sides();
@@ -98,7 +98,7 @@ fn sets_of_revision(cache: &ClusterCache, revision: &ControllerRevision) -> Vec<
         let selector = set.spec.as_ref().map(|spec| &spec.selector);
         selector.is_some_and(|selector| labels::matches(selector, &revision.metadata().labels))
     });
-    sets.map(|set| Key::of(&**set)).collect()
+    sets.map(|set| Key::from_object(&**set)).collect()
 }
 
 /// What a plan is made from.

@@ -28,13 +28,15 @@ impl Controller for TokenCleaner {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::Secret(delta) = change {
-            keys.extend(delta.new.filter(|secret| is_bootstrap_token(secret)).map(Key::of));
+            keys.extend(
+                delta.new.filter(|secret| is_bootstrap_token(secret)).map(Key::from_object),
+            );
         }
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let tokens = cache.secrets.iter().filter(|secret| is_bootstrap_token(secret));
-        keys.extend(tokens.map(|secret| Key::of(&**secret)));
+        keys.extend(tokens.map(|secret| Key::from_object(&**secret)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {

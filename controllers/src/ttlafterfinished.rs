@@ -29,13 +29,13 @@ impl Controller for TtlAfterFinished {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::Job(delta) = change {
-            keys.extend(delta.new.filter(|job| time_to_live(job).is_some()).map(Key::of));
+            keys.extend(delta.new.filter(|job| time_to_live(job).is_some()).map(Key::from_object));
         }
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let limited = cache.jobs.iter().filter(|job| time_to_live(job).is_some());
-        keys.extend(limited.map(|job| Key::of(&**job)));
+        keys.extend(limited.map(|job| Key::from_object(&**job)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {

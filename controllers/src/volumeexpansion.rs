@@ -43,7 +43,7 @@ impl Controller for VolumeExpander {
                 let sizes = |claim: &PersistentVolumeClaim| (claim.request(), claim.capacity());
                 let claim = delta.new.filter(|claim| claim.phase() == "Bound");
                 let changed = claim.filter(|claim| delta.old.map(sizes) != Some(sizes(claim)));
-                keys.extend(changed.map(Key::of));
+                keys.extend(changed.map(Key::from_object));
             }
             Change::PersistentVolume(delta) => {
                 // A resizer that expands other volumes writes their annotation too.
@@ -58,7 +58,7 @@ impl Controller for VolumeExpander {
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let claims = cache.persistent_volume_claims.iter();
         let bound = claims.filter(|claim| claim.phase() == "Bound");
-        keys.extend(bound.map(|claim| Key::of(&**claim)));
+        keys.extend(bound.map(|claim| Key::from_object(&**claim)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {

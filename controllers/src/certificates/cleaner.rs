@@ -31,7 +31,7 @@ impl Controller for Cleaner {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::CertificateSigningRequest(delta) = change {
-            keys.extend(delta.new.map(Key::of));
+            keys.extend(delta.new.map(Key::from_object));
         }
     }
 

@@ -32,10 +32,10 @@ impl ResourceClaimIndex {
         let key = |name: &str| Key::new(pod.namespace(), name);
         for claim in &pod.resource_claims {
             if let Some(name) = pod.resource_claim_name(claim) {
-                self.pods_of_claim.change(key(name), Key::of(pod), change);
+                self.pods_of_claim.change(key(name), Key::from_object(pod), change);
             }
             if let Some(name) = claim.resource_claim_template_name.as_deref() {
-                self.pods_of_template.change(key(name), Key::of(pod), change);
+                self.pods_of_template.change(key(name), Key::from_object(pod), change);
             }
         }
     }

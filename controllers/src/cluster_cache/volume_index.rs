@@ -119,7 +119,7 @@ impl VolumeIndex {
     }
 
     fn claim(&mut self, claim: &PersistentVolumeClaim, change: Change) {
-        let key = Key::of(claim);
+        let key = Key::from_object(claim);
         if !claim.volume_name().is_empty() {
             self.claims_of_volume.change(claim.volume_name().to_owned(), key.clone(), change);
         }
@@ -137,7 +137,7 @@ impl VolumeIndex {
                 (Some(node), Change::Remove) => self.releases.released(&claim, node, now),
                 (None, _) => {}
             }
-            self.pods_of_claim.change(claim, Key::of(pod), change);
+            self.pods_of_claim.change(claim, Key::from_object(pod), change);
         }
     }
 
@@ -152,8 +152,12 @@ impl VolumeIndex {
         let spec = attachment.spec();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let volume = text(&spec["source"]["persistentVolumeName"]);
-        self.attachments_of_volume.change(volume, Key::of(attachment), change);
-        self.attachments_on_node.change(text(&spec["nodeName"]), Key::of(attachment), change);
+        self.attachments_of_volume.change(volume, Key::from_object(attachment), change);
+        self.attachments_on_node.change(
+            text(&spec["nodeName"]),
+            Key::from_object(attachment),
+            change,
+        );
     }
 }
 

@@ -70,7 +70,7 @@ pub(super) fn until_next(
 pub(super) fn since(cache: &ClusterCache, cron_job: &CronJob, now: Timestamp) -> Timestamp {
     let last = cron_job.status.as_ref().and_then(|status| status.last_schedule_time.as_ref());
     let last = last.or(cron_job.metadata.creation_timestamp.as_ref()).map_or(now, |time| time.0);
-    let changed = cache.schedules.changed(&Key::of(cron_job));
+    let changed = cache.schedules.changed(&Key::from_object(cron_job));
     changed.map_or(last, |changed| changed.max(last))
 }
 

@@ -35,13 +35,15 @@ impl Controller for StalePodDisruption {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::Pod(delta) = change {
-            keys.extend(delta.new.filter(|pod| announced_disruption(pod).is_some()).map(Key::of));
+            keys.extend(
+                delta.new.filter(|pod| announced_disruption(pod).is_some()).map(Key::from_object),
+            );
         }
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let announced = cache.pods.iter().filter(|pod| announced_disruption(pod).is_some());
-        keys.extend(announced.map(|pod| Key::of(&**pod)));
+        keys.extend(announced.map(|pod| Key::from_object(&**pod)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {

@@ -46,8 +46,8 @@ impl Controller for EndpointSliceMirroring {
 
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Endpoints(delta) => keys.extend(delta.latest().map(Key::of)),
-            Change::Service(delta) => keys.extend(delta.latest().map(Key::of)),
+            Change::Endpoints(delta) => keys.extend(delta.latest().map(Key::from_object)),
+            Change::Service(delta) => keys.extend(delta.latest().map(Key::from_object)),
             Change::EndpointSlice(delta) => {
                 for slice in delta.sides().filter(|slice| is_mirror(slice)) {
                     let service = service_name(slice).unwrap_or_default();

@@ -29,11 +29,11 @@ impl Controller for OrphanPods {
             Change::Job(delta) if delta.new.is_none_or(is_finished) => {
                 let uid = delta.latest().map(Object::uid).unwrap_or_default();
                 let pods = cache.owned::<CachedPod>(uid).filter(|pod| pod::is_tracked(pod));
-                keys.extend(pods.map(|pod| Key::of(&**pod)));
+                keys.extend(pods.map(|pod| Key::from_object(&**pod)));
             }
             Change::Pod(delta) => {
                 let pod = delta.new.filter(|pod| pod::is_tracked(pod) && !has_job(cache, pod));
-                keys.extend(pod.map(Key::of));
+                keys.extend(pod.map(Key::from_object));
             }
             _ => {}
         }
@@ -41,7 +41,7 @@ impl Controller for OrphanPods {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let tracked = cache.pods.iter().filter(|pod| pod::is_tracked(pod) && !has_job(cache, pod));
-        keys.extend(tracked.map(|pod| Key::of(&**pod)));
+        keys.extend(tracked.map(|pod| Key::from_object(&**pod)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

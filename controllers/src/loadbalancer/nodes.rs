@@ -79,7 +79,7 @@ pub(super) fn assign<'a>(
             None => addresses(cache, service, &usable, &ports),
         };
         if !matches!(outcome, Outcome::Problem { .. }) {
-            let key = Key::of(&***service);
+            let key = Key::from_object(&***service);
             holders.extend(ports.into_iter().map(|port| (port, key.clone())));
         }
         assigned.push((&***service, outcome));

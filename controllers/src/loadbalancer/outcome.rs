@@ -43,7 +43,7 @@ impl Outcome {
         let (addresses, problem) = match self {
             Outcome::Addresses(addresses) => (addresses, None),
             Outcome::Unchanged(why) => {
-                plan.because(format!("{}: {why}", Key::of(service)));
+                plan.because(format!("{}: {why}", Key::from_object(service)));
                 return None;
             }
             Outcome::Problem { kept, reason, message } => (kept, Some((reason, message))),
@@ -67,7 +67,7 @@ impl Outcome {
         let status = updated.status.get_or_insert_default();
         let known = remove_condition(status);
         if let Some((reason, message)) = problem {
-            plan.because(format!("{}: {message}", Key::of(service)));
+            plan.because(format!("{}: {message}", Key::from_object(service)));
             let condition = known.filter(|one| one.reason == reason && one.message == message);
             status.conditions.get_or_insert_default().push(condition.unwrap_or(Condition {
                 last_transition_time: Time(context.now),

@@ -85,7 +85,7 @@ fn foreign(cache: &ClusterCache) -> BTreeMap<IpAddr, Holder> {
         let external = service.spec.iter().flat_map(|spec| spec.external_ips.iter().flatten());
         let external = external.filter_map(|text| text.parse().ok());
         let balancer = current(service).filter(|_| !is_managed(service));
-        let holder = Holder::Service(Key::of(&**service));
+        let holder = Holder::Service(Key::from_object(&**service));
         external.chain(balancer).map(move |address| (address, holder.clone())).collect::<Vec<_>>()
     });
     let unreadable = cache.unreadable.by_kind(Kind::Service).flat_map(|(key, service)| {
@@ -137,17 +137,17 @@ impl<'a> Pool<'a> {
     /// Who keeps a Service from having an address.
     fn obstacle(&self, service: &Service, address: IpAddr) -> Option<Holder> {
         let Some(users) = self.users.get(&address) else {
-            let own = Holder::Service(Key::of(service));
+            let own = Holder::Service(Key::from_object(service));
             return self.holders.get(&address).filter(|holder| **holder != own).cloned();
         };
         let mut others = users.iter().filter(|other| !std::ptr::eq(**other, service));
         others
             .find(|other| !can_share(service, other))
-            .map(|other| Holder::Service(Key::of(*other)))
+            .map(|other| Holder::Service(Key::from_object(*other)))
     }
 
     fn give(&mut self, service: &'a Service, address: IpAddr) {
-        self.holders.entry(address).or_insert_with(|| Holder::Service(Key::of(service)));
+        self.holders.entry(address).or_insert_with(|| Holder::Service(Key::from_object(service)));
         self.users.entry(address).or_default().push(service);
     }
 

@@ -39,7 +39,7 @@ impl Controller for TaintEvictionController {
                     let node = node_of(cache, pod);
                     node.is_some_and(|node| no_execute(node).next().is_some())
                 });
-                keys.extend(on_tainted.map(Key::of));
+                keys.extend(on_tainted.map(Key::from_object));
             }
             Change::Node(delta) => {
                 let taints = |node: &Node| no_execute(node).cloned().collect::<Vec<Taint>>();
@@ -47,7 +47,7 @@ impl Controller for TaintEvictionController {
                 if old.unwrap_or_default() != new.unwrap_or_default()
                     && let Some(node) = delta.new
                 {
-                    keys.extend(on_node(cache, node.name()).map(Key::of));
+                    keys.extend(on_node(cache, node.name()).map(Key::from_object));
                 }
             }
             _ => {}
@@ -56,7 +56,7 @@ impl Controller for TaintEvictionController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         for node in cache.nodes.iter().filter(|node| no_execute(node).next().is_some()) {
-            keys.extend(on_node(cache, node.name()).map(Key::of));
+            keys.extend(on_node(cache, node.name()).map(Key::from_object));
         }
     }
 
@@ -136,7 +136,7 @@ fn evict(pod: &CachedPod, context: Context<'_>) -> Plan {
     let message = "Taint manager: deleting due to NoExecute taint";
     let marked = pods::disrupted(pod, "DeletionByTaintManager", message, context.now);
     plan.then(Action::update_status(pod, &marked));
-    let message = format!("Marking for deletion Pod {}", Key::of(pod));
+    let message = format!("Marking for deletion Pod {}", Key::from_object(pod));
     let note = EventNote::normal(pod, "TaintManagerEviction", message);
     let delete = Action::delete(Target::from_object(pod).any_version());
     plan.then([delete.note(note).counted(Count::TaintEviction)]);

@@ -113,7 +113,7 @@ fn default_class(cache: &ClusterCache) -> Option<&StorageClass> {
 }
 
 fn awaited_pods(cache: &ClusterCache, claim: &PersistentVolumeClaim) -> (&'static str, String) {
-    let pods = cache.volume_index.pods_of_claim(&Key::of(claim));
+    let pods = cache.volume_index.pods_of_claim(&Key::from_object(claim));
     let pods = pods.filter_map(|key| cache.pods.get(key));
     let pods = pods.filter(|pod| pod.bound_node().is_none() && !pods::is_terminal(pod));
     let names: Vec<&str> = pods.map(|pod| pod.name()).collect();

@@ -77,7 +77,10 @@ pub(super) fn provision(
     let failure = EventNote::warning(
         claim,
         "ProvisioningFailed",
-        format!("Error creating provisioned PV object for claim {}: {{error}}", Key::of(claim)),
+        format!(
+            "Error creating provisioned PV object for claim {}: {{error}}",
+            Key::from_object(claim)
+        ),
     );
     plan.then([Action::create(&volume).note(note).note_failure(failure)]);
     plan

@@ -15,7 +15,7 @@ pub(super) fn find<'a>(
     only_reserved: bool,
 ) -> Option<&'a Arc<PersistentVolume>> {
     let volume = |name: &str| cache.persistent_volumes.get(&Key::new("", name));
-    let of_claim = cache.volume_index.volumes_of_claim(&Key::of(claim));
+    let of_claim = cache.volume_index.volumes_of_claim(&Key::from_object(claim));
     let reserved = of_claim.filter_map(|name| volume(name)).filter(|volume| {
         volume.claim_ref().is_some_and(|owner| owner.names(claim)) && fits(volume, claim).is_ok()
     });

@@ -27,7 +27,9 @@ impl Controller for ReplicationManager {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::ReplicationController(delta) => keys.extend(delta.sides().map(Key::of)),
+            Change::ReplicationController(delta) => {
+                keys.extend(delta.sides().map(Key::from_object))
+            }
             Change::Pod(delta) => {
                 for pod in delta.sides() {
                     keys.extend(controllers_of::<ReplicationController>(cache, pod));

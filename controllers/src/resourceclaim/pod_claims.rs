@@ -39,11 +39,11 @@ impl Controller for PodClaims {
         let index = &cache.resource_claim_index;
         match change {
             Change::Pod(Delta { new: Some(pod), .. }) if concerns(pod) => {
-                keys.insert(Key::of(*pod));
+                keys.insert(Key::from_object(*pod));
             }
             Change::ResourceClaim(delta) => {
                 for claim in delta.old.into_iter().chain(delta.new) {
-                    keys.extend(index.pods_of_claim(&Key::of(claim)).cloned());
+                    keys.extend(index.pods_of_claim(&Key::from_object(claim)).cloned());
                     // The pod does not name a claim that was just made for it.
                     let owner = pods::controller_of(claim.metadata());
                     let owner = owner.filter(|owner| owner.kind == "Pod");
@@ -51,7 +51,7 @@ impl Controller for PodClaims {
                 }
             }
             Change::ResourceClaimTemplate(Delta { new: Some(template), .. }) => {
-                keys.extend(index.pods_of_template(&Key::of(*template)).cloned());
+                keys.extend(index.pods_of_template(&Key::from_object(*template)).cloned());
             }
             _ => {}
         }
@@ -59,7 +59,7 @@ impl Controller for PodClaims {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let pods = cache.pods.iter().filter(|pod| concerns(pod));
-        keys.extend(pods.map(|pod| Key::of(&**pod)));
+        keys.extend(pods.map(|pod| Key::from_object(&**pod)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

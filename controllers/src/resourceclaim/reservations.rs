@@ -29,7 +29,7 @@ impl Controller for ClaimReservations {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::ResourceClaim(delta) => keys.extend(delta.new.map(Key::of)),
+            Change::ResourceClaim(delta) => keys.extend(delta.new.map(Key::from_object)),
             Change::Pod(delta) => {
                 let is_over = |old: &CachedPod| {
                     delta.new.is_none_or(|new| new.uid() != old.uid() || is_done(new))
@@ -48,7 +48,7 @@ impl Controller for ClaimReservations {
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
-        keys.extend(cache.resource_claims.iter().map(|claim| Key::of(&**claim)));
+        keys.extend(cache.resource_claims.iter().map(|claim| Key::from_object(&**claim)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

@@ -46,7 +46,9 @@ impl Controller for TokensController {
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
             Change::Secret(delta) => {
-                keys.extend(delta.new.filter(|secret| is_account_token(secret)).map(Key::of));
+                keys.extend(
+                    delta.new.filter(|secret| is_account_token(secret)).map(Key::from_object),
+                );
             }
             Change::Metadata(Kind::ServiceAccount, delta) => {
                 let Some(account) = delta.latest() else { return };
@@ -56,7 +58,7 @@ impl Controller for TokensController {
                         && annotation(secret, account_token::ACCOUNT_NAME)
                             == account.name.as_deref().unwrap_or_default()
                 });
-                keys.extend(own.map(|secret| Key::of(&**secret)));
+                keys.extend(own.map(|secret| Key::from_object(&**secret)));
             }
             _ => {}
         }
@@ -64,7 +66,7 @@ impl Controller for TokensController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let tokens = cache.secrets.iter().filter(|secret| is_account_token(secret));
-        keys.extend(tokens.map(|secret| Key::of(&**secret)));
+        keys.extend(tokens.map(|secret| Key::from_object(&**secret)));
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {

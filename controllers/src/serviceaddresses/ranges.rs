@@ -33,7 +33,7 @@ impl Controller for ServiceCidrController {
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
             Change::ServiceCIDR(delta) => {
-                keys.extend(delta.new.map(Key::of));
+                keys.extend(delta.new.map(Key::from_object));
                 // The new range may contain one that is waiting for its deletion.
                 wake_deleting(cache, keys);
             }
@@ -53,7 +53,7 @@ impl Controller for ServiceCidrController {
 
 fn wake_deleting(cache: &ClusterCache, keys: &mut Keys) {
     let all = cache.service_cidrs.iter().filter(|range| range.is_deleting());
-    keys.extend(all.map(|range| Key::of(&**range)));
+    keys.extend(all.map(|range| Key::from_object(&**range)));
 }
 
 fn nets(range: &ServiceCIDR) -> impl Iterator<Item = IpNet> + '_ {

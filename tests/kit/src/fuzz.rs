@@ -18,7 +18,7 @@ pub struct Plan {
 
 impl Plan {
     /// The plan in `KONTIKI_FUZZ_SEED` and `KONTIKI_FUZZ_SECONDS`.
-    pub fn of_the_environment() -> Plan {
+    pub fn from_environment() -> Plan {
         let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
         let seconds = number("KONTIKI_FUZZ_SECONDS");
         Plan {
@@ -54,7 +54,7 @@ pub fn run(name: &'static str, ordinary: usize, target: impl Fn(u64)) {
         return;
     }
     let (start, mut inputs) = (Instant::now(), 0);
-    for seed in Plan::of_the_environment().seeds(ordinary) {
+    for seed in Plan::from_environment().seeds(ordinary) {
         let _case = Case(name, seed);
         let started = Instant::now();
         target(seed);

@@ -105,7 +105,7 @@ async fn ask(caller: &Caller, generator: &mut Generator) {
 async fn generated_requests_cause_no_500() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();
-    let plan = Plan::of_the_environment();
+    let plan = Plan::from_environment();
     let mut requests = 0;
     for seed in plan.seeds(1_000) {
         let _case = Case("surface", seed);
@@ -217,7 +217,7 @@ async fn malformed_and_slow_clients_do_not_block_others() {
         // A peer that is still sending may see nothing but the connection's end.
         assert!(line.starts_with(expected) || line.is_empty(), "{what}: {line}");
     }
-    let plan = Plan::of_the_environment();
+    let plan = Plan::from_environment();
     for seed in plan.seeds(100) {
         let _case = Case("sockets", seed);
         let mut generator = Generator::new(seed);
