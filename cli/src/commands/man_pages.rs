@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory};
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
     /// Folder for the pages, one for each command
-    #[arg(value_name = "FOLDER")]
+    #[arg(id = "folder", value_name = "FOLDER")]
     directory: PathBuf,
 }
 

@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn second_family_waits_for_servers_of_earlier_releases() {
         assert!(can_add_family(1, 1));
-        assert!(can_add_family(3, SECOND_FAMILY_LEVEL));
-        assert!(!can_add_family(3, SECOND_FAMILY_LEVEL - 1));
+        assert!(can_add_family(3, Feature::SecondAddressFamily.since()));
+        assert!(!can_add_family(3, Feature::SecondAddressFamily.since() - 1));
     }
 }

@@ -156,7 +156,7 @@ pub(crate) mod samples {
     use super::*;
 
     /// A small server.
-    pub fn catalogue() -> Catalogue {
+    pub(crate) fn catalogue() -> Catalogue {
         let resource = |group: &str, kind: &str, name: &str, short: &[&str], namespaced| Resource {
             group: group.to_owned(),
             version: "v1".to_owned(),

@@ -41,10 +41,8 @@ pub(super) async fn checks(environment: &Environment, timeout: Duration) -> Vec<
         let why = "there is no kubeconfig; name one with --kubeconfig";
         let mut checks = vec![Check::new("cluster", Outcome::Skipped(why.to_owned()))];
         if let Some((host, state)) = host.zip(state).filter(|(host, _)| host.server.is_none()) {
-            checks.insert(
-                0,
-                run("servers", timeout, reach_as_node(&host.data_dir, &state.servers)).await,
-            );
+            let reached = reach_as_node(&host.data_dir, &state.servers);
+            checks.insert(0, run("servers", timeout, reached).await);
         }
         return checks;
     }

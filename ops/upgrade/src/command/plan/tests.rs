@@ -5,7 +5,7 @@ use kontiki_json::json;
 use super::*;
 
 /// Voters with these names, of which the first leads. The cluster version is 3.
-pub fn members(names: &[&str]) -> MemberStatusList {
+pub(crate) fn members(names: &[&str]) -> MemberStatusList {
     let member = |name: &&str| {
         json!({"id": "1", "name": name, "peerAddress": "", "apiAddress": "", "voter": true,
             "leader": *name == names[0], "reachable": true})
