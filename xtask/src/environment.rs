@@ -67,7 +67,9 @@ impl Environment {
 pub(crate) fn root() -> Result<PathBuf> {
     let directory = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    Ok(directory.parent().context("xtask's folder has no parent")?.to_path_buf())
+    // A test that starts xtask passes on the directory of its own crate, which may lie deeper.
+    let root = directory.ancestors().find(|parent| parent.join("Cargo.lock").is_file());
+    Ok(root.with_context(|| format!("{} is not in a clone", directory.display()))?.to_path_buf())
 }
 
 /// Runs a command whose output goes to the terminal; a failure names it.
