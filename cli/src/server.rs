@@ -6,7 +6,7 @@
 //!                         scheduler, controllers <----+----> agent (unless --no-agent)
 //! ```
 //!
-//! The [`foundation`] is the store with its ports and [`certificates`]. The API server runs on it, or
+//! The [`foundation`] is the store with its ports and certificates. The API server runs on it, or
 //! with `--store-only` a few endpoints ([`store_only`]). The store's port serves etcd's API
 //! ([`clients`]).
 //!
