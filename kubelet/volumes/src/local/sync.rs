@@ -127,7 +127,7 @@ pub(crate) async fn attach(
     image.attach().await
 }
 
-/// Detaches a volume before its last pod is gone. If that fails, [`keep`] tries again and reports why.
+/// Detaches a volume before its last pod is gone. If that fails, [`sync()`] tries again and reports why.
 pub(crate) async fn detach(
     manager: &VolumeManager,
     last: &StorageVolume,

@@ -18,7 +18,7 @@ pub(super) struct Request<'a> {
     pub(super) query: &'a str,
     /// By their names in lower case, with `host`.
     pub(super) headers: BTreeMap<&'static str, String>,
-    /// From [`sha256`].
+    /// From [`sha256_hex`].
     pub(super) body_hash: &'a str,
 }
 
