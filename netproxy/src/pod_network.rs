@@ -41,14 +41,17 @@ pub enum Mode {
     Routes,
     /// By WireGuard, which encrypts.
     Wireguard,
+    /// By a network plugin that the user installs.
+    None,
 }
 
 impl Mode {
-    const NAMES: [(Mode, &str); 4] = [
+    const NAMES: [(Mode, &str); 5] = [
         (Mode::VxlanCrossSubnet, "vxlan-cross-subnet"),
         (Mode::Vxlan, "vxlan"),
         (Mode::Routes, "routes"),
         (Mode::Wireguard, "wireguard"),
+        (Mode::None, "none"),
     ];
 }
 
@@ -96,7 +99,8 @@ mod tests {
         }
         assert_eq!(
             "calico".parse::<Mode>().unwrap_err(),
-            "\"calico\" is no pod network; there are vxlan-cross-subnet, vxlan, routes, wireguard"
+            "\"calico\" is no pod network; there are vxlan-cross-subnet, vxlan, routes, wireguard, \
+             none"
         );
     }
 }

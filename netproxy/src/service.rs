@@ -173,6 +173,10 @@ impl Service {
     }
 
     fn start_pod_network(&self, tasks: &Tasks) {
+        if self.options.pod_network == pod_network::Mode::None {
+            self.pod_mtu.send_replace(Some(0));
+            return;
+        }
         let options = pod_network::Options {
             mode: self.options.pod_network,
             node_name: self.options.node_name.clone(),

@@ -83,8 +83,8 @@ settings! {
         cluster_dns: Vec<IpAddr>, "IP", prose "the tenth of each range of --service-cidr";
         /// Ports for Services of type NodePort
         service_node_port_range: PortRange, "FIRST-LAST", default "30000-32767";
-        /// How pods of different nodes reach each other: vxlan-cross-subnet, vxlan, routes or
-        /// wireguard
+        /// How pods of different nodes reach each other: vxlan-cross-subnet, vxlan, routes,
+        /// wireguard, or none for a network plugin of your own
         pod_network: PodNetworkMode, "MODE", default "vxlan-cross-subnet",
             prose "by routes where two nodes share a segment, by VXLAN elsewhere";
         /// How long certificates are valid that are requested through the API, at most

@@ -146,7 +146,7 @@ fn kernel(host: &Installation) -> Outcome {
 
 fn missing_options(options: &str, network: Mode) -> Vec<Finding> {
     let tunnel = match network {
-        Mode::Routes => None,
+        Mode::Routes | Mode::None => None,
         Mode::Wireguard => Some(("WIREGUARD", "pods of different nodes")),
         Mode::Vxlan => Some(("VXLAN", "pods of different nodes")),
         Mode::VxlanCrossSubnet => Some(("VXLAN", "nodes in different network segments")),
