@@ -44,6 +44,9 @@ pub struct Options {
     pub container_log_dir: PathBuf,
     /// Directory of static pod manifests; `None` for no static pods.
     pub manifest_dir: Option<PathBuf>,
+    /// Release 0.2.0 or an earlier one has run this node, and may take it over again with its pods.
+    /// Meanwhile the node does nothing that they do not know.
+    pub may_roll_back: bool,
     /// Socket of an existing containerd; `None` to run a private one.
     pub containerd_endpoint: Option<PathBuf>,
     /// The `containerd` binary of a private containerd.
@@ -142,6 +145,7 @@ impl Options {
             pod_log_dir: PathBuf::from("/var/log/pods"),
             container_log_dir: PathBuf::from("/var/log/containers"),
             manifest_dir: None,
+            may_roll_back: false,
             containerd_endpoint: None,
             containerd_program: PathBuf::from("containerd"),
             containerd: Default::default(),
@@ -199,9 +203,12 @@ impl Options {
     }
 }
 
-/// The directory of this machine's CNI plugins, which depends on the distribution.
+/// The directory of the bundled CNI plugins, or of the host's, which depends on the distribution.
 pub fn cni_bin_dir() -> PathBuf {
     let directories = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"].map(PathBuf::from);
     let found = directories.iter().find(|directory| directory.join("ptp").exists());
-    found.unwrap_or(&directories[0]).clone()
+    match kontiki_base::programs::bundled() {
+        Some(bundled) if !bundled.prefers_host || found.is_none() => bundled.cni_bin_dir.clone(),
+        _ => found.unwrap_or(&directories[0]).clone(),
+    }
 }

@@ -259,6 +259,7 @@ impl Containerd {
         command
             .arg("--config")
             .arg(self.config_file())
+            .env("PATH", kontiki_base::programs::search_path())
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)

@@ -1,22 +1,8 @@
 //! Finds programs, and tells one version of a file from the next.
 
-use std::{
-    env, fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-};
+use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
-/// Whether a path is a file that can be run.
-pub fn is_executable(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
-}
-
-/// The file of a program, by its absolute path or its name in `PATH`.
-pub fn find(program: &Path) -> Option<PathBuf> {
-    let directories = env::var_os("PATH").unwrap_or_default();
-    let mut paths = env::split_paths(&directories).map(|directory| directory.join(program));
-    paths.find(|path| path.is_absolute() && is_executable(path))
-}
+pub use kontiki_base::programs::{find, is_executable};
 
 /// A text that changes when a file is replaced.
 pub(crate) fn fingerprint(path: &Path) -> Option<String> {

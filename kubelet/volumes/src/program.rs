@@ -13,8 +13,6 @@ use std::{
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::{process::Command, time::timeout};
 
-/// Where the programs are on all distributions. Services may have a shorter `PATH`.
-const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The longest error message that is passed on.
 const MESSAGE_MAX: usize = 1_000;
 /// How often the log says that a program without a time limit still runs.
@@ -87,10 +85,7 @@ pub(crate) async fn run_to_end(
 }
 
 fn command(program: &str, arguments: &[impl AsRef<OsStr>]) -> Command {
-    let path = match std::env::var("PATH") {
-        Ok(own) => format!("{own}:{SYSTEM_PATH}"),
-        Err(_) => SYSTEM_PATH.to_owned(),
-    };
+    let path = kontiki_base::programs::search_path();
     let mut command = Command::new(program);
     command.args(arguments).env("PATH", path).env("LC_ALL", "C").stdin(Stdio::null());
     command

@@ -4,6 +4,7 @@
 //! tasks, backoff       supervised tasks; retries with jitter
 //! errors, telemetry    errors as text; logs and metrics
 //! fs, open_files       atomic writes; the limit of open files
+//! programs             where the programs of a node are
 //! digest, pki, tls     SHA-256, certificates, TLS
 //! listen, https        ports; the HTTPS server
 //! query                query strings
@@ -23,6 +24,7 @@ pub mod https_proxy;
 pub mod listen;
 pub mod open_files;
 pub mod pki;
+pub mod programs;
 pub mod query;
 pub mod splice;
 pub mod tasks;

@@ -120,6 +120,7 @@ impl Containerd {
     /// Checks that the installed program runs and accepts the configuration.
     async fn try_program(&self) -> Result<(), TrialError> {
         let mut command = Command::new(&self.program);
+        command.env("PATH", kontiki_base::programs::search_path());
         command.arg("--config").arg(self.config_file()).args(["config", "dump"]).kill_on_drop(true);
         match timeout(TRIAL_MAX, command.output()).await {
             Ok(Ok(output)) if output.status.success() => Ok(()),
