@@ -6,6 +6,8 @@ fn main() {
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     let rustc = env::var_os("RUSTC").expect("cargo sets RUSTC");
     let target = env::var("TARGET").expect("cargo sets TARGET");
+    // Cargo names a linker when it builds for another architecture.
+    let linker = env::var("RUSTC_LINKER").ok().map(|linker| format!("-Clinker={linker}"));
     println!("cargo::rerun-if-changed=build.rs");
     for program in ["pause", "demo-web"] {
         let source = format!("programs/{program}.rs");
@@ -14,6 +16,7 @@ fn main() {
             .args(["--edition", "2024", "--crate-type", "bin", "--target", &target])
             .args(["-C", "opt-level=s", "-C", "panic=abort", "-C", "strip=symbols"])
             .args(["-C", "target-feature=+crt-static", "-C", "lto=fat", "-C", "codegen-units=1"])
+            .args(&linker)
             .arg("-o")
             .arg(out.join(program))
             .arg(&source)

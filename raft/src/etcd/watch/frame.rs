@@ -99,7 +99,9 @@ impl Frame {
         for event in events.encoded {
             let full = part.encoded_len() + event_len(&event) >= bytes_max;
             if full && !part.events.encoded.is_empty() {
-                part = rest.push_mut(head.clone());
+                let index = rest.len();
+                rest.push(head.clone());
+                part = &mut rest[index];
             }
             part.events.extend([event]);
         }
