@@ -6,6 +6,7 @@
 pub mod allocation;
 pub mod cgroup_settings;
 pub mod cgroups;
+pub mod cloud;
 pub mod container_resources;
 pub mod containers;
 pub mod context;

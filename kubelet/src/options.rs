@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::{
     node::{
+        cloud::CloudOptions,
         eviction::thresholds::SoftThreshold,
         pinning::{cpu_manager, memory_manager},
         pressure::Threshold,
@@ -120,6 +121,7 @@ pub struct Options {
     pub sysctls: Allowlist,
     pub node_labels: BTreeMap<String, String>,
     pub node_taints: Vec<Taint>,
+    pub cloud: CloudOptions,
     /// `kubeletVersion` of the node.
     pub version: String,
     /// Size at which a container's log is rotated.
@@ -185,6 +187,7 @@ impl Options {
             sysctls: Allowlist::default(),
             node_labels: BTreeMap::new(),
             node_taints: Vec::new(),
+            cloud: CloudOptions::default(),
             version: kontiki_api::GIT_VERSION.to_owned(),
             log_size_max: 10 << 20,
             log_files_max: 5,

@@ -44,7 +44,7 @@ pub async fn sync_periodically(context: Arc<Context>, nodes: Store<Node>) {
         runtime_status: None,
         last_response_at: None,
         had_runtime: false,
-        has_set_labels: false,
+        has_applied_settings: false,
         // After a restart, the network may be configured already.
         network_configured_at: Some(Instant::now()),
     };
@@ -100,7 +100,7 @@ struct NodeStatusUpdater {
     /// Whether containerd had started at the last update.
     had_runtime: bool,
     /// Labels are set once after each start, so that an administrator can change them.
-    has_set_labels: bool,
+    has_applied_settings: bool,
     /// When the pod network was configured.
     network_configured_at: Option<Instant>,
 }
@@ -143,17 +143,13 @@ impl NodeStatusUpdater {
         let amounts = context.devices.amounts();
         let status = status::with_devices(status, &old, &amounts, keeps_others);
         let ready = is_ready(&status);
-        let annotations = status::annotations(context.volumes.local_directory());
+        let annotations = status::annotations(&context.options, context.volumes.local_directory());
         let Some(node) = known else {
             self.last_written = Some(self.register(annotations, status).await?);
             return Ok(ready);
         };
-        let labels = &context.options.node_labels;
-        if !self.has_set_labels && !labels.is_empty() {
-            let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
-            let written =
-                context.node.client.patch::<Node>(&ObjectKey::from_object(&node), patch).await?;
-            (self.last_written, self.has_set_labels) = (Some(written.object), true);
+        if !self.has_applied_settings {
+            self.apply_settings(&node).await?;
         }
         if status::needs_annotations(&node, &annotations) {
             let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
@@ -176,6 +172,29 @@ impl NodeStatusUpdater {
             }
         }
         Ok(ready)
+    }
+
+    /// Gives a Node that exists already its configured labels and provider ID.
+    async fn apply_settings(&mut self, node: &Node) -> Result<(), Error> {
+        let options = &self.context.options;
+        let mut patch = Map::new();
+        if !options.node_labels.is_empty() {
+            patch.insert("metadata".into(), json!({ "labels": options.node_labels }));
+        }
+        match options.cloud.missing_provider_id(node) {
+            Ok(Some(id)) => {
+                patch.insert("spec".into(), json!({ "providerID": id }));
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!("{error}"),
+        }
+        if !patch.is_empty() {
+            let (key, patch) = (ObjectKey::from_object(node), Patch::Merge(Value::Object(patch)));
+            self.last_written =
+                Some(self.context.node.client.patch::<Node>(&key, patch).await?.object);
+        }
+        self.has_applied_settings = true;
+        Ok(())
     }
 
     /// The newest known version of the node.

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{
-    ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints,
-    NodeStatus, NodeSwapStatus, NodeSystemInfo,
+    ContainerImage, DaemonEndpoint, Node, NodeCondition, NodeDaemonEndpoints, NodeStatus,
+    NodeSwapStatus, NodeSystemInfo,
 };
 use kontiki_api::Object;
 
@@ -42,10 +42,8 @@ pub fn status(
     now: Timestamp,
 ) -> NodeStatus {
     let (capacity, allocatable) = resources(options, machine, huge_pages::host_pools());
-    let address = |kind: &str, address: String| NodeAddress { type_: kind.to_owned(), address };
-    let mut addresses: Vec<NodeAddress> =
-        options.node_addresses.iter().map(|own| address("InternalIP", own.to_string())).collect();
-    addresses.push(address("Hostname", options.node_name.clone()));
+    let stored = old.addresses.as_deref().unwrap_or_default();
+    let addresses = options.cloud.addresses(&options.node_name, &options.node_addresses, stored);
     let port = i32::from(options.listen.port());
     NodeStatus {
         capacity: Some(capacity),

@@ -1,5 +1,6 @@
 //! Settings of a worker: images, isolation, shutdown, labels and taints.
 
+mod cloud;
 mod registration;
 mod shutdown;
 
@@ -11,7 +12,7 @@ use kontiki_files::read_if_exists;
 use kontiki_kubelet::{
     Options, images,
     images::{providers, records::Verification},
-    node::shutdown::plan::Periods,
+    node::{cloud::CloudOptions, shutdown::plan::Periods},
     runtime::{
         containerd::ContainerdOptions, features::selinux_is_enabled, handlers,
         registries::Registries,
@@ -55,6 +56,12 @@ settings! {
         node_labels: Vec<String>, "KEY=VALUE";
         /// Taints that this node has when it first registers
         register_with_taints: Vec<String>, "KEY[=VALUE]:EFFECT";
+        /// Addresses that lead to this node from outside, one for each family
+        node_external_ip: Vec<String>, "IP";
+        /// The name of this machine at its cloud, for the Node's spec.providerID
+        provider_id: String, "ID";
+        /// With "external", a cloud's controller initialises this node and sets its addresses
+        cloud_provider: String, "NAME";
     }
 }
 
@@ -66,6 +73,7 @@ pub struct Worker {
     shutdown: Periods,
     labels: BTreeMap<String, String>,
     taints: Vec<Taint>,
+    pub cloud: CloudOptions,
 }
 
 impl Worker {
@@ -95,6 +103,7 @@ impl Worker {
                 settings.node_labels.as_deref(),
                 registration::label,
             )?,
+            cloud: cloud::options(settings)?,
             taints: registration::taints(settings.register_with_taints.as_deref())?,
         })
     }
@@ -106,6 +115,7 @@ impl Worker {
         options.shutdown.periods = self.shutdown.clone();
         options.node_labels = self.labels.clone();
         options.node_taints = self.taints.clone();
+        options.cloud = self.cloud.clone();
     }
 }
 
@@ -179,6 +189,11 @@ mod tests {
             ("image-credential-provider-config: /a", "go together"),
             ("image-pull-credentials-verification-policy: x", "\"x\" is not one of NeverVerify"),
             ("runtime-handlers: [a=/absent]", "--runtime-handlers: \"/absent\" is no executable"),
+            ("cloud-provider: aws", "\"aws\" is not built in"),
+            ("node-external-ip: [a.example]", "is not an IP address"),
+            ("node-external-ip: ['::ffff:127.0.0.1']", "cannot reach a node at 127.0.0.1"),
+            ("node-external-ip: [192.0.2.1, 192.0.2.2]", "one address of each family"),
+            ("{cloud-provider: external, node-external-ip: [192.0.2.1]}", "remove --node-ext"),
             ("node-labels: [ssd]", "--node-labels: \"ssd\" is not KEY=VALUE"),
             ("node-labels: [a=b c]", "--node-labels: \"b c\": "),
             ("node-labels: [node-role.kubernetes.io/worker=]", "kubectl label node"),

@@ -21,9 +21,16 @@ pub fn default_labels(options: &Options) -> BTreeMap<String, String> {
 }
 
 /// The annotations that the kubelet sets on its node. Those without a value are removed.
-pub fn annotations(local_volumes: Option<&Path>) -> BTreeMap<String, Option<String>> {
+pub fn annotations(
+    options: &Options,
+    local_volumes: Option<&Path>,
+) -> BTreeMap<String, Option<String>> {
     let directory = local_volumes.map(|directory| directory.display().to_string());
-    [(DIRECTORY_ANNOTATION.to_owned(), directory)].into()
+    [
+        (DIRECTORY_ANNOTATION.to_owned(), directory),
+        options.cloud.annotation(&options.node_addresses),
+    ]
+    .into()
 }
 
 /// Whether a node lacks an annotation that the kubelet sets, or has another value.
@@ -40,7 +47,9 @@ pub fn registration(
 ) -> Node {
     let mut node = Node {
         spec: Some(NodeSpec {
-            taints: Some(options.node_taints.clone()).filter(|taints| !taints.is_empty()),
+            provider_id: options.cloud.provider_id.clone(),
+            taints: Some(options.cloud.taints(&options.node_taints))
+                .filter(|taints| !taints.is_empty()),
             ..NodeSpec::default()
         }),
         status: Some(status),

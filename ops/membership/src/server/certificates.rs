@@ -134,6 +134,7 @@ fn names(
     let mut addresses =
         vec![advertised, [127, 0, 0, 1].into(), std::net::Ipv6Addr::LOCALHOST.into()];
     addresses.extend(node_addresses);
+    addresses.extend(&config.common.worker.cloud.external_addresses);
     addresses.extend(config.vip);
     addresses.extend(Some(config.bind_address).filter(|address| !address.is_unspecified()));
     addresses.extend(cluster.service_cidr.iter().map(|cidr| nth_address(cidr, 1)));
