@@ -104,7 +104,7 @@ impl Client {
     pub fn remote_by(options: ConnectOptions, route: Route) -> Result<Client, tls::Error> {
         let protocols: &[&[u8]] = if route.is_direct() { &[b"h2"] } else { &[b"h2", b"http/1.1"] };
         let config = tls::client_config(&options.roots, options.identity.as_ref(), protocols)?;
-        let config = route.configure(config)?;
+        let config = route.configure(config);
         Ok(Client::assemble(options.servers, config, route))
     }
 

@@ -8,7 +8,10 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, crypto::aws_lc_rs};
 
-use super::{Error, server_verifier::accept_any};
+use super::{
+    Error,
+    server_verifier::{AnyChain, accept_any, verifier},
+};
 
 /// A client configuration that accepts any server certificate.
 pub fn client_config() -> Result<ClientConfig, Error> {
@@ -20,4 +23,10 @@ pub fn client_config() -> Result<ClientConfig, Error> {
         .with_custom_certificate_verifier(accept_any())
         .with_no_client_auth();
     Ok(config)
+}
+
+/// Makes `config` accept any certificate whose key the server has, as kubectl does with
+/// `insecure-skip-tls-verify`.
+pub fn skip_verification(config: &mut ClientConfig) {
+    config.dangerous().set_certificate_verifier(verifier(AnyChain));
 }

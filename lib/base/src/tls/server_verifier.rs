@@ -62,8 +62,9 @@ pub(super) fn accept_any() -> Arc<dyn ServerCertVerifier> {
     Arc::new(ServerVerifier { checks_signatures: false, ..ServerVerifier::new(AnyChain) })
 }
 
+/// Accepts every certificate.
 #[derive(Debug)]
-struct AnyChain;
+pub(super) struct AnyChain;
 
 impl ChainVerifier for AnyChain {
     fn verify_chain(

@@ -82,14 +82,11 @@ impl Route {
             && headers.is_empty()
     }
 
-    pub(super) fn configure(&self, verifying: ClientConfig) -> Result<ClientConfig, tls::Error> {
-        if !self.unverified {
-            return Ok(verifying);
+    pub(super) fn configure(&self, mut config: ClientConfig) -> ClientConfig {
+        if self.unverified {
+            tls::insecure::skip_verification(&mut config);
         }
-        let mut config = tls::insecure::client_config()?;
-        config.client_auth_cert_resolver = verifying.client_auth_cert_resolver;
-        config.alpn_protocols = verifying.alpn_protocols;
-        Ok(config)
+        config
     }
 }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, Limited};
 use kontiki_base::{backoff::Backoff, http1::send_once};
 use kontiki_json::Value;
 use kontiki_kubeconfig::{API_PORT, with_port};
@@ -21,6 +21,9 @@ use super::pin;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to retry while the server is unreachable or not ready, as when all start together.
 const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// A response has a few certificates and keys.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 enum AttemptError {
     /// The server is not reachable or not ready: try again.
@@ -97,8 +100,11 @@ async fn attempt(
         .map_err(|error| AttemptError::Permanent(error.into()))?;
     let response = send_once(stream, request).await.map_err(broken)?;
     let status = response.status();
-    let body = response.into_body().collect().await.map_err(broken)?.to_bytes();
-    check_status(server, status, body)
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| {
+        AttemptError::Retryable(anyhow!("cannot read the response of {server}: {error}"))
+    })?;
+    check_status(server, status, body.to_bytes())
 }
 
 fn check_status(server: &str, status: StatusCode, body: Bytes) -> Result<Bytes, AttemptError> {
