@@ -23,7 +23,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("lib/api",                "lib/json"),
     ("lib/base",               ""),
     ("lib/cel",                "lib/api lib/json"),
-    ("netproxy",               "lib"),
+    ("netproxy",               "lib netproxy/netlink"),
     ("ops",                    "apiserver controllers kubelet lib netproxy ops raft scheduler"),
     ("ops/command",            "lib"),
     ("ops/ctl",                "lib ops/command"),
