@@ -7,6 +7,7 @@ pub mod allocation;
 pub mod cgroup_settings;
 pub mod cgroups;
 pub mod cloud;
+pub(crate) mod cni;
 pub mod container_resources;
 pub mod containers;
 pub mod context;

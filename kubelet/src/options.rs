@@ -62,6 +62,8 @@ pub struct Options {
     pub shutdown: crate::node::shutdown::Options,
     /// Directory of the CNI plugins.
     pub cni_bin_dir: PathBuf,
+    /// Who configures the pods' network, and where.
+    pub cni: crate::runtime::cni_options::CniOptions,
     /// What is prepared for a pod's addresses before its containers start.
     pub pod_network: PodNetwork,
     /// MTU of the interfaces of new pods, once it is known; 0, or `None` here, leaves it to the kernel.
@@ -155,6 +157,7 @@ impl Options {
             seccomp_default: false,
             shutdown: Default::default(),
             cni_bin_dir: cni_bin_dir(),
+            cni: Default::default(),
             pod_network: PodNetwork::default(),
             pod_mtu: None,
             cluster_dns: Vec::new(),
@@ -198,6 +201,11 @@ impl Options {
     /// All resources that are not for pods.
     pub fn reserved(&self) -> Reserved {
         self.system_reserved.plus(self.kube_reserved)
+    }
+
+    /// Directory of the CNI configuration.
+    pub fn cni_conf_dir(&self) -> PathBuf {
+        self.cni.conf_dir.clone().unwrap_or_else(|| self.paths().cni_conf())
     }
 
     /// Paths of files and directories under the data directory.

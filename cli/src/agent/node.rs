@@ -13,8 +13,8 @@ use kontiki_base::{
 use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Common};
 use kontiki_host::node_record::NodeRecord;
-use kontiki_kubelet::PodNetwork;
-use kontiki_netproxy::announce::heartbeats::Servers;
+use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
+use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
@@ -74,6 +74,7 @@ fn record(config: &Common, options: &kontiki_kubelet::Options) {
         cgroup_root: options.cgroup_root.clone(),
         pod_logs_dir: options.pod_log_dir.clone(),
         runtime_endpoint: options.containerd_endpoint.clone(),
+        cni_conf_dir: options.cni.conf_dir.clone(),
     };
     if let Err(error) = record.save(&config.data_dir) {
         tracing::warn!("`kontiki reset` will not know the flags of this worker: {error:#}");
@@ -102,6 +103,11 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
             .as_deref()
             .map(|path| path.strip_prefix("unix://").unwrap_or(path).into()),
         cni_bin_dir: config.cni_bin_dir.clone().unwrap_or(defaults.cni_bin_dir.clone()),
+        cni: CniOptions::new(
+            cluster.pod_network != Mode::None,
+            config.container_runtime_endpoint.is_none(),
+            config.cni_conf_dir.clone(),
+        ),
         pod_log_dir: config.pod_logs_dir.clone(),
         cluster_dns: cluster.cluster_dns.clone(),
         cluster_domain: cluster.cluster_domain.clone(),

@@ -27,7 +27,7 @@ impl Paths {
         self.data_dir.join("cni/net.d")
     }
 
-    /// CNI plugins for pods with IPv6.
+    /// Links to all CNI plugins.
     pub fn cni_plugins(&self) -> PathBuf {
         self.data_dir.join("cni/bin")
     }

@@ -7,6 +7,7 @@
 //!
 //! The pull policy (`policy`), `keyring` and [`records`] are pure.
 
+mod builtin;
 mod credentials;
 mod gc;
 mod keyring;
@@ -18,6 +19,7 @@ mod pull;
 pub mod records;
 
 use std::{
+    collections::BTreeSet,
     num::NonZeroU16,
     path::{Path, PathBuf},
     sync::Arc,
@@ -112,12 +114,22 @@ impl Request<'_> {
     fn event(&self, manager: &ImageManager, reason: &str, message: &str) {
         manager.node.event(self.pod, Some(self.container), reason, message);
     }
+
+    fn report_present(&self, manager: &ImageManager) {
+        let message = format!(
+            "Container image {:?} already present on machine and can be accessed by the pod",
+            self.image
+        );
+        self.event(manager, "Pulled", &message);
+    }
 }
 
 /// The state of all pulls.
 pub struct ImageManager {
     /// Each image is pulled once at a time.
     pulls: Locks,
+    /// The built-in images that this process has imported.
+    imported: tokio::sync::Mutex<BTreeSet<&'static str>>,
     slots: Semaphore,
     providers: Providers,
     records: tokio::sync::Mutex<Records>,
@@ -145,7 +157,7 @@ impl ImageManager {
         let records = std::fs::read(records_file.path()).map(|bytes| Records::decode(&bytes));
         ImageManager {
             pulls: Locks::default(),
-
+            imported: Default::default(),
             slots: Semaphore::new(options.parallel_pulls_max.get().into()),
             providers: Providers::new(&options.providers),
             records: records.unwrap_or_default().into(),
@@ -166,6 +178,9 @@ impl ImageManager {
         let image = request.image;
         if !is_valid(image) {
             return Err(Error::InvalidName { image: image.to_owned() });
+        }
+        if let Some(image) = kontiki_kubelet_runtime::builtin::find(image) {
+            return Box::pin(builtin::ensure(self, request, image)).await;
         }
         let policy = policy(request.policy, image);
         if let Some(present) = usable(self, request, policy).await? {
@@ -206,11 +221,7 @@ async fn usable(
             return Ok(None);
         }
     }
-    let message = format!(
-        "Container image {:?} already present on machine and can be accessed by the pod",
-        request.image
-    );
-    request.event(manager, "Pulled", &message);
+    request.report_present(manager);
     Ok(Some(present))
 }
 

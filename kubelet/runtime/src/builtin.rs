@@ -15,6 +15,11 @@ pub struct BuiltinImage {
     pub environment: &'static [&'static str],
 }
 
+/// The built-in image with this full name and tag.
+pub fn find(reference: &str) -> Option<&'static BuiltinImage> {
+    BUILTIN_IMAGES.iter().find(|image| image.name == reference)
+}
+
 /// All built-in images. The versions of the demo differ only in their environment.
 pub static BUILTIN_IMAGES: &[BuiltinImage] = &[
     BuiltinImage { name: PAUSE_IMAGE, program_path: "pause", program: PAUSE, environment: &[] },

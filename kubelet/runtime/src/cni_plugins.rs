@@ -1,4 +1,4 @@
-//! The CNI plugins for pods with IPv6 addresses.
+//! One directory with links to all CNI plugins, because containerd before 2.1 searches only one.
 //!
 //! An interface uses a new IPv6 address only after it has looked for a host with the same one, which
 //! takes a second or two. Every pod would start that much later, and `ptp` has no setting for it. So
@@ -6,50 +6,48 @@
 //! Addresses of pods are unique already.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     os::unix::fs::symlink,
-    path::{Path, PathBuf},
+    path::{Path, absolute},
+    sync::Mutex,
 };
 
-use kontiki_base::fs::write_atomic;
+use kontiki_base::{fs::write_atomic, programs::is_executable};
 
 const POINT_TO_POINT: &str = "ptp";
 
-pub fn directory(system: &Path, own: PathBuf, node_addresses: &[std::net::IpAddr]) -> PathBuf {
-    if !node_addresses.iter().any(|address| address.is_ipv6()) {
-        return system.to_owned();
-    }
-    match write(system, &own) {
-        Ok(()) => own,
-        Err(error) => {
-            let own = own.display();
-            tracing::warn!("pods start more slowly: cannot write CNI plugins to {own}: {error}");
-            system.to_owned()
-        }
-    }
-}
-
-/// Links all plugins of `system`, except the one that is replaced.
-fn write(system: &Path, own: &Path) -> io::Result<()> {
+/// Links each plugin of `sources` in `own`, from the first one that has it. Pods may start meanwhile.
+pub fn link(sources: &[&Path], own: &Path, has_ipv6: bool) -> io::Result<()> {
+    static WRITER: Mutex<()> = Mutex::new(());
+    let _guard = WRITER.lock();
     fs::create_dir_all(own)?;
-    for entry in fs::read_dir(system)? {
-        let (plugin, link) = {
-            let entry = entry?;
-            (entry.path(), own.join(entry.file_name()))
-        };
-        if plugin.ends_with(POINT_TO_POINT) || fs::read_link(&link).is_ok_and(|to| to == plugin) {
-            continue;
+    let mut plugins = BTreeMap::new();
+    for source in sources.iter().filter(|source| **source != own) {
+        for entry in fs::read_dir(absolute(source)?).into_iter().flatten().flatten() {
+            if is_executable(&entry.path()) {
+                plugins.entry(own.join(entry.file_name())).or_insert_with(|| entry.path());
+            }
         }
-        let _ = fs::remove_file(&link);
-        symlink(&plugin, &link)?;
     }
-    let script = own.join(POINT_TO_POINT);
-    let text = render(&system.join(POINT_TO_POINT));
-    if fs::read_to_string(&script).is_ok_and(|old| old == text) {
-        return Ok(());
+    for entry in fs::read_dir(own)?.flatten() {
+        if entry.path().is_symlink() && !plugins.contains_key(&entry.path()) {
+            fs::remove_file(entry.path())?;
+        }
     }
-    // Pods may start meanwhile.
-    write_atomic(&script, text, 0o755)
+    for (link, plugin) in plugins {
+        if has_ipv6 && link.ends_with(POINT_TO_POINT) {
+            let text = render(&plugin);
+            if !fs::read_to_string(&link).is_ok_and(|old| old == text) {
+                write_atomic(&link, text, 0o755)?;
+            }
+        } else if !fs::read_link(&link).is_ok_and(|to| to == plugin) {
+            let next = own.join(".next");
+            symlink(&plugin, &next)?;
+            fs::rename(&next, &link)?;
+        }
+    }
+    Ok(())
 }
 
 fn render(plugin: &Path) -> String {
@@ -73,22 +71,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_plugins_are_those_of_the_system() {
+    fn first_directory_with_a_plugin_counts() {
         let directory = tempfile::tempdir().unwrap();
-        let (system, own) = (directory.path().join("it's"), directory.path().join("own"));
-        fs::create_dir(&system).unwrap();
-        for name in ["ptp", "host-local"] {
-            let path = system.join(name);
-            fs::write(&path, format!("#!/bin/sh\necho {name} $CNI_COMMAND\n")).unwrap();
+        let [first, second, own] =
+            ["it's", "second", "own"].map(|name| directory.path().join(name));
+        for (source, name, says) in [(&first, "ptp", 1), (&second, "ptp", 2), (&second, "mesh", 2)]
+        {
+            fs::create_dir_all(source).unwrap();
+            let path = source.join(name);
+            fs::write(&path, format!("#!/bin/sh\necho {says} $CNI_COMMAND\n")).unwrap();
             fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
         }
-        for _ in 0..2 {
-            write(&system, &own).unwrap();
+        for has_ipv6 in [false, true, true, false] {
+            link(&[&first, Path::new("/absent"), &second], &own, has_ipv6).unwrap();
+            assert_eq!(own.join("ptp").is_symlink(), !has_ipv6);
+            for (name, expected) in [("ptp", "1 DEL\n"), ("mesh", "2 DEL\n")] {
+                let output = Command::new(own.join(name)).env("CNI_COMMAND", "DEL").output();
+                assert_eq!(String::from_utf8_lossy(&output.unwrap().stdout), expected);
+            }
         }
-        for name in ["ptp", "host-local"] {
-            let output = Command::new(own.join(name)).env("CNI_COMMAND", "DEL").output().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{name} DEL\n"));
-        }
-        assert_eq!(fs::read_dir(&own).unwrap().count(), 2);
+        link(&[&first], &own, false).unwrap();
+        assert_eq!(fs::read_dir(&own).unwrap().count(), 1);
     }
 }

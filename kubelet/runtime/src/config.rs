@@ -1,177 +1,146 @@
-//! Configuration files of a private containerd and its pod network. Pure.
+//! `config.toml` of a private containerd: defaults, then the drop-ins, then what the kubelet depends
+//! on. It is put together as version 3, and adapted to the installed release at the end.
+
+pub(crate) mod drop_ins;
+#[cfg(test)]
+mod tests;
+pub(crate) mod versions;
 
 use std::path::Path;
 
-use ipnet::IpNet;
-use kontiki_json::{Value, json};
+use toml::{Table, Value};
 
+use self::{
+    drop_ins::DropIns,
+    versions::{IMAGES, RUNTIME, Release, SERVER},
+};
 use crate::{
     builtin::PAUSE_IMAGE,
-    handlers::{self, Handlers},
+    handlers::{self, Available, RUNC, RUNC_SHIM},
     registries::Registries,
+    tables::{at, merge, set, text},
 };
 
 /// The OOM score of containerd and the kubelet, which protects them more than nearly all other
 /// processes.
 pub const OWN_OOM_SCORE: i32 = -999;
 
+const DEVICE_MAPPER: &str = "io.containerd.snapshotter.v1.devmapper";
+const HANDLERS: [&str; 4] = ["plugins", RUNTIME, "containerd", "runtimes"];
+
 /// The settings of a private containerd.
-pub struct ContainerdConfig<'a> {
-    pub dir: &'a Path,
+pub(crate) struct ContainerdConfig<'a> {
+    pub(crate) release: Release,
+    pub(crate) dir: &'a Path,
     /// Its directory for state that does not outlive a reboot.
-    pub state: &'a Path,
-    pub lowers_oom_scores: bool,
-    pub cni_bin_dir: &'a Path,
-    pub cni_conf_dir: &'a Path,
+    pub(crate) state: &'a Path,
+    /// Without this it needs no CAP_SYS_RESOURCE.
+    pub(crate) lowers_oom_scores: bool,
+    pub(crate) cni_bin_dir: &'a Path,
+    pub(crate) cni_conf_dir: &'a Path,
+    /// Whether the pods' network namespaces are in `/run/netns`, and not below `state`.
+    pub(crate) standard_netns_dir: bool,
     /// Whether containers get an AppArmor profile.
-    pub apparmor: bool,
+    pub(crate) apparmor: bool,
     /// Whether containers get an SELinux label.
-    pub selinux: bool,
+    pub(crate) selinux: bool,
     /// Whether the huge page limits of containers are applied.
-    pub huge_pages: bool,
-    /// Runtime handlers other than runc.
-    pub handlers: &'a Handlers,
+    pub(crate) huge_pages: bool,
+    /// Whether systemd creates the cgroups of containers.
+    pub(crate) systemd_cgroup: bool,
+    pub(crate) handlers: &'a Available,
     /// Has the credentials of registries.
-    pub registries: &'a Registries,
+    pub(crate) registries: &'a Registries,
+    pub(crate) drop_ins: &'a DropIns,
 }
 
 impl ContainerdConfig<'_> {
-    /// `config.toml`. `restrict_oom_score_adj` and an `oom_score` of 0 let it run without
-    /// CAP_SYS_RESOURCE; the pods' network namespaces are below its state directory, so that
-    /// several instances can run on one machine.
-    pub fn render(&self) -> String {
-        let (dir, state) = (self.dir.display(), self.state.display());
-        let oom_score = if self.lowers_oom_scores { OWN_OOM_SCORE } else { 0 };
-        let restrict = !self.lowers_oom_scores;
-        let huge_pages =
-            if self.huge_pages { "  disable_hugetlb_controller = false\n" } else { "" };
-        let handler = |(name, program): (&String, &std::path::PathBuf)| {
-            handlers::render(name, program, self.state)
-        };
-        format!(
-            r#"version = 2
-root = "{dir}/root"
-state = "{state}"
-oom_score = {oom_score}
-[grpc]
-  address = "{dir}/containerd.sock"
-[plugins."io.containerd.nri.v1.nri"]
-  socket_path = "{dir}/nri.sock"
-[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "{PAUSE_IMAGE}"
-  restrict_oom_score_adj = {restrict}
-  netns_mounts_under_state_dir = true
-  disable_apparmor = {disable_apparmor}
-{selinux}{huge_pages}  enable_cdi = true
-  stream_server_address = "127.0.0.1"
-  stream_server_port = "0"
-  [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "{bin}"
-    conf_dir = "{conf}"
-  [plugins."io.containerd.grpc.v1.cri".registry]
-    config_path = "{dir}/certs.d"
-  [plugins."io.containerd.grpc.v1.cri".containerd]
-    default_runtime_name = "runc"
-    [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
-      runtime_type = "io.containerd.runc.v2"
-      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-        Root = "{state}/runc"
-        SystemdCgroup = false
-{handlers}{credentials}"#,
-            selinux = if self.selinux { "  enable_selinux = true\n" } else { "" },
-            handlers = self.handlers.iter().map(handler).collect::<String>(),
-            credentials = self.registries.render_credentials(),
-            disable_apparmor = !self.apparmor,
-            bin = self.cni_bin_dir.display(),
-            conf = self.cni_conf_dir.display(),
-        )
-    }
-}
-
-/// The CNI configuration of a node with these pod ranges: a routed point-to-point link per pod,
-/// host-local addresses, and host ports. There is no bridge, so nothing depends on bridge
-/// netfilter.
-pub fn cni_conflist(pod_cidrs: &[IpNet], data_dir: &Path, mtu: Option<u32>) -> String {
-    let ranges: Vec<Value> =
-        pod_cidrs.iter().map(|cidr| json!([{ "subnet": cidr.to_string() }])).collect();
-    let mut routes = Vec::new();
-    if pod_cidrs.iter().any(|cidr| matches!(cidr, IpNet::V4(_))) {
-        routes.push(json!({ "dst": "0.0.0.0/0" }));
-    }
-    if pod_cidrs.iter().any(|cidr| matches!(cidr, IpNet::V6(_))) {
-        routes.push(json!({ "dst": "::/0" }));
-    }
-    let mut ptp = json!({
-        "type": "ptp",
-        "ipMasq": false,
-        "ipam": {
-            "type": "host-local",
-            "dataDir": data_dir,
-            "ranges": ranges,
-            "routes": routes,
-        },
-    });
-    if let Some(mtu) = mtu {
-        ptp["mtu"] = json!(mtu);
-    }
-    let conflist = json!({
-        "cniVersion": "1.0.0",
-        "name": "kontiki",
-        "plugins": [
-            ptp,
-            { "type": "portmap", "capabilities": { "portMappings": true }, "snat": true },
-        ],
-    });
-    format!("{conflist:#}\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn oom_scores_are_restricted_without_permission() {
-        for (lowers_oom_scores, expected) in [
-            (true, ["oom_score = -999", "restrict_oom_score_adj = false"]),
-            (false, ["oom_score = 0", "restrict_oom_score_adj = true"]),
-        ] {
-            let (dir, state) = (Path::new("/data"), Path::new("/run/data"));
-            let (cni_bin_dir, cni_conf_dir) = (Path::new("/bin"), Path::new("/conf"));
-            let config = ContainerdConfig {
-                dir,
-                state,
-                lowers_oom_scores,
-                cni_bin_dir,
-                cni_conf_dir,
-                apparmor: false,
-                selinux: true,
-                huge_pages: true,
-                handlers: &Handlers::new(),
-                registries: &Registries::default(),
-            };
-            let text = config.render();
-            let lines: Vec<&str> = text.lines().map(str::trim).collect();
-            for line in expected.into_iter().chain([
-                "enable_selinux = true",
-                "disable_hugetlb_controller = false",
-                "state = \"/run/data\"",
-                "root = \"/data/root\"",
-            ]) {
-                assert!(lines.contains(&line), "{line} is missing in {text}");
+    /// The text, and a warning for each drop-in with settings that were ignored. Pure.
+    pub(crate) fn render(&self) -> (String, Vec<String>) {
+        let (mut config, mut warnings) = (self.defaults(), Vec::new());
+        self.enforce(&mut config);
+        for (file, table) in self.drop_ins.tables() {
+            merge(&mut config, table);
+            // They are not refused, because installers copy them from the host's containerd.
+            let ignored = self.enforce(&mut config).join(", ");
+            if !ignored.is_empty() {
+                warnings.push(format!("{}: ignoring {ignored}, set by Kontiki", file.display()));
             }
         }
+        // 1.6 warns of it unless it is configured.
+        if self.release < Release(1, 7)
+            && !at(&mut config, &["plugins"]).contains_key(DEVICE_MAPPER)
+        {
+            config.entry("disabled_plugins").or_insert_with(|| vec![DEVICE_MAPPER].into());
+        }
+        versions::adapt(&mut config, self.release);
+        let header =
+            "# Written by Kontiki. Changes belong in the folder of --containerd-config-dir.";
+        (format!("{header}\n{config}"), warnings)
     }
 
-    #[test]
-    fn dual_stack_nodes_have_a_route_per_family() {
-        let cidrs: Vec<IpNet> =
-            ["10.42.3.0/24", "fd00:42:3::/64"].map(|c| c.parse().unwrap()).into();
-        let text = cni_conflist(&cidrs, Path::new("/data"), Some(1450));
-        let conf: Value = serde_json::from_str(&text).unwrap();
-        assert_eq!(conf["plugins"][0]["mtu"], 1450);
-        assert_eq!(
-            conf["plugins"][0]["ipam"].to_string(),
-            r#"{"type":"host-local","dataDir":"/data","ranges":[[{"subnet":"10.42.3.0/24"}],[{"subnet":"fd00:42:3::/64"}]],"routes":[{"dst":"0.0.0.0/0"},{"dst":"::/0"}]}"#
-        );
+    fn defaults(&self) -> Table {
+        let own = |name: &str| text(self.dir.join(name));
+        let mut config = Table::new();
+        set(&mut config, &["oom_score"], if self.lowers_oom_scores { OWN_OOM_SCORE } else { 0 });
+        let plugins = at(&mut config, &["plugins"]);
+        // The usual paths of these belong to the host's containerd.
+        set(plugins, &["io.containerd.internal.v1.opt", "path"], own("opt"));
+        let nri = at(plugins, &["io.containerd.nri.v1.nri"]);
+        set(nri, &["socket_path"], own("nri.sock"));
+        set(nri, &["plugin_path"], own("nri/plugins"));
+        set(plugins, &[SERVER, "stream_server_address"], "127.0.0.1");
+        set(plugins, &[SERVER, "stream_server_port"], "0");
+        // The transfer service of 2.1 does not take the credentials of registries.
+        set(plugins, &[IMAGES, "use_local_image_pull"], true);
+        merge(at(plugins, &[IMAGES, "registry"]), self.registries.credentials());
+        let runtime = at(plugins, &[RUNTIME]);
+        for (key, value) in [
+            ("disable_apparmor", !self.apparmor),
+            ("disable_hugetlb_controller", !self.huge_pages),
+            ("enable_cdi", true),
+            ("enable_selinux", self.selinux),
+            ("netns_mounts_under_state_dir", !self.standard_netns_dir),
+            ("restrict_oom_score_adj", !self.lowers_oom_scores),
+        ] {
+            set(runtime, &[key], value);
+        }
+        set(runtime, &["containerd", "default_runtime_name"], self.handlers.default.as_str());
+        let all = at(&mut config, &HANDLERS);
+        set(all, &[RUNC, "runtime_type"], RUNC_SHIM);
+        set(all, &[RUNC, "options", "Root"], text(self.state.join(RUNC)));
+        for (name, program) in &self.handlers.programs {
+            set(all, &[name], handlers::table(name, program, self.state));
+        }
+        config
+    }
+
+    /// Sets what the kubelet depends on. Returns the keys that had other values.
+    fn enforce(&self, config: &mut Table) -> Vec<String> {
+        let mut replaced = Vec::new();
+        let mut fix = |table: &mut Table, keys: &[&str], value: Value| {
+            if set(table, keys, value.clone()).is_some_and(|old| old != value) {
+                replaced.push(keys.join("."));
+            }
+        };
+        fix(config, &["root"], text(self.dir.join("root")));
+        fix(config, &["state"], text(self.state));
+        fix(config, &["imports"], Value::Array(Vec::new()));
+        // Otherwise containerd runs on without CRI if a setting of that is wrong.
+        fix(config, &["required_plugins"], vec![SERVER].into());
+        fix(config, &["grpc", "address"], text(self.dir.join("containerd.sock")));
+        let images = at(config, &["plugins", IMAGES]);
+        fix(images, &["pinned_images", "sandbox"], PAUSE_IMAGE.into());
+        fix(images, &["registry", "config_path"], text(self.dir.join("certs.d")));
+        let runtime = at(config, &["plugins", RUNTIME]);
+        fix(runtime, &["cni", "bin_dirs"], vec![text(self.cni_bin_dir)].into());
+        fix(runtime, &["cni", "conf_dir"], text(self.cni_conf_dir));
+        for handler in at(config, &HANDLERS).iter_mut().filter_map(|(_, one)| one.as_table_mut()) {
+            if handler.get("runtime_type").and_then(Value::as_str) == Some(RUNC_SHIM) {
+                fix(handler, &["options", "SystemdCgroup"], self.systemd_cgroup.into());
+            }
+        }
+        replaced.dedup();
+        replaced
     }
 }

@@ -5,6 +5,7 @@
 //! belong to their shims and outlive both. A running containerd is replaced when its configuration
 //! or its program has changed, or when it hangs.
 
+mod configure;
 mod supervisor;
 
 use std::{
@@ -17,7 +18,7 @@ use std::{
 };
 
 use k8s_cri::v1::VersionRequest;
-use kontiki_kubelet_core::{async_fd, resources::huge_pages, state_file::write_durably};
+use kontiki_kubelet_core::async_fd;
 use rustix::{
     io::Errno,
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
@@ -31,12 +32,9 @@ use tokio::{
 
 use crate::{
     Runtime,
-    config::ContainerdConfig,
-    features::apparmor_is_enabled,
     handlers::{self, Handlers},
     protect,
     registries::Registries,
-    state,
 };
 
 /// How long containerd may take to start. Before it listens, it checks every existing container one
@@ -56,6 +54,14 @@ pub struct ContainerdOptions {
     pub registries: Registries,
     /// Runtime handlers in addition to the well-known ones.
     pub handlers: Handlers,
+    /// The handler of pods without a RuntimeClass.
+    pub default_handler: String,
+    /// The directory of files that are merged into its configuration.
+    pub drop_in_dir: Option<PathBuf>,
+    /// Whether the pods' network namespaces are in `/run/netns`, where network plugins expect them.
+    pub standard_netns_dir: bool,
+    /// Whether systemd creates the cgroups of containers.
+    pub systemd_cgroup: bool,
     /// Whether containers get an SELinux label.
     pub selinux: bool,
     /// How often it is checked whether it responds and is up to date.
@@ -67,6 +73,10 @@ impl Default for ContainerdOptions {
         ContainerdOptions {
             registries: Registries::default(),
             handlers: Handlers::new(),
+            default_handler: handlers::RUNC.to_owned(),
+            drop_in_dir: None,
+            standard_netns_dir: false,
+            systemd_cgroup: false,
             selinux: false,
             check_interval: Duration::from_secs(10),
         }
@@ -82,6 +92,9 @@ pub enum Error {
     /// It exited during its start, or never responded.
     #[error("containerd {problem}; its log is {}", log.display())]
     NotReady { problem: String, log: PathBuf },
+    /// The binary does not work, or refuses the configuration.
+    #[error("the installed containerd fails: {output}")]
+    Trial { output: String },
     /// A file or process operation failed.
     #[error("cannot {action}")]
     Io {
@@ -161,62 +174,8 @@ impl Containerd {
         self.dir.join("containerd.log")
     }
 
-    /// Adopts a running containerd or starts one. Returns once it responds.
-    pub async fn ensure(&self) -> Result<RunningContainerd, Error> {
-        let changed = self.write_config()?;
-        if let Some(running) = self.running().await? {
-            self.wait_until_started(&running).await?;
-            if !changed {
-                tracing::info!(pid = running.pid, "adopted the running containerd");
-                return Ok(running);
-            }
-            tracing::info!(pid = running.pid, "replacing containerd: its configuration changed");
-            running.stop().await?;
-        }
-        self.start().await
-    }
-
-    fn handlers(&self) -> Handlers {
-        handlers::with_installed(&self.options.handlers)
-    }
-
     fn config_file(&self) -> PathBuf {
         self.dir.join("config.toml")
-    }
-
-    /// Writes `config.toml`. Returns whether it has changed.
-    fn write_config(&self) -> Result<bool, Error> {
-        for dir in [&self.dir.join("certs.d"), &self.cni_conf_dir] {
-            fs::create_dir_all(dir).map_err(failed(format!("create {}", dir.display())))?;
-        }
-        let hosts = self.dir.join("certs.d");
-        let written = self.options.registries.write_hosts(&hosts);
-        written.map_err(failed(format!("write {}", hosts.display())))?;
-        let state = match &self.run_dir {
-            Some(run_dir) => state::directory(&self.dir, run_dir),
-            None => self.dir.join("state"),
-        };
-        let text = ContainerdConfig {
-            dir: &self.dir,
-            state: &state,
-            lowers_oom_scores: self.lowers_oom_scores,
-            cni_bin_dir: &self.cni_bin_dir,
-            cni_conf_dir: &self.cni_conf_dir,
-            apparmor: apparmor_is_enabled(),
-            selinux: self.options.selinux,
-            huge_pages: huge_pages::can_be_limited(),
-            handlers: &self.handlers(),
-            registries: &self.options.registries,
-        }
-        .render();
-        let path = self.config_file();
-        if fs::read_to_string(&path).is_ok_and(|old| old == text) {
-            return Ok(false);
-        }
-        // A containerd that starts meanwhile reads one of the two.
-        write_durably(&path, text.as_bytes())
-            .map_err(failed(format!("write {}", path.display())))?;
-        Ok(true)
     }
 
     /// The running containerd, if any: the process that listens on the socket, or one that is
@@ -304,11 +263,19 @@ impl Containerd {
         Error::NotReady { problem: problem.to_owned(), log: self.log() }
     }
 
+    /// containerd's last line has the reason.
+    fn exited(&self) -> Error {
+        let log = fs::read_to_string(self.log()).unwrap_or_default();
+        let reason = log.lines().last().and_then(|line| line.strip_prefix("containerd:"));
+        let reason = reason.map(|reason| format!(":{reason}")).unwrap_or_default();
+        self.start_failed(&format!("exited during its start{reason}"))
+    }
+
     async fn wait_until_started(&self, running: &RunningContainerd) -> Result<(), Error> {
         let socket = self.socket();
         let answering = timeout(START_TIMEOUT, wait_until_ready(&socket));
         tokio::select! { biased;
-            () = running.ended() => return Err(self.start_failed("exited during its start")),
+            () = running.ended() => return Err(self.exited()),
             outcome = answering => if outcome.is_ok() { return Ok(()) }
         }
         running.stop().await?;
@@ -346,6 +313,8 @@ fn restore_open_files(command: &mut Command) {
 pub struct RunningContainerd {
     pid: i32,
     process: AsyncFd<OwnedFd>,
+    /// What was installed when it was started or kept.
+    checked_against: Option<configure::Installed>,
 }
 
 impl RunningContainerd {
@@ -357,7 +326,7 @@ impl RunningContainerd {
     fn watch(pid: i32) -> io::Result<RunningContainerd> {
         let process = Pid::from_raw(pid).ok_or(Errno::SRCH)?;
         let process = async_fd::readable(pidfd_open(process, PidfdFlags::empty())?)?;
-        Ok(RunningContainerd { pid, process })
+        Ok(RunningContainerd { pid, process, checked_against: None })
     }
 
     /// Waits until it exits.

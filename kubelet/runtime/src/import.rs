@@ -3,7 +3,7 @@
 //! A lease protects the blobs from garbage collection until the image refers to them. Importing an
 //! existing image again changes nothing.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use containerd_client::{
     services::v1::{
@@ -14,12 +14,15 @@ use containerd_client::{
     },
     types::Descriptor,
 };
-use kontiki_base::digest::sha256_hex;
+use k8s_cri::v1 as cri;
+use kontiki_base::{backoff::Backoff, digest::sha256_hex};
+use tokio::time::Instant;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
+    Runtime,
     builtin::BuiltinImage,
-    requests::{ignore, request},
+    requests::{CALL_TIMEOUT, ignore, request},
 };
 
 /// containerd refuses larger messages than 16 MiB; this is what its own client uses.
@@ -96,46 +99,42 @@ fn blobs(image: &BuiltinImage) -> std::io::Result<Blobs> {
     Ok(Blobs { layer, config, manifest })
 }
 
-/// Imports images that do not exist with the same contents. Returns the names of the imported
-/// images.
-pub async fn import(
-    channel: &Channel,
-    images: &'static [BuiltinImage],
-) -> Result<Vec<&'static str>, Status> {
-    let mut imported = Vec::new();
-    let mut leases = LeasesClient::new(channel.clone());
-    for image in images {
-        let blobs = blobs(image)
-            .map_err(|error| Status::internal(format!("cannot pack {}: {error}", image.name)))?;
-        if is_imported(channel, image.name, &digest(&blobs.manifest)).await? {
-            continue;
-        }
-        let labels = HashMap::from([(
-            "containerd.io/gc.expire".to_owned(),
-            "2099-01-01T00:00:00Z".to_owned(),
-        )]);
-        let lease = services::CreateRequest { id: LEASE.to_owned(), labels };
-        ignore(Code::AlreadyExists, leases.create(request(lease, None)).await)?;
-        let outcome = store(channel, image.name, &blobs).await;
-        let release = services::DeleteRequest { id: LEASE.to_owned(), sync: false };
-        leases.delete(request(release, None)).await?;
-        outcome?;
-        imported.push(image.name);
+/// Imports an image unless it exists with the same contents, and waits until CRI has it. Two imports
+/// must not run at once.
+pub async fn import(runtime: &Runtime, image: &BuiltinImage) -> Result<(), Status> {
+    let channel = runtime.channel();
+    let blobs = blobs(image)
+        .map_err(|error| Status::internal(format!("cannot pack {}: {error}", image.name)))?;
+    let id = digest(&blobs.config);
+    if has_id(runtime, image.name, &id).await? {
+        return Ok(());
     }
-    Ok(imported)
+    let labels =
+        HashMap::from([("containerd.io/gc.expire".to_owned(), "2099-01-01T00:00:00Z".to_owned())]);
+    let mut leases = LeasesClient::new(channel.clone());
+    let lease = services::CreateRequest { id: LEASE.to_owned(), labels };
+    ignore(Code::AlreadyExists, leases.create(request(lease, None)).await)?;
+    let outcome = store(channel, image.name, &blobs).await;
+    let release = services::DeleteRequest { id: LEASE.to_owned(), sync: false };
+    leases.delete(request(release, None)).await?;
+    outcome?;
+    // CRI learns of it by an event, and until then would try to pull it.
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(500));
+    while !has_id(runtime, image.name, &id).await? {
+        if Instant::now() > deadline {
+            return Err(Status::deadline_exceeded("containerd does not list the image"));
+        }
+        backoff.wait().await;
+    }
+    tracing::info!("imported {}", image.name);
+    Ok(())
 }
 
-async fn is_imported(channel: &Channel, name: &str, manifest: &str) -> Result<bool, Status> {
-    let get = services::GetImageRequest { name: name.to_owned() };
-    match ImagesClient::new(channel.clone()).get(request(get, None)).await {
-        Ok(reply) => Ok(reply
-            .into_inner()
-            .image
-            .and_then(|image| image.target)
-            .is_some_and(|target| target.digest == manifest)),
-        Err(status) if status.code() == Code::NotFound => Ok(false),
-        Err(status) => Err(status),
-    }
+async fn has_id(runtime: &Runtime, name: &str, id: &str) -> Result<bool, Status> {
+    let image = Some(cri::ImageSpec { image: name.to_owned(), ..cri::ImageSpec::default() });
+    let reply = runtime.image_status(cri::ImageStatusRequest { image, verbose: false }).await;
+    Ok(reply.map_err(|error| error.status)?.image.is_some_and(|image| image.id == id))
 }
 
 async fn store(channel: &Channel, name: &str, blobs: &Blobs) -> Result<(), Status> {

@@ -4,6 +4,8 @@
 
 pub mod builtin;
 pub mod client;
+pub mod cni_list;
+pub mod cni_options;
 pub mod cni_plugins;
 pub mod config;
 pub mod containerd;
@@ -20,7 +22,7 @@ mod requests;
 pub mod reservations;
 pub mod snapshots;
 pub mod state;
-mod toml;
+mod tables;
 
 pub use client::{Error, Runtime};
 

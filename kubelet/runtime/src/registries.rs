@@ -9,9 +9,10 @@ use std::{
 
 use kontiki_kubelet_core::{state_file::write_durably, yaml};
 use serde::Deserialize;
+use toml::Table;
 use url::Url;
 
-use crate::toml::quoted;
+use crate::tables::set;
 
 /// Tells these files from those of an administrator, which are never changed.
 const HEADER: &str = "# Written by Kontiki from registries.yaml.\n";
@@ -95,6 +96,11 @@ impl TryFrom<String> for Endpoint {
     }
 }
 
+/// A string of TOML, whose escapes include those of JSON.
+fn quoted(text: impl fmt::Display) -> String {
+    kontiki_json::json!(text.to_string()).to_string()
+}
+
 fn is_host(text: &str) -> bool {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
     text.chars().all(is_valid)
@@ -138,25 +144,24 @@ impl Registries {
         self.mirrors.keys().chain(self.configs.keys()).map(String::as_str)
     }
 
-    /// The credentials, for `config.toml`.
-    pub(crate) fn render_credentials(&self) -> String {
+    /// The credentials, for the table `registry` of `config.toml`.
+    pub(crate) fn credentials(&self) -> Table {
         let mut by_host = BTreeMap::new();
         for (name, config) in &self.configs {
             let is_hub = matches!(name.as_str(), "docker.io" | "index.docker.io");
             let host = if is_hub { DOCKER_HUB } else { name };
             by_host.extend(config.auth.as_ref().map(|auth| (host, auth)));
         }
-        let mut text = String::new();
+        let mut table = Table::new();
         for (host, Auth { username, password, auth, identity_token }) in by_host {
-            let host = quoted(host);
-            text +=
-                &format!("[plugins.\"io.containerd.grpc.v1.cri\".registry.configs.{host}.auth]\n");
             let keys = ["username", "password", "auth", "identitytoken"];
             for (key, value) in keys.into_iter().zip([username, password, auth, identity_token]) {
-                text.extend(value.iter().map(|value| format!("  {key} = {}\n", quoted(value))));
+                if let Some(value) = value {
+                    set(&mut table, &["configs", host, "auth", key], value.as_str());
+                }
             }
         }
-        text
+        table
     }
 
     /// `hosts.toml` of a registry. containerd tries the tables in order, and then what is above them.
@@ -252,14 +257,14 @@ configs:
     #[test]
     fn file_becomes_the_configuration_of_containerd() {
         let mut all = Registries::parse(FILE).unwrap();
-        let mut text = all.render_credentials();
+        let mut text = all.credentials().to_string();
         text.extend(["docker.io", "direct.io"].map(|name| all.render_hosts(name)));
         all.mirrors_only = true;
         text += &all.render_hosts(ALL);
         expect![[r#"
-            [plugins."io.containerd.grpc.v1.cri".registry.configs."registry-1.docker.io".auth]
-              username = "1234"
-              password = "a\"b\\"
+            [configs."registry-1.docker.io".auth]
+            password = 'a"b\'
+            username = "1234"
             # Written by Kontiki from registries.yaml.
             [host]
             [host."https://harbor.lan/v2/hub"]

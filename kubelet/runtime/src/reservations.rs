@@ -9,7 +9,7 @@ use tokio::fs;
 
 use crate::Runtime;
 
-/// The plugin's directory for the network of [`super::config::cni_conflist`].
+/// The plugin's directory for the network of [`crate::cni_list`].
 const NETWORK: &str = "kontiki";
 /// Written with every allocation.
 const LAST_RESERVED: &str = "last_reserved_ip.0";

@@ -3,7 +3,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
@@ -18,10 +17,11 @@ use tokio::{
 
 use crate::{
     node::{
+        cni,
         context::Context,
         status::{self, RuntimeStatus, RuntimeUnavailable},
     },
-    runtime::{config::cni_conflist, features::Features},
+    runtime::features::Features,
 };
 
 /// How often the status is computed while the node is not ready, because there is no event when
@@ -29,6 +29,8 @@ use crate::{
 const UNREADY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// … for this long after it was configured.
 const UNREADY_POLL_DURATION: Duration = Duration::from_secs(10);
+/// How often it is computed while the node waits for the user's network plugin.
+const PLUGIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Updates the Node object until the task is stopped. `nodes` contains only this node.
 pub async fn sync_periodically(context: Arc<Context>, nodes: Store<Node>) {
@@ -60,6 +62,8 @@ pub async fn sync_periodically(context: Arc<Context>, nodes: Store<Node>) {
                         .is_some_and(|at| at.elapsed() < UNREADY_POLL_DURATION)
                 {
                     wait = wait.min(UNREADY_POLL_INTERVAL);
+                } else if !ready && keeper.context.options.cni.is_external {
+                    wait = wait.min(PLUGIN_POLL_INTERVAL);
                 }
             }
             Err(error) => {
@@ -117,7 +121,7 @@ impl NodeStatusUpdater {
         let context = self.context.clone();
         let known = self.latest_node();
         if let Some(node) = &known
-            && write_cni(&context, node).await
+            && cni::sync(&context, node).await
         {
             self.network_configured_at = Some(Instant::now());
         }
@@ -315,47 +319,6 @@ fn changed_fields(old: &NodeStatus, new: NodeStatus) -> Value {
         addresses.push(json!({ "$patch": "replace" }));
     }
     Value::Object(changed)
-}
-
-/// Writes the CNI configuration once the node has pod ranges. Returns whether it has changed.
-async fn write_cni(context: &Context, node: &Node) -> bool {
-    let spec = node.spec.clone().unwrap_or_default();
-    let texts = spec.pod_cidrs.filter(|list| !list.is_empty());
-    let texts = texts.unwrap_or_else(|| spec.pod_cidr.into_iter().collect());
-    let cidrs: Vec<IpNet> = texts.iter().filter_map(|text| text.parse().ok()).collect();
-    if cidrs.is_empty() || context.options.containerd_endpoint.is_some() {
-        return false;
-    }
-    let paths = context.options.paths();
-    let file = paths.cni_conf().join("10-kontiki.conflist");
-    let mtu = match &context.options.pod_mtu {
-        Some(known) => match *known.borrow() {
-            Some(mtu) => Some(mtu),
-            // The configuration of an earlier process stays in use.
-            None => return false,
-        },
-        None => None,
-    };
-    let text = cni_conflist(&cidrs, &paths.cni_data(), mtu);
-    if tokio::fs::read_to_string(&file).await.is_ok_and(|old| old == text) {
-        return false;
-    }
-    // containerd reads the directory when a file is written or renamed in it, but not when one arrives. A
-    // write there would come too early, and make it log an error.
-    let outside = paths.cni_conf().with_extension("next");
-    let next = paths.cni_conf().join(".10-kontiki.conflist.next");
-    let written = async {
-        tokio::fs::create_dir_all(paths.cni_conf()).await?;
-        tokio::fs::write(&outside, text).await?;
-        tokio::fs::rename(&outside, &next).await?;
-        tokio::fs::rename(&next, &file).await
-    };
-    let written = written.await;
-    match &written {
-        Ok(()) => tracing::info!(?cidrs, "configured the pod network"),
-        Err(error) => tracing::warn!("cannot write {}: {error}", file.display()),
-    }
-    written.is_ok()
 }
 
 #[cfg(test)]

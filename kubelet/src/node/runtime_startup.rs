@@ -10,11 +10,11 @@ use kontiki_base::{
 };
 
 use crate::{
+    node::cni,
     options::Options,
     runtime::{
         Runtime,
-        builtin::BUILTIN_IMAGES,
-        cni_plugins,
+        builtin::{self, PAUSE_IMAGE},
         containerd::{self, Containerd},
         import, protect,
     },
@@ -34,7 +34,7 @@ pub fn socket(options: &Options) -> PathBuf {
 pub fn private_containerd(options: &Options) -> Containerd {
     let paths = options.paths();
     let programs = (&options.containerd_program, &options.cni_bin_dir);
-    Containerd::new(programs.0, paths.containerd(), programs.1, paths.cni_conf())
+    Containerd::new(programs.0, paths.containerd(), programs.1, options.cni_conf_dir())
         .with_run_dir(&options.run_dir)
         .in_cgroup(cgroup(options))
 }
@@ -46,32 +46,29 @@ pub fn cgroup(options: &Options) -> String {
     format!("{parent}/{CGROUP}")
 }
 
-/// Returns once containerd responds and has the built-in images.
+/// Returns once containerd responds and has the pause image.
 pub async fn start_runtime(options: &Options, runtime: &Runtime, tasks: &Tasks) {
     let lowers_oom_scores = protect::lower_own_oom_score();
     match &options.containerd_endpoint {
         Some(endpoint) => containerd::wait_until_ready(endpoint).await,
         None => {
-            let own = options.paths().cni_plugins();
-            let plugins =
-                cni_plugins::directory(&options.cni_bin_dir, own, &options.node_addresses);
+            // containerd has to start on a full disk too.
+            let plugins = cni::link_plugins(options).unwrap_or_else(|error| {
+                let directory = options.cni_bin_dir.display();
+                tracing::warn!("cannot link CNI plugins, using only those in {directory}: {error}");
+                options.cni_bin_dir.clone()
+            });
             let containerd =
                 private_containerd(options).with_options(options.containerd.clone(), plugins);
             start(containerd.with_low_oom_score(lowers_oom_scores), tasks).await;
         }
     }
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
-    loop {
-        match import::import(runtime.channel(), BUILTIN_IMAGES).await {
-            Ok(imported) if imported.is_empty() => return,
-            Ok(imported) => return tracing::info!("imported {}", imported.join(", ")),
-            Err(status) => {
-                let socket = socket(options);
-                let action =
-                    format!("import built-in images into containerd at {}", socket.display());
-                backoff.failed(action, status.message()).await;
-            }
-        }
+    let pause = builtin::find(PAUSE_IMAGE).expect("the pause image is built in");
+    while let Err(status) = import::import(runtime, pause).await {
+        let socket = socket(options);
+        let action = format!("import the pause image into containerd at {}", socket.display());
+        backoff.failed(action, status.message()).await;
     }
 }
 

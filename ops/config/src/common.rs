@@ -35,6 +35,9 @@ settings! {
         metrics_bind_address: IpAddr, "IP", prose "off";
         /// Socket of a containerd that runs already
         container_runtime_endpoint: String, "SOCKET", prose "one is started";
+        /// Folder with the CNI configuration
+        cni_conf_dir: PathBuf, "DIR",
+            prose "in the data folder; /etc/cni/net.d for your own network plugin or containerd";
         /// Folder with the CNI plugins
         cni_bin_dir: PathBuf, "DIR", prose "/usr/lib/cni, /opt/cni/bin or /usr/libexec/cni";
         /// Folder for the logs of pods
@@ -83,6 +86,7 @@ pub struct Common {
     pub metrics_bind_address: Option<IpAddr>,
     pub container_runtime_endpoint: Option<String>,
     pub cni_bin_dir: Option<PathBuf>,
+    pub cni_conf_dir: Option<PathBuf>,
     pub pod_logs_dir: PathBuf,
     pub cgroup_root: String,
     pub sysctls: Allowlist,
@@ -117,6 +121,7 @@ impl Common {
             metrics_bind_address: settings.metrics_bind_address,
             container_runtime_endpoint: settings.container_runtime_endpoint,
             cni_bin_dir: settings.cni_bin_dir,
+            cni_conf_dir: settings.cni_conf_dir,
             sysctls: Allowlist::new(&settings.allowed_unsafe_sysctls.unwrap_or_default())
                 .context("--allowed-unsafe-sysctls")?,
             network_policies: !settings.disable_network_policy.unwrap_or(false),

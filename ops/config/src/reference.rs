@@ -30,13 +30,16 @@ const TOPICS: &[(&str, &str)] = &[
     ("Limits of the API", "enable-priority- max-mutating- max-requests-"),
     ("Store", "cluster-version discard- election- heartbeat- retention- snapshot- watch-"),
     ("Backups", "backup-"),
-    ("Lost nodes", "node-monitor- node-status- default-"),
+    ("Lost nodes", "node-monitor- node-status- default-not- default-unreachable-"),
     ("Controllers and scheduler", "controllers disable= horizontal-"),
     (
         "Images",
         "image- minimum-image- max-parallel-image- preloaded- private-registry disable-default-registry-",
     ),
-    ("Containers", "allowed-unsafe- cgroup- container- pod-logs- runtime- seccomp- selinux"),
+    (
+        "Containers",
+        "allowed-unsafe- cgroup- container default-runtime pod-logs- runtime- seccomp- selinux",
+    ),
     (
         "Resources of a node",
         "cpu- memory- reserved- kube-reserved system-reserved max-pods pod-max- swap- fail-swap-",

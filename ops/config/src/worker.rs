@@ -41,6 +41,10 @@ settings! {
         preloaded_images_verification_allowlist: Vec<String>, "IMAGES";
         /// Handlers for RuntimeClasses, besides the well-known ones that are installed
         runtime_handlers: Vec<String>, "NAME=PROGRAM";
+        /// Handler of pods without a RuntimeClass
+        default_runtime: String, "NAME", default "runc";
+        /// Folder with *.toml files that are merged into containerd's configuration
+        containerd_config_dir: PathBuf, "DIR", default "/etc/kontiki/containerd.d";
         /// Use the seccomp profile RuntimeDefault for containers that name none
         seccomp_default: bool;
         /// Give containers SELinux labels
@@ -89,6 +93,12 @@ impl Worker {
             "registries.yaml, --runtime-handlers and --selinux are for the containerd that Kontiki \
              starts; with --container-runtime-endpoint, configure that containerd itself"
         );
+        ensure!(
+            endpoint.is_none()
+                || (settings.default_runtime.is_none() && settings.containerd_config_dir.is_none()),
+            "--default-runtime and --containerd-config-dir are for the containerd that Kontiki \
+             starts; with --container-runtime-endpoint, configure that containerd itself"
+        );
         Ok(Worker {
             images: images(settings)?,
             containerd,
@@ -133,7 +143,22 @@ fn containerd(settings: &WorkerSettings) -> Result<ContainerdOptions> {
     ensure!(!selinux || selinux_is_enabled(), "--selinux: SELinux is not enabled on this host");
     let handlers =
         list::parse("--runtime-handlers", settings.runtime_handlers.as_deref(), handlers::parse)?;
-    Ok(ContainerdOptions { registries, handlers, selinux, ..ContainerdOptions::default() })
+    let (default_handler, known) = (settings.default_runtime(), handlers::known(&handlers));
+    ensure!(
+        default_handler == handlers::RUNC || known.contains_key(&default_handler),
+        "--default-runtime {default_handler:?} is unknown; add it to --runtime-handlers, or choose \
+         among runc, {}",
+        Vec::from_iter(known.into_keys()).join(", ")
+    );
+    Ok(ContainerdOptions {
+        registries,
+        handlers,
+        default_handler,
+        drop_in_dir: Some(settings.containerd_config_dir()),
+        standard_netns_dir: true,
+        selinux,
+        ..ContainerdOptions::default()
+    })
 }
 
 fn images(settings: &WorkerSettings) -> Result<images::Options> {
@@ -188,7 +213,8 @@ mod tests {
             ("max-parallel-image-pulls: 0", "nonzero"),
             ("image-credential-provider-config: /a", "go together"),
             ("image-pull-credentials-verification-policy: x", "\"x\" is not one of NeverVerify"),
-            ("runtime-handlers: [a=/absent]", "--runtime-handlers: \"/absent\" is no executable"),
+            ("runtime-handlers: [a=/etc]", "--runtime-handlers: \"/etc\" is no executable"),
+            ("default-runtime: a", "--default-runtime \"a\" is unknown"),
             ("cloud-provider: aws", "\"aws\" is not built in"),
             ("node-external-ip: [a.example]", "is not an IP address"),
             ("node-external-ip: ['::ffff:127.0.0.1']", "cannot reach a node at 127.0.0.1"),
@@ -213,6 +239,8 @@ mod tests {
             assert!(problem.contains(expected), "{yaml}: {problem}");
         }
         assert_eq!(worker("selinux: true", None).is_ok(), selinux_is_enabled());
+        assert!(worker("default-runtime: nvidia", None).is_ok());
+        assert!(worker("default-runtime: nvidia", Some("/run/a.sock")).is_err());
         assert!(worker("runtime-handlers: [a=sh]", None).is_ok());
         assert!(worker("runtime-handlers: [a=sh]", Some("/run/a.sock")).is_err());
     }

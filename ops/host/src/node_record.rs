@@ -16,6 +16,8 @@ pub struct NodeRecord {
     pub pod_logs_dir: PathBuf,
     /// The socket of a containerd that is not the worker's own.
     pub runtime_endpoint: Option<PathBuf>,
+    /// The directory of the CNI configuration, if it is not in the data directory.
+    pub cni_conf_dir: Option<PathBuf>,
 }
 
 impl NodeRecord {

@@ -4,6 +4,7 @@
 //! work on the host and the data goes last, so a reset that has failed can be run again.
 
 mod checks;
+mod cni;
 mod containers;
 mod data;
 mod iptables;
@@ -64,6 +65,7 @@ async fn reset(arguments: Arguments) -> Result<()> {
     if rustix::process::geteuid().is_root() {
         containers::remove(&layout).await?;
         network::remove(&layout).await?;
+        cni::remove(&layout)?;
     }
     if let Some(note) = name::release(&layout).await {
         Output.note(&note);

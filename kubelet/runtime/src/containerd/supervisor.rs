@@ -1,38 +1,19 @@
 //! Restarts the private containerd when it exits, hangs, or differs from what is installed.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::time::Duration;
 
 use k8s_cri::v1::VersionRequest;
 use kontiki_base::{CancellationToken, backoff::Backoff, errors::error_chain};
 use rustix::process::Signal;
-use tokio::{
-    process::Command,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Containerd, RunningContainerd};
-use crate::{Runtime, programs};
+use crate::Runtime;
 
 /// The restart back-off resets after containerd ran this long.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 /// containerd hangs if it answers none of so many checks in a row.
 const UNANSWERED_MAX: u32 = 12;
-/// How long a new binary may take to read the configuration.
-const TRIAL_MAX: Duration = Duration::from_secs(30);
-
-#[derive(Debug, thiserror::Error)]
-enum TrialError {
-    #[error("fails: {output}")]
-    Failed { output: String },
-    #[error("cannot be started")]
-    Start(#[source] io::Error),
-    #[error("does not respond")]
-    Timeout,
-}
 
 impl Containerd {
     /// Keeps containerd running until shutdown.
@@ -53,10 +34,7 @@ impl Containerd {
                     tracing::warn!(pid, "containerd does not respond, restarting it");
                     running.stop_with(Signal::KILL).await
                 }
-                what = self.until_outdated(pid) => {
-                    tracing::info!(pid, "replacing containerd: {what}");
-                    running.stop().await
-                }
+                () = self.until_outdated(&running) => Ok(()),
             };
             if let Err(error) = stopped {
                 tracing::warn!("{}", error_chain(&error));
@@ -87,58 +65,17 @@ impl Containerd {
         }
     }
 
-    /// Returns what has changed, once a restart would make a difference.
-    async fn until_outdated(&self, pid: i32) -> &'static str {
-        // Older releases did not record the program.
-        let recorded = fs::read_to_string(self.fingerprint_file()).ok();
-        let own =
-            recorded.or_else(|| programs::fingerprint(Path::new(&format!("/proc/{pid}/exe"))));
-        let running = (own, self.handlers());
-        let (mut last, mut refused) = (running.clone(), None);
+    /// Returns when the program, the handlers or the drop-ins have changed.
+    async fn until_outdated(&self, running: &RunningContainerd) {
+        let mut last = None;
         loop {
             sleep(self.options.check_interval).await;
-            let installed = (self.fingerprint(), self.handlers());
+            let installed = Some(self.installed());
             // A package manager replaces several files, so it gets the time to finish.
-            let is_settled = std::mem::replace(&mut last, installed.clone()) == installed;
-            if !is_settled || installed == running || refused.as_ref() == Some(&installed) {
-                continue;
+            if installed == last && installed != running.checked_against {
+                return;
             }
-            match self.try_program().await {
-                Ok(()) if installed.0 == running.0 => return "the installed runtimes changed",
-                Ok(()) => return "another version is installed",
-                Err(problem) => {
-                    tracing::warn!(
-                        "keeping the running containerd: the installed one {}",
-                        error_chain(&problem)
-                    );
-                    refused = Some(installed);
-                }
-            }
+            last = installed;
         }
-    }
-
-    /// Checks that the installed program runs and accepts the configuration.
-    async fn try_program(&self) -> Result<(), TrialError> {
-        let mut command = Command::new(&self.program);
-        command.env("PATH", kontiki_base::programs::search_path());
-        command.arg("--config").arg(self.config_file()).args(["config", "dump"]).kill_on_drop(true);
-        match timeout(TRIAL_MAX, command.output()).await {
-            Ok(Ok(output)) if output.status.success() => Ok(()),
-            Ok(Ok(output)) => Err(TrialError::Failed {
-                output: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-            }),
-            Ok(Err(error)) => Err(TrialError::Start(error)),
-            Err(_) => Err(TrialError::Timeout),
-        }
-    }
-
-    /// Identifies the installed program.
-    pub(super) fn fingerprint(&self) -> Option<String> {
-        programs::fingerprint(&programs::find(&self.program)?)
-    }
-
-    /// Has the fingerprint of the program that was started last.
-    pub(super) fn fingerprint_file(&self) -> PathBuf {
-        self.dir.join("containerd.program")
     }
 }

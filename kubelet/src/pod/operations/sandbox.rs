@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     logs, metrics,
-    node::{cgroups, context::Context},
+    node::{cgroups, cni, context::Context},
     pod::create::{self, Isolation},
     resources::cgroup,
     runtime::reservations,
@@ -24,6 +24,14 @@ const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 pub(super) async fn create(pod_context: &OperationContext, attempt: u32) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
+    if !pod.is_host_network()
+        && let Some(message) = cni::missing_network(context).await
+    {
+        context.node.warning(pod, None, "NetworkNotReady", &message);
+        return OperationResult::Failed { reason: "NetworkNotReady", message };
+    }
+    // containerd names a plugin that it misses.
+    let _ = cni::link_plugins(&context.options);
     if let Err(problem) = context.claims.prepare(pod).await {
         let (reason, message) = (
             "FailedPrepareDynamicResources",
@@ -64,7 +72,7 @@ async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<Stri
         // Releases the address and the network namespace of a broken sandbox.
         runtime.stop_pod_sandbox(&sandbox.id).await?;
     }
-    if context.options.containerd_endpoint.is_none() {
+    if !context.options.cni.is_external {
         let directory = context.options.paths().cni_data();
         let restored = reservations::restore_if_lost(runtime, &directory).await;
         restored

@@ -60,6 +60,7 @@ impl Layout {
             cgroup_root: settings.cgroup_root.unwrap_or_else(|| defaults.cgroup_root()),
             pod_logs_dir: settings.pod_logs_dir.unwrap_or_else(|| defaults.pod_logs_dir()),
             runtime_endpoint: endpoint.map(|path| path.trim_start_matches("unix://").into()),
+            cni_conf_dir: None,
         });
         let pods = names(&data_dir.join("kubelet/pods")).into_iter().collect();
         Ok(Layout { data_dir, state, node, pods })

@@ -1,0 +1,56 @@
+//! Who configures the pods' network, and in which directories.
+
+use std::path::{Path, PathBuf};
+
+use crate::cni_list::other_network;
+
+/// Where network plugins install themselves.
+const STANDARD_CONF_DIR: &str = "/etc/cni/net.d";
+const STANDARD_BIN_DIR: &str = "/opt/cni/bin";
+/// Where distributions have the reference plugins, of which only a few are bundled.
+const PACKAGED_BIN_DIRS: [&str; 2] = ["/usr/lib/cni", "/usr/libexec/cni"];
+
+/// The default uses nothing outside of the node's own directories.
+#[derive(Clone, Debug, Default)]
+pub struct CniOptions {
+    /// Whether the user provides the configuration, and the node writes none.
+    pub is_external: bool,
+    /// The directory of the configuration, in place of the node's own.
+    pub conf_dir: Option<PathBuf>,
+    /// Where the user's plugins are installed.
+    pub install_dir: Option<PathBuf>,
+}
+
+impl CniOptions {
+    /// The options of a host. `conf_dir` is what the administrator has set.
+    pub fn new(
+        has_pod_network: bool,
+        has_private_containerd: bool,
+        conf_dir: Option<PathBuf>,
+    ) -> CniOptions {
+        let mut is_external = !has_pod_network;
+        // Earlier releases left the list of such a containerd to the administrator.
+        if has_pod_network
+            && !has_private_containerd
+            && conf_dir.is_none()
+            && let Some(file) = other_network(STANDARD_CONF_DIR.as_ref())
+        {
+            let file = file.display();
+            tracing::info!("pods use the network of {file}; remove it to get the built-in one");
+            is_external = true;
+        }
+        let is_standard = !has_pod_network || !has_private_containerd;
+        CniOptions {
+            is_external,
+            conf_dir: conf_dir.or_else(|| is_standard.then(|| STANDARD_CONF_DIR.into())),
+            install_dir: Some(STANDARD_BIN_DIR.into()),
+        }
+    }
+
+    /// The directories in which plugins are searched. Each network gets its own plugins first.
+    pub fn bin_dirs<'a>(&'a self, own: &'a Path) -> Vec<&'a Path> {
+        let Some(installed) = self.install_dir.as_deref() else { return vec![own] };
+        let first = if self.is_external { [installed, own] } else { [own, installed] };
+        [first, PACKAGED_BIN_DIRS.map(Path::new)].concat()
+    }
+}

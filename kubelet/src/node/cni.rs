@@ -1,0 +1,72 @@
+//! The node's CNI configuration and plugins: its own, or those that the user installs.
+
+use std::{net::IpAddr, path::PathBuf};
+
+use ipnet::IpNet;
+use k8s_cri::v1 as cri;
+use k8s_openapi::api::core::v1::Node;
+
+use crate::{
+    node::context::Context,
+    options::Options,
+    runtime::{
+        cni_list::{self, CniList},
+        cni_plugins,
+    },
+};
+
+/// The directory of plugins for a private containerd. It is brought up to date, because plugins are
+/// installed while the node runs.
+pub(crate) fn link_plugins(options: &Options) -> std::io::Result<PathBuf> {
+    let own = options.paths().cni_plugins();
+    if options.containerd_endpoint.is_none() {
+        let has_ipv6 = options.node_addresses.iter().any(IpAddr::is_ipv6);
+        cni_plugins::link(&options.cni.bin_dirs(&options.cni_bin_dir), &own, has_ipv6)?;
+    }
+    Ok(own)
+}
+
+/// Why a pod cannot get an address yet, on a node that waits for the user's plugin. containerd would
+/// keep the sandbox of a failed attempt, and could not remove it without the plugin.
+pub(crate) async fn missing_network(context: &Context) -> Option<String> {
+    if !context.options.cni.is_external {
+        return None;
+    }
+    let status = context.runtime.status(cri::StatusRequest::default()).await.ok()?.status?;
+    let failed =
+        status.conditions.iter().find(|one| one.r#type == "NetworkReady" && !one.status)?;
+    Some(format!("network is not ready: {}", failed.message))
+}
+
+/// Writes the CNI configuration once the node has pod ranges. Returns whether it has changed.
+pub(super) async fn sync(context: &Context, node: &Node) -> bool {
+    let options = &context.options;
+    // For pods that end. containerd names a plugin that it misses.
+    let _ = link_plugins(options);
+    let spec = node.spec.clone().unwrap_or_default();
+    let texts = spec.pod_cidrs.filter(|list| !list.is_empty());
+    let texts = texts.unwrap_or_else(|| spec.pod_cidr.into_iter().collect());
+    let cidrs: Vec<IpNet> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+    if cidrs.is_empty() || options.cni.is_external {
+        return false;
+    }
+    let mtu = match &options.pod_mtu {
+        Some(known) => match *known.borrow() {
+            Some(mtu) => Some(mtu),
+            // The configuration of an earlier process stays in use.
+            None => return false,
+        },
+        None => None,
+    };
+    let (directory, data_dir) = (options.cni_conf_dir(), options.paths().cni_data());
+    let list = CniList { pod_cidrs: &cidrs, data_dir: &data_dir, mtu, portmap: true };
+    let written = list.write(&directory).await;
+    match &written {
+        Ok(true) => tracing::info!(?cidrs, "configured the pod network"),
+        Ok(false) => {}
+        Err(error) => {
+            tracing::warn!("cannot write {}: {error}", directory.join(cni_list::FILE).display());
+        }
+    }
+    written.unwrap_or(false)
+}
