@@ -162,7 +162,7 @@ impl Options {
             pod_mtu: None,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
-            cgroup_root: "/kubepods".to_owned(),
+            cgroup_root: crate::resources::hierarchy::DEFAULT_ROOT.to_owned(),
             listen: SocketAddr::from(([0, 0, 0, 0], 10250)),
             serving: serving.into(),
             client_roots,

@@ -162,7 +162,9 @@ async fn answer(
     }
     let since_round = || context.state.since_relist();
     match parts[..] {
-        ["configz"] => json_text(configz::configz(&context.options).to_string()),
+        ["configz"] => {
+            json_text(configz::configz(&context.options, context.cgroups().driver).to_string())
+        }
         ["healthz"] | ["healthz", _] => {
             let query = request.uri().query().unwrap_or_default();
             let (status, body) = health::answer(parts.get(1).copied(), query, since_round());

@@ -82,8 +82,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     let csi_node_exists = Arc::new(Notify::new());
     run("CSINode", Box::pin(context.volumes.clone().sync_csi_node(csi_node_exists.clone())));
     run("plugin registration", Box::pin(register_plugins(context.clone(), csi_node_exists)));
-    let mut startup =
-        std::pin::pin!(runtime_startup::start_runtime(&context.options, &context.runtime, tasks));
+    let mut startup = Box::pin(runtime_startup::start_runtime(context, tasks));
     let is_ready = timeout(RUNTIME_START_TIMEOUT, &mut startup).await.is_ok();
     if is_ready {
         context.state.set_runtime_ready();

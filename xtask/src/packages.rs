@@ -39,6 +39,7 @@ pub(crate) const PEERS: &[Package] = &[
     ("etcd-client", "etcdctl, to test the store's API"),
     ("etcd-server", "compatibility tests of the store"),
     ("prometheus", "the tests of scrapes and alerts"),
+    ("systemd", "the test of slices and scopes"),
 ];
 
 /// For tests in a browser.

@@ -3,6 +3,7 @@
 
 pub mod cgroup;
 pub mod fit;
+pub mod hierarchy;
 pub mod host_ports;
 pub mod huge_pages;
 pub mod quantity;

@@ -78,6 +78,7 @@ calls! {
     version = runtime.version(VersionRequest) -> VersionResponse within Duration::from_secs(5);
     /// Whether runtime and network are ready.
     status = runtime.status(StatusRequest) -> StatusResponse within Duration::from_secs(10);
+    runtime_config = runtime.runtime_config(RuntimeConfigRequest) -> RuntimeConfigResponse within Duration::from_secs(10);
     /// Creates and starts a sandbox.
     run_pod_sandbox = runtime.run_pod_sandbox(RunPodSandboxRequest) -> RunPodSandboxResponse within CALL_TIMEOUT * 2;
     create_container = runtime.create_container(CreateContainerRequest) -> CreateContainerResponse within CALL_TIMEOUT;

@@ -18,7 +18,10 @@ use std::{
 };
 
 use k8s_cri::v1::VersionRequest;
-use kontiki_kubelet_core::async_fd;
+use kontiki_kubelet_core::{
+    async_fd,
+    resources::hierarchy::{Driver, Hierarchy},
+};
 use rustix::{
     io::Errno,
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
@@ -116,7 +119,7 @@ pub struct Containerd {
     cni_bin_dir: PathBuf,
     cni_conf_dir: PathBuf,
     run_dir: Option<PathBuf>,
-    cgroup: Option<String>,
+    cgroups: Option<Hierarchy>,
     lowers_oom_scores: bool,
     options: ContainerdOptions,
 }
@@ -135,7 +138,7 @@ impl Containerd {
             cni_bin_dir: cni_bin_dir.to_owned(),
             cni_conf_dir,
             run_dir: None,
-            cgroup: None,
+            cgroups: None,
             lowers_oom_scores: false,
             options: ContainerdOptions::default(),
         }
@@ -154,10 +157,17 @@ impl Containerd {
         self
     }
 
-    /// Runs in a cgroup of its own, absolute from the root of the hierarchy.
-    pub fn in_cgroup(mut self, cgroup: String) -> Containerd {
-        self.cgroup = Some(cgroup);
+    /// Runs in the runtime's cgroup of a node, and with its driver. Call it after `with_options`.
+    pub fn in_cgroups(mut self, hierarchy: Hierarchy) -> Containerd {
+        self.options.systemd_cgroup = hierarchy.driver == Driver::Systemd;
+        self.cgroups = Some(hierarchy);
         self
+    }
+
+    async fn move_to_cgroup(&self, running: &RunningContainerd) {
+        if let Some(hierarchy) = &self.cgroups {
+            protect::move_containerd(running.pid, hierarchy).await;
+        }
     }
 
     /// Lowers the OOM scores of containerd and its shims, if `allowed`.
@@ -231,9 +241,6 @@ impl Containerd {
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
         let pid = pid.ok_or_else(|| self.start_failed("exited immediately"))?;
         let running = RunningContainerd::watch(pid).map_err(failed("watch containerd"))?;
-        if let Some(cgroup) = &self.cgroup {
-            protect::move_to_cgroup(pid, cgroup);
-        }
         let pid_file = self.pid_file();
         fs::write(&pid_file, pid.to_string())
             .map_err(failed(format!("write {}", pid_file.display())))?;
@@ -272,6 +279,8 @@ impl Containerd {
     }
 
     async fn wait_until_started(&self, running: &RunningContainerd) -> Result<(), Error> {
+        // Also one that is adopted: the kubelet that started it may have crashed before this.
+        self.move_to_cgroup(running).await;
         let socket = self.socket();
         let answering = timeout(START_TIMEOUT, wait_until_ready(&socket));
         tokio::select! { biased;

@@ -3,6 +3,7 @@
 //! This crate only executes. Decisions are made by the kubelet's pod workers.
 
 pub mod builtin;
+pub mod cgroup_driver;
 pub mod client;
 pub mod cni_list;
 pub mod cni_options;
@@ -22,6 +23,7 @@ mod requests;
 pub mod reservations;
 pub mod snapshots;
 pub mod state;
+pub mod systemd;
 mod tables;
 
 pub use client::{Error, Runtime};

@@ -3,7 +3,10 @@
 
 use std::{fs, io, path::Path};
 
-use crate::config::OWN_OOM_SCORE;
+use kontiki_base::errors::error_chain;
+use kontiki_kubelet_core::resources::hierarchy::{Driver, Hierarchy, unit};
+
+use crate::{config::OWN_OOM_SCORE, systemd::Systemd};
 
 /// The hierarchies in which systemd tracks the processes of a unit: the only one of cgroup v2, or
 /// `systemd` and `unified` with cgroup v1.
@@ -18,9 +21,27 @@ pub fn lower_own_oom_score() -> bool {
     lowered.is_ok()
 }
 
+/// Moves containerd into the runtime's cgroup, unless it is there. Its shims inherit that.
+pub async fn move_containerd(pid: i32, hierarchy: &Hierarchy) {
+    let (cgroup, pods) = (hierarchy.runtime(), hierarchy.all_pods());
+    if hierarchy.driver == Driver::Cgroupfs {
+        return move_to_cgroup(pid, &cgroup);
+    }
+    // The scope of an earlier containerd lasts as long as its shims, and may end at any moment.
+    let scope = format!("kontiki-containerd-{pid}.scope");
+    if fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(&scope)) {
+        return;
+    }
+    let systemd = Systemd::system();
+    let started = systemd.start_scope(&scope, pid.unsigned_abs(), unit(&cgroup), unit(&pods));
+    if let Err(error) = Box::pin(started).await {
+        tracing::warn!("containerd stays in the cgroup of this process: {}", error_chain(&error));
+    }
+}
+
 /// Moves a process into a cgroup, which is created if it is missing, in every hierarchy of systemd.
 /// When a unit stops, systemd kills all processes in the unit's cgroup.
-pub fn move_to_cgroup(pid: i32, cgroup: &str) {
+fn move_to_cgroup(pid: i32, cgroup: &str) {
     let root = Path::new("/sys/fs/cgroup");
     for hierarchy in SYSTEMD_HIERARCHIES {
         let root = root.join(hierarchy);

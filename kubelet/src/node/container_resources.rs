@@ -34,7 +34,7 @@ pub async fn for_creation(
 pub fn for_update(context: &Context, pod: &Pod, container: &Container) -> LinuxContainerResources {
     let (version, memory) = (Version::detect(), context.machine.memory);
     let mut resources = cgroup::container_resources(pod, container, memory);
-    if swap::is_accounted(version, &context.options.cgroup_root) {
+    if swap::is_accounted(version, &context.cgroups().all_pods()) {
         let bytes = context.options.swap_behavior.limit(pod, container, memory, swap::capacity());
         swap::set_limit(version, bytes, &mut resources);
     }

@@ -1,7 +1,7 @@
 //! The handles of the kubelet's parts, for the pod workers and the node's loops. Each part keeps its
 //! state behind its own methods.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kontiki_api::Object;
@@ -21,7 +21,10 @@ use crate::{
     },
     options::Options,
     pod::workers::Workers,
-    resources::huge_pages,
+    resources::{
+        hierarchy::{Driver, Hierarchy},
+        huge_pages,
+    },
     runtime::Runtime,
     volumes::{self, VolumeManager},
 };
@@ -41,6 +44,8 @@ pub struct Context {
     pub(crate) claims: Arc<ClaimManager>,
     pub(crate) pinning: Pinning,
     pub(crate) waiting_pods: WaitingPods,
+    /// Chosen with the start of containerd, before any pod is handled.
+    pub(crate) cgroup_driver: OnceLock<Driver>,
 }
 
 /// Objects of the API, which stay available while no server can be reached.
@@ -132,6 +137,7 @@ impl Context {
             claims: Arc::new(ClaimManager::open(paths.resource_claims(), node.clone())),
             pinning: Pinning::open(&options),
             waiting_pods: WaitingPods::default(),
+            cgroup_driver: OnceLock::new(),
             options,
             machine,
             node,
@@ -139,6 +145,11 @@ impl Context {
             runtime,
             workers,
         }
+    }
+
+    pub(crate) fn cgroups(&self) -> Hierarchy {
+        let driver = self.cgroup_driver.get().copied().unwrap_or_default();
+        Hierarchy::new(driver, &self.options.cgroup_root)
     }
 
     pub(crate) fn allocatable(&self) -> Allocatable {

@@ -10,7 +10,7 @@ use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 
 use crate::{
     logs,
-    node::{allocation, cgroups::remove_cgroup, context::Context},
+    node::{allocation, cgroups, context::Context},
     pod::operations,
 };
 
@@ -95,9 +95,9 @@ async fn remove_pod(context: &Context, uid: &str, sandboxes: &[&cri::PodSandbox]
     }
     match operations::remove_pod(context, uid).await {
         Ok(()) => {
-            let root = context.options.cgroup_root.trim_end_matches('/');
-            for parent in ["", "/burstable", "/besteffort"] {
-                remove_cgroup(&format!("{root}{parent}/pod{uid}")).await;
+            let hierarchy = context.cgroups();
+            for cgroup in hierarchy.pod_in_each_class(uid) {
+                cgroups::remove(hierarchy.driver, &cgroup).await;
             }
             let in_sandbox = name.map(|name| (name.namespace.clone(), name.name.clone()));
             if let Some((namespace, name)) = name_in_logs(context, uid).or(in_sandbox) {

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     node::{
-        cni,
+        cgroups, cni,
         context::Context,
         status::{self, RuntimeStatus, RuntimeUnavailable},
     },
@@ -132,6 +132,11 @@ impl NodeStatusUpdater {
         self.had_runtime = has_runtime;
         let mut runtime =
             if has_runtime { self.fetch_runtime_status().await } else { RuntimeStatus::default() };
+        if context.options.containerd_endpoint.is_none()
+            && !cgroups::root::missing_controllers(cgroups::ROOT.as_ref()).is_empty()
+        {
+            runtime.conditions = Err(RuntimeUnavailable::MissingController);
+        }
         if context.state.is_shutting_down() {
             runtime.conditions = Err(RuntimeUnavailable::ShuttingDown);
         }

@@ -10,10 +10,14 @@ use kontiki_base::{
 };
 
 use crate::{
-    node::cni,
+    node::{
+        cgroups::{self, driver},
+        cni,
+        context::Context,
+    },
     options::Options,
+    resources::hierarchy::Driver,
     runtime::{
-        Runtime,
         builtin::{self, PAUSE_IMAGE},
         containerd::{self, Containerd},
         import, protect,
@@ -22,8 +26,6 @@ use crate::{
 
 /// First and longest delay between attempts to start containerd or to import images.
 const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
-/// Its name, next to the cgroup of the pods.
-const CGROUP: &str = "kontiki-runtime";
 
 /// The socket of the containerd that these options name.
 pub fn socket(options: &Options) -> PathBuf {
@@ -36,30 +38,33 @@ pub fn private_containerd(options: &Options) -> Containerd {
     let programs = (&options.containerd_program, &options.cni_bin_dir);
     Containerd::new(programs.0, paths.containerd(), programs.1, options.cni_conf_dir())
         .with_run_dir(&options.run_dir)
-        .in_cgroup(cgroup(options))
-}
-
-/// The cgroup of a private containerd.
-pub fn cgroup(options: &Options) -> String {
-    let root = options.cgroup_root.trim_end_matches('/');
-    let (parent, _) = root.rsplit_once('/').unwrap_or_default();
-    format!("{parent}/{CGROUP}")
 }
 
 /// Returns once containerd responds and has the pause image.
-pub async fn start_runtime(options: &Options, runtime: &Runtime, tasks: &Tasks) {
+pub async fn start_runtime(context: &Context, tasks: &Tasks) {
+    let Context { options, runtime, .. } = context;
+    if let Err(error) = cgroups::root::leave(cgroups::ROOT.as_ref()) {
+        tracing::warn!("cannot move this container's processes out of its root cgroup: {error}");
+    }
     let lowers_oom_scores = protect::lower_own_oom_score();
     match &options.containerd_endpoint {
-        Some(endpoint) => containerd::wait_until_ready(endpoint).await,
+        Some(endpoint) => {
+            containerd::wait_until_ready(endpoint).await;
+            use_driver(context, driver::for_outside_containerd(options, runtime).await);
+        }
         None => {
+            let running =
+                private_containerd(options).running().await.ok().flatten().map(|_| runtime);
+            use_driver(context, driver::for_private_containerd(options, running).await);
             // containerd has to start on a full disk too.
             let plugins = cni::link_plugins(options).unwrap_or_else(|error| {
                 let directory = options.cni_bin_dir.display();
                 tracing::warn!("cannot link CNI plugins, using only those in {directory}: {error}");
                 options.cni_bin_dir.clone()
             });
-            let containerd =
-                private_containerd(options).with_options(options.containerd.clone(), plugins);
+            let containerd = private_containerd(options)
+                .with_options(options.containerd.clone(), plugins)
+                .in_cgroups(context.cgroups());
             start(containerd.with_low_oom_score(lowers_oom_scores), tasks).await;
         }
     }
@@ -70,6 +75,11 @@ pub async fn start_runtime(options: &Options, runtime: &Runtime, tasks: &Tasks) 
         let action = format!("import the pause image into containerd at {}", socket.display());
         backoff.failed(action, status.message()).await;
     }
+}
+
+fn use_driver(context: &Context, driver: Driver) {
+    tracing::info!("the cgroup driver is {}", driver.name());
+    context.cgroup_driver.get_or_init(|| driver);
 }
 
 /// Adopts or starts the private containerd, and keeps it running from then on.

@@ -41,6 +41,7 @@ pub fn sandbox_config(
     pod: &Pod,
     attempt: u32,
     dns: cri::DnsConfig,
+    cgroup_parent: String,
     isolation: &Isolation,
 ) -> Result<cri::PodSandboxConfig, String> {
     let spec = pod.pod_spec();
@@ -73,7 +74,7 @@ pub fn sandbox_config(
         labels,
         annotations,
         linux: Some(cri::LinuxPodSandboxConfig {
-            cgroup_parent: cgroup::pod_cgroup(&options.cgroup_root, pod),
+            cgroup_parent,
             security_context: Some(security::sandbox(pod, isolation)),
             sysctls: sysctls.into_iter().flatten().map(|one| (one.name, one.value)).collect(),
             resources: Some(sandbox_resources(pod)),

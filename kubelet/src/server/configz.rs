@@ -12,13 +12,14 @@ use crate::{
         shutdown::plan::Periods,
     },
     options::Options,
-    resources::reserved::Reserved,
+    resources::{hierarchy::Driver, reserved::Reserved},
 };
 
 /// The body of the response.
-pub(super) fn configz(options: &Options) -> Value {
+pub(super) fn configz(options: &Options, driver: Driver) -> Value {
     let parts = [node, containers, resources, eviction, shutdown].map(|part| part(options));
-    let fields = parts.iter().filter_map(Value::as_object).flatten();
+    let chosen = json!({ "cgroupDriver": driver.name() });
+    let fields = parts.iter().chain([&chosen]).filter_map(Value::as_object).flatten();
     let is_set = |value: &Value| ![json!(null), json!([]), json!({})].contains(value);
     let set = fields.filter(|(_, value)| is_set(value));
     let config: Map = set.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -77,7 +78,6 @@ fn resources(options: &Options) -> Value {
         })
     });
     json!({
-        "cgroupDriver": "cgroupfs",
         "cgroupRoot": options.cgroup_root,
         "cgroupsPerQOS": true,
         "enforceNodeAllocatable": ["pods"],

@@ -15,8 +15,11 @@ use super::{
     cgroup, machine, network,
 };
 use crate::{
-    node::{context::Context, runtime_startup},
-    resources::cgroup::{Version, pod_cgroup},
+    node::context::Context,
+    resources::{
+        cgroup::Version,
+        hierarchy::{Hierarchy, container_cgroup},
+    },
 };
 
 /// Measures everything; `None` if the runtime does not respond. There are no CPU rates yet.
@@ -30,9 +33,9 @@ pub(super) async fn usage(context: &Context) -> Option<Usage> {
                 return None;
             }
         };
-    let pods = pods(&context.options.cgroup_root, context.workers.pods(), sandboxes, containers);
+    let pods = pods(&context.cgroups(), context.workers.pods(), sandboxes, containers);
     let system = system_cgroups(context);
-    let root = context.options.cgroup_root.clone();
+    let root = context.cgroups().all_pods();
     let measure = move || {
         block_io::start_counting(Version::detect(), &root);
         read(system, pods)
@@ -45,7 +48,7 @@ pub(super) async fn usage(context: &Context) -> Option<Usage> {
 
 /// The pods with a ready sandbox, and their running containers, before they are measured.
 fn pods(
-    cgroup_root: &str,
+    hierarchy: &Hierarchy,
     known: Vec<Arc<Pod>>,
     sandboxes: Vec<cri::PodSandbox>,
     containers: Vec<cri::Container>,
@@ -60,7 +63,7 @@ fn pods(
     for sandbox in ready {
         let uid = uid(&sandbox.labels);
         let Some(pod) = known.get(&uid).cloned() else { continue };
-        let total = Measured::new(pod_cgroup(cgroup_root, &pod), time(sandbox.created_at));
+        let total = Measured::new(hierarchy.pod(&pod), time(sandbox.created_at));
         let (interfaces, containers) = (Vec::new(), Vec::new());
         pods.insert(uid, PodUsage { pod, sandbox: sandbox.id, total, interfaces, containers });
     }
@@ -68,7 +71,7 @@ fn pods(
         let Some(pod) = pods.get_mut(&uid(&container.labels)) else { continue };
         if container.state() == cri::ContainerState::ContainerRunning {
             let name = container.labels.get(labels::CONTAINER_NAME).cloned().unwrap_or_default();
-            let cgroup = format!("{}/{}", pod.total.cgroup, container.id);
+            let cgroup = container_cgroup(&pod.total.cgroup, &container.id);
             let usage = Measured::new(cgroup, time(container.created_at));
             pod.containers.push(ContainerUsage { name, id: container.id, usage });
         }
@@ -89,10 +92,10 @@ fn time(nanoseconds: i64) -> Option<Timestamp> {
 /// The cgroups of processes outside pods, by upstream's names.
 fn system_cgroups(context: &Context) -> Vec<(&'static str, String)> {
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let mut all = vec![("pods", context.options.cgroup_root.clone())];
+    let mut all = vec![("pods", context.cgroups().all_pods())];
     all.extend(own_cgroup(&own).map(|cgroup| ("kubelet", cgroup.to_owned())));
     if context.options.containerd_endpoint.is_none() {
-        all.push(("runtime", runtime_startup::cgroup(&context.options)));
+        all.push(("runtime", context.cgroups().runtime()));
     }
     all
 }
@@ -118,7 +121,7 @@ fn read(system: Vec<(&'static str, String)>, mut pods: Vec<PodUsage>) -> Usage {
         measure(&mut pod.total);
         pod.containers.iter_mut().for_each(|container| measure(&mut container.usage));
         if !pod.pod.is_host_network() {
-            let sandbox = format!("{}/{}", pod.total.cgroup, pod.sandbox);
+            let sandbox = container_cgroup(&pod.total.cgroup, &pod.sandbox);
             let process = cgroup::processes(version, &sandbox).first().copied();
             pod.interfaces =
                 process.map(|process| network::read(&process.to_string())).unwrap_or_default();
@@ -175,6 +178,7 @@ fn from_cri(stats: &cri::ContainerStats) -> CgroupStats {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resources::hierarchy::Driver;
 
     #[test]
     fn running_containers_are_grouped_by_pod() {
@@ -202,7 +206,7 @@ mod tests {
         let (ready, running) =
             (cri::PodSandboxState::SandboxReady, cri::ContainerState::ContainerRunning);
         let found = pods(
-            "/kubepods",
+            &Hierarchy::new(Driver::Cgroupfs, "/kubepods"),
             vec![pod("1", "web"), pod("2", "db"), pod("3", "old")],
             vec![
                 sandbox("1", ready),

@@ -1,10 +1,4 @@
-//! The cgroups of pods, and the resources of containers.
-//!
-//! ```text
-//! ROOT/pod<UID>                 Guaranteed
-//! ROOT/burstable/pod<UID>
-//! ROOT/besteffort/pod<UID>
-//! ```
+//! The versions of cgroups, and the resources of containers.
 
 use k8s_cri::v1::LinuxContainerResources;
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -42,15 +36,6 @@ impl Version {
             Version::V2 => vec![root.join(below)],
             Version::V1 => hierarchies.iter().map(|name| root.join(name).join(below)).collect(),
         }
-    }
-}
-
-pub fn pod_cgroup(root: &str, pod: &Pod) -> String {
-    let root = root.trim_end_matches('/');
-    let uid = pod.uid();
-    match qos_class(pod) {
-        "Guaranteed" => format!("{root}/pod{uid}"),
-        class => format!("{root}/{}/pod{uid}", class.to_lowercase()),
     }
 }
 
@@ -148,6 +133,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::resources::hierarchy::{Driver, Hierarchy};
 
     fn pod(requests: &[(&str, &str)], limits: &[(&str, &str)]) -> Pod {
         let map = |list: &[(&str, &str)]| {
@@ -176,7 +162,7 @@ mod tests {
             (pod(&both, &[]), "/n1/kubepods/burstable/podu1"),
             (pod(&[], &[]), "/n1/kubepods/besteffort/podu1"),
         ] {
-            assert_eq!(pod_cgroup("/n1/kubepods/", &pod), path);
+            assert_eq!(Hierarchy::new(Driver::Cgroupfs, "/n1/kubepods/").pod(&pod), path);
         }
     }
 

@@ -34,7 +34,6 @@ use crate::{
     },
     options::{Options, RESERVED_SPACE_FILE},
     pod::worker_state::Eviction,
-    resources::cgroup::pod_cgroup,
 };
 
 const SIGNAL: Signal = Signal::NodeFsAvailable;
@@ -151,7 +150,7 @@ async fn kill_pods(
     candidates.truncate(number_needed(candidates.iter().map(|(_, usage)| usage.total), missing));
     let kills = candidates.iter().map(async |(pod, usage)| {
         evictions.evict(pod, Eviction::under_pressure(message(&met, pod, usage)), SIGNAL.name());
-        let cgroup = pod_cgroup(&context.options.cgroup_root, pod);
+        let cgroup = context.cgroups().pod(pod);
         let _ = spawn_blocking(move || cgroups::kill_processes(&cgroup)).await;
         clean_up::remove_empty_dirs(context, pod).await;
         usage.containers.values().sum::<u64>()

@@ -34,7 +34,7 @@ pub(super) fn observe(context: &Context, images: Option<&Path>) -> Observations 
 fn memory_of_pods(context: &Context) -> Option<Availability> {
     let capacity =
         u64::try_from(context.machine.memory - context.options.reserved().memory).ok()?;
-    let used = cgroups::working_set(&context.options.cgroup_root)?;
+    let used = cgroups::working_set(&context.cgroups().all_pods())?;
     Some(Availability { available: capacity.saturating_sub(used), capacity })
 }
 

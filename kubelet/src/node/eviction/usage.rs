@@ -25,7 +25,7 @@ use crate::{
         context::Context,
         pressure::{Condition, Signal},
     },
-    resources::{cgroup::pod_cgroup, quantity},
+    resources::{hierarchy::container_cgroup, quantity},
     runtime::{NAMESPACE, Runtime},
 };
 
@@ -55,7 +55,7 @@ pub(super) async fn measure(
     signal: Signal,
     which: Containers,
 ) -> Usage {
-    let cgroup = pod_cgroup(&context.options.cgroup_root, pod);
+    let cgroup = context.cgroups().pod(pod);
     if signal == Signal::PidAvailable {
         return Usage { total: cgroups::pids(&cgroup).unwrap_or(0), ..Usage::default() };
     }
@@ -67,7 +67,7 @@ pub(super) async fn measure(
         return on_disk(context, pod, signal, &containers).await;
     }
     let used = |one: &cri::Container| {
-        Some((name(one), cgroups::working_set(&format!("{cgroup}/{}", one.id))?))
+        Some((name(one), cgroups::working_set(&container_cgroup(&cgroup, &one.id))?))
     };
     let containers = containers.iter().filter_map(used).collect();
     Usage { total: cgroups::working_set(&cgroup).unwrap_or(0), containers, ..Usage::default() }

@@ -28,10 +28,12 @@ pub enum RuntimeUnavailable {
     /// It responded before, and does not any more.
     Down,
     ShuttingDown,
+    /// It starts no container, because a cgroup controller is missing.
+    MissingController,
 }
 
 impl RuntimeUnavailable {
-    /// The message, as in Kubernetes.
+    /// The message, which is that of Kubernetes where it has one.
     fn message(self) -> &'static str {
         match self {
             RuntimeUnavailable::NeverResponded => {
@@ -39,6 +41,9 @@ impl RuntimeUnavailable {
             }
             RuntimeUnavailable::Down => "container runtime is down",
             RuntimeUnavailable::ShuttingDown => "node is shutting down",
+            RuntimeUnavailable::MissingController => {
+                "a required cgroup controller is missing; run `kontiki doctor` on the node"
+            }
         }
     }
 }

@@ -35,6 +35,8 @@ pub(crate) enum Error {
     #[error("{}", .0.message())]
     HttpHook(ProbeError),
     #[error(transparent)]
+    Systemd(#[from] runtime::systemd::Error),
+    #[error(transparent)]
     RuntimeClass(#[from] RuntimeClassError),
     #[error(transparent)]
     UserNamespace(#[from] user_namespaces::Error),

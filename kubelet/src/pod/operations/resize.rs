@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_cri::v1 as cri;
 use kontiki_api::Object;
+use kontiki_base::errors::error_chain;
 use kontiki_kubelet_core::{labels, spec::PodExt};
 
 use super::{OperationContext, OperationResult};
@@ -17,7 +18,7 @@ use crate::{
         lifecycle::Update,
         resize::{Allocation, POD_LEVEL},
     },
-    resources::{cgroup, pod_level},
+    resources::pod_level,
     runtime::Error,
 };
 
@@ -40,7 +41,9 @@ pub(super) async fn resize(
     }
     let of_pod = pod_level(pod).cloned().unwrap_or_default();
     let mut applied = Allocation::from([(POD_LEVEL.to_owned(), of_pod)]);
-    cgroups::set_limits(context, pod, Limits::Raise).await;
+    if let Err(error) = cgroups::set_limits(context, pod, Limits::Raise).await {
+        return failed(error_chain(&error));
+    }
     for Update { name, id, lowers_memory } in containers {
         let Some(container) = pod.container(name) else { continue };
         let resources = container_resources::for_update(context, pod, &container);
@@ -67,14 +70,16 @@ pub(super) async fn resize(
     if is_last {
         let limit =
             cgroup_settings::for_pod(pod).memory.and_then(|limit| u64::try_from(limit).ok());
-        let used = cgroups::working_set(&cgroup::pod_cgroup(&context.options.cgroup_root, pod));
+        let used = cgroups::working_set(&context.cgroups().pod(pod));
         if let Some((limit, used)) = limit.zip(used).filter(|(limit, used)| used > limit) {
             return failed(format!(
                 "cannot decrease memory limits: attempting to set pod memory limit ({limit}) below \
                  current usage ({used})"
             ));
         }
-        cgroups::set_limits(context, pod, Limits::Exact).await;
+        if let Err(error) = cgroups::set_limits(context, pod, Limits::Exact).await {
+            return failed(error_chain(&error));
+        }
     }
     OperationResult::Resized { applied, is_last }
 }

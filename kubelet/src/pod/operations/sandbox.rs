@@ -14,7 +14,6 @@ use crate::{
     logs, metrics,
     node::{cgroups, cni, context::Context},
     pod::create::{self, Isolation},
-    resources::cgroup,
     runtime::reservations,
 };
 
@@ -78,7 +77,7 @@ async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<Stri
         restored
             .map_err(|e| Error::RestoreAddresses { directory: directory.to_owned(), source: e })?;
     }
-    metrics::pods::observe_cgroup("create", cgroups::prepare(context, pod)).await;
+    metrics::pods::observe_cgroup("create", Box::pin(cgroups::prepare(context, pod))).await?;
     let logs = create::log_directory(&context.options, pod);
     tokio::fs::create_dir_all(&logs)
         .await
@@ -103,7 +102,15 @@ pub(super) async fn sandbox_config(
     let read = async |path: &str| tokio::fs::read_to_string(path).await.unwrap_or_default();
     let node = create::node_dns(&read(RESOLV_CONF).await, &read(SYSTEMD_RESOLV_CONF).await);
     let dns = create::dns_config(&context.options, pod, &node);
-    create::sandbox_config(&context.options, pod, attempt, dns, isolation).map_err(Error::Invalid)
+    create::sandbox_config(
+        &context.options,
+        pod,
+        attempt,
+        dns,
+        context.cgroups().pod(pod),
+        isolation,
+    )
+    .map_err(Error::Invalid)
 }
 
 pub(super) async fn stop(pod_context: &OperationContext, id: &str) -> OperationResult {
@@ -120,8 +127,13 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
     let OperationContext { context, pod, .. } = pod_context;
     match remove_pod(context, pod.uid()).await {
         Ok(()) => {
-            let cgroup = cgroup::pod_cgroup(&context.options.cgroup_root, pod);
-            metrics::pods::observe_cgroup("destroy", cgroups::remove_cgroup(&cgroup)).await;
+            let hierarchy = context.cgroups();
+            let cgroup = hierarchy.pod(pod);
+            metrics::pods::observe_cgroup(
+                "destroy",
+                Box::pin(cgroups::remove(hierarchy.driver, &cgroup)),
+            )
+            .await;
             let (namespace, name) = (pod.namespace(), pod.name());
             logs::remove_for_pod(&context.options, namespace, name, pod.uid()).await;
             OperationResult::Done

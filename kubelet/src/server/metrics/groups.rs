@@ -5,7 +5,7 @@ use kontiki_api::Object;
 use kontiki_kubelet_core::{disk_usage::DirectoryUsage, spec::PodExt};
 
 use crate::{
-    resources::cgroup::container_resources,
+    resources::{cgroup::container_resources, hierarchy::container_cgroup},
     runtime::builtin::PAUSE_IMAGE,
     stats::{ContainerUsage, DiskUsage, Interface, Measured, PodUsage, Usage},
 };
@@ -65,7 +65,7 @@ pub(super) fn groups<'a>(usage: &'a Usage, disks: &DiskUsage, node_memory: i64) 
             ..Group::default()
         });
         all.extend(pod.containers.iter().map(|one| container(pod, one, disks, node_memory)));
-        let id = &format!("{}/{}", total.cgroup, pod.sandbox);
+        let id = &container_cgroup(&total.cgroup, &pod.sandbox);
         let (image, name, pod_label) = (PAUSE_IMAGE, &pod.sandbox, Some(pod));
         all.push(Group {
             labels: Labels { id, image, name, pod: pod_label, container: "" }.list(),

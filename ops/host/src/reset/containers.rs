@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use kontiki_command::output::Output;
 use kontiki_kubelet::{
-    node::cgroups::remove_cgroup,
+    node::cgroups,
+    resources::hierarchy::{Driver, Hierarchy},
     runtime::{Error, Runtime},
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -43,7 +44,9 @@ pub(super) async fn remove(layout: &Layout) -> Result<()> {
     remove_shim_sockets(layout)?;
     // Otherwise the cgroups are those of another kubelet.
     if has_processes || layout.is_worker() {
-        remove_cgroups(&layout.node.cgroup_root).await;
+        for driver in Driver::ALL {
+            remove_cgroups(&Hierarchy::new(driver, &layout.node.cgroup_root)).await;
+        }
     }
     Ok(())
 }
@@ -101,15 +104,16 @@ fn remove_shim_sockets(layout: &Layout) -> Result<()> {
     Ok(())
 }
 
-/// The kernel refuses to remove a cgroup with processes, so those of others stay.
-async fn remove_cgroups(root: &str) {
-    let root = root.trim_matches('/');
-    let runtime = Path::new(root).with_file_name("kontiki-runtime").display().to_string();
+/// Cgroups with processes stay, since those are of others.
+async fn remove_cgroups(node: &Hierarchy) {
+    let own = [node.all_pods(), node.runtime()];
     let mut hierarchies = names(Path::new(CGROUPS));
     hierarchies.retain(|name| Path::new(CGROUPS).join(name).join("tasks").exists());
     hierarchies.extend([String::new(), "unified".to_owned()]);
     // With the root of the hierarchy as that of pods, all empty cgroups of the host would go.
-    for cgroup in [root, &runtime].into_iter().filter(|cgroup| !cgroup.is_empty()) {
+    for cgroup in
+        own.iter().map(|cgroup| cgroup.trim_matches('/')).filter(|cgroup| !cgroup.is_empty())
+    {
         let exists = |hierarchy: &String| Path::new(CGROUPS).join(hierarchy).join(cgroup).exists();
         let deadline = Instant::now() + EXIT_MAX / 4;
         while hierarchies.iter().any(exists) {
@@ -117,7 +121,7 @@ async fn remove_cgroups(root: &str) {
                 Output.note(&format!("The cgroup /{cgroup} stays: it has processes of others."));
                 break;
             }
-            remove_cgroup(&format!("/{cgroup}")).await;
+            Box::pin(cgroups::remove(node.driver, &format!("/{cgroup}"))).await;
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
+use kontiki_kubelet::resources::hierarchy::{Driver, Hierarchy, pods_in_path};
+
 use super::layout::{Layout, names};
 
 /// A process that has not exited.
@@ -70,10 +72,11 @@ impl Process {
 
     fn is_in_pod(&self, layout: &Layout) -> bool {
         let cgroups = self.cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
+        let roots =
+            Driver::ALL.map(|driver| Hierarchy::new(driver, &layout.node.cgroup_root).all_pods());
         let below =
-            cgroups.filter_map(|path| Path::new(path).strip_prefix(&layout.node.cgroup_root).ok());
-        let mut uids = below.flatten().filter_map(|name| name.to_str()?.strip_prefix("pod"));
-        uids.any(|uid| layout.pods.contains(uid))
+            cgroups.filter(|path| roots.iter().any(|root| Path::new(path).starts_with(root)));
+        below.flat_map(pods_in_path).any(|(uid, _)| layout.pods.contains(&uid))
     }
 }
 
@@ -108,6 +111,8 @@ mod tests {
             (true, 12, "sleep", "/"),
             (true, 1, "lost", "/kubepods/burstable/podu1/c1"),
             (false, 1, "foreign", "/kubepods/burstable/podu2/c1"),
+            (true, 1, "lost", "/kubepods.slice/kubepods-podu1.slice/cri-containerd-c1.scope"),
+            (false, 1, "foreign", "/kubepods.slice/kubepods-podu2.slice/cri-containerd-c1.scope"),
             (false, 1, "foreign", "/other/podu1/c1"),
             (false, 1, "containerd", "/"),
             (false, 1, "containerd --config /data/kubelet/containerd2/config.toml", "/"),

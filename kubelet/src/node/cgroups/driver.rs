@@ -1,0 +1,101 @@
+//! Chooses the cgroup driver when the kubelet starts. A node has one driver, and changes it only
+//! while none of its pods has a process, such as after a boot. Nothing is recorded: the cgroups of
+//! those processes tell which driver is in use.
+
+use std::{fs, path::Path, time::Duration};
+
+use kontiki_base::backoff::Backoff;
+
+use crate::{
+    options::Options,
+    resources::hierarchy::{DEFAULT_ROOT, Driver, pods_in_path},
+    runtime::{Runtime, cgroup_driver, systemd::Systemd},
+};
+
+/// The driver to configure a private containerd with. `running` is a client of it, if it runs.
+pub(crate) async fn for_private_containerd(options: &Options, running: Option<&Runtime>) -> Driver {
+    let uses_systemd = allows_systemd(&options.cgroup_root, options.may_roll_back)
+        && Systemd::system().manages_cgroups().await;
+    let wanted = if uses_systemd { Driver::Systemd } else { Driver::Cgroupfs };
+    let driver = match (in_use(options).await, running) {
+        (Some(driver), _) => driver,
+        // It may be creating a sandbox, and it stays if it cannot be replaced.
+        (None, Some(runtime)) if uses_systemd => {
+            cgroup_driver::configured(runtime).await.unwrap_or(wanted)
+        }
+        (None, _) => wanted,
+    };
+    if driver != wanted {
+        let (driver, wanted) = (driver.name(), wanted.name());
+        tracing::info!("the cgroup driver {driver} is in use; a reboot changes it to {wanted}");
+    }
+    driver
+}
+
+/// A root that the administrator has chosen is a plain path, and release 0.2.0 knows no slices.
+fn allows_systemd(root: &str, may_roll_back: bool) -> bool {
+    root.trim_end_matches('/') == DEFAULT_ROOT && !may_roll_back
+}
+
+/// The driver for the containerd of `--container-runtime-endpoint`. Waits until that responds.
+pub(crate) async fn for_outside_containerd(options: &Options, runtime: &Runtime) -> Driver {
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+    let wanted = loop {
+        match cgroup_driver::configured(runtime).await {
+            Ok(driver) => break driver,
+            Err(error) => backoff.failed("get containerd's cgroup driver", error.message()).await,
+        }
+    };
+    let driver = in_use(options).await.unwrap_or(wanted);
+    if driver != wanted {
+        let (driver, wanted) = (driver.name(), wanted.name());
+        tracing::warn!(
+            "containerd has the cgroup driver {wanted}, but pods run with {driver}, so new pods may \
+             not start; reboot this node, or undo the change of SystemdCgroup"
+        );
+    }
+    driver
+}
+
+async fn in_use(options: &Options) -> Option<Driver> {
+    let pods = options.paths().pods();
+    tokio::task::spawn_blocking(move || of_processes(Path::new("/proc"), &pods)).await.ok()?
+}
+
+/// Only pods with a directory in `pods` count, since the machine may run other kubelets.
+fn of_processes(proc: &Path, pods: &Path) -> Option<Driver> {
+    fs::read_dir(proc).ok()?.flatten().find_map(|process| {
+        let cgroups = fs::read_to_string(process.path().join("cgroup")).ok()?;
+        let mut named = cgroups.lines().flat_map(pods_in_path);
+        named.find(|(uid, _)| !uid.is_empty() && pods.join(uid).exists()).map(|(_, driver)| driver)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_root_and_a_possible_rollback_keep_plain_cgroups() {
+        assert!(allows_systemd("/kubepods/", false));
+        assert!(!allows_systemd("/kubepods", true));
+        assert!(!allows_systemd("/n1/kubepods", false));
+    }
+
+    #[test]
+    fn processes_of_own_pods_tell_the_driver() {
+        let directory = tempfile::tempdir().unwrap();
+        let (proc, pods) = (directory.path().join("proc"), directory.path().join("pods"));
+        fs::create_dir_all(proc.join("7")).unwrap();
+        fs::create_dir_all(pods.join("1-2")).unwrap();
+        for (cgroups, expected) in [
+            ("0::/system.slice/podman.service/pod\n", None),
+            ("0::/kubepods/pod3-4/c\n", None),
+            ("1:cpu:/\n4:memory:/n1/kubepods/burstable/pod1-2/c\n", Some(Driver::Cgroupfs)),
+            ("0::/kubepods.slice/kubepods-pod1_2.slice/c.scope\n", Some(Driver::Systemd)),
+        ] {
+            fs::write(proc.join("7/cgroup"), cgroups).unwrap();
+            assert_eq!(of_processes(&proc, &pods), expected, "{cgroups}");
+        }
+    }
+}
