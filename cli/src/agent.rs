@@ -45,6 +45,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         node.addresses(&config).await
     };
     let Some(addresses) = signals.unless_stopped(&tasks, locating).await? else { return Ok(()) };
+    preflight::check_network(&config, node.state.cluster.pod_network)?;
     let (known, followed) = watch::channel(node.state.servers.clone());
     let mut state = node.state.clone();
     let announced = servers::follow(client.clone(), &tasks, move |found| {

@@ -51,7 +51,7 @@ use crate::{
 /// Runs a server until it is stopped.
 pub(crate) async fn run(config: Server) -> Result<()> {
     if config.with_agent {
-        preflight::check(&config.common)
+        preflight::check_server(&config)
             .context("a server also runs a worker, unless it is started with --no-agent")?;
     }
     let tasks = Tasks::new();

@@ -72,7 +72,7 @@ settings! {
 #[derive(Clone, Debug)]
 pub struct Worker {
     images: images::Options,
-    containerd: ContainerdOptions,
+    pub containerd: ContainerdOptions,
     seccomp_default: bool,
     shutdown: Periods,
     labels: BTreeMap<String, String>,

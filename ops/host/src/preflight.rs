@@ -1,61 +1,108 @@
-//! Checks that the machine has what a worker needs.
+//! Checks at the start that the machine has what a worker needs.
+//!
+//! Missing programs always end the start. What the kernel lacks ends only a worker's first start:
+//! later the process may be a member of the store, or have pods to look after.
 
-use std::path::{Path, PathBuf};
+pub(crate) mod cgroups;
+pub(crate) mod kernel;
 
-use anyhow::{Result, bail};
-use kontiki_config::Common;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use kontiki_base::programs;
+use kontiki_config::{Common, Server};
+use kontiki_membership::join::state::State;
+use kontiki_netproxy::pod_network::Mode;
+
+use self::kernel::Kernel;
 
 /// Programs that a worker runs, and the Debian packages that have them.
-const PROGRAMS: &[(&str, &str)] =
-    &[("nft", "nftables"), ("ip", "iproute2"), ("conntrack", "conntrack")];
+const PROGRAMS: &[(&str, &str)] = &[("nft", "nftables")];
 /// Programs that its own containerd needs.
 const RUNTIME_PROGRAMS: &[(&str, &str)] = &[("containerd", "containerd"), ("runc", "runc")];
-/// The plugins that connect pods.
-const PLUGINS: [&str; 3] = ["ptp", "host-local", "portmap"];
 
-/// Fails with a list of all that is missing.
+/// Something that the kernel lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) message: String,
+    pub(crate) remedy: String,
+    /// Whether it is certain that pods cannot run.
+    pub(crate) is_fatal: bool,
+}
+
+/// Fails with a list of all that containers need and the machine lacks.
 pub fn check(config: &Common) -> Result<()> {
-    let search = std::env::var_os("PATH").unwrap_or_default();
-    let extra = ["/usr/sbin", "/sbin"].map(PathBuf::from);
-    let search: Vec<PathBuf> = std::env::split_paths(&search).chain(extra).collect();
-    let plugins = config.cni_bin_dir.clone().unwrap_or_else(kontiki_kubelet::options::cni_bin_dir);
+    check_programs(config)?;
+    let mut problems = cgroups::problems(config);
+    problems.extend(Kernel::read().for_images(config));
+    decide(&problems, &config.data_dir)
+}
+
+/// The same for the network of pods, whose mode an agent learns when it joins.
+pub fn check_network(config: &Common, mode: Mode) -> Result<()> {
+    check_plugins(config, mode)?;
+    decide(&Kernel::read().for_network(mode), &config.data_dir)
+}
+
+/// Both checks. A server that ended after joining could cost the store its majority, so until then
+/// it goes by its own `--pod-network`.
+pub fn check_server(config: &Server) -> Result<()> {
+    check(&config.common)?;
+    // The start reports a damaged file.
+    let state = State::load(&config.common.data_dir).ok().flatten();
+    let cluster = state.as_ref().map_or(&config.cluster, |state| &state.cluster);
+    check_network(&config.common, cluster.pod_network)
+}
+
+fn decide(problems: &[Problem], data_dir: &Path) -> Result<()> {
+    let is_first_start = !data_dir.join("kubelet").exists();
+    let line = |problem: &Problem| format!("{}; {}", problem.message, problem.remedy);
+    let lines: Vec<String> = problems.iter().map(line).collect();
+    let is_refused = is_first_start && problems.iter().any(|problem| problem.is_fatal);
+    ensure!(!is_refused, "this machine cannot run pods:\n  {}", lines.join("\n  "));
+    for line in lines {
+        tracing::warn!("{line}");
+    }
+    Ok(())
+}
+
+pub(crate) fn check_programs(config: &Common) -> Result<()> {
     let mut missing = Vec::new();
-    if !is_root() {
+    if !rustix::process::geteuid().is_root() {
         missing.push("root (start it with sudo)".to_owned());
     }
     let has_own_runtime = config.container_runtime_endpoint.is_none();
-    missing.extend(missing_files(&search, &plugins, has_own_runtime));
-    if missing.is_empty() {
-        return Ok(());
-    }
-    bail!("an agent runs containers, for which this machine lacks {}", missing.join(", "))
+    missing.extend(missing_programs(has_own_runtime, |name| programs::find(name).is_some()));
+    let missing = missing.join(", ");
+    ensure!(missing.is_empty(), "an agent runs containers, for which this machine lacks {missing}");
+    Ok(())
 }
 
-/// Programs and plugins that are in none of the directories. With `--container-runtime-endpoint`, the
-/// other containerd has its own, and may start later.
-fn missing_files(search: &[PathBuf], plugins: &Path, has_own_runtime: bool) -> Vec<String> {
-    let found = |program: &str| search.iter().any(|directory| directory.join(program).exists());
+/// With `--container-runtime-endpoint`, the other containerd has its own, and may start later.
+fn missing_programs(has_own_runtime: bool, is_found: impl Fn(&str) -> bool) -> Vec<String> {
     let own: &[(&str, &str)] = if has_own_runtime { RUNTIME_PROGRAMS } else { &[] };
-    let programs = own.iter().chain(PROGRAMS).filter(|(program, _)| !found(program));
-    let mut missing: Vec<String> = programs
-        .map(|(program, package)| format!("{program} (Debian's package {package})"))
-        .collect();
-    if has_own_runtime && PLUGINS.iter().any(|plugin| !plugins.join(plugin).exists()) {
-        missing.push(format!(
-            "the CNI plugins {} in {} (Debian's package containernetworking-plugins; \
-             --cni-bin-dir names another folder)",
-            PLUGINS.join(", "),
-            plugins.display()
-        ));
-    }
-    missing
+    let missing = own.iter().chain(PROGRAMS).filter(|(program, _)| !is_found(program));
+    missing.map(|(program, package)| format!("{program} (Debian's package {package})")).collect()
 }
 
-/// By effective user.
-fn is_root() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let users = status.lines().find_map(|line| line.strip_prefix("Uid:"));
-    users.and_then(|users| users.split_whitespace().nth(1)) == Some("0")
+pub(crate) fn check_plugins(config: &Common, mode: Mode) -> Result<()> {
+    let directory =
+        config.cni_bin_dir.clone().unwrap_or_else(kontiki_kubelet::options::cni_bin_dir);
+    let missing = missing_plugins(&directory, mode, config.may_roll_back);
+    ensure!(
+        missing.is_empty() || config.container_runtime_endpoint.is_some(),
+        "an agent runs containers, for which this machine lacks the CNI plugins {} in {} (Debian's \
+         package containernetworking-plugins; --cni-bin-dir names another folder)",
+        missing.join(", "),
+        directory.display()
+    );
+    Ok(())
+}
+
+/// Release 0.2.0 has host ports by `portmap`.
+fn missing_plugins(directory: &Path, mode: Mode, may_roll_back: bool) -> Vec<&'static str> {
+    let needed = ["ptp", "host-local"].into_iter().chain(may_roll_back.then_some("portmap"));
+    needed.filter(|plugin| mode != Mode::None && !directory.join(plugin).exists()).collect()
 }
 
 #[cfg(test)]
@@ -64,32 +111,33 @@ mod tests {
 
     #[test]
     fn all_missing_programs_are_listed() {
-        let directory = tempfile::tempdir().unwrap();
-        let (programs, plugins) = (directory.path().join("bin"), directory.path().join("cni"));
-        let search = [programs.clone()];
-        let missing = |own| missing_files(&search, &plugins, own).join("\n");
-        let all = missing(true);
-        for package in [
-            "containerd",
-            "runc",
-            "nftables",
-            "iproute2",
-            "conntrack",
-            "containernetworking-plugins",
-        ] {
-            assert!(all.contains(&format!("Debian's package {package}")), "{package}: {all}");
-        }
-        assert_eq!(missing(false).lines().count(), PROGRAMS.len());
+        let nft = "nft (Debian's package nftables)";
+        let missing = missing_programs(true, |name| name == "containerd");
+        assert_eq!(missing, ["runc (Debian's package runc)", nft]);
+        assert_eq!(missing_programs(false, |_| false), [nft]);
+    }
 
-        std::fs::create_dir_all(&programs).unwrap();
-        std::fs::create_dir_all(&plugins).unwrap();
-        for (program, _) in PROGRAMS.iter().chain(RUNTIME_PROGRAMS) {
-            std::fs::write(programs.join(program), "").unwrap();
+    #[test]
+    fn plugins_are_needed_only_for_the_own_pod_network() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("ptp"), "").unwrap();
+        for (mode, may_roll_back, expected) in [
+            (Mode::Vxlan, false, "host-local"),
+            (Mode::Vxlan, true, "host-local portmap"),
+            (Mode::None, false, ""),
+        ] {
+            assert_eq!(missing_plugins(directory.path(), mode, may_roll_back).join(" "), expected);
         }
-        for plugin in PLUGINS {
-            assert_eq!(missing(true).lines().count(), 1, "{plugin}");
-            std::fs::write(plugins.join(plugin), "").unwrap();
-        }
-        assert_eq!(missing(true), "");
+    }
+
+    #[test]
+    fn only_a_fatal_problem_at_the_first_start_is_refused() {
+        let data = tempfile::tempdir().unwrap();
+        let problem = |is_fatal| Problem { message: "a".into(), remedy: "b".into(), is_fatal };
+        decide(&[problem(false)], data.path()).unwrap();
+        let error = decide(&[problem(true)], data.path()).unwrap_err();
+        assert_eq!(error.to_string(), "this machine cannot run pods:\n  a; b");
+        std::fs::create_dir(data.path().join("kubelet")).unwrap();
+        decide(&[problem(true)], data.path()).unwrap();
     }
 }

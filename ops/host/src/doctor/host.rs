@@ -2,12 +2,11 @@
 
 use std::{
     fs,
-    io::Read,
     net::IpAddr,
-    path::Path,
     process::{Command, Stdio},
 };
 
+use kontiki_base::programs::find;
 use kontiki_netproxy::pod_network::Mode;
 
 use super::{
@@ -15,7 +14,7 @@ use super::{
     installation::Installation,
     report::{Finding, Outcome},
 };
-use crate::preflight;
+use crate::preflight::{self, Problem, kernel::Kernel};
 
 /// A check may block.
 pub(super) type HostCheck = fn(&Installation) -> Outcome;
@@ -37,22 +36,6 @@ pub(super) const CHECKS: [(&str, HostCheck); 11] = [
 /// Programs without which a worker starts, their Debian packages, and what needs them.
 const OPTIONAL_PROGRAMS: [(&str, &str, &str); 2] =
     [("iptables", "iptables", "host ports of pods"), ("mkfs.ext4", "e2fsprogs", "local volumes")];
-/// Options of the kernel, and what needs them.
-const KERNEL_OPTIONS: [(&str, &str); 13] = [
-    ("NET_NS", "pods"),
-    ("VETH", "pods"),
-    ("OVERLAY_FS", "images"),
-    ("SECCOMP", "containers"),
-    ("NF_TABLES", "Services"),
-    ("NF_CONNTRACK", "Services"),
-    ("NFT_NAT", "Services"),
-    ("NFT_CT", "Services"),
-    ("NFT_FIB_INET", "Services"),
-    ("NFT_MASQ", "Services"),
-    ("NFT_NUMGEN", "Services"),
-    ("NFT_REDIR", "Services"),
-    ("NFT_REJECT_INET", "Services"),
-];
 /// The port of the service proxy's health checks.
 const PROXY_PORT: u16 = 10256;
 
@@ -79,90 +62,54 @@ fn programs(host: &Installation) -> Outcome {
         return Outcome::Irrelevant;
     }
     let remedy = "provide that; a server with --no-agent needs none of it";
-    let required =
-        preflight::check(&host.common).err().map(|error| Finding::error(error.to_string(), remedy));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let search: Vec<_> =
-        std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).collect();
-    let is_missing =
-        |program: &str| !search.iter().any(|directory| directory.join(program).exists());
-    let optional = OPTIONAL_PROGRAMS.iter().filter(|(program, ..)| is_missing(program));
+    let checks = [
+        preflight::check_programs(&host.common),
+        preflight::check_plugins(&host.common, pod_network(host)),
+    ];
+    let required = checks
+        .into_iter()
+        .filter_map(Result::err)
+        .map(|error| Finding::error(error.to_string(), remedy));
+    let optional = OPTIONAL_PROGRAMS.iter().filter(|(program, ..)| find(program).is_none());
     let optional = optional.map(|(program, package, user)| {
         Finding::warning(
             format!("{program} is missing; {user} need it"),
             format!("apt-get install {package}"),
         )
     });
-    Outcome::Found(required.into_iter().chain(optional).collect())
+    Outcome::Found(required.chain(optional).collect())
+}
+
+fn pod_network(host: &Installation) -> Mode {
+    let own = host.server.as_ref().map(|server| &server.cluster);
+    let cluster = host.state.as_ref().map(|state| &state.cluster).or(own);
+    cluster.map(|cluster| cluster.pod_network).unwrap_or_default()
+}
+
+fn error(problem: Problem) -> Finding {
+    Finding::error(problem.message, problem.remedy)
 }
 
 fn cgroups(host: &Installation) -> Outcome {
-    match host.is_worker {
-        true => Outcome::Found(missing_controllers(Path::new("/sys/fs/cgroup"))),
-        false => Outcome::Irrelevant,
+    if !host.is_worker {
+        return Outcome::Irrelevant;
     }
-}
-
-/// Version 2 lists its controllers in a file, version 1 has a directory for each.
-fn missing_controllers(root: &Path) -> Vec<Finding> {
-    let listed = fs::read_to_string(root.join("cgroup.controllers")).ok();
-    let is_missing = |name: &&str| match &listed {
-        Some(listed) => !listed.split_whitespace().any(|listed| listed == *name),
-        None => !root.join(name).exists(),
-    };
-    let finding = |name| {
-        Finding::error(
-            format!("the cgroup controller {name} is not available"),
-            format!(
-                "boot with cgroup_enable={name}; in a container, delegate the controller to it"
-            ),
-        )
-    };
-    ["cpu", "memory", "pids"].into_iter().filter(is_missing).map(finding).collect()
+    Outcome::Found(preflight::cgroups::problems(&host.common).into_iter().map(error).collect())
 }
 
 fn kernel(host: &Installation) -> Outcome {
     if !host.is_worker {
         return Outcome::Irrelevant;
     }
-    let release = read("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let built_in = || {
-        let mut text = String::new();
-        let file = fs::File::open("/proc/config.gz").ok()?;
-        flate2::read::GzDecoder::new(file).read_to_string(&mut text).ok().map(|_| text)
-    };
-    let Some(options) = built_in().or_else(|| read(&format!("/boot/config-{release}"))) else {
-        return Outcome::Skipped(format!(
-            "there is neither /proc/config.gz nor /boot/config-{release}"
-        ));
-    };
-    let own = host.server.as_ref().map(|server| &server.cluster);
-    let cluster = host.state.as_ref().map(|state| &state.cluster).or(own);
-    Outcome::Found(missing_options(
-        &options,
-        cluster.map(|cluster| cluster.pod_network).unwrap_or_default(),
-    ))
-}
-
-fn missing_options(options: &str, network: Mode) -> Vec<Finding> {
-    let tunnel = match network {
-        Mode::Routes | Mode::None => None,
-        Mode::Wireguard => Some(("WIREGUARD", "pods of different nodes")),
-        Mode::Vxlan => Some(("VXLAN", "pods of different nodes")),
-        Mode::VxlanCrossSubnet => Some(("VXLAN", "nodes in different network segments")),
-    };
-    let is_missing = |(name, _): &(&str, &str)| {
-        let enabled = [format!("CONFIG_{name}=y"), format!("CONFIG_{name}=m")];
-        !options.lines().any(|line| enabled.iter().any(|enabled| enabled == line))
-    };
-    let finding = |(name, user): (&str, &str)| {
-        let message = format!("the kernel is built without CONFIG_{name}, which {user} need");
-        match Some((name, user)) == tunnel {
-            true => Finding::warning(message, "use a kernel that has it, or another --pod-network"),
-            false => Finding::error(message, "use a kernel that has it, such as Debian's"),
-        }
-    };
-    KERNEL_OPTIONS.into_iter().chain(tunnel).filter(is_missing).map(finding).collect()
+    let (kernel, mode) = (Kernel::read(), pod_network(host));
+    let needed = kernel.for_images(&host.common).into_iter().chain(kernel.for_network(mode));
+    let tunnel = kernel.for_tunnel(mode).map(|one| Finding::warning(one.message, one.remedy));
+    let findings: Vec<Finding> = needed.map(error).chain(tunnel).collect();
+    if findings.is_empty() && !kernel.is_known() {
+        let reason = "neither /proc/config.gz, /boot nor /lib/modules describes the running kernel";
+        return Outcome::Skipped(reason.to_owned());
+    }
+    Outcome::Found(findings)
 }
 
 fn network(host: &Installation) -> Outcome {
@@ -271,29 +218,6 @@ fn clock(_: &Installation) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::{super::report::lines, *};
-
-    #[test]
-    fn controllers_are_found_in_both_versions_of_cgroups() {
-        let root = tempfile::tempdir().unwrap();
-        for name in ["cpu", "memory"] {
-            fs::create_dir(root.path().join(name)).unwrap();
-        }
-        let missing = || lines(&missing_controllers(root.path()));
-        assert_eq!(missing(), "error: the cgroup controller pids is not available");
-        fs::write(root.path().join("cgroup.controllers"), "cpuset memory pids\n").unwrap();
-        assert_eq!(missing(), "error: the cgroup controller cpu is not available");
-    }
-
-    #[test]
-    fn kernel_needs_the_tunnel_of_the_pod_network() {
-        let all: String =
-            KERNEL_OPTIONS.iter().map(|(name, _)| format!("CONFIG_{name}=m\n")).collect();
-        assert_eq!(missing_options(&all, Mode::Routes), []);
-        let without = all.replace("CONFIG_VETH=m", "# CONFIG_VETH is not set");
-        let expected = "error: the kernel is built without CONFIG_VETH, which pods need\n\
-            warning: the kernel is built without CONFIG_WIREGUARD, which pods of different nodes need";
-        assert_eq!(lines(&missing_options(&without, Mode::Wireguard)), expected);
-    }
 
     #[test]
     fn forwarding_and_room_for_connections_are_needed() {
