@@ -5,21 +5,23 @@
 //! the policy of iptables' `FORWARD` chain to `DROP`, ufw also that of `INPUT`. In such chains, rules
 //! at the end accept the packets of pods, after the administrator's own rules. They are removed when
 //! the chain does not drop any more. Responses of the DNS server are not tracked, so `OUTPUT` has
-//! rules for them too.
+//! rules for them too, and for probes from the node's address in the pod range.
 //!
 //! iptables has two backends, nftables and legacy, and packets pass both. Other nftables firewalls
 //! are not changed; a warning tells the administrator which rules are missing.
 
+mod foreign;
+
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
-use kontiki_base::errors::error_chain;
+use kontiki_base::{errors::error_chain, programs};
 use serde::Deserialize;
 
+pub use self::foreign::ClosedChain;
 use crate::{
     command::{self, Error},
     plan::Family,
-    ruleset::TABLE,
 };
 
 /// The comment of our rules.
@@ -81,8 +83,7 @@ impl Firewall {
     /// are logged once.
     pub async fn check(&mut self) {
         let mut problems = BTreeSet::new();
-        let listed = command::run("nft", &["-j", "list", "chains"], "").await;
-        let chains = parse(&listed.unwrap_or_default());
+        let chains = list_chains().await;
         for (filter, (name, _)) in FILTERS.iter().flat_map(|f| CHAINS.map(|chain| (f, chain))) {
             let exists = match filter.tables {
                 None => chains.iter().any(|chain| chain.is_of(filter.family, name)),
@@ -91,7 +92,10 @@ impl Firewall {
                     tables.lines().any(|table| table == "filter")
                 }
             };
-            if exists && let Err(error) = self.open(filter, name).await {
+            if exists
+                && programs::find(filter.program).is_some()
+                && let Err(error) = self.open(filter, name).await
+            {
                 problems.insert(format!(
                     "the {name} chain of {} may drop packets of pods: {}",
                     filter.program,
@@ -99,7 +103,10 @@ impl Firewall {
                 ));
             }
         }
-        problems.extend(chains.iter().filter_map(|chain| self.warning(chain)));
+        for ClosedChain { message, command } in self.closed_among(&chains).await {
+            problems.insert(format!("{message}: run {command}"));
+        }
+        problems.extend(self.firewalld_warning(&chains).await);
         for problem in problems.difference(&self.reported) {
             tracing::warn!("{problem}");
         }
@@ -132,38 +139,8 @@ impl Firewall {
                 if chain == "OUTPUT" { (server, pods, "sport") } else { (pods, server, "dport") };
             format!("-s {from} -d {to} -p {protocol} -m {protocol} --{port} 53 {end}")
         };
-        asked.map(rule).collect()
-    }
-
-    /// A warning about a chain of another firewall that may drop packets of pods.
-    fn warning(&self, chain: &Chain) -> Option<String> {
-        let Chain { family, table, name, .. } = chain;
-        let is_managed = Family::ALL
-            .iter()
-            .any(|family| CHAINS.iter().any(|(name, _)| chain.is_of(*family, name)));
-        if is_managed || format!("{family} {table}") == TABLE {
-            return None;
-        }
-        let ranges: Vec<String> = self.pods.iter().map(IpNet::to_string).collect();
-        let ranges = ranges.join(", ");
-        if table == "firewalld" {
-            return Some(format!(
-                "firewalld may drop packets of pods: add {ranges} as sources to its trusted zone"
-            ));
-        }
-        let servers: Vec<String> = self.dns.iter().map(IpAddr::to_string).collect();
-        let servers = servers.join(", ");
-        let wanted = match chain.hook.as_deref() {
-            Some("forward") => format!("packets from and to {ranges}"),
-            Some("output") => format!("packets from port 53 of {servers} to {ranges}"),
-            _ => format!("packets from {ranges} to port 53 of {servers}"),
-        };
-        (chain.policy.as_deref() == Some("drop")).then(|| {
-            format!(
-                "chain {name} of nftables' table {family} {table} drops packets, and those of pods \
-                 if no rule in it accepts them: accept {wanted} there"
-            )
-        })
+        let probes = pods.clone().filter(|_| chain == "OUTPUT").map(IpNet::trunc);
+        asked.map(rule).chain(probes.map(|pods| format!("-s {pods} -d {pods} {end}"))).collect()
     }
 }
 
@@ -172,7 +149,10 @@ impl Firewall {
 fn changes(listed: &str, chain: &str, rules: Vec<String>) -> Vec<String> {
     let prefix = format!("-A {chain} ");
     let known: Vec<&str> = listed.lines().filter_map(|line| line.strip_prefix(&prefix)).collect();
-    let is_catch_all = |rule: &&str| CATCH_ALL_RULES.iter().any(|end| rule.starts_with(end));
+    let is_catch_all = |rule: &&str| {
+        let rule = rule.replace("ufw6-", "ufw-");
+        CATCH_ALL_RULES.iter().any(|end| rule.starts_with(end))
+    };
     let catch_all = known.iter().position(is_catch_all);
     let policy = format!("-P {chain} DROP");
     let drops = catch_all.is_some() || listed.lines().any(|line| line == policy);
@@ -180,13 +160,17 @@ fn changes(listed: &str, chain: &str, rules: Vec<String>) -> Vec<String> {
     let is_own = |rule: &&&str| rule.contains(&format!("--comment {COMMENT} "));
     let obsolete = known.iter().filter(is_own).filter(|rule| !wanted.iter().any(|w| w == *rule));
     let obsolete: Vec<String> = obsolete.map(|rule| format!("-D {chain} {rule}")).collect();
-    let missing = wanted.iter().filter(|wanted| !known.contains(&wanted.as_str()));
+    let (reached, unreached) = known.split_at(catch_all.unwrap_or(known.len()));
+    let missing = wanted.iter().filter(|wanted| !reached.contains(&wanted.as_str()));
+    // These go first: of two equal rules, iptables deletes the earlier one.
+    let misplaced = missing.clone().filter(|rule| unreached.contains(&rule.as_str()));
+    let misplaced = misplaced.map(|rule| format!("-D {chain} {rule}"));
     // Insert before deleting, because deleting would move the catch-all rule.
     let missing = missing.map(|rule| match catch_all {
         Some(index) => format!("-I {chain} {} {rule}", index + 1),
         None => format!("-A {chain} {rule}"),
     });
-    missing.chain(obsolete).collect()
+    misplaced.chain(missing).chain(obsolete).collect()
 }
 
 /// A chain in the output of `nft -j list chains`.
@@ -210,8 +194,9 @@ struct Entry {
 }
 
 /// The chains that packets of pods pass.
-fn parse(json: &str) -> Vec<Chain> {
-    let listing: Listing = serde_json::from_str(json).unwrap_or_default();
+async fn list_chains() -> Vec<Chain> {
+    let json = command::run("nft", &["-j", "list", "chains"], "").await.unwrap_or_default();
+    let listing: Listing = serde_json::from_str(&json).unwrap_or_default();
     let chains = listing.nftables.into_iter().filter_map(|entry| entry.chain);
     let is_hooked = |chain: &Chain| CHAINS.iter().any(|(_, h)| chain.hook.as_deref() == Some(*h));
     chains.filter(is_hooked).collect()
@@ -277,6 +262,7 @@ mod tests {
             "-j REJECT --reject-with icmp-host-prohibited",
             "-j ufw-reject-forward",
             "-j ufw-after-logging-forward",
+            "-j ufw6-after-logging-forward",
         ] {
             let listed = format!(
                 "-P FORWARD ACCEPT\n-A FORWARD -i eth1 -j DROP\n-A FORWARD {end}\n-A FORWARD -j X\n"
@@ -296,32 +282,9 @@ mod tests {
     }
 
     #[test]
-    fn other_firewalls_cause_warnings() {
-        let chain = |family: &str, table: &str, name: &str, policy: &str| {
-            kontiki_json::json!({"chain": {
-                "family": family, "table": table, "name": name, "handle": 1,
-                "type": "filter", "hook": "forward", "prio": 0, "policy": policy,
-            }})
-        };
-        let listing = kontiki_json::json!({"nftables": [
-            {"metainfo": {"version": "1.0.6"}},
-            {"chain": {"family": "ip", "table": "filter", "name": "DOCKER-USER", "handle": 2}},
-            chain("ip", "filter", "FORWARD", "drop"),
-            chain("inet", "kontiki", "filter-forward", "accept"),
-            chain("inet", "filter", "forward", "drop"),
-            chain("inet", "other", "forward", "accept"),
-            chain("inet", "firewalld", "filter_FORWARD", "accept"),
-        ]});
-        let chains = parse(&listing.to_string());
-        assert!(chains.iter().any(|chain| chain.is_of(Family::V4, "FORWARD")));
-        assert!(!chains.iter().any(|chain| chain.is_of(Family::V6, "FORWARD")));
-        let firewall = firewall();
-        let warnings: Vec<String> = chains.iter().filter_map(|c| firewall.warning(c)).collect();
-        assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert!(
-            warnings[0].starts_with("chain forward of nftables' table inet filter"),
-            "{warnings:?}"
-        );
-        assert!(warnings[1].starts_with("firewalld"), "{warnings:?}");
+    fn rules_after_the_catch_all_rule_are_moved() {
+        let listed =
+            format!("-A FORWARD {FROM}\n-A FORWARD -j ufw-after-logging-forward\n-A FORWARD {TO}");
+        check(&listed, &[&format!("-D FORWARD {TO}"), &format!("-I FORWARD 2 {TO}")]);
     }
 }

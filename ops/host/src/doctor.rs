@@ -5,9 +5,11 @@
 
 mod cluster;
 mod files;
+mod firewall;
 mod host;
 pub(super) mod installation;
 mod members;
+mod network_managers;
 mod objects;
 pub(super) mod report;
 

@@ -10,8 +10,9 @@ use kontiki_base::programs::find;
 use kontiki_netproxy::pod_network::Mode;
 
 use super::{
-    files,
+    files, firewall,
     installation::Installation,
+    network_managers,
     report::{Finding, Outcome},
 };
 use crate::preflight::{self, Problem, kernel::Kernel};
@@ -19,13 +20,15 @@ use crate::preflight::{self, Problem, kernel::Kernel};
 /// A check may block.
 pub(super) type HostCheck = fn(&Installation) -> Outcome;
 
-pub(super) const CHECKS: [(&str, HostCheck); 11] = [
+pub(super) const CHECKS: [(&str, HostCheck); 13] = [
     ("process", process),
     ("programs", programs),
     ("cgroups", cgroups),
     ("kernel", kernel),
     ("network", network),
     ("ports", ports),
+    ("firewall", firewall::check),
+    ("network-managers", network_managers::check),
     ("clock", clock),
     ("disk", files::disk),
     ("fsync", files::fsync),
@@ -34,8 +37,7 @@ pub(super) const CHECKS: [(&str, HostCheck); 11] = [
 ];
 
 /// Programs without which a worker starts, their Debian packages, and what needs them.
-const OPTIONAL_PROGRAMS: [(&str, &str, &str); 2] =
-    [("iptables", "iptables", "host ports of pods"), ("mkfs.ext4", "e2fsprogs", "local volumes")];
+const OPTIONAL_PROGRAMS: [(&str, &str, &str); 1] = [("mkfs.ext4", "e2fsprogs", "local volumes")];
 /// The port of the service proxy's health checks.
 const PROXY_PORT: u16 = 10256;
 

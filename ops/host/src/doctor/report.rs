@@ -39,6 +39,12 @@ pub(super) fn lines(findings: &[Finding]) -> String {
     findings.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// The remedies, a line for each finding.
+#[cfg(test)]
+pub(super) fn remedies(findings: &[Finding]) -> String {
+    findings.iter().map(|finding| finding.remedy.as_str()).collect::<Vec<_>>().join("\n")
+}
+
 /// How a check has ended.
 pub(super) enum Outcome {
     /// Nothing, if it has passed.
