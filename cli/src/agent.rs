@@ -1,6 +1,7 @@
 //! `kontiki agent`: the kubelet and the service proxy with the certificates of their node.
 
 pub(crate) mod allocator;
+mod host_ports;
 pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod tunnels;

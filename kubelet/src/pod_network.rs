@@ -3,16 +3,23 @@
 use std::{fmt, net::IpAddr, sync::Arc};
 
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
 /// The end of a preparation, or why the pod must not start yet.
 type Prepared = BoxFuture<'static, Result<(), &'static str>>;
 type Prepare = dyn Fn(&Pod, &[IpAddr]) -> Prepared + Send + Sync;
+/// Ports with a `hostPort`, each with an address of its pod.
+type HostPorts = Vec<(IpAddr, ContainerPort)>;
+type Forwarded = BoxFuture<'static, Result<(), String>>;
+type Forward = dyn Fn(HostPorts) -> Forwarded + Send + Sync;
 
 /// Prepares the network for the addresses of a pod, which are known here before the API has them.
-/// The default prepares nothing.
+/// The default prepares nothing, and leaves host ports to CNI.
 #[derive(Clone, Default)]
-pub struct PodNetwork(Option<Arc<Prepare>>);
+pub struct PodNetwork {
+    prepare: Option<Arc<Prepare>>,
+    forward: Option<Arc<Forward>>,
+}
 
 impl PodNetwork {
     /// Calls `prepare` for each pod with an address of its own. Its containers start when the
@@ -20,12 +27,31 @@ impl PodNetwork {
     pub fn new(
         prepare: impl Fn(&Pod, &[IpAddr]) -> Prepared + Send + Sync + 'static,
     ) -> PodNetwork {
-        PodNetwork(Some(Arc::new(prepare)))
+        PodNetwork { prepare: Some(Arc::new(prepare)), forward: None }
+    }
+
+    /// Calls `forward` with the host ports of all pods whenever they may have changed.
+    pub fn with_host_ports(
+        self,
+        forward: impl Fn(HostPorts) -> Forwarded + Send + Sync + 'static,
+    ) -> PodNetwork {
+        PodNetwork { forward: Some(Arc::new(forward)), ..self }
+    }
+
+    pub(crate) fn forwards_host_ports(&self) -> bool {
+        self.forward.is_some()
+    }
+
+    pub(crate) async fn set_host_ports(&self, ports: HostPorts) -> Result<(), String> {
+        match &self.forward {
+            Some(forward) => forward(ports).await,
+            None => Ok(()),
+        }
     }
 
     /// Begins to prepare, and returns what to wait for.
     pub(crate) fn prepare(&self, pod: &Pod, addresses: &[IpAddr]) -> Prepared {
-        match &self.0 {
+        match &self.prepare {
             Some(prepare) if !addresses.is_empty() => prepare(pod, addresses),
             _ => Box::pin(std::future::ready(Ok(()))),
         }
@@ -34,6 +60,6 @@ impl PodNetwork {
 
 impl fmt::Debug for PodNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("PodNetwork").field(&self.0.is_some()).finish()
+        f.debug_tuple("PodNetwork").field(&self.prepare.is_some()).finish()
     }
 }

@@ -13,8 +13,8 @@ use tokio::{sync::Notify, time::timeout};
 
 use crate::{
     node::{
-        context::Context, eviction, housekeeping, lease, log_rotation, oom_watcher, pinning,
-        registration, runtime_startup, shutdown,
+        context::Context, eviction, host_ports, housekeeping, lease, log_rotation, oom_watcher,
+        pinning, registration, runtime_startup, shutdown,
     },
     options::Options,
     pod_resources,
@@ -99,6 +99,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
         run("static pods", Box::pin(files.sync_periodically()));
     }
     run("runtime events", Box::pin(housekeeping::dispatch_runtime_events(context.clone())));
+    run("host ports", Box::pin(host_ports::follow(context.clone())));
     run("out of memory", Box::pin(oom_watcher::follow(context.clone())));
     run("pod housekeeping", Box::pin(housekeeping::resync_periodically(context.clone())));
     run("log rotation", Box::pin(log_rotation::follow(context.clone())));

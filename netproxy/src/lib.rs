@@ -25,6 +25,7 @@ pub mod dns;
 pub mod firewall;
 mod forwarding;
 pub mod health;
+pub mod host_ports;
 pub mod listeners;
 mod metrics;
 pub mod nftables;

@@ -125,7 +125,11 @@ impl Listeners {
 fn host_ports(pod: &Pod) -> Vec<Port> {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let spec = pod.spec.iter().filter(|_| !matches!(phase, Some("Succeeded" | "Failed")));
-    let ports = spec.flat_map(|spec| &spec.containers).flat_map(|one| one.ports.iter().flatten());
+    let containers = spec.flat_map(|spec| {
+        let init = spec.init_containers.iter().flatten();
+        init.filter(|one| one.restart_policy.as_deref() == Some("Always")).chain(&spec.containers)
+    });
+    let ports = containers.flat_map(|one| one.ports.iter().flatten());
     let ports = ports.filter_map(|port| {
         let number = u16::try_from(port.host_port?).ok().filter(|number| *number > 0)?;
         Some((Protocol::parse(port.protocol.as_deref())?, number))

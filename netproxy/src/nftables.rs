@@ -21,7 +21,7 @@ pub use self::message::{Batch, Data};
 
 /// How often a table is checked for having been removed. The kernel could report that, but while a
 /// process listens it makes an event for every changed element.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A socket that is opened when it is first needed, and then stays open.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl Netlink {
     }
 
     /// Whether a table of the family `inet` exists.
-    fn has_table(&mut self, table: &str) -> io::Result<bool> {
+    pub(crate) fn has_table(&mut self, table: &str) -> io::Result<bool> {
         let socket = self.take()?;
         let exists = match request(&socket, &message::get_table(table)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,

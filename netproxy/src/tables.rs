@@ -16,6 +16,7 @@ tables! {
     SERVICES = "inet" "kontiki";
     CONNECTION_LIMIT = "inet" "kontiki-connection-limit";
     DNS = "inet" "kontiki-dns";
+    HOST_PORTS = "inet" "kontiki-host-ports";
     POD_NETWORK = "inet" "kontiki-pod-network";
     POLICIES = "inet" "kontiki-policies";
     /// Servers write it for the API's virtual address.

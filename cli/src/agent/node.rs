@@ -16,6 +16,8 @@ use kontiki_host::node_record::NodeRecord;
 use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
+use super::host_ports;
+
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
 const PROXY: TaskKind = TaskKind::vital("proxy");
@@ -44,7 +46,12 @@ pub(crate) fn start(
     let policies = proxy.policies();
     let prepare = move |pod: &Pod, addresses: &[IpAddr]| policies.prepare(pod, addresses);
     let options = kontiki_kubelet::Options {
-        pod_network: PodNetwork::new(prepare),
+        pod_network: host_ports::start(
+            PodNetwork::new(prepare),
+            &identity.addresses,
+            &identity.cluster,
+            tasks,
+        ),
         pod_mtu: Some(proxy.pod_mtu()),
         ..kubelet_options(config, identity)
     };

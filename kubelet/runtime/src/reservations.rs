@@ -7,7 +7,7 @@ use std::{io, path::Path};
 use k8s_cri::v1 as cri;
 use tokio::fs;
 
-use crate::Runtime;
+use crate::{Error, Runtime};
 
 /// The plugin's directory for the network of [`crate::cni_list`].
 const NETWORK: &str = "kontiki";
@@ -22,7 +22,7 @@ pub async fn restore_if_lost(runtime: &Runtime, data_dir: &Path) -> io::Result<(
     }
     fs::create_dir_all(&directory).await?;
     for sandbox in runtime.sandboxes(None).await.map_err(io::Error::other)? {
-        for address in addresses(runtime, &sandbox.id).await? {
+        for address in addresses(runtime, &sandbox.id).await.map_err(io::Error::other)? {
             let file = directory.join(&address);
             if fs::try_exists(&file).await? {
                 continue;
@@ -30,7 +30,7 @@ pub async fn restore_if_lost(runtime: &Runtime, data_dir: &Path) -> io::Result<(
             fs::write(&file, format!("{}\r\neth0", sandbox.id)).await?;
             tracing::warn!(address, "restored the lost reservation of a pod's address");
             // It may have stopped meanwhile; then nothing else releases the address.
-            if addresses(runtime, &sandbox.id).await?.is_empty() {
+            if addresses(runtime, &sandbox.id).await.map_err(io::Error::other)?.is_empty() {
                 let _ = fs::remove_file(file).await;
             }
         }
@@ -39,8 +39,8 @@ pub async fn restore_if_lost(runtime: &Runtime, data_dir: &Path) -> io::Result<(
 }
 
 /// None if the sandbox does not run, or uses the node's network.
-async fn addresses(runtime: &Runtime, id: &str) -> io::Result<Vec<String>> {
-    let status = runtime.sandbox_status(id).await.map_err(io::Error::other)?;
+pub async fn addresses(runtime: &Runtime, id: &str) -> Result<Vec<String>, Error> {
+    let status = runtime.sandbox_status(id).await?;
     let ready = status.filter(|status| status.state() == cri::PodSandboxState::SandboxReady);
     let network = ready.and_then(|status| status.network).unwrap_or_default();
     let more = network.additional_ips.into_iter().map(|address| address.ip);

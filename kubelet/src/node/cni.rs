@@ -59,7 +59,8 @@ pub(super) async fn sync(context: &Context, node: &Node) -> bool {
         None => None,
     };
     let (directory, data_dir) = (options.cni_conf_dir(), options.paths().cni_data());
-    let list = CniList { pod_cidrs: &cidrs, data_dir: &data_dir, mtu, portmap: true };
+    let portmap = super::host_ports::needs_portmap(context).await;
+    let list = CniList { pod_cidrs: &cidrs, data_dir: &data_dir, mtu, portmap };
     let written = list.write(&directory).await;
     match &written {
         Ok(true) => tracing::info!(?cidrs, "configured the pod network"),

@@ -16,8 +16,8 @@ use kontiki_kubelet_devices::{DeviceManager, dra::ClaimManager};
 use crate::{
     images::{GcPolicy, ImageManager},
     node::{
-        allocation::WaitingPods, containers::Containers, machine::Machine, pinning::Pinning,
-        state::NodeState,
+        allocation::WaitingPods, containers::Containers, host_ports::HostPorts, machine::Machine,
+        pinning::Pinning, state::NodeState,
     },
     options::Options,
     pod::workers::Workers,
@@ -38,6 +38,7 @@ pub struct Context {
     pub(crate) runtime: Runtime,
     pub(crate) workers: Arc<Workers>,
     pub(crate) containers: Containers,
+    pub(crate) host_ports: HostPorts,
     pub(crate) images: Arc<ImageManager>,
     pub(crate) volumes: Arc<VolumeManager>,
     pub(crate) devices: Arc<DeviceManager>,
@@ -131,6 +132,7 @@ impl Context {
         Context {
             state: NodeState::new(node.status.clone(), !paths.pods().exists()),
             containers: Containers::default(),
+            host_ports: HostPorts::default(),
             images: Arc::new(images),
             volumes: Arc::new(volumes),
             devices: Arc::new(devices),

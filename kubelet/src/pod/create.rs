@@ -23,7 +23,11 @@ pub use mounts::{PlannedMount, SubPath, devices, mount_points, mounts, needs_rec
 pub use names::{dns_config, hosts_file, node_dns};
 pub use security::apparmor_profile;
 
-use crate::{node::cgroup_settings, options::Options, resources::cgroup};
+use crate::{
+    node::{cgroup_settings, host_ports},
+    options::Options,
+    resources::cgroup,
+};
 
 pub const DEFAULT_TERMINATION_PATH: &str = "/dev/termination-log";
 
@@ -55,7 +59,7 @@ pub fn sandbox_config(
         spec.termination_grace_period_seconds.map_or_else(|| pod.grace_period(), seconds_or_zero);
     annotations.insert(labels::GRACE_PERIOD.to_owned(), grace.as_secs().to_string());
     let sysctls = spec.security_context.as_ref().and_then(|security| security.sysctls.clone());
-    Ok(cri::PodSandboxConfig {
+    let mut config = cri::PodSandboxConfig {
         metadata: Some(cri::PodSandboxMetadata {
             name: pod.name().to_owned(),
             uid: pod.uid().to_owned(),
@@ -70,7 +74,7 @@ pub fn sandbox_config(
         },
         log_directory: log_directory(options, pod).display().to_string(),
         dns_config: Some(dns),
-        port_mappings: port_mappings(pod),
+        port_mappings: Vec::new(),
         labels,
         annotations,
         linux: Some(cri::LinuxPodSandboxConfig {
@@ -81,7 +85,9 @@ pub fn sandbox_config(
             ..cri::LinuxPodSandboxConfig::default()
         }),
         windows: None,
-    })
+    };
+    host_ports::configure(options, pod, &mut config);
+    Ok(config)
 }
 
 /// What all containers of a pod may use. Runtimes with virtual machines size those by it.
@@ -100,29 +106,6 @@ fn sandbox_resources(pod: &Pod) -> cri::LinuxContainerResources {
 
 pub fn log_directory(options: &Options, pod: &Pod) -> PathBuf {
     options.paths().pod_logs(pod.namespace(), pod.name(), pod.uid())
-}
-
-fn port_mappings(pod: &Pod) -> Vec<cri::PortMapping> {
-    if pod.is_host_network() {
-        return Vec::new();
-    }
-    let ports = pod.pod_spec().containers.iter().flat_map(|c| c.ports.iter().flatten());
-    ports
-        .filter_map(|port| {
-            let host_port = port.host_port.filter(|port| *port > 0)?;
-            let protocol = match port.protocol.as_deref() {
-                Some("UDP") => cri::Protocol::Udp,
-                Some("SCTP") => cri::Protocol::Sctp,
-                _ => cri::Protocol::Tcp,
-            };
-            Some(cri::PortMapping {
-                protocol: protocol.into(),
-                container_port: port.container_port,
-                host_port,
-                host_ip: port.host_ip.clone().unwrap_or_default(),
-            })
-        })
-        .collect()
 }
 
 /// Isolation that depends on the runtime and the node, not only on the pod's spec.

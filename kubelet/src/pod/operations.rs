@@ -242,7 +242,7 @@ async fn collect(
     }
     for id in sandboxes {
         let runtime = &context.runtime;
-        let stopped = runtime.stop_pod_sandbox(id).await;
+        let stopped = crate::node::host_ports::stop_sandbox(context, id).await;
         if let Err(error) = match stopped {
             Ok(()) => runtime.remove_pod_sandbox(id).await,
             Err(error) => Err(error),

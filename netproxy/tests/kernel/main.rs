@@ -5,6 +5,8 @@
 mod announce;
 mod cases;
 mod dns_fallback;
+mod firewall;
+mod host_ports;
 mod netlink;
 mod node;
 mod pod_network;

@@ -2,6 +2,7 @@
 
 mod address_families;
 mod diagnosis;
+mod host_ports;
 mod kubectl;
 mod lab;
 mod package;

@@ -17,8 +17,8 @@ pub fn are_taken(pod: &Pod, others: &[&Pod]) -> bool {
     ports(pod).any(|wanted| taken().any(|taken| overlap(wanted, taken)))
 }
 
-/// Other init containers than sidecars do not run for long.
-fn ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
+/// The ports with a `hostPort`. Other init containers than sidecars do not run for long.
+pub fn ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
     let sidecars = pod.init_containers().iter().filter(|container| is_sidecar(container));
     let all = sidecars.chain(&pod.pod_spec().containers).flat_map(|one| one.ports.iter().flatten());
     all.filter(|port| port.host_port.is_some_and(|number| number > 0))

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     logs, metrics,
-    node::{cgroups, cni, context::Context},
+    node::{cgroups, cni, context::Context, host_ports::stop_sandbox},
     pod::create::{self, Isolation},
     runtime::reservations,
 };
@@ -69,7 +69,7 @@ async fn try_create(pod_context: &OperationContext, attempt: u32) -> Result<Stri
     }
     for sandbox in &old {
         // Releases the address and the network namespace of a broken sandbox.
-        runtime.stop_pod_sandbox(&sandbox.id).await?;
+        stop_sandbox(context, &sandbox.id).await?;
     }
     if !context.options.cni.is_external {
         let directory = context.options.paths().cni_data();
@@ -114,7 +114,7 @@ pub(super) async fn sandbox_config(
 }
 
 pub(super) async fn stop(pod_context: &OperationContext, id: &str) -> OperationResult {
-    match pod_context.context.runtime.stop_pod_sandbox(id).await {
+    match stop_sandbox(&pod_context.context, id).await {
         Ok(()) => OperationResult::Done,
         Err(error) => {
             OperationResult::Failed { reason: "FailedKillPod", message: error.message().to_owned() }
@@ -155,7 +155,7 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
 /// Removes all sandboxes, containers and volumes of a pod whose containers have exited.
 pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error> {
     for sandbox in context.runtime.sandboxes(Some(uid)).await? {
-        context.runtime.stop_pod_sandbox(&sandbox.id).await?;
+        stop_sandbox(context, &sandbox.id).await?;
         context.runtime.remove_pod_sandbox(&sandbox.id).await?;
     }
     context.claims.unprepare(uid).await?;

@@ -22,6 +22,7 @@ use crate::{
     logs::links,
     metrics,
     node::container_resources,
+    node::host_ports,
     pod::{
         create::{self, ImageUser, Isolation},
         lifecycle::Start,
@@ -42,6 +43,10 @@ pub(super) struct Failure {
 }
 
 impl Failure {
+    fn network(message: String) -> Failure {
+        Failure { reason: "NetworkNotReady", event: Some("NetworkNotReady"), message }
+    }
+
     pub(super) fn config(error: impl Into<Box<dyn std::error::Error>>) -> Failure {
         Failure {
             reason: "CreateContainerConfigError",
@@ -110,10 +115,9 @@ async fn try_start(
     let id = context.runtime.create_container(request).await.map_err(created)?.container_id;
     context.containers.add(&id, pod.uid());
     context.node.event(pod, Some(name), "Created", "Container created");
-    network.await.map_err(|reason| Failure {
-        reason: "NetworkNotReady",
-        event: Some("NetworkNotReady"),
-        message: reason.to_owned(),
+    network.await.map_err(|reason| Failure::network(reason.to_owned()))?;
+    host_ports::open(context, pod).await.map_err(|error| {
+        Failure::network(format!("cannot open the pod's host ports: {}", error_chain(&error)))
     })?;
     context.runtime.start_container(&id).await.map_err(|error| Failure {
         reason: "RunContainerError",

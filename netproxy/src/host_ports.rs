@@ -1,0 +1,107 @@
+//! Forwards the `hostPort`s of this node's pods, as CNI's plugin `portmap` would.
+//!
+//! The kubelet says which there are, so nothing here depends on the API. The table exists only while
+//! a pod has a host port. That of an earlier process stays until the kubelet first tells.
+
+mod localnet;
+mod rules;
+
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+
+use k8s_openapi::api::core::v1::ContainerPort;
+use kontiki_base::{backoff::Backoff, errors::error_chain};
+use tokio::{sync::Mutex, time::sleep};
+
+use self::rules::{Mappings, TABLE};
+use crate::{
+    command::{self, Error},
+    conntrack,
+    nftables::{CHECK_INTERVAL, Netlink},
+    plan::Protocol,
+};
+
+/// The host ports of a node.
+#[derive(Debug)]
+pub struct HostPorts {
+    node_ips: Vec<IpAddr>,
+    dns_addresses: Vec<IpAddr>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    wanted: Option<Mappings>,
+    /// What the last complete write of this process has left in the kernel.
+    written: Option<Mappings>,
+    /// A write has failed, or was cancelled.
+    is_dirty: bool,
+    netlink: Netlink,
+}
+
+impl HostPorts {
+    /// The addresses of the cluster's DNS server are the node's too, but have no host ports.
+    pub fn new(node_ips: Vec<IpAddr>, dns_addresses: Vec<IpAddr>) -> HostPorts {
+        HostPorts { node_ips, dns_addresses, state: Mutex::default() }
+    }
+
+    /// Forwards these ports, each to an address of its pod, and no others. Of two that are the same,
+    /// the first counts. Cancel safe.
+    pub async fn set(&self, ports: &[(IpAddr, ContainerPort)]) -> Result<(), Error> {
+        let mut state = self.state.lock().await;
+        state.wanted = Some(rules::mappings(ports));
+        self.sync(&mut state).await
+    }
+
+    /// Writes the table again when another program has removed it. Runs until cancelled.
+    pub async fn restore_periodically(&self) {
+        let mut backoff = Backoff::new(CHECK_INTERVAL, Duration::from_secs(30));
+        loop {
+            let outcome = self.sync(&mut *self.state.lock().await).await;
+            if let Err(error) = outcome {
+                backoff.failed("write the rules of host ports", error_chain(&error)).await;
+            } else {
+                backoff.reset();
+                sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn sync(&self, state: &mut State) -> Result<(), Error> {
+        let State { wanted: Some(wanted), written, is_dirty, netlink } = state else {
+            return Ok(());
+        };
+        let exists = netlink.has_table(TABLE).unwrap_or(true);
+        if !exists && written.replace(Mappings::new()).is_some_and(|lost| !lost.is_empty()) {
+            tracing::warn!("another program has removed the nftables table {TABLE}");
+        }
+        if !*is_dirty && written.as_ref() == Some(wanted) {
+            return Ok(());
+        }
+        *is_dirty = true;
+        // A link routes loopback addresses only while the table guards it.
+        let pods = rules::reached_by_loopback(wanted);
+        let former = written.as_ref().map(rules::reached_by_loopback).unwrap_or_default();
+        localnet::set(&(&former - &pods), false);
+        command::run("nft", &["-f", "-"], &rules::text(wanted, &self.dns_addresses)).await?;
+        localnet::set(&pods, true);
+        self.delete_stale_flows(written.as_ref(), wanted).await;
+        (*written, *is_dirty) = (Some(wanted.clone()), false);
+        Ok(())
+    }
+
+    /// A UDP client that keeps sending would never meet the new rules.
+    async fn delete_stale_flows(&self, old: Option<&Mappings>, new: &Mappings) {
+        let flows = if let Some(old) = old {
+            rules::stale_flows(old, new)
+        } else {
+            // What an earlier process forwarded to the right pod goes on undisturbed.
+            let udp = new.iter().filter(|(frontend, _)| frontend.protocol() == Protocol::Udp);
+            let endpoints =
+                udp.map(|(frontend, pod)| (*frontend, BTreeSet::from([*pod]))).collect();
+            conntrack::find_stale(&endpoints, &self.node_ips).await.unwrap_or_default()
+        };
+        if let Err(remaining) = conntrack::delete(flows).await {
+            tracing::warn!("UDP clients may not reach a host port: {}", error_chain(&remaining));
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The setting `route_localnet`, without which no packet from 127.0.0.1 leaves for a pod. It is set
+//! for the pod's own link only, and so ends with the pod.
+
+use std::{collections::BTreeSet, fs, io, net::Ipv4Addr};
+
+/// Switches it for the links of these pods. Those that are gone are ignored.
+pub(super) fn set(pods: &BTreeSet<Ipv4Addr>, is_on: bool) {
+    if pods.is_empty() {
+        return;
+    }
+    let routes = fs::read_to_string("/proc/self/net/route").unwrap_or_default();
+    for (_, link) in routes.lines().filter_map(direct_route).filter(|(to, _)| pods.contains(to)) {
+        let path = format!("/proc/sys/net/ipv4/conf/{link}/route_localnet");
+        if let Err(error) = fs::write(&path, if is_on { "1" } else { "0" })
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("cannot write {path}, which host ports on 127.0.0.1 need: {error}");
+        }
+    }
+}
+
+/// Destination and link of a route to one address without a gateway. A lookup would find the node's
+/// uplink for a pod that has just ended.
+fn direct_route(line: &str) -> Option<(Ipv4Addr, &str)> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let [link, to, "00000000", _, _, _, _, "FFFFFFFF", ..] = words[..] else { return None };
+    Some((u32::from_str_radix(to, 16).ok()?.to_ne_bytes().into(), link))
+}
