@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::{try_join_all, try_join3};
 use kontiki_access::authz;
-use kontiki_api::{Status, meta};
+use kontiki_api::{Status, ingress, meta};
 use kontiki_base::{CancellationToken, backoff::Backoff};
 use kontiki_json::{Value, json};
 
@@ -21,7 +21,8 @@ use crate::{
     server_state::ServerState,
     sync,
     verbs::{
-        create,
+        create, delete,
+        options::DeleteOptions,
         update::{self, Subresource},
     },
     writer::Writer,
@@ -87,7 +88,21 @@ async fn ensure(state: &ServerState) -> Result<(), Status> {
     sync::flow_control::compile(state);
     state.admission.refresh(&state.network());
     state.ready.send_replace(true);
-    create_missing(state, &writer, "", "services", endpoints::service(&state.options)).await
+    create_missing(state, &writer, "", "services", endpoints::service(&state.options)).await?;
+    if !state.options.has_ingress {
+        remove_ingress_class(state, &writer).await?;
+    }
+    Ok(())
+}
+
+/// New Ingresses would get the class by default, and no controller would serve them.
+async fn remove_ingress_class(state: &ServerState, writer: &Writer) -> Result<(), Status> {
+    let resource = state.caches.builtin("networking.k8s.io", "ingressclasses");
+    let target = ObjectRef { resource, namespace: "", name: ingress::CLASS };
+    match delete::delete(state, writer, target, &DeleteOptions::default()).await {
+        Err(status) if status.code != 404 => Err(status),
+        _ => Ok(()),
+    }
 }
 
 /// Adds the range of a second address family to the default ServiceCIDR, if this server was given one.

@@ -24,6 +24,8 @@ pub struct Options {
     pub prefix: String,
     /// Ranges of Service addresses, at most one per family, the primary first.
     pub service_cidrs: Vec<IpNet>,
+    /// Whether nodes serve Ingresses, and so have an IngressClass.
+    pub has_ingress: bool,
     pub node_ports: RangeInclusive<u16>,
     /// Address under which this server is reached, for the `kubernetes` Service.
     pub advertise_address: IpAddr,
@@ -87,6 +89,7 @@ impl Options {
         Options {
             name: name.to_owned(),
             prefix: crate::storage::DEFAULT_PREFIX.to_owned(),
+            has_ingress: true,
             service_cidrs: vec!["10.43.0.0/16".parse().expect("a range")],
             node_ports: 30000..=32767,
             advertise_address,

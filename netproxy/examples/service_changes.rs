@@ -87,7 +87,10 @@ impl Proxy {
     /// A proxy with the first `services` Services in the kernel.
     fn new(services: usize) -> Proxy {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let table = Table::new(Networks { pods: vec!["10.42.0.0/16".parse().expect("constant")] });
+        let table = Table::new(Networks {
+            has_plugin: false,
+            pods: vec!["10.42.0.0/16".parse().expect("constant")],
+        });
         let mut proxy = Proxy {
             observed: Observed::new(NODE),
             table,

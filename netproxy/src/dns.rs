@@ -7,6 +7,7 @@
 mod cache;
 pub mod fallback;
 mod message;
+pub(crate) mod removal;
 pub mod server;
 pub mod settings;
 pub mod upstream;

@@ -27,13 +27,13 @@ pub use self::options::Options;
 use crate::{
     announce::{heartbeats::Servers, offers::Offers},
     connection_limit,
-    dns::{fallback, server::Server, settings, upstream::Upstreams, zone::Zone},
+    dns::{fallback, removal, server::Server, settings, upstream::Upstreams, zone::Zone},
     forwarding,
     health::{Health, services::ServiceHealth},
     listeners::Listeners,
     metrics::METRICS,
     nftables::TableCheck,
-    observed::Observed,
+    observed::{Observed, PendingChanges},
     plan, pod_network, policy, routes, ruleset,
 };
 
@@ -77,7 +77,9 @@ impl Service {
     /// A proxy that watches through `client`.
     pub fn new(options: Options, client: Client) -> Service {
         let policies = Arc::new(policy::Observed::new(&options.node_name));
-        policies.set_dns(options.dns_addresses.clone());
+        if options.serves_dns {
+            policies.set_dns(options.dns_addresses.clone());
+        }
         let observed = Arc::new(Observed::new(&options.node_name));
         Service {
             options,
@@ -113,10 +115,14 @@ impl Service {
     }
 
     /// Runs until the tasks are stopped. The rules stay in the kernel.
-    pub async fn run(self, tasks: &Tasks) -> Result<(), Error> {
+    pub async fn run(mut self, tasks: &Tasks) -> Result<(), Error> {
         forwarding::enable(&self.options.cluster_cidrs, &self.options.node_ips);
-        if let Some(address) = self.options.health_listen {
+        if let Some(address) = self.options.health_listen.filter(|_| self.options.serves_services) {
             self.health.listen(address, tasks);
+        }
+        if !self.options.serves_dns {
+            let addresses = std::mem::take(&mut self.options.dns_addresses);
+            tasks.shutdown().run_until_cancelled(removal::run(&addresses)).await;
         }
         let dns = self.dns_server()?;
         let shutdown = tasks.shutdown();
@@ -232,6 +238,14 @@ impl Service {
         tracing::info!(services = services.len(), nodes = nodes.len(), "proxy caches have synced");
     }
 
+    fn take_pending(&self) -> PendingChanges {
+        let mut pending = self.observed.take_pending();
+        if !self.options.serves_services {
+            pending.services.clear();
+        }
+        pending
+    }
+
     /// Applies changes until cancelled.
     async fn sync_loop(&self, tasks: &Tasks) {
         let listeners = Listeners::new(self.client.clone(), &self.options.node_name, tasks);
@@ -266,7 +280,7 @@ impl Service {
                 }
             }
             changed_at = changed_at.or(self.observed.take_endpoints_changed_at());
-            let pending = self.observed.take_pending();
+            let pending = self.take_pending();
             if pending.host_ports {
                 kernel.read_listeners(&self.observed);
             }
@@ -283,7 +297,9 @@ impl Service {
                     if let Some(since) = changed_at.take() {
                         METRICS.programming_duration.observe(since.elapsed().as_secs_f64());
                     }
-                    table.written();
+                    if self.options.needs_table() {
+                        table.written();
+                    }
                     backoff.reset();
                     if kernel.listeners.matter() {
                         let node = &self.options.node_name;

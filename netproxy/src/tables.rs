@@ -22,3 +22,9 @@ tables! {
     /// Servers write it for the API's virtual address.
     VIP = "inet" "kontiki-vip";
 }
+
+/// Deletes a table if it exists.
+pub(crate) async fn remove(table: &str) -> Result<(), crate::command::Error> {
+    let commands = format!("add table {table}\ndelete table {table}\n");
+    crate::command::run("nft", &["-f", "-"], &commands).await.map(drop)
+}

@@ -11,7 +11,7 @@ use kontiki_base::{
     tls::{Credentials, Roots},
 };
 use kontiki_client::Client;
-use kontiki_config::{ClusterSettings, Common};
+use kontiki_config::{ClusterSettings, Common, Component};
 use kontiki_host::node_record::NodeRecord;
 use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
@@ -68,6 +68,12 @@ pub(crate) fn start(
     let kontiki_netproxy::Objects { services, slices, nodes } = proxy.objects().clone();
     let proxy_tasks = tasks.clone();
     tasks.spawn(PROXY, async move { proxy.run(&proxy_tasks).await });
+    if let Some(disabled) = identity.cluster.disabled.as_ref().filter(|all| !all.is_empty()) {
+        tracing::info!(?disabled, "the cluster has disabled components of its nodes");
+    }
+    if !identity.cluster.runs(Component::Ingress) {
+        return;
+    }
     let options = config.ingress.options(&identity.name);
     let objects = kontiki_ingress::Objects { services, slices, nodes };
     let ingress = kontiki_ingress::Service::new(options, client.clone(), objects);
@@ -137,7 +143,10 @@ fn proxy_options(config: &Common, identity: &NodeIdentity) -> kontiki_netproxy::
         service_cidrs: cluster.service_cidr.clone(),
         dns_addresses: cluster.cluster_dns.clone(),
         dns_domain: cluster.cluster_domain.clone(),
-        network_policies: config.network_policies,
+        serves_dns: cluster.runs(Component::Dns),
+        serves_services: cluster.runs(Component::Proxy),
+        // The rules take pods for routed ones with addresses of the node's range.
+        network_policies: config.network_policies && cluster.pod_network != Mode::None,
         pod_network: cluster.pod_network,
         wireguard_key: config.data_dir.join("wireguard.key"),
         ..kontiki_netproxy::Options::default()

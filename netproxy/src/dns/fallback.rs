@@ -74,15 +74,17 @@ impl Fallback {
                 .filter(|a| Family::from_address(*a) == family)
                 .collect();
             let (all, own) = (in_family(&self.pods, family), in_family(&self.own, family));
-            let Some(server) = servers.first().filter(|_| !own.is_empty()) else { continue };
+            let Some(server) = servers.first() else { continue };
             let at = |ranges: &[IpNet]| list(ranges.iter().map(IpNet::network));
             let (from, to) = (list(&own), list(&servers));
             let ports = "meta l4proto { tcp, udp } th dport 53";
             if !all.is_empty() {
                 let (all, here) = (list(&all), at(&own));
-                nat.push(format!(
-                    "{ip} saddr {all} {ip} daddr {here} {ports} dnat {ip} to {server}"
-                ));
+                if !own.is_empty() {
+                    nat.push(format!(
+                        "{ip} saddr {all} {ip} daddr {here} {ports} dnat {ip} to {server}"
+                    ));
+                }
                 let both = list(servers.iter().copied().chain(own.iter().map(IpNet::network)));
                 if input.is_empty() {
                     input.extend([
@@ -94,7 +96,8 @@ impl Fallback {
             }
             let addresses =
                 self.others.iter().copied().filter(|a| Family::from_address(*a) == family);
-            let Some(target) = any_of(&addresses.collect::<Vec<_>>()) else { continue };
+            let target = any_of(&addresses.collect::<Vec<_>>());
+            let Some(target) = target.filter(|_| !own.is_empty()) else { continue };
             let listens = "socket wildcard 0";
             prerouting
                 .push(format!("{ip} daddr {to} {ip} saddr {from} udp dport 53 {listens} notrack"));

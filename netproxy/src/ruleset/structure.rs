@@ -28,6 +28,8 @@ const AFFINITY_MAX: u32 = 65_535;
 pub struct Networks {
     /// Ranges of pod addresses.
     pub pods: Vec<IpNet>,
+    /// Whether a network plugin decides which packets of pods are masqueraded as they leave.
+    pub has_plugin: bool,
 }
 
 /// A chain, map or set that is created once and then stays.
@@ -241,11 +243,11 @@ pub(super) fn frame(networks: &Networks) -> (String, DefinedObjects) {
     }
     built.chain(&mut text, Chain::Reject);
     built.chain(&mut text, Chain::Drop);
-    hooks(&mut text);
+    hooks(&mut text, networks);
     (text, built)
 }
 
-fn hooks(text: &mut String) {
+fn hooks(text: &mut String, networks: &Networks) {
     let look_up = |scope: ClientScope, suffix: &str| {
         let groups = Group::all().filter(move |group| group.scope == scope);
         groups.map(|group| match_rule(group, suffix)).collect::<Vec<_>>()
@@ -280,7 +282,7 @@ fn hooks(text: &mut String) {
         // Before the rules for pods with a `hostPort`, as with kube-proxy.
         base_chain("nat-prerouting", "nat", "prerouting", "-101", &from_outside),
         base_chain("nat-output", "nat", "output", "-101", &jump),
-        base_chain("nat-postrouting", "nat", "postrouting", "srcnat", &masquerades()),
+        base_chain("nat-postrouting", "nat", "postrouting", "srcnat", &masquerades(networks)),
         base_chain("filter-input", "filter", "input", "-110", &new),
         base_chain("filter-forward", "filter", "forward", "-110", &new),
         base_chain("filter-output", "filter", "output", "-110", &[check, new].concat()),
@@ -314,7 +316,7 @@ fn match_rule(group: Group, suffix: &str) -> String {
     format!("{local}{} vmap @{group}{suffix}", key(group))
 }
 
-fn masquerades() -> Vec<String> {
+fn masquerades(networks: &Networks) -> Vec<String> {
     let mut rules = vec![format!(
         "meta mark & {MASQUERADE_BIT:#x} != 0 meta mark set meta mark & {:#x} \
          masquerade fully-random",
@@ -325,6 +327,9 @@ fn masquerades() -> Vec<String> {
         rules.push(format!(
             "ct status dnat {ip} saddr . {ip} daddr @hairpin{digit} masquerade fully-random"
         ));
+        if networks.has_plugin {
+            continue;
+        }
         rules.push(format!(
             "{ip} saddr @pods{digit} {ip} daddr != @pods{digit} {ip} daddr != @nodes{digit} \
              fib daddr type unicast masquerade fully-random"

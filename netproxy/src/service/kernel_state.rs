@@ -36,7 +36,9 @@ pub(super) fn choose_fallback(
     }
     let fallback = {
         let state = observed.read();
-        let nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
+        // A network plugin may give the first address of a node's range to a pod.
+        let nodes = state.nodes().filter(|_| !options.has_network_plugin());
+        let nodes: Vec<&Node> = nodes.map(AsRef::as_ref).collect();
         Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name)
     };
     policies.set_dns([&dns_addresses[..], &fallback.others].concat());
@@ -90,7 +92,10 @@ impl KernelState<'_> {
     }
 
     fn empty_table(options: &Options) -> Table {
-        Table::new(Networks { pods: options.cluster_cidrs.clone() })
+        Table::new(Networks {
+            pods: options.cluster_cidrs.clone(),
+            has_plugin: options.has_network_plugin(),
+        })
     }
 
     pub(super) fn reset(&mut self) {
@@ -146,7 +151,7 @@ impl KernelState<'_> {
             let balancers = self.offers.addresses();
             self.table.change(services, &self.hairpins, &self.nodes, &balancers)
         };
-        changes.transaction.commit(&mut self.netlink).await?;
+        self.commit(changes.transaction).await?;
         let node = observed.read().node(&self.options.node_name).cloned();
         self.offers.publish(node.as_deref());
         self.stale_flows.extend(changes.stale_flows);
@@ -166,6 +171,15 @@ impl KernelState<'_> {
         METRICS.pending_services.set(0);
         tracing::debug!(services = pending.services.len(), took, "proxy rules synced");
         self.needs_full_sync = false;
+        Ok(())
+    }
+
+    async fn commit(&mut self, transaction: ruleset::Transaction) -> Result<(), ruleset::Error> {
+        if self.options.needs_table() {
+            transaction.commit(&mut self.netlink).await?;
+        } else if self.needs_full_sync {
+            crate::tables::remove(ruleset::TABLE).await?;
+        }
         Ok(())
     }
 

@@ -20,6 +20,10 @@ pub struct Options {
     /// Addresses of the node's DNS server; none disables it.
     pub dns_addresses: Vec<IpAddr>,
     pub dns_domain: String,
+    /// Whether the node answers at `dns_addresses`. Otherwise it leaves them to a Service.
+    pub serves_dns: bool,
+    /// Whether the node forwards packets to Services. Otherwise another proxy does.
+    pub serves_services: bool,
     /// The file with the resolvers for names outside the cluster.
     pub resolv_conf: PathBuf,
     /// The address of `/healthz`; `None` disables it.
@@ -32,6 +36,17 @@ pub struct Options {
     pub wireguard_key: PathBuf,
 }
 
+impl Options {
+    pub(super) fn has_network_plugin(&self) -> bool {
+        self.pod_network == pod_network::Mode::None
+    }
+
+    /// The table of Services also masquerades for the built-in pod network.
+    pub(super) fn needs_table(&self) -> bool {
+        self.serves_services || !self.has_network_plugin()
+    }
+}
+
 impl Default for Options {
     fn default() -> Options {
         let range = |text: &str| vec![text.parse().expect("a constant range")];
@@ -42,6 +57,8 @@ impl Default for Options {
             service_cidrs: range("10.43.0.0/16"),
             dns_addresses: vec![[10, 43, 0, 10].into()],
             dns_domain: "cluster.local".to_owned(),
+            serves_dns: true,
+            serves_services: true,
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             health_listen: Some(([0, 0, 0, 0], 10256).into()),
             network_policies: true,

@@ -271,7 +271,10 @@ impl Flow {
 
 fn new_table() -> Table {
     let range = |text: &str| text.parse().expect("a range");
-    Table::new(Networks { pods: vec![range("10.42.0.0/16"), range("fd42::/64")] })
+    Table::new(Networks {
+        has_plugin: false,
+        pods: vec![range("10.42.0.0/16"), range("fd42::/64")],
+    })
 }
 
 fn key(name: &str) -> ObjectKey {

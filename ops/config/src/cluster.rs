@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use kontiki_netproxy::{plan::Family, pod_network::Mode as PodNetworkMode};
 use serde::{Deserialize, Serialize};
 
-use crate::network::PortRange;
+use crate::{components::Component, network::PortRange};
 
 /// The file in a backup that holds the cluster's networks and names.
 pub const CLUSTER_ATTACHMENT: &str = "cluster.json";
@@ -30,9 +30,26 @@ pub struct ClusterSettings {
     /// Whether the cluster was created with `--store-only`.
     #[serde(default)]
     pub store_only: bool,
+    /// Components that no node runs. `None` if `--disable` has never named any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disabled: Option<Vec<Component>>,
 }
 
 impl ClusterSettings {
+    /// Whether nodes run a component.
+    pub fn runs(&self, component: Component) -> bool {
+        !self.disabled.iter().flatten().any(|disabled| *disabled == component)
+    }
+
+    /// Takes over what `other` says about disabled components. Returns whether that is a change.
+    pub fn adopt_disabled(&mut self, other: &ClusterSettings) -> bool {
+        let is_change = other.disabled.is_some() && other.disabled != self.disabled;
+        if is_change {
+            self.disabled.clone_from(&other.disabled);
+        }
+        is_change
+    }
+
     /// The address families of pods, the main one first.
     pub fn families(&self) -> Vec<Family> {
         self.cluster_cidr.iter().map(|cidr| Family::from_address(cidr.addr())).collect()

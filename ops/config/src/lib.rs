@@ -12,6 +12,7 @@ mod autoscaler;
 pub mod backups;
 mod cluster;
 mod common;
+mod components;
 #[cfg(test)]
 mod defaults;
 mod eviction;
@@ -32,8 +33,9 @@ mod worker;
 
 pub use cluster::{CLUSTER_ATTACHMENT, ClusterSettings};
 pub use common::{AgentSettings, Common, CommonSettings, agent, node_name};
+pub use components::Component;
 pub use layers::read as read_layers;
 pub use logging::start_logging;
 pub use network::{PortRange, is_subdomain, nth_address};
 pub use own_address::{own_addresses, present_addresses, second_address};
-pub use server::{Component, Server, ServerSettings};
+pub use server::{Server, ServerSettings};

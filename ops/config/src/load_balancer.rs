@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use anyhow::{Result, anyhow, ensure};
 use kontiki_controllers::AddressRange;
 
-use crate::{cluster::ClusterSettings, table::settings};
+use crate::{cluster::ClusterSettings, components::Component, table::settings};
 
 const RANGES_MAX: usize = 64;
 
@@ -27,6 +27,11 @@ impl LoadBalancerSettings {
             Ok(range)
         });
         let ranges: Vec<AddressRange> = ranges.collect::<Result<_>>()?;
+        ensure!(
+            ranges.is_empty() || cluster.runs(Component::Proxy),
+            "--load-balancer-pool needs the built-in proxy, which announces its addresses; remove \
+             it or --disable proxy"
+        );
         ensure!(
             ranges.len() <= RANGES_MAX,
             "--load-balancer-pool has {} ranges; at most {RANGES_MAX} are possible",

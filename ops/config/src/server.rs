@@ -18,6 +18,7 @@ use crate::{
     backups::{BackupSettings, Backups},
     cluster::{self, ClusterSettings},
     common::{Common, CommonSettings},
+    components::{self, Component},
     eviction::EvictionSettings,
     ingress::IngressSettings,
     list,
@@ -101,7 +102,8 @@ settings! {
         heartbeat_interval: Duration, "TIME", default "100ms";
         /// Shortest time without a heartbeat of the leader after which an election starts
         election_timeout: Duration, "TIME", default "200ms";
-        /// Components that another installation provides: scheduler, controllers
+        /// Components that another installation provides: scheduler and controllers of this server;
+        /// proxy, dns and ingress of all nodes, which none enables again
         disable: Vec<String>, "NAMES";
         /// Controllers to run: * for all, NAME for one, -NAME for all but one
         controllers: Vec<String>, "NAMES", default "*", with allow_hyphen_values;
@@ -141,13 +143,6 @@ pub struct Server {
     pub load_balancer_pool: Vec<AddressRange>,
     pub vip: Option<IpAddr>,
     pub backups: Backups,
-}
-
-/// Components that can be disabled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Component {
-    Scheduler,
-    Controllers,
 }
 
 impl Server {
@@ -196,7 +191,7 @@ impl Server {
             election_timeout,
             access: Access::from_settings(&settings.access)?,
             autoscaler: settings.autoscaler.options()?,
-            disabled: components(settings.disable.as_deref().unwrap_or_default())?,
+            disabled: components::parse(settings.disable.as_deref())?.own,
             controllers: controllers(settings.controllers())?,
             common: Common::from_settings(
                 settings.common,
@@ -316,6 +311,7 @@ pub(crate) fn cluster_settings(settings: &ServerSettings) -> Result<ClusterSetti
         service_node_port_range: settings.service_node_port_range(),
         pod_network: settings.pod_network(),
         store_only: settings.store_only.unwrap_or(false),
+        disabled: components::parse(settings.disable.as_deref())?.of_nodes,
     })
 }
 
@@ -325,18 +321,6 @@ fn controllers(controllers: Vec<String>) -> Result<Vec<String>> {
         bail!("--controllers {name:?} is not in the list of known controllers");
     }
     Ok(options.controllers)
-}
-
-fn components(names: &[String]) -> Result<Vec<Component>> {
-    let mut components = Vec::new();
-    for name in names {
-        components.push(match name.as_str() {
-            "scheduler" => Component::Scheduler,
-            "controllers" => Component::Controllers,
-            _ => bail!("--disable {name:?} is unknown; scheduler and controllers can be disabled"),
-        });
-    }
-    Ok(components)
 }
 
 #[cfg(test)]
@@ -411,6 +395,10 @@ mod tests {
             (
                 "vip: 10.0.0.7\nload-balancer-pool: [10.0.0.0/24]",
                 "--vip 10.0.0.7 is also in --load-balancer-pool 10.0.0.0/24",
+            ),
+            (
+                "{disable: [proxy], load-balancer-pool: [192.0.2.0/28]}",
+                "--load-balancer-pool needs the built-in proxy",
             ),
             ("disable: [kubelet]", "--disable \"kubelet\" is unknown"),
             ("election-timeout: 60ms", "--election-timeout 60ms must be at least twice"),

@@ -36,7 +36,8 @@ fn web(endpoints: &[&str]) -> (ObjectKey, Vec<Route>) {
 
 /// A table already in the kernel, with every chain that the tests need.
 fn table() -> Table {
-    let networks = Networks { pods: vec!["10.42.0.0/16".parse().expect("a range")] };
+    let networks =
+        Networks { has_plugin: false, pods: vec!["10.42.0.0/16".parse().expect("a range")] };
     let mut table = Table::new(networks);
     table.change([web(&["10.42.1.2", "10.42.1.3", "10.42.1.4"])], &[], &[], &[]);
     table.change([web(&["10.42.1.2", "10.42.1.3"])], &[], &[], &[]);

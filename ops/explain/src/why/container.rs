@@ -20,6 +20,10 @@ const POD_EVENTS: [(&str, &str); 5] = [
         "check the volume's driver, and whether another node still has the volume",
     ),
     ("FailedPrepareDynamicResources", "check the DRA driver on the node"),
+    (
+        "NetworkNotReady",
+        "with --pod-network none, install a network plugin; else read the node's log",
+    ),
     ("FailedCreatePodSandBox", "run `kontiki doctor` on the node, and read its log"),
 ];
 

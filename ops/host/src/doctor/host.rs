@@ -163,10 +163,14 @@ fn ports(host: &Installation) -> Outcome {
         wanted.extend(ports.map(|(port, flag)| (server.bind_address, port, Some(flag))));
     }
     if host.is_worker {
-        wanted.extend([
-            (any, host.common.kubelet_port, Some("--kubelet-port")),
-            (any, PROXY_PORT, None),
-        ]);
+        wanted.push((any, host.common.kubelet_port, Some("--kubelet-port")));
+        if host
+            .state
+            .as_ref()
+            .is_none_or(|state| state.cluster.runs(kontiki_config::Component::Proxy))
+        {
+            wanted.push((any, PROXY_PORT, None));
+        }
     }
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| read(path).unwrap_or_default());
     let taken: Vec<(IpAddr, u16)> =

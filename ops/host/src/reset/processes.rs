@@ -129,6 +129,7 @@ mod tests {
             cgroup_root: "/kubepods".to_owned(),
             pod_logs_dir: "/logs".into(),
             runtime_endpoint: None,
+            cni_conf_dir: None,
         };
         let layout =
             Layout { data_dir: "/data".into(), state: None, node, pods: ["u1".into()].into() };

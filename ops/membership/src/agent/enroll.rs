@@ -45,12 +45,15 @@ pub struct Node {
 }
 
 impl Node {
-    /// Adopts a second address family that the cluster got since this node joined.
+    /// Adopts the cluster's disabled components, and a second address family that it got meanwhile.
     pub fn follow_settings(
         &mut self,
         current: Option<ClusterSettings>,
         directory: &DataDirectory,
     ) -> Result<()> {
+        if current.as_ref().is_some_and(|current| self.state.cluster.adopt_disabled(current)) {
+            directory.save_state(&self.state)?;
+        }
         let extended = current.and_then(|current| self.state.cluster.with_second_family(&current));
         if let Some(extended) = extended {
             tracing::info!("the cluster has a second address family now");

@@ -123,6 +123,7 @@ mod tests {
                 cluster_cidr: vec![],
                 service_cidr: vec![],
                 cluster_dns: vec![],
+                disabled: None,
                 cluster_domain: "cluster.local".to_owned(),
                 service_node_port_range: kontiki_config::PortRange::default(),
                 pod_network: kontiki_netproxy::pod_network::Mode::Wireguard,

@@ -49,6 +49,9 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
         }
     };
     check_kind(config.cluster.store_only, state.cluster.store_only)?;
+    if state.cluster.adopt_disabled(&config.cluster) {
+        directory.save_state(&state)?;
+    }
     let extended = state.cluster.with_second_family(&config.cluster);
     let adds_family = extended.is_some();
     state.cluster = extended.unwrap_or(state.cluster);

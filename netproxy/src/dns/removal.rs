@@ -1,0 +1,22 @@
+//! Takes the DNS address from a node whose server is disabled, so that a Service can have it.
+
+use std::{net::IpAddr, time::Duration};
+
+use kontiki_base::backoff::{Backoff, retry};
+
+use crate::{command, tables};
+
+/// Removes what an earlier process has set up.
+pub(crate) async fn run(addresses: &[IpAddr]) {
+    let backoff = || Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
+    retry(backoff(), "remove the rules of DNS", || tables::remove(tables::DNS)).await;
+    for address in addresses {
+        retry(backoff(), "remove the DNS address", || remove_address(*address)).await;
+    }
+}
+
+async fn remove_address(address: IpAddr) -> Result<(), command::Error> {
+    command::run("ip", &["addr", "flush", "dev", "lo", "to", &address.to_string()], "")
+        .await
+        .map(drop)
+}
