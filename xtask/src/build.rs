@@ -5,8 +5,10 @@ use std::{io::Write, path::PathBuf};
 use anyhow::{Context, Result, bail};
 
 use crate::{
+    arch::Arch,
+    cross,
     environment::{Environment, run as run_command},
-    pgo, setup,
+    libstdcxx, pgo, prebuilt, setup,
 };
 
 /// How the binaries are built.
@@ -72,5 +74,22 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
 
 /// Builds the optimised `kontiki` and returns its path.
 pub(crate) fn release(environment: &Environment) -> Result<PathBuf> {
-    Profile::Release.product(environment)
+    release_for(environment, Arch::HOST)
+}
+
+/// Builds the optimised `kontiki` of an architecture, which needs no C++ library on its host.
+pub(crate) fn release_for(environment: &Environment, arch: Arch) -> Result<PathBuf> {
+    arch.ensure_tools()?;
+    // Unlike RUSTFLAGS, the flags of `cargo rustc` do not compile the other crates again.
+    let mut cargo = environment.cargo(["rustc", "--locked", "--release"]);
+    cargo.args(["--package", "kontiki-cli", "--bin", "kontiki"]);
+    let mut binary = Profile::Release.binary(environment, "kontiki");
+    if arch.is_foreign() {
+        let target = environment.target.join(arch.name());
+        cross::configure(environment, &mut cargo)?;
+        cargo.envs(prebuilt::ensure_foreign(environment, arch)?).env("CARGO_TARGET_DIR", &target);
+        binary = target.join(cross::TARGET).join("release/kontiki");
+    }
+    run_command(cargo.arg("--").arg(libstdcxx::static_flag(environment, arch)?))?;
+    Ok(binary)
 }

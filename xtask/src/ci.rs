@@ -1,5 +1,6 @@
 //! All checks that a merge needs, cheapest first; and automatic fixes.
 
+mod downloads;
 mod full;
 mod timings;
 
@@ -46,7 +47,7 @@ fn for_merge(environment: &Environment, skipped: &Skipped, timings: &mut Timings
     timings.step("format", || run_command(&mut environment.cargo(["fmt", "--all", "--check"])))?;
     timings.step("project rules", || tidy::run(environment, &[]))?;
     timings.step("set-up", || setup::for_tests(environment, skipped))?;
-    timings.step("JavaScript and Python", || lint::run(environment, &[]))?;
+    timings.step("scripts", || lint::run(environment, &[]))?;
     timings.step("licences", || deny::check_manifests(environment))?;
     timings.step("build with clippy", || {
         let mut build = testing::build_all(environment);

@@ -20,7 +20,7 @@ pub(crate) struct Library {
     /// How the lines of `Cargo.toml` begin that choose its features.
     dependency: &'static str,
     /// With this variable, the crate links the library instead of compiling it.
-    variable: &'static str,
+    pub(crate) variable: &'static str,
     /// To be raised with each change of how `prebuilt` compiles it.
     recipe: u32,
 }

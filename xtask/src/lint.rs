@@ -1,4 +1,4 @@
-//! Linters and type checkers for JavaScript and Python.
+//! Linters and type checkers for JavaScript, Python and shell scripts.
 //!
 //! All files are linted, except those of `xtask/lint/exempt.txt`. Files that are not tests are also
 //! checked for types: JavaScript by its JSDoc comments.
@@ -33,13 +33,14 @@ pub(crate) fn run(environment: &Environment, _arguments: &[String]) -> Result<()
     for finding in &findings {
         say(finding);
     }
-    ensure!(findings.is_empty(), "JavaScript or Python has errors");
+    ensure!(findings.is_empty(), "scripts have errors");
     Ok(())
 }
 
 /// Installs the tools into the cache directory, unless they are there.
 pub(crate) fn ensure_tools(environment: &Environment) -> Result<()> {
     python::LINTERS.ensure(environment)?;
+    packages::ensure(&[("shellcheck", "the linter of shell scripts")])?;
     let directory = npm_directory(environment);
     let (record, wanted) = (directory.join("installed"), NPM_PACKAGES.join(" "));
     if fs::read_to_string(&record).ok().as_ref() != Some(&wanted) {
@@ -80,6 +81,7 @@ fn check(environment: &Environment, root: &Path, files: &[String]) -> Result<Vec
         (tsc, javascript, true),
         (ruff, python, false),
         (mypy, python, true),
+        (Command::new("shellcheck"), &["sh"][..], false),
     ] {
         let is_for_tool = |path: &&String| {
             let extension = path.rsplit_once('.').map_or("", |(_, extension)| extension);
@@ -147,11 +149,16 @@ mod tests {
             ("tests/a.js", "const unused = 1;\n"),
             ("ui/static/b.js", "export function twice(x) {\n  return 2 * x;\n}\n"),
             ("tests/c.py", "def twice(x):\n    return 2 * x\n"),
+            ("tools/e.sh", "#!/bin/sh\nrm $1\n"),
             ("tools/d.py", "def twice(x: int) -> str:\n    return 2 * x\n"),
         ]);
-        for expected in
-            ["no-unused-vars", "ui/static/b.js(1,23): error TS7006", "ANN001", "[return-value]"]
-        {
+        for expected in [
+            "no-unused-vars",
+            "ui/static/b.js(1,23): error TS7006",
+            "ANN001",
+            "[return-value]",
+            "SC2086",
+        ] {
             assert!(text.contains(expected), "no {expected} in:\n{text}");
         }
     }

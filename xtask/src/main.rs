@@ -5,23 +5,28 @@
 //! prebuilt libraries and the installed tools live in one cache directory outside the clone
 //! ([`environment`]).
 
+mod arch;
 mod bare_root;
 mod bench;
 mod build;
 mod chaos;
 mod ci;
+mod conda;
+mod cross;
 mod demo;
 mod deny;
 mod environment;
 mod fuzz;
 mod kubectl;
 mod library;
+mod libstdcxx;
 mod lint;
 mod package;
 mod packages;
 mod pgo;
 mod prebuilt;
 mod python;
+mod release;
 mod server;
 mod setup;
 mod skip;
@@ -67,11 +72,16 @@ const VERBS: &[Verb] = &[
     },
     Verb { name: "fix", help: "format the code and apply clippy's suggestions", run: ci::fix },
     Verb { name: "fuzz", help: "long runs of the fuzz targets, or of one", run: fuzz::run },
-    Verb { name: "lint", help: "check JavaScript and Python", run: lint::run },
+    Verb { name: "lint", help: "check JavaScript, Python and shell scripts", run: lint::run },
     Verb {
         name: "package",
-        help: "build the Debian package and print its path; --pgo: for a release",
+        help: "build a Debian package that uses Debian's containerd, and print its path",
         run: package::run,
+    },
+    Verb {
+        name: "release",
+        help: "build the archive, packages, image and install script; --arch arm64, --pgo, --binary FILE",
+        run: release::run,
     },
     Verb { name: "setup", help: "install and build what the other verbs need", run: setup::run },
     Verb {

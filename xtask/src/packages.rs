@@ -53,16 +53,8 @@ pub(crate) const BROWSER: &[Package] = &[
 pub(crate) const PACKAGING: &[Package] = &[("dpkg-dev", "the package's dependencies on libraries")];
 
 /// Packages with the programs that the binary runs.
-pub(crate) const RUN_DEPENDENCIES: &[&str] = &[
-    "conntrack",
-    "containerd",
-    "containernetworking-plugins",
-    "e2fsprogs",
-    "iproute2",
-    "iptables",
-    "nftables",
-    "runc",
-];
+pub(crate) const RUN_DEPENDENCIES: &[&str] =
+    &["containerd", "containernetworking-plugins", "e2fsprogs", "nftables", "runc"];
 
 /// Installs what is missing, and only that.
 pub(crate) fn ensure(packages: &[Package]) -> Result<()> {

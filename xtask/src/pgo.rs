@@ -16,8 +16,9 @@ use std::{
 use anyhow::{Context, Result, ensure};
 
 use crate::{
+    arch::Arch,
     environment::{Environment, capture, run, say},
-    packages,
+    libstdcxx, packages,
     server::Server,
 };
 
@@ -71,7 +72,8 @@ pub(crate) fn build(environment: &Environment) -> Result<PathBuf> {
     }
     let uses = format!("-Cprofile-use={}", profile.display());
     let splitting = if cfg!(target_arch = "x86_64") { SPLITTING_FLAGS } else { &[] };
-    let flags = [&[uses.as_str()], HOTNESS_FLAGS, splitting].concat();
+    let libstdcxx = libstdcxx::static_flag(environment, Arch::HOST)?;
+    let flags = [&[uses.as_str(), libstdcxx.as_str()], HOTNESS_FLAGS, splitting].concat();
     compile(environment, &directory.join("optimised"), &flags)
 }
 

@@ -14,6 +14,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::{
+    arch::Arch,
     environment::{Environment, capture, say},
     library::{self, JEMALLOC, Library, ROCKSDB},
 };
@@ -22,12 +23,17 @@ use crate::{
 const CARGO_CONFIG: &str = ".cargo/local.toml";
 
 /// Compiles a library from the crate's package in a scratch directory, and returns its file.
-type Compile = fn(&Environment, &Path, &Path) -> Result<PathBuf>;
+type Compile = fn(&Environment, Arch, &Path, &Path) -> Result<PathBuf>;
 
 /// Builds the libraries unless they are there, and tells plain cargo and editors where they are.
 pub(crate) fn ensure(environment: &Environment) -> Result<()> {
-    build(environment, &JEMALLOC, jemalloc::compile)?;
-    build(environment, &ROCKSDB, rocksdb::compile)?;
+    for (library, compile) in
+        [(&JEMALLOC, jemalloc::compile as Compile), (&ROCKSDB, rocksdb::compile)]
+    {
+        if library.users_own(&environment.cache).is_none() {
+            build(environment, Arch::HOST, library, compile)?;
+        }
+    }
     let mut text = "# Written by `cargo xtask`.\n[env]\n".to_owned();
     for (name, value) in library::variables(&environment.root, &environment.cache) {
         text.push_str(&format!("{name} = {value:?}\n"));
@@ -40,18 +46,37 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
     Ok(())
 }
 
-fn build(environment: &Environment, library: &Library, compile: Compile) -> Result<()> {
-    let directory = library.directory(&environment.root, &environment.cache)?;
+/// Builds the libraries for another architecture, and returns the variables that name them.
+pub(crate) fn ensure_foreign(
+    environment: &Environment,
+    arch: Arch,
+) -> Result<[(&'static str, PathBuf); 2]> {
+    let jemalloc = build(environment, arch, &JEMALLOC, jemalloc::compile)?;
+    let rocksdb = build(environment, arch, &ROCKSDB, rocksdb::compile)?;
+    Ok([(JEMALLOC.variable, jemalloc.join(JEMALLOC.file)), (ROCKSDB.variable, rocksdb)])
+}
+
+/// Returns the library's directory.
+fn build(
+    environment: &Environment,
+    arch: Arch,
+    library: &Library,
+    compile: Compile,
+) -> Result<PathBuf> {
+    let mut directory = library.directory(&environment.root, &environment.cache)?;
+    if arch.is_foreign() {
+        directory.push(arch.name());
+    }
     let file = directory.join(library.file);
-    if file.is_file() || library.users_own(&environment.cache).is_some() {
-        return Ok(());
+    if file.is_file() {
+        return Ok(directory);
     }
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
     let lock = File::create(directory.join("lock"))?;
     lock.lock().with_context(|| format!("cannot lock {}", directory.display()))?;
     if file.is_file() {
-        return Ok(()); // Another process built it while this one waited.
+        return Ok(directory); // Another process built it while this one waited.
     }
     say(&format!("compiling {} once for this machine", library.name));
     let scratch = directory.join("scratch");
@@ -59,10 +84,11 @@ fn build(environment: &Environment, library: &Library, compile: Compile) -> Resu
         fs::remove_dir_all(&scratch).context("cannot remove what an earlier build left")?;
     }
     fs::create_dir(&scratch)?;
-    let built = compile(environment, &package(environment, library)?, &scratch)?;
+    let built = compile(environment, arch, &package(environment, library)?, &scratch)?;
     // The rename makes the library appear whole or not at all.
     fs::rename(built, file).context("cannot put the library in its place")?;
-    fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))
+    fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
+    Ok(directory)
 }
 
 /// The directory of the crate's package, as cargo has it.

@@ -3,10 +3,13 @@
 mod address_families;
 mod diagnosis;
 mod host_ports;
+mod install_script;
 mod kubectl;
 mod lab;
+mod machine;
 mod package;
 mod pod_network;
 mod prometheus;
+mod release;
 mod rotation_of_nodes;
 mod tutorial;

@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command, time::SystemTime};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{linting, tests, timings::Timings};
+use super::{downloads, linting, tests, timings::Timings};
 use crate::{
     build::{self, Profile},
     deny,
@@ -44,6 +44,7 @@ pub(super) fn run(
     timings.step("black-box tests", || {
         run_command(tests(environment, skipped, BLACK_BOX).env("KONTIKI_BIN", &product))
     })?;
+    downloads::run(environment, skipped, &product, timings)?;
     let bench = || Command::new(Profile::Dev.binary(environment, "kontiki-bench"));
     timings.step("times to recover", || {
         run_command(bench().args(["store", "failover", "--check", "--kontiki"]).arg(&product))?;

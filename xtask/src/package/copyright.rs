@@ -10,11 +10,21 @@ use crate::environment::{Environment, capture};
 /// How names of files with licences begin.
 const LICENCE_FILES: &[&str] = &["licen", "copying", "copyright", "notice", "unlicense"];
 
+/// What compilers link statically.
+const TOOLCHAIN: &str = "
+Rust's standard library: MIT OR Apache-2.0 https://github.com/rust-lang/rust
+
+libstdc++: GPL-3.0-or-later WITH GCC-exception-3.1 https://sources.debian.org/src/gcc-12/
+
+glibc, in the programs of the built-in images: LGPL-2.1-or-later https://sources.debian.org/src/glibc/
+";
+
 /// The package's `copyright` file.
 pub(super) fn text(environment: &Environment) -> Result<String> {
     let own =
         fs::read_to_string(environment.root.join("LICENSE")).context("cannot read LICENSE")?;
     let mut text = format!("Kontiki is licensed under Apache-2.0:\n\n{own}\nIt contains:\n");
+    text.push_str(TOOLCHAIN);
     let tree = ["tree", "--locked", "--package=kontiki-cli", "--edges=normal", "--prefix=none"];
     let tree = capture(environment.cargo(tree).arg("--format={p}|{l}|{r}"))?;
     let metadata =

@@ -14,6 +14,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::{
+    arch::Arch,
     environment::{Environment, capture},
     library::JEMALLOC,
 };
@@ -32,6 +33,7 @@ const CFLAGS: &str = "-O3 -g0 -ffunction-sections -fdata-sections -fPIC";
 /// Compiles the library in `scratch` and returns where it is.
 pub(super) fn compile(
     environment: &Environment,
+    arch: Arch,
     package: &Path,
     scratch: &Path,
 ) -> Result<PathBuf> {
@@ -46,10 +48,15 @@ pub(super) fn compile(
     let (_, version) = version.split_once('+').context("no version of jemalloc in its crate's")?;
     let mut configure = in_scratch("sh");
     configure.arg("./configure").arg(format!("--with-version={version}")).args(OPTIONS);
+    if arch == Arch::Arm64 {
+        // Kernels have pages of 4, 16 or 64 KiB, and jemalloc runs with those up to its own.
+        configure.args(["--with-lg-page=16", "--host=aarch64-linux-gnu"]);
+    }
     capture(configure.env("CFLAGS", CFLAGS))?;
     let jobs = format!("--jobs={}", thread::available_parallelism().map_or(1, NonZero::get));
     // This pass compiles all files only for the names of their symbols, so it needs no machine code.
-    let names = ["include/jemalloc/internal/private_namespace.h", "EXTRA_CFLAGS=-O0 -flto"];
+    let flags = if arch.is_foreign() { "EXTRA_CFLAGS=-O0" } else { "EXTRA_CFLAGS=-O0 -flto" };
+    let names = ["include/jemalloc/internal/private_namespace.h", flags];
     capture(in_scratch("make").arg(&jobs).args(names))?;
     let library = Path::new("lib").join(JEMALLOC.file);
     capture(in_scratch("make").arg(&jobs).arg(&library))?;

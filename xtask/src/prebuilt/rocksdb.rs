@@ -18,6 +18,8 @@ use anyhow::{Context, Result, bail};
 use walkdir::WalkDir;
 
 use crate::{
+    arch::Arch,
+    cross,
     environment::{Environment, describe, say},
     library::ROCKSDB,
 };
@@ -47,6 +49,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// Compiles the library in `scratch` and returns where it is.
 pub(super) fn compile(
     environment: &Environment,
+    arch: Arch,
     original: &Path,
     scratch: &Path,
 ) -> Result<PathBuf> {
@@ -65,6 +68,13 @@ pub(super) fn compile(
         .env("CXX", COMPILER)
         // Cargo's configuration may still name an earlier library.
         .env("ROCKSDB_COMPILE", "1");
+    if arch == Arch::Arm64 {
+        // RocksDB asks the processor before it uses these instructions for checksums.
+        command.env("CXXFLAGS", "-march=armv8-a+crc+crypto");
+    }
+    if arch.is_foreign() {
+        cross::configure(environment, &mut command)?;
+    }
     let text = describe(&command);
     let mut child = command.spawn().with_context(|| format!("cannot start `{text}`"))?;
     watch(&mut child, &target, parts)?;

@@ -1,0 +1,107 @@
+//! What the install script decides and refuses. Scripts stand in for the binary and for systemd.
+
+use std::{fs, path::Path};
+
+use anyhow::Result;
+use kontiki_lab::{Lab, Options};
+
+use crate::machine::Machine;
+
+const SCRIPT: &str = "../../xtask/packaging/install.sh";
+const INSTALL: &str = "sh /mnt/install.sh --from /srv/k.tar.gz";
+const UNINSTALL: &str = "sh /mnt/install.sh --uninstall";
+
+/// The service runs only with the token `right`, and its log repeats the token.
+const SETUP: &str = r#"
+mkdir -p /run/systemd/system /srv/k/bin /srv/k/share/kontiki /srv/k/lib/systemd/system
+cd /srv
+touch calls k/share/kontiki/config.yaml k/lib/systemd/system/kontiki-agent.service
+program() { printf '#!/bin/sh\n%s\n' "$2" >$1; chmod +x $1; }
+program k/bin/kontiki 'case $1 in
+    --version) echo kontiki 1.2.3 ;;
+    doctor) echo "ok       servers" ;;
+    reset) [ "$3" = --force ] && rm /var/lib/kontiki/cluster.json ;;
+esac'
+program /usr/bin/systemctl 'case $* in
+    show*) grep -c right /etc/kontiki/config.yaml.d/token.yaml || : ;;
+    *is-enabled*) exit 1 ;;
+    *start* | stop*) echo "$*" >>/srv/calls ;;
+esac'
+program /usr/bin/journalctl 'echo the server refuses; cat /etc/kontiki/config.yaml.d/token.yaml'
+tar -czf k.tar.gz k
+sha256sum k.tar.gz >SHA256SUMS
+cp k.tar.gz unlisted.tar.gz
+cp k.tar.gz /tmp
+"#;
+
+fn machine(lab: &Lab) -> Result<Machine<'_>> {
+    let machine = Machine::new(lab.host("n1")?)?;
+    let script = fs::canonicalize(Path::new(env!("CARGO_MANIFEST_DIR")).join(SCRIPT))?;
+    machine.attach(&script.with_file_name(""))?;
+    machine.shell(SETUP)?;
+    Ok(machine)
+}
+
+/// What a command prints that has to fail.
+fn failure(machine: &Machine, command: &str) -> Result<String> {
+    machine.shell(&format!("! {command} 2>&1"))
+}
+
+#[test]
+fn a_refused_or_truncated_script_changes_nothing() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = machine(&lab)?;
+    let before = machine.files()?;
+    for (arguments, reason) in [
+        ("--sha256 00", "instead of 00; download it again"),
+        ("--from /srv/unlisted.tar.gz", "SHA256SUMS does not list unlisted.tar.gz"),
+        ("--from /tmp/k.tar.gz", "put SHA256SUMS next to it"),
+        ("--from /srv/none.tar.gz", "cannot get none.tar.gz"),
+        ("--agent", "an agent needs --join"),
+        ("--join one", "--join needs KONTIKI_TOKEN"),
+        ("--join 'one two' --token secret", "--join takes HOST"),
+        ("--join --token secret", "--join needs a value"),
+        ("--token \"secret'\"", "the token has a space or a quote"),
+        ("--tokn=secret", "there is no option --tokn;"),
+        ("secret", "belongs to no option"),
+        ("--timeout 2m", "a number of seconds"),
+        ("--force", "need --uninstall"),
+    ] {
+        let output = failure(&machine, &format!("{INSTALL} {arguments}"))?;
+        assert!(output.contains(reason) && !output.contains("secret"), "{arguments}: {output}");
+    }
+    machine.shell(
+        "for n in $(seq 2 20) $(seq 100 500 9000); do \
+         head -c -$n /mnt/install.sh | sh -s -- --from /srv/k.tar.gz || :; done",
+    )?;
+    machine.has_only(&before)
+}
+
+#[test]
+fn a_failed_join_is_repeated_and_a_member_is_not_restarted() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = machine(&lab)?;
+    let before = machine.files()?;
+    let calls = || machine.shell("cat /srv/calls; : >/srv/calls");
+    let join = format!("{INSTALL} --agent --join '[2001:db8::1]:6443'");
+
+    let output = failure(&machine, &format!("KONTIKI_TOKEN=secret {join}"))?;
+    assert!(output.contains("the server refuses") && !output.contains("secret"), "{output}");
+    let output = machine.shell(&format!("{join} --token right"))?;
+    assert!(output.ends_with("kontiki get nodes\n"), "{output}");
+    assert_eq!(calls()?, "restart kontiki-agent\n".repeat(2));
+    assert_eq!(machine.shell("stat -c %a /etc/kontiki/config.yaml.d/token.yaml")?, "600\n");
+
+    machine.shell(r#"echo '{"origin": "agent"}' >/var/lib/kontiki/cluster.json"#)?;
+    for again in [INSTALL, &join] {
+        assert!(machine.shell(again)?.ends_with("kontiki upgrade\n"));
+    }
+    assert!(failure(&machine, &format!("{INSTALL} --join two"))?.contains("in a cluster already"));
+    assert!(failure(&machine, UNINSTALL)?.contains("again with --yes"));
+    assert_eq!(calls()?, "");
+
+    assert!(failure(&machine, &format!("{UNINSTALL} --yes"))?.contains("still installed"));
+    assert_eq!(calls()?, "stop kontiki-agent\nstart kontiki-agent\n");
+    machine.shell(&format!("{UNINSTALL} --yes --force; {UNINSTALL}"))?;
+    machine.has_only(&before)
+}

@@ -1,0 +1,122 @@
+//! Each file of a release runs a pod on a host that has no containerd, `nft` or `ip`.
+//!
+//! `KONTIKI_RELEASE` names the directory with the files. Without it, they are made of the binary under test.
+
+mod image;
+
+use std::{
+    fs,
+    path::PathBuf,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_lab::{Daemon, Lab, Options, cluster::product};
+use kontiki_testkit::programs;
+
+use crate::machine::Machine;
+
+const STOP_MAX: Duration = Duration::from_secs(30);
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
+fn files(lab: &Lab) -> Result<PathBuf> {
+    if let Some(directory) = std::env::var_os("KONTIKI_RELEASE") {
+        return fs::canonicalize(directory).context("KONTIKI_RELEASE names no folder");
+    }
+    let directory = lab.directory().join("release");
+    let mut xtask = Command::new(programs::built("xtask")?);
+    xtask.args(["release", "--binary"]).arg(product()?).arg("--output").arg(&directory);
+    ensure!(xtask.status()?.success(), "cannot make the release");
+    Ok(directory)
+}
+
+/// A machine with the release in `/mnt`.
+fn bare_machine(lab: &Lab) -> Result<Machine<'_>> {
+    let machine = Machine::new(lab.host("n1")?)?;
+    machine.attach(&files(lab)?)?;
+    let found =
+        machine.shell("for p in containerd runc nft ip iptables; do command -v $p || :; done")?;
+    ensure!(found.is_empty(), "the minimal system has {found}");
+    Ok(machine)
+}
+
+/// A line of the shell that creates a pod, named after its node, which is ready once it answers.
+fn apply_pod(node: &str) -> String {
+    format!(
+        "echo 'apiVersion: v1\nkind: Pod\nmetadata: {{name: {node}}}\nspec:
+  nodeSelector: {{kubernetes.io/hostname: {node}}}
+  containers:
+  - name: web
+    image: kontiki.dev/demo-web:v1
+    readinessProbe: {{httpGet: {{path: /readyz, port: 8080}}, periodSeconds: 1}}' | kontiki apply -f -"
+    )
+}
+
+fn start_server_and_pod(machine: &Machine) -> Result<Daemon> {
+    machine.write_lab_settings()?;
+    let server = machine.host.spawn("kontiki", &mut machine.command(&["kontiki", "server"]))?;
+    machine.wait_for(&["sh", "-c", &apply_pod("n1")], "pod/n1");
+    machine.wait_for(&["kontiki", "get", "pod", "n1"], "1/1");
+    Ok(server)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archive_runs_a_pod_and_is_removed_without_a_trace() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = bare_machine(&lab)?;
+    let before = machine.files()?;
+    let began = Instant::now();
+    let output = machine.shell("sh /mnt/install.sh")?;
+    assert!(output.ends_with("    kontiki server\n"), "{output}");
+    let installed = began.elapsed();
+    let server = start_server_and_pod(&machine)?;
+    println!("installed after {installed:.1?}, a pod is ready after {:.1?}", began.elapsed());
+
+    assert!(machine.shell("kubectl get nodes")?.contains(" Ready "));
+    // The script waits for this line under systemd.
+    machine
+        .shell("env -i /usr/local/bin/kontiki doctor --only cluster -v | grep -E '^ok +api$'")?;
+    machine.shell("grep -q '^--- runc ' /usr/local/share/doc/kontiki/copyright")?;
+    assert!(machine.shell("sh /mnt/install.sh")?.ends_with("    kontiki upgrade\n"));
+
+    let uninstall = "sh /usr/local/share/kontiki/install.sh --uninstall --yes";
+    assert!(machine.shell(uninstall).is_err(), "the server still runs");
+    assert!(server.stop(STOP_MAX).await.success());
+    machine.shell(uninstall)?;
+    // The cache of kubectl is the user's.
+    machine.shell("rm -rf ~/.kube")?;
+    assert_eq!(machine.shell("grep -lE 'containerd|pause|demo-web' /proc/[0-9]*/comm || :")?, "");
+    machine.has_only(&before)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deb_runs_a_pod_and_is_purged() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = bare_machine(&lab)?;
+    machine.shell(&format!("dpkg --install /mnt/kontiki_{VERSION}_{ARCH}.deb"))?;
+    assert!(start_server_and_pod(&machine)?.stop(STOP_MAX).await.success());
+    machine.shell("dpkg --purge kontiki")?;
+    assert_eq!(
+        machine.shell("ls /var/lib/kontiki; grep -l containerd /proc/[0-9]*/comm || :")?,
+        ""
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rpm_runs_a_pod_and_its_removal_keeps_the_data() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = bare_machine(&lab)?;
+    let root = machine.root.to_string_lossy();
+    // The database of RPM does not know Debian's glibc.
+    let rpm = |verb, what| machine.host.run(&["rpm", "--root", &root, "--nodeps", verb, what]);
+    let package = format!("{root}/mnt/kontiki-{VERSION}-1.{}.rpm", std::env::consts::ARCH);
+    rpm("--install", package.as_str())?;
+    rpm("--verify", "kontiki")?;
+    assert_eq!(machine.shell("stat -c %a /etc/kontiki/config.yaml")?, "600\n");
+    assert!(start_server_and_pod(&machine)?.stop(STOP_MAX).await.success());
+    rpm("--erase", "kontiki")?;
+    machine.shell("test ! -e /usr/bin/kontiki; test -d /var/lib/kontiki/store").map(drop)
+}

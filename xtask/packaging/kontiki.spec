@@ -1,0 +1,61 @@
+# `cargo xtask release` defines kontiki_version, and has the files ready in kontiki_tree.
+
+# Stripping the binary would cut off its bundled programs.
+%global __os_install_post %{nil}
+%global debug_package %{nil}
+%global _build_id_links none
+%global _binary_filedigest_algorithm 8
+
+Name: kontiki
+Version: %{kontiki_version}
+Release: 1
+Summary: Highly available Kubernetes in one binary
+License: Apache-2.0
+AutoReqProv: no
+Requires: libc.so.6(GLIBC_2.34)(64bit), libgcc_s.so.1()(64bit), /usr/bin/mount
+Recommends: ca-certificates
+
+%description
+Three or more servers replicate the cluster's state. Each answers the Kubernetes API and
+runs pods; agents are further workers. See kontiki(1). The licences of the bundled programs
+are in /usr/share/doc/kontiki/copyright.
+
+%install
+mkdir -p "%{buildroot}"
+cp -al "%{kontiki_tree}/." "%{buildroot}"
+mv "%{buildroot}/usr/share/zsh/vendor-completions" "%{buildroot}/usr/share/zsh/site-functions"
+
+%post
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || :
+fi
+if [ "$1" -gt 1 ]; then
+    echo "kontiki: nothing was restarted; once all hosts have this package, run: kontiki upgrade"
+fi
+
+%preun
+if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
+    systemctl disable --now kontiki.service kontiki-agent.service || :
+fi
+
+%postun
+if [ "$1" = 0 ]; then
+    rm -f /usr/bin/kontiki.next /usr/bin/kontiki.previous
+fi
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || :
+fi
+
+%files
+%defattr(-,root,root,-)
+%dir /etc/kontiki
+%config(noreplace) /etc/kontiki/config.yaml
+/usr/bin/kontiki
+/usr/include/kontiki
+/usr/lib/systemd/system/*
+/usr/share/bash-completion/completions/kontiki
+%dir /usr/share/doc/kontiki
+%license /usr/share/doc/kontiki/copyright
+/usr/share/fish/vendor_completions.d/kontiki.fish
+/usr/share/man/man1/*
+/usr/share/zsh/site-functions/_kontiki

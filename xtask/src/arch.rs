@@ -1,0 +1,75 @@
+//! The architectures that releases are made for, and the tools for one that is not this machine's.
+
+use std::{path::Path, process::Command};
+
+use anyhow::{Result, bail, ensure};
+
+use crate::packages::{self, Package};
+
+const CROSS_TOOLS: &[Package] =
+    &[("g++-aarch64-linux-gnu", "the binary for arm64"), ("qemu-user", "running it")];
+/// Runs a program for arm64 with the cross compiler's libraries.
+pub(crate) const EMULATOR: [&str; 3] = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arch {
+    Amd64,
+    Arm64,
+}
+
+impl Arch {
+    pub(crate) const HOST: Arch =
+        if cfg!(target_arch = "aarch64") { Arch::Arm64 } else { Arch::Amd64 };
+
+    pub(crate) fn parse(name: &str) -> Result<Arch> {
+        match name {
+            "amd64" => Ok(Arch::Amd64),
+            "arm64" => Ok(Arch::Arm64),
+            _ => bail!("there is no architecture {name:?}; take amd64 or arm64"),
+        }
+    }
+
+    /// As Debian and OCI name it.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Arch::Amd64 => "amd64",
+            Arch::Arm64 => "arm64",
+        }
+    }
+
+    /// As the kernel, compilers and RPM name it.
+    pub(crate) fn machine(self) -> &'static str {
+        match self {
+            Arch::Amd64 => "x86_64",
+            Arch::Arm64 => "aarch64",
+        }
+    }
+
+    pub(crate) fn is_foreign(self) -> bool {
+        self != Arch::HOST
+    }
+
+    /// Installs what [`Arch::tool`] and [`Arch::command`] need.
+    pub(crate) fn ensure_tools(self) -> Result<()> {
+        if !self.is_foreign() {
+            return Ok(());
+        }
+        ensure!(self == Arch::Arm64, "a release for amd64 needs a machine of that architecture");
+        packages::ensure(CROSS_TOOLS)
+    }
+
+    /// A program of GCC or binutils.
+    pub(crate) fn tool(self, name: &str) -> Command {
+        Command::new(format!("{}-linux-gnu-{name}", self.machine()))
+    }
+
+    /// Runs a program of this architecture.
+    pub(crate) fn command(self, program: &Path) -> Command {
+        if !self.is_foreign() {
+            return Command::new(program);
+        }
+        let mut command = Command::new(EMULATOR[0]);
+        command.args(&EMULATOR[1..]).arg(program);
+        command
+    }
+}

@@ -1,0 +1,51 @@
+//! Makes the files of a release, and tests them as users get them.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::{tests, timings::Timings};
+use crate::{
+    arch::{Arch, EMULATOR},
+    build,
+    environment::{Environment, run as run_command},
+    package::{Effort, tree::write_script},
+    release,
+    skip::Skipped,
+};
+
+const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
+/// The black-box tests of the API that do not put a server under load.
+const API: &str = "binary(black_box) & test(/^(grpc|product::(controllers|custom_scale|informers|\
+                   one_server|operator|own_routes|python|three_servers|verbs|volumes))::/)";
+
+pub(super) fn run(
+    environment: &Environment,
+    skipped: &Skipped,
+    product: &Path,
+    timings: &mut Timings,
+) -> Result<()> {
+    let output = release::default_output(environment);
+    let make =
+        |arch, binary: &Path| release::make(environment, arch, binary, &output, Effort::Best);
+    timings.step("release files", || make(Arch::HOST, product))?;
+    timings.step("installations", || {
+        let mut tests = tests(environment, skipped, INSTALLATIONS);
+        // One after the other, and with the time to the first pod that they print.
+        tests.args(["--ignore-default-filter", "--no-capture"]);
+        run_command(tests.env("KONTIKI_RELEASE", &output))
+    })?;
+    if !Arch::Arm64.is_foreign() {
+        return Ok(());
+    }
+    let binary = timings.step("arm64 build", || build::release_for(environment, Arch::Arm64))?;
+    timings.step("arm64 release files", || make(Arch::Arm64, &binary))?;
+    timings.step("arm64 API tests", || {
+        // Registering the emulator with the kernel would change the machine.
+        let wrapper = binary.with_file_name("emulated").join("kontiki");
+        let command = format!("{} '{}'", EMULATOR.join(" "), binary.display());
+        write_script(&wrapper, &format!("#!/bin/sh\nexec {command} \"$@\"\n"))?;
+        let mut tests = tests(environment, skipped, API);
+        run_command(tests.arg("--test-threads=1").env("KONTIKI_BIN", wrapper))
+    })
+}

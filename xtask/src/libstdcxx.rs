@@ -1,0 +1,24 @@
+//! Links RocksDB's C++ library statically: hosts with glibc 2.34 have an older one, or none.
+//!
+//! The crate of RocksDB asks for `-lstdc++`, on which `-static-libstdc++` has no effect. So the linker
+//! gets a directory in which `libstdc++.so` is a script that names the static library.
+
+use std::fs;
+
+use anyhow::Result;
+
+use crate::{
+    arch::Arch,
+    environment::{Environment, capture},
+};
+
+/// Prepares that directory, and returns the flag of rustc that names it.
+pub(crate) fn static_flag(environment: &Environment, arch: Arch) -> Result<String> {
+    let directory = environment.cache.join("static-libstdc++").join(arch.name());
+    fs::create_dir_all(&directory)?;
+    let mut compile = arch.tool("gcc");
+    compile.args(["-O2", "-fPIC", "-c"]).arg(environment.root.join("xtask/packaging/arc4random.c"));
+    capture(compile.arg("-o").arg(directory.join("arc4random.o")))?;
+    fs::write(directory.join("libstdc++.so"), "INPUT(arc4random.o -l:libstdc++.a)\n")?;
+    Ok(format!("-Lnative={}", directory.display()))
+}
