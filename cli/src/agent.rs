@@ -4,6 +4,7 @@ pub(crate) mod allocator;
 mod host_ports;
 pub(crate) mod metrics;
 pub(crate) mod node;
+pub(crate) mod programs;
 pub(crate) mod tunnels;
 
 use std::time::Duration;

@@ -5,7 +5,7 @@ mod completions;
 mod man_pages;
 mod server;
 
-use std::{future::Future, process::ExitCode};
+use std::{ffi::OsString, future::Future, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
@@ -16,7 +16,7 @@ use kontiki_command::{
 };
 use kontiki_ctl::{apply, delete, describe, get, logs, rollout, scale, version};
 use kontiki_explain::{plan, why};
-use kontiki_host::{doctor, reset, support};
+use kontiki_host::{doctor, reset, support, tools};
 use kontiki_membership::commands::{member, node, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
@@ -77,6 +77,12 @@ enum Verb {
     Rollout(rollout::Verb),
     /// Change the number of replicas
     Scale(scale::Arguments),
+    /// Run kubectl; on a server it needs no kubeconfig
+    Kubectl(tools::Arguments),
+    /// Run ctr with this node's containerd
+    Ctr(tools::Arguments),
+    /// Run the host's crictl with this node's containerd
+    Crictl(tools::Arguments),
     /// Print the versions of this binary and of the server
     Version(version::Arguments),
     /// Print a completion script for a shell
@@ -87,7 +93,7 @@ enum Verb {
 
 /// Runs the command of the process's command line.
 pub(crate) fn run() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = Arguments::parse_from(resolve_link(std::env::args_os().collect()));
     match dispatch(arguments.verb) {
         Ok(code) => code,
         Err(error) if error.is::<Closed>() => ExitCode::SUCCESS,
@@ -96,6 +102,15 @@ pub(crate) fn run() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Turns `kubectl get` into `kontiki kubectl get`.
+fn resolve_link(mut words: Vec<OsString>) -> Vec<OsString> {
+    let is_called = |name: &&str| words.first().is_some_and(|word| Path::new(word).ends_with(name));
+    if let Some(name) = tools::NAMES.into_iter().find(is_called) {
+        words.splice(..1, ["kontiki".into(), name.into()]);
+    }
+    words
 }
 
 fn dispatch(verb: Verb) -> Result<ExitCode> {
@@ -122,6 +137,9 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Logs(arguments) => done(block_on(logs::run(arguments))),
         Verb::Rollout(verb) => block_on(rollout::run(verb)),
         Verb::Scale(arguments) => done(block_on(scale::run(arguments))),
+        Verb::Kubectl(arguments) => tools::kubectl(&arguments),
+        Verb::Ctr(arguments) => tools::ctr(&arguments),
+        Verb::Crictl(arguments) => tools::crictl(&arguments),
         Verb::Version(arguments) => done(block_on(version::run(arguments))),
         Verb::Completions(arguments) => done(completions::run(&arguments)),
         Verb::ManPages(arguments) => done(man_pages::run(&arguments)),
@@ -147,5 +165,18 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn tools_get_all_their_arguments() {
+        for start in ["kontiki kubectl", "/usr/local/bin/kubectl"] {
+            for rest in ["--help", "--version", "-n a exec b -- sh -h"] {
+                let words = start.split(' ').chain(rest.split(' ')).map(OsString::from).collect();
+                let verb = Arguments::try_parse_from(resolve_link(words)).unwrap().verb;
+                let rest: Vec<&str> = rest.split(' ').collect();
+                let expected = format!("Kubectl(Arguments {{ arguments: {rest:?} }})");
+                assert_eq!(format!("{verb:?}"), expected);
+            }
+        }
     }
 }

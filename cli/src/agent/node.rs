@@ -55,6 +55,7 @@ pub(crate) fn start(
         pod_mtu: Some(proxy.pod_mtu()),
         ..kubelet_options(config, identity)
     };
+    kontiki_upgrade::node_format::record(&config.data_dir, config.may_roll_back, client, tasks);
     record(config, &options);
     kontiki_upgrade::node::reap_inherited_children(tasks);
     // A server gets the orders for its worker too.
@@ -104,6 +105,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
         identity.serving.clone(),
         identity.roots.clone(),
     );
+    defaults.may_roll_back = config.may_roll_back;
     config.worker.apply(&mut defaults);
     config.eviction.apply(&mut defaults);
     config.resources.apply(&mut defaults);

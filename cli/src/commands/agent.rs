@@ -22,8 +22,11 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let settings = kontiki_config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
     start_logging(&settings.common)?;
-    let config = kontiki_config::agent(settings)?;
+    let mut config = kontiki_config::agent(settings)?;
     let process = Process::begin(&config.data_dir, None);
+    if let Err(error) = agent::programs::prepare(&mut config, process) {
+        return process.end(Err(error));
+    }
     let running = agent::run(config).map(|outcome| process.end(outcome));
     super::daemon(running, agent::allocator::share_arena)
 }

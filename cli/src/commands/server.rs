@@ -8,7 +8,7 @@ use futures::FutureExt;
 use kontiki_config::{ServerSettings, start_logging};
 use kontiki_upgrade::Process;
 
-use crate::server;
+use crate::{agent::programs, server};
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
@@ -25,5 +25,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let mut config = kontiki_config::Server::from_settings(settings)?;
     let process = Process::begin(&config.common.data_dir, config.cluster_version);
     config.cluster_version = process.cluster_version_limit();
+    if config.with_agent
+        && let Err(error) = programs::prepare(&mut config.common, process)
+    {
+        return process.end(Err(error));
+    }
     super::daemon(server::run(config).map(|outcome| process.end(outcome)), || ())
 }

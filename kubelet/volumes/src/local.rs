@@ -36,12 +36,7 @@ pub(crate) struct Local;
 
 /// Whether this node can make local volumes.
 pub(crate) fn is_supported() -> bool {
-    let path = std::env::var("PATH").unwrap_or_default();
-    let directories: Vec<&str> =
-        path.split(':').chain(["/usr/sbin", "/sbin", "/usr/bin"]).collect();
-    let is_installed = |program: &&str| {
-        directories.iter().any(|directory| Path::new(directory).join(program).exists())
-    };
+    let is_installed = |program: &&str| kontiki_base::programs::find(program).is_some();
     let missing: Vec<&str> =
         image::PROGRAMS.iter().copied().filter(|program| !is_installed(program)).collect();
     if !missing.is_empty() {

@@ -40,6 +40,7 @@ features! {
     SecondAddressFamily   3 "a second address family",
     Keyring               4 "rotation of keys and certificate authorities, and encrypted Secrets",
     HashedServerTokens    5 "the Secret of a server's join token has only a hash",
+    NodeFormat            5 "older nodes change to slices, new host ports and bundled programs",
 }
 
 /// The version that this release announces.

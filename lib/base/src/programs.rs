@@ -18,6 +18,9 @@ static BUNDLED: OnceLock<Bundled> = OnceLock::new();
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bundled {
     pub bin_dir: PathBuf,
+    /// Always searched last. These share their work with the host's programs of the same names, and
+    /// an old `nft` or `e2fsck` fails on what a newer one has written.
+    pub fallback_dir: PathBuf,
     pub cni_bin_dir: PathBuf,
     /// They only stand in for those that the host lacks.
     pub prefers_host: bool,
@@ -58,8 +61,9 @@ fn join(bundled: Option<&Bundled>, own: &OsStr) -> OsString {
             directories.push(directory.into());
         }
     }
-    if let Some(Bundled { bin_dir, prefers_host, .. }) = bundled {
+    if let Some(Bundled { bin_dir, fallback_dir, prefers_host, .. }) = bundled {
         directories.insert(if *prefers_host { directories.len() } else { 0 }, bin_dir.into());
+        directories.push(fallback_dir.into());
     }
     directories.join(OsStr::new(":"))
 }
@@ -73,14 +77,15 @@ mod tests {
         let path = |prefers_host: Option<bool>| {
             let bundled = prefers_host.map(|prefers_host| Bundled {
                 bin_dir: "/data/bin".into(),
+                fallback_dir: "/last".into(),
                 cni_bin_dir: "/data/cni".into(),
                 prefers_host,
             });
             join(bundled.as_ref(), OsStr::new("/opt/bin::.:/usr/local/sbin")).into_string().unwrap()
         };
         assert_eq!(path(None), format!("/opt/bin:{SYSTEM_PATH}"));
-        assert_eq!(path(Some(false)), format!("/data/bin:/opt/bin:{SYSTEM_PATH}"));
-        assert_eq!(path(Some(true)), format!("/opt/bin:{SYSTEM_PATH}:/data/bin"));
+        assert_eq!(path(Some(false)), format!("/data/bin:/opt/bin:{SYSTEM_PATH}:/last"));
+        assert_eq!(path(Some(true)), format!("/opt/bin:{SYSTEM_PATH}:/data/bin:/last"));
     }
 
     #[test]

@@ -39,7 +39,10 @@ settings! {
         cni_conf_dir: PathBuf, "DIR",
             prose "in the data folder; /etc/cni/net.d for your own network plugin or containerd";
         /// Folder with the CNI plugins
-        cni_bin_dir: PathBuf, "DIR", prose "/usr/lib/cni, /opt/cni/bin or /usr/libexec/cni";
+        cni_bin_dir: PathBuf, "DIR",
+            prose "the bundled ones, or /usr/lib/cni, /opt/cni/bin or /usr/libexec/cni";
+        /// Run the host's containerd, runc and CNI plugins, if it has them, and not the bundled ones
+        prefer_host_programs: bool;
         /// Folder for the logs of pods
         pod_logs_dir: PathBuf, "DIR", default "/var/log/pods";
         /// Parent of all pods' cgroups
@@ -87,6 +90,9 @@ pub struct Common {
     pub container_runtime_endpoint: Option<String>,
     pub cni_bin_dir: Option<PathBuf>,
     pub cni_conf_dir: Option<PathBuf>,
+    pub prefer_host_programs: bool,
+    /// No setting: a starting worker finds out whether release 0.2.0 may take its node over again.
+    pub may_roll_back: bool,
     pub pod_logs_dir: PathBuf,
     pub cgroup_root: String,
     pub sysctls: Allowlist,
@@ -122,6 +128,8 @@ impl Common {
             container_runtime_endpoint: settings.container_runtime_endpoint,
             cni_bin_dir: settings.cni_bin_dir,
             cni_conf_dir: settings.cni_conf_dir,
+            prefer_host_programs: settings.prefer_host_programs.unwrap_or(false),
+            may_roll_back: false,
             sysctls: Allowlist::new(&settings.allowed_unsafe_sysctls.unwrap_or_default())
                 .context("--allowed-unsafe-sysctls")?,
             network_policies: !settings.disable_network_policy.unwrap_or(false),

@@ -1,11 +1,12 @@
 //! What Kontiki needs of a host and what it leaves there: the checks at the start ([`preflight`]) and of
-//! [`doctor`], the archive of [`support`], and [`reset`].
+//! [`doctor`], the archive of [`support`], [`reset`], and the [`tools`] of other projects.
 
 pub mod doctor;
 pub mod node_record;
 pub mod preflight;
 pub mod reset;
 pub mod support;
+pub mod tools;
 
 /// An object in a test.
 #[cfg(test)]

@@ -61,6 +61,7 @@ async fn reset(arguments: Arguments) -> Result<()> {
     if !arguments.yes {
         confirm(&layout)?;
     }
+    kontiki_bundle::select(&layout.data_dir, kontiki_bundle::Origin::Bundle);
     // Without root, only a server without a worker can have run.
     if rustix::process::geteuid().is_root() {
         containers::remove(&layout).await?;

@@ -18,6 +18,7 @@
 mod binaries;
 pub mod command;
 pub mod node;
+pub mod node_format;
 mod orders;
 mod process;
 mod record;

@@ -137,7 +137,7 @@ impl Process {
         anyhow::Error::new(command.exec()).context(format!("cannot run {}", program.display()))
     }
 
-    pub(super) fn is_on_trial(&self) -> bool {
+    pub fn is_on_trial(&self) -> bool {
         self.state.lock().on_trial
     }
 

@@ -87,6 +87,10 @@ impl Installation {
                 (keys, server.common.clone(), Some(server))
             }
         };
+        let is_bundled = kontiki_bundle::is_carried() && !common.prefer_host_programs;
+        let wanted =
+            if is_bundled { kontiki_bundle::Origin::Bundle } else { kontiki_bundle::Origin::Host };
+        kontiki_bundle::select(&data_dir, wanted);
         Ok(Installation {
             is_worker: role != Role::NoAgent
                 && server.as_ref().is_none_or(|server| server.with_agent),

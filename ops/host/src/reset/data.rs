@@ -15,12 +15,13 @@ use kontiki_netproxy::command;
 use super::layout::{Layout, is_ours, names};
 
 /// Directories for which an administrator may have mounted a disk. It stays mounted, and is emptied.
-const DISKS: [&str; 9] = [
+const DISKS: [&str; 10] = [
     "kubelet",
     "kubelet/containerd",
     "kubelet/containerd/root",
     "kubelet/local-volumes",
     "kubelet/pods",
+    kontiki_bundle::DIRECTORY,
     "store",
     "store/log",
     "store/snapshots",

@@ -123,6 +123,7 @@ pub(super) fn is_ours(name: &str) -> bool {
     ];
     // `kontiki recover` keeps the earlier store.
     name.starts_with("store.generation-")
+        || name == kontiki_bundle::DIRECTORY
         || NAMES.contains(&name.strip_suffix(".partial").unwrap_or(name))
 }
 

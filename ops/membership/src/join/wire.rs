@@ -142,6 +142,9 @@ pub struct ServerListReply {
     /// Servers of earlier releases do not send them.
     #[serde(default)]
     pub cluster: Option<ClusterSettings>,
+    /// 0 from servers of release 0.2.0 and earlier.
+    #[serde(default, rename = "clusterVersion")]
+    pub cluster_version: u32,
     /// Absent until the first rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<rotation::Announcement>,

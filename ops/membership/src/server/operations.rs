@@ -94,6 +94,7 @@ impl Operations {
         wire::ServerListReply {
             servers: servers(&self.store.members()),
             cluster: Some(self.cluster.clone()),
+            cluster_version: self.store.cluster_version(),
             rotation: (secrets.serial != 0).then(|| Announcement {
                 serial: secrets.serial,
                 certificates_serial: secrets.certificates_serial,

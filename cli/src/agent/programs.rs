@@ -1,0 +1,38 @@
+//! Unpacks the bundled programs at the start of a worker, and chooses between them and the host's.
+
+use anyhow::Result;
+use kontiki_bundle::Origin;
+use kontiki_config::Common;
+use kontiki_membership::join::state::DataDirectory;
+use kontiki_upgrade::{Process, node_format};
+
+/// Called before other threads start: their children would hold the new programs open for writing.
+pub(crate) fn prepare(config: &mut Common, process: &Process) -> Result<()> {
+    let data_dir = &config.data_dir;
+    config.may_roll_back = node_format::may_roll_back(data_dir, process);
+    // The preflight refuses other users.
+    let is_carried = kontiki_bundle::is_carried() && rustix::process::geteuid().is_root();
+    let wants_host = config.prefer_host_programs || config.may_roll_back || !is_carried;
+    if is_carried {
+        let _lock = DataDirectory::open(data_dir)?;
+        if let Err(error) = kontiki_bundle::unpack(data_dir) {
+            // A worker has to start on a full disk too, but an upgrade must not seem to succeed.
+            let has_others = config.may_roll_back || kontiki_bundle::is_unpacked(data_dir);
+            if !config.prefer_host_programs && (process.is_on_trial() || !has_others) {
+                return Err(error);
+            }
+            tracing::warn!("going on with the programs that are there: {error:#}");
+        }
+    }
+    let wanted = if wants_host { Origin::Host } else { Origin::Bundle };
+    match (kontiki_bundle::select(data_dir, wanted), wanted) {
+        (Origin::Host, Origin::Bundle) => {
+            tracing::info!(
+                "pods run with the host's containerd, which stays until the next reboot"
+            );
+        }
+        (Origin::Bundle, Origin::Host) => tracing::info!("pods run with the bundled containerd"),
+        _ => {}
+    }
+    Ok(())
+}

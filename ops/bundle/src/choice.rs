@@ -1,0 +1,60 @@
+//! Finds out whose containerd has started a node's pods.
+//!
+//! A node stays with that one while they run. containerd 1 cannot talk to the shims of containerd 2,
+//! and containerd 2 takes over pods of containerd 1 only while that one's shim stays installed.
+
+use std::{fs, path::Path};
+
+/// Where programs come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    Host,
+    Bundle,
+}
+
+/// `None` if the node's own containerd has no pods, as after a reboot.
+pub(crate) fn of_running_pods(data_dir: &Path) -> Option<Origin> {
+    let socket_dir = data_dir.join("kubelet/containerd");
+    let programs = data_dir.join(crate::DIRECTORY).canonicalize().ok()?;
+    let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
+    let own = namespace(Path::new("/proc/self"));
+    let origin = |process: fs::DirEntry| {
+        let command = fs::read_to_string(process.path().join("cmdline")).ok()?;
+        // A node in a container of this host has the same paths, and any user can name a process.
+        of_shim(&command, &socket_dir, &programs)
+            .filter(|_| namespace(&process.path()) == own && is_of_root(&process))
+    };
+    fs::read_dir("/proc").ok()?.flatten().filter_map(origin).max()
+}
+
+fn is_of_root(process: &fs::DirEntry) -> bool {
+    let status = fs::read_to_string(process.path().join("status")).unwrap_or_default();
+    status.lines().any(|line| line.starts_with("Uid:\t0\t"))
+}
+
+/// A shim runs under its real path, with the socket of its containerd as an argument.
+fn of_shim(command: &str, socket_dir: &Path, programs: &Path) -> Option<Origin> {
+    let mut words = command.split('\0').map(Path::new);
+    let shim = words.next().filter(|program| program.ends_with("containerd-shim-runc-v2"))?;
+    let origin = if shim.starts_with(programs) { Origin::Bundle } else { Origin::Host };
+    words.any(|word| word.starts_with(socket_dir)).then_some(origin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_shims_of_this_node_count() {
+        for (command, expected) in [
+            ("/usr/bin/containerd-shim-runc-v2 -address /d/c/c.sock", Some(Origin::Host)),
+            ("/d/p/0f/bin/containerd-shim-runc-v2 -address /d/c/c.sock", Some(Origin::Bundle)),
+            ("/usr/bin/containerd-shim-runc-v2 -address /run/containerd/c.sock", None),
+            ("containerd --config /d/c/config.toml", None),
+            ("", None),
+        ] {
+            let found = of_shim(&command.replace(' ', "\0"), Path::new("/d/c"), Path::new("/d/p"));
+            assert_eq!(found, expected, "{command}");
+        }
+    }
+}

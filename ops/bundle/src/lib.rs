@@ -1,0 +1,71 @@
+//! The programs that a released `kontiki` carries: containerd, runc, CNI plugins and others.
+//!
+//! They are a [`payload`] at the end of the executable, so whatever replaces that file replaces them
+//! too. A worker unpacks them into the [`store`] in its data directory, makes its [`choice`] between
+//! them and the host's, and tells `kontiki_base::programs`.
+
+mod choice;
+mod payload;
+mod store;
+
+use std::{fs::File, path::Path};
+
+use anyhow::{Context, Result};
+use rustix::fs::{MemfdFlags, memfd_create};
+
+pub use self::choice::Origin;
+use self::{payload::Payload, store::Store};
+
+/// The entry of the data directory that has the programs.
+pub const DIRECTORY: &str = "programs";
+
+/// Whether this binary has programs.
+pub fn is_carried() -> bool {
+    !matches!(Payload::own(), Ok(None))
+}
+
+/// Makes this binary's programs the current ones. The caller has locked the data directory.
+pub fn unpack(data_dir: &Path) -> Result<()> {
+    Payload::own()?.map_or(Ok(()), |payload| Store::new(data_dir).install(&payload))
+}
+
+/// Whether this or another binary has left its programs.
+pub fn is_unpacked(data_dir: &Path) -> bool {
+    Store::new(data_dir).current().exists()
+}
+
+/// Lets this process find the unpacked programs, if there are any. Returns which come first:
+/// the `wanted` ones, unless pods run with the others.
+pub fn select(data_dir: &Path, wanted: Origin) -> Origin {
+    if !is_unpacked(data_dir) {
+        return Origin::Host;
+    }
+    let origin = choice::of_running_pods(data_dir).unwrap_or(wanted);
+    let current = Store::new(data_dir).current();
+    kontiki_base::programs::Bundled {
+        bin_dir: current.join("bin"),
+        fallback_dir: current.join("fallback"),
+        cni_bin_dir: current.join("cni"),
+        prefers_host: origin == Origin::Host,
+    }
+    .register();
+    origin
+}
+
+/// This binary's kubectl as a file in memory, so that any user can run it and nothing is left.
+pub fn kubectl() -> Result<Option<File>> {
+    let Some(payload) = Payload::own()? else { return Ok(None) };
+    let Some(entry) = payload.entries.iter().find(|entry| entry.path == "client/kubectl") else {
+        return Ok(None);
+    };
+    // Kernels before 6.3 neither know nor need `EXEC`.
+    let memory = match memfd_create("kubectl", MemfdFlags::CLOEXEC | MemfdFlags::EXEC) {
+        Err(rustix::io::Errno::INVAL) => memfd_create("kubectl", MemfdFlags::CLOEXEC),
+        other => other,
+    };
+    let mut file = File::from(memory.context(
+        "cannot run the bundled kubectl from memory; install kubectl, or set vm.memfd_noexec below 2",
+    )?);
+    payload.extract(entry, &mut file)?;
+    Ok(Some(file))
+}

@@ -1,0 +1,80 @@
+//! Upgrades, rollbacks and crashes, with scripts as programs.
+
+use std::{os::unix::fs::MetadataExt, sync::Mutex};
+
+use super::*;
+use crate::payload::tests::{binary, read};
+
+fn install(store: &Store, runc: &str) -> Result<()> {
+    // A child of another test would hold the new files open for writing, and none could be run.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock();
+    let (runc, nft) = (format!("#!/bin/sh\n{runc}"), format!("ELF{}", "@".repeat(RPATH_SIZE)));
+    let files = [
+        ("bin/containerd", "#!/bin/sh\n"),
+        ("bin/runc", &runc),
+        ("client/kubectl", ""),
+        ("fallback/nft", &nft),
+    ];
+    store.install(&read(&binary(&files))?.unwrap())
+}
+
+/// The script of the current runc, and the number of versions and links.
+fn state(store: &Store) -> String {
+    let runc = fs::read_to_string(store.current().join("bin/runc")).unwrap();
+    let entries = fs::read_dir(&store.directory).unwrap().count();
+    format!("{} of {entries}", runc.lines().last().unwrap())
+}
+
+#[test]
+fn the_previous_version_is_kept_and_older_ones_are_removed() {
+    let data = tempfile::tempdir().unwrap();
+    let store = Store::new(data.path());
+    install(&store, "echo a").unwrap();
+    assert!(!store.current().join("client").exists());
+    let first = File::open(store.current().join("bin/runc")).unwrap();
+    for (runc, entries, links_of_first) in
+        [("a", 2, 1), ("b", 4, 1), ("b", 4, 1), ("a", 4, 1), ("c", 4, 1), ("d", 4, 0)]
+    {
+        install(&store, &format!("echo {runc}")).unwrap();
+        assert_eq!(state(&store), format!("echo {runc} of {entries}"));
+        assert_eq!(first.metadata().unwrap().nlink(), links_of_first);
+    }
+}
+
+#[test]
+fn a_runc_that_does_not_run_never_becomes_current() {
+    let data = tempfile::tempdir().unwrap();
+    let store = Store::new(data.path());
+    install(&store, "echo a").unwrap();
+    let error = format!("{:#}", install(&store, "echo no glibc >&2; exit 1").unwrap_err());
+    assert!(error.ends_with("runc does not run here: no glibc"), "{error}");
+    assert_eq!(state(&store), "echo a of 2");
+}
+
+#[test]
+fn the_remains_of_a_crash_and_damaged_files_are_replaced() {
+    let data = tempfile::tempdir().unwrap();
+    let store = Store::new(data.path());
+    fs::create_dir_all(store.directory.join("partial/bin/runc")).unwrap();
+    install(&store, "echo a").unwrap();
+    fs::write(store.current().join("bin/runc"), "").unwrap();
+    symlink(CURRENT, store.directory.join(PARTIAL)).unwrap();
+    install(&store, "echo a").unwrap();
+    assert_eq!(state(&store), "echo a of 2");
+}
+
+#[test]
+fn programs_name_their_libraries_also_after_a_move() {
+    let parent = tempfile::tempdir().unwrap();
+    let [old, new, odd] = ["old", "new", "a:b"].map(|name| parent.path().join(name));
+    install(&Store::new(&old), "").unwrap();
+    fs::rename(old, &new).unwrap();
+    let store = Store::new(&new);
+    install(&store, "").unwrap();
+    let version = store.directory.join(fs::read_link(store.current()).unwrap());
+    let nft = fs::read_to_string(version.join("fallback/nft")).unwrap();
+    assert!(nft.starts_with(&format!("ELF{}/lib\0@", version.display())), "{nft}");
+    let error = format!("{:#}", install(&Store::new(&odd), "").unwrap_err());
+    assert!(error.contains("without ':'"), "{error}");
+}

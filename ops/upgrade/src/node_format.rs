@@ -1,0 +1,85 @@
+//! Whether release 0.2.0 may take a node over again, with its pods.
+//!
+//! A worker has to know that at its start, when it may reach no server. So it leaves a mark once the
+//! cluster version rules that out. New nodes have the mark from the beginning.
+
+use std::{fs, io, path::Path, time::Duration};
+
+use kontiki_api::cluster_version::Feature;
+use kontiki_base::{
+    backoff::Backoff,
+    fs::{PRIVATE, write_atomic},
+    tasks::Tasks,
+};
+use kontiki_client::Client;
+use kontiki_membership::servers;
+
+use crate::{Process, orders::UPGRADE, record::Record};
+
+/// In the kubelet's directory, which the `reset` of every release deletes.
+const MARK: &str = "kubelet/format-2";
+/// One of these exists where a worker of any release has run.
+const TRACES: [&str; 3] = ["node.json", "kubelet/containerd/config.toml", "kubelet/pods"];
+
+/// The answer holds for the life of the process.
+pub fn may_roll_back(data_dir: &Path, process: &Process) -> bool {
+    decide(data_dir, process.is_on_trial().then(|| Record::load(data_dir).previous_level))
+}
+
+/// On trial, `previous_level` is the highest cluster version that the binary before knows. It counts
+/// more than the mark, because an agent can be taken back by hand at any time.
+fn decide(data_dir: &Path, previous_level: Option<u32>) -> bool {
+    let exists = |path: &str| data_dir.join(path).exists();
+    previous_level.is_some_and(|level| !Feature::NodeFormat.is_allowed_by(level))
+        || (!exists(MARK) && TRACES.into_iter().any(exists))
+}
+
+/// Leaves the mark, now or when there is no way back any more. Called before the kubelet starts.
+pub fn record(data_dir: &Path, may_roll_back: bool, client: &Client, tasks: &Tasks) {
+    if !may_roll_back && mark(data_dir).is_ok() {
+        return;
+    }
+    let _ = fs::remove_file(data_dir.join(MARK));
+    let (data_dir, client, shutdown) = (data_dir.to_owned(), client.clone(), tasks.shutdown());
+    let wait = async move {
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(20));
+        while !(is_final(&client).await && mark(&data_dir).is_ok()) {
+            backoff.wait().await;
+        }
+        tracing::info!("from its next start on, release 0.2.0 cannot take over this node's pods");
+    };
+    tasks.spawn_infallible(UPGRADE, async move {
+        shutdown.run_until_cancelled(Box::pin(wait)).await;
+    });
+}
+
+async fn is_final(client: &Client) -> bool {
+    let version = servers::list(client).await.map_or(0, |reply| reply.cluster_version);
+    Feature::NodeFormat.is_allowed_by(version)
+        && !Process::current().is_some_and(Process::is_on_trial)
+}
+
+fn mark(data_dir: &Path) -> io::Result<()> {
+    let path = data_dir.join(MARK);
+    if path.exists() {
+        return Ok(());
+    }
+    fs::create_dir_all(data_dir.join("kubelet"))?;
+    write_atomic(&path, "", PRIVATE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_of_an_earlier_release_may_roll_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let answers = || [None, Some(5), Some(4)].map(|level| decide(directory.path(), level));
+        assert_eq!(answers(), [false, false, true]);
+        fs::create_dir_all(directory.path().join("kubelet/pods")).unwrap();
+        assert_eq!(answers(), [true, true, true]);
+        mark(directory.path()).unwrap();
+        assert_eq!(answers(), [false, false, true]);
+    }
+}
