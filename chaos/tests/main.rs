@@ -4,5 +4,6 @@ mod demo;
 mod dns;
 mod hostile_pods;
 mod load_balancer;
+mod replacements;
 mod upgrade;
 mod volume_moves;

@@ -6,6 +6,7 @@ mod cgroups;
 mod cloud;
 mod csi;
 mod devices;
+mod extensions;
 mod fake_api;
 mod harness;
 mod images;

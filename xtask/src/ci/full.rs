@@ -45,6 +45,7 @@ pub(super) fn run(
         run_command(tests(environment, skipped, BLACK_BOX).env("KONTIKI_BIN", &product))
     })?;
     downloads::run(environment, skipped, &product, timings)?;
+    timings.step("replaced components", || replacements(environment, skipped, &product))?;
     let bench = || Command::new(Profile::Dev.binary(environment, "kontiki-bench"));
     timings.step("times to recover", || {
         run_command(bench().args(["store", "failover", "--check", "--kontiki"]).arg(&product))?;
@@ -63,6 +64,16 @@ pub(super) fn run(
         }
         Ok(())
     })
+}
+
+/// Clusters with another pod network, proxy, DNS server or containerd.
+fn replacements(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
+    ensure!(
+        crate::kubectl::install(environment, "kubernetes-node=1.34.3", "kube-proxy")?,
+        "kube-proxy comes from conda-forge; install micromamba"
+    );
+    let mut tests = tests(environment, skipped, "binary(faults) & test(/^replacements::/)");
+    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
 }
 
 fn rustdoc(environment: &Environment) -> Result<()> {
