@@ -201,7 +201,7 @@ fn find(root: &Path, name: &str) -> Result<PathBuf> {
         .with_context(|| format!("the package in {} has no {name}", root.display()))
 }
 
-fn sha256(file: &Path) -> Result<String> {
+pub(super) fn sha256(file: &Path) -> Result<String> {
     let line = capture(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
     Ok(line.chars().take(64).collect())
 }

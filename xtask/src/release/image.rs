@@ -7,10 +7,13 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use walkdir::WalkDir;
 
-use super::{bundle, licences, tarball};
+use super::{
+    bundle::{self, sha256},
+    licences, tarball,
+};
 use crate::{
     environment::{Environment, capture},
     package::{
@@ -147,9 +150,4 @@ impl Blob {
         );
         Ok(Blob { path, descriptor })
     }
-}
-
-fn sha256(file: &Path) -> Result<String> {
-    let line = capture(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
-    Ok(line.split_once(' ').context("sha256sum has printed no checksum")?.0.to_owned())
 }
