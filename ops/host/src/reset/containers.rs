@@ -96,7 +96,11 @@ async fn kill_all(layout: &Layout) -> Result<()> {
 fn remove_shim_sockets(layout: &Layout) -> Result<()> {
     let tasks = layout.containerd_state().join("io.containerd.runtime.v2.task/k8s.io");
     for task in names(&tasks) {
-        let address = fs::read_to_string(tasks.join(task).join("address")).unwrap_or_default();
+        let read = |file| fs::read_to_string(tasks.join(&task).join(file)).unwrap_or_default();
+        // The shims of containerd 2 have the first file, older ones the second.
+        let bootstrap: kontiki_json::Value =
+            serde_json::from_str(&read("bootstrap.json")).unwrap_or_default();
+        let address = bootstrap["address"].as_str().map_or_else(|| read("address"), str::to_owned);
         if let Some(name) = address.trim().strip_prefix("unix:///run/containerd/s/") {
             kontiki_files::remove_if_exists(&Path::new("/run/containerd/s").join(name))?;
         }
