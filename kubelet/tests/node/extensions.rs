@@ -7,7 +7,7 @@ use kontiki_kubelet::runtime::{cni_list, programs};
 
 use crate::{
     harness::{TestNode, pod, ready},
-    isolation::ctr,
+    images::ctr,
     outcomes::install_script,
     settings::run,
 };

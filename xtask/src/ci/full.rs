@@ -68,10 +68,8 @@ pub(super) fn run(
 
 /// Clusters with another pod network, proxy, DNS server or containerd.
 fn replacements(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
-    ensure!(
-        crate::kubectl::install(environment, "kubernetes-node=1.34.3", "kube-proxy")?,
-        "kube-proxy comes from conda-forge; install micromamba"
-    );
+    crate::conda::install(environment, "kube-proxy", "kubernetes-node=1.34.3")?
+        .context("kube-proxy comes from conda-forge; install micromamba")?;
     let mut tests = tests(environment, skipped, "binary(faults) & test(/^replacements::/)");
     run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
 }
