@@ -37,7 +37,8 @@ async fn run_to_end(
     input: &str,
 ) -> Result<String, Error> {
     let start = |source| Error::Start { program, source };
-    let mut command = Command::new(program);
+    let found = kontiki_base::programs::find(program);
+    let mut command = Command::new(found.unwrap_or_else(|| program.into()));
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn().map_err(start)?;
     let mut stdin = child.stdin.take().expect("stdin was piped");

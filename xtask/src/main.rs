@@ -58,6 +58,11 @@ const VERBS: &[Verb] = &[
         help: "build the optimised binary and print its path; --pgo: the fastest; --profiling: quick to rebuild",
         run: build::run,
     },
+    Verb {
+        name: "bundle",
+        help: "append containerd and a node's other programs to a binary",
+        run: release::bundle::run,
+    },
     Verb { name: "chaos", help: "run the chaos suite (see --help)", run: chaos::run },
     Verb {
         name: "ci",

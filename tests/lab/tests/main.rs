@@ -1,6 +1,7 @@
 //! Tests of the lab, and of clusters in it. They need root. Tests of faults are in `chaos/tests`.
 
 mod address_families;
+mod bundle;
 mod diagnosis;
 mod host_ports;
 mod install_script;

@@ -15,6 +15,7 @@ use crate::{
 };
 
 const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
+const BUNDLES: &str = "binary(lab) & test(/^bundle::/)";
 /// The black-box tests of the API that do not put a server under load.
 const API: &str = "binary(black_box) & test(/^(grpc|product::(controllers|custom_scale|informers|\
                    one_server|operator|own_routes|python|three_servers|verbs|volumes))::/)";
@@ -34,6 +35,10 @@ pub(super) fn run(
         // One after the other, and with the time to the first pod that they print.
         tests.args(["--ignore-default-filter", "--no-capture"]);
         run_command(tests.env("KONTIKI_RELEASE", &output))
+    })?;
+    timings.step("bundled programs", || {
+        let mut tests = tests(environment, skipped, BUNDLES);
+        run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
     })?;
     if !Arch::Arm64.is_foreign() {
         return Ok(());

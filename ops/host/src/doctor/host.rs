@@ -63,6 +63,9 @@ fn programs(host: &Installation) -> Outcome {
     if !host.is_worker {
         return Outcome::Irrelevant;
     }
+    if kontiki_bundle::is_carried() && !kontiki_bundle::is_unpacked(&host.data_dir) {
+        return Outcome::Skipped("the first start unpacks the bundled programs".to_owned());
+    }
     let remedy = "provide that; a server with --no-agent needs none of it";
     let checks = [
         preflight::check_programs(&host.common),

@@ -127,7 +127,8 @@ fn tail(path: &Path) -> Result<String> {
 async fn output(line: &str) -> Result<String> {
     let mut words = line.split(' ');
     let program = words.next().unwrap_or_default();
-    let mut command = Command::new(program);
+    let found = kontiki_base::programs::find(program);
+    let mut command = Command::new(found.unwrap_or_else(|| program.into()));
     command.args(words).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child =
         command.kill_on_drop(true).spawn().with_context(|| format!("cannot run {program}"))?;
