@@ -18,7 +18,7 @@ do mount --bind /dev/null $file; done";
 /// The runc that the oldest shim calls.
 const RUNC_OF_SHIM: &str =
     "env $(grep -z ^PATH= /proc/$(pgrep -o containerd-shim)/environ) runc --version | head -1";
-const EXEC: &str = "kontiki kubectl exec data -- /demo-web touch /data/file";
+const EXEC: &str = "kontiki kubectl exec data -- /bin/demo-web touch /data/file";
 
 #[test]
 fn upgrade_and_rollback_replace_the_programs_under_running_pods() -> Result<()> {

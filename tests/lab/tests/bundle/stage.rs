@@ -10,9 +10,8 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_lab::{
-    Daemon, Host,
+    Daemon, Host, Signal,
     cluster::{Cluster, product},
-    daemon::Signal,
 };
 use kontiki_testkit::{Observation, programs};
 
@@ -128,7 +127,8 @@ impl Stage {
 
     /// Replaces the pods that have host ports, which takes a working kubelet on each node.
     pub(super) fn replace_pods(&self) -> Result<String> {
-        self.cluster.kontiki(&["delete", "pods", "-l", "app=web"])?;
+        let pods = "$(kontiki get pods -o name | grep web-)";
+        self.shell("s1", &format!("kontiki delete {pods}"))?;
         self.pods()
     }
 
