@@ -127,8 +127,7 @@ impl Stage {
 
     /// Replaces the pods that have host ports, which takes a working kubelet on each node.
     pub(super) fn replace_pods(&self) -> Result<String> {
-        let pods = "$(kontiki get pods -o name | grep web-)";
-        self.shell("s1", &format!("kontiki delete {pods}"))?;
+        self.cluster.kontiki(&["delete", "pods", "-l", "app=web", "--timeout=120s"])?;
         self.pods()
     }
 
