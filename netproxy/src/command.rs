@@ -1,4 +1,4 @@
-//! Runs network programs such as `nft` and `ip` with a timeout.
+//! Runs network programs such as `nft` and `iptables` with a timeout.
 
 use std::{process::Stdio, time::Duration};
 

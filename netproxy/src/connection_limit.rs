@@ -7,15 +7,11 @@
 
 mod plan;
 
-use std::{
-    collections::BTreeSet,
-    io::{self, BufRead, BufReader},
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use ipnet::IpNet;
 use kontiki_base::errors::error_chain;
+use kontiki_netlink::{Error, blocking, conntrack};
 use plan::{Counts, Limit, PORTS, room_for_one};
 use tokio::time::{Instant, sleep};
 
@@ -62,13 +58,11 @@ pub(crate) async fn run(pods: Vec<IpNet>) {
         }
         lowest = setting("count").unwrap_or(size);
         let ranges = pods.clone();
-        let counted =
-            tokio::task::spawn_blocking(move || Ok(count(&ranges)?.limits(capacity))).await;
-        let (next, next_room) =
-            counted.map_err(io::Error::other).flatten().unwrap_or_else(|error| {
-                tracing::warn!("cannot count the connections of pods with conntrack: {error}");
-                (BTreeSet::new(), capacity)
-            });
+        let counted = blocking(move || Ok(count(&ranges)?.limits(capacity))).await;
+        let (next, next_room) = counted.unwrap_or_else(|error| {
+            tracing::warn!("cannot count the connections of pods: {}", error_chain(&error));
+            (BTreeSet::new(), capacity)
+        });
         apply(&next, &[]).await;
         for (pod, destination) in next.difference(&limits) {
             let destination = destination.map(tracing::field::display);
@@ -107,19 +101,8 @@ async fn apply(limits: &BTreeSet<Limit>, throttled: &[IpNet]) {
     }
 }
 
-/// Reads the table line by line: as text it has tens of megabytes.
-///
-/// Both families at once. To list one that has few entries, the kernel walks the whole table without a
-/// pause, and the CPU handles no packets meanwhile.
-fn count(pods: &[IpNet]) -> io::Result<Counts> {
-    let mut command = Command::new("conntrack");
-    let mut child = command.arg("-L").stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let lines = BufReader::new(child.stdout.take().expect("stdout was piped")).lines();
+fn count(pods: &[IpNet]) -> Result<Counts, Error> {
     let mut counts = Counts::default();
-    lines.map_while(Result::ok).for_each(|line| counts.add(&line, pods));
-    let status = child.wait()?;
-    if !status.success() {
-        return Err(io::Error::other(status.to_string()));
-    }
+    conntrack::for_each(|connection| counts.add(connection, pods))?;
     Ok(counts)
 }

@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! informers ─> observed ─┬─> plan ─> ruleset ─> nftables     (conntrack for removed UDP endpoints)
-//!                        ├─> pod_network ────> ip, nft     (routes and tunnels to other nodes)
+//!                        ├─> pod_network ────> netlink, nft (routes and tunnels to other nodes)
 //!                        ├─> announce         (addresses of load balancers by ARP and NDP)
 //!                        └─> dns (reads the state for each query)
 //! ```

@@ -2,8 +2,8 @@
 //! through tunnels elsewhere.
 //!
 //! ```text
-//! Nodes -> peers ----------------+-> plan -> tunnels: ip, bridge, wg
-//! kernel: interfaces -> uplink --'     |---> routes: ip
+//! Nodes -> peers ----------------+-> plan -> tunnels: netlink
+//! kernel: interfaces -> uplink --'     |---> routes: netlink
 //!                                      |---> rules: nft
 //!                                      '---> MTU of new pods (kubelet), annotations of the Node
 //! ```
@@ -19,6 +19,7 @@ mod peer;
 mod plan;
 mod rules;
 mod service;
+mod tunnel;
 mod uplink;
 mod vxlan;
 mod wireguard;

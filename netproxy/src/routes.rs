@@ -1,5 +1,6 @@
 //! Where the pods of nodes are, and the kernel's routes to them.
 
+mod kernel;
 mod table;
 
 use std::net::IpAddr;
@@ -7,8 +8,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 
-pub use self::table::{Device, Hop, Routes, Table, apply};
-pub(crate) use self::table::{TUNNEL_MARK, parse_range};
+pub use self::{
+    kernel::apply,
+    table::{Device, Hop, Routes, Table},
+};
+pub(crate) use self::{kernel::was_ours, table::TUNNEL_MARK};
 
 /// The addresses by which other nodes reach a node.
 pub fn internal_addresses(node: &Node) -> Vec<IpAddr> {

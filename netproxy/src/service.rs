@@ -189,6 +189,7 @@ impl Service {
             node_ips: self.options.node_ips.clone(),
             cluster_cidrs: self.options.cluster_cidrs.clone(),
             wireguard_key: self.options.wireguard_key.clone(),
+            may_roll_back: self.options.may_roll_back,
         };
         let (client, nodes) = (self.client.clone(), self.objects.nodes.clone());
         let network = pod_network::Service::new(options, client, nodes, self.pod_mtu.clone());

@@ -151,6 +151,7 @@ fn proxy_options(config: &Common, identity: &NodeIdentity) -> kontiki_netproxy::
         network_policies: config.network_policies && cluster.pod_network != Mode::None,
         pod_network: cluster.pod_network,
         wireguard_key: config.data_dir.join("wireguard.key"),
+        may_roll_back: config.may_roll_back,
         ..kontiki_netproxy::Options::default()
     }
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use kontiki_netlink::conntrack::Connection;
 
 use crate::tables;
 
@@ -43,10 +44,9 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// Counts a line of `conntrack -L`.
-    pub(super) fn add(&mut self, line: &str, pods: &[IpNet]) {
+    pub(super) fn add(&mut self, connection: &Connection, pods: &[IpNet]) {
         self.total += 1;
-        let Some((source, destination)) = parse(line) else { return };
+        let (source, destination) = (connection.original.source.ip(), masqueraded_to(connection));
         if pods.iter().any(|range| range.contains(&source)) {
             *self.held.entry((source, None)).or_default() += 1;
             if destination.is_some() {
@@ -94,19 +94,12 @@ pub(super) fn room_for_one(free: u64) -> u64 {
     free * 2 / 3
 }
 
-/// The source of a connection, and its destination if it is masqueraded.
-fn parse(line: &str) -> Option<(IpAddr, Option<Destination>)> {
-    // Each field is there twice: for the first packet, and for replies.
-    let (head, rest) = line.split_once("src=")?;
-    let (source, rest) = rest.split_once(' ')?;
-    let destination = || {
-        let mut reply = rest.split_once("src=")?.1.split(' ');
-        let address = reply.next()?.parse().ok()?;
-        reply.next()?.strip_prefix("dst=").filter(|replied_to| *replied_to != source)?;
-        let port = reply.next()?.strip_prefix("sport=")?.parse().ok()?;
-        Some(Destination { address, protocol: head.split_whitespace().nth(1)?.parse().ok()?, port })
-    };
-    Some((source.parse().ok()?, destination()))
+/// The destination of a connection that takes one of the node's source ports.
+fn masqueraded_to(connection: &Connection) -> Option<Destination> {
+    let Connection { protocol, original, reply, .. } = *connection;
+    let (address, port) = (reply.source.ip(), reply.source.port());
+    let is_masqueraded = reply.destination.ip() != original.source.ip();
+    (is_masqueraded && port != 0).then_some(Destination { address, protocol, port })
 }
 
 /// The transaction that replaces the table. Pods in the `throttled` ranges open connections slowly.
@@ -157,6 +150,8 @@ pub(super) fn rules(limits: &BTreeSet<Limit>, throttled: &[IpNet]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_netlink::conntrack::Tuple;
+
     use super::*;
 
     #[test]
@@ -177,11 +172,11 @@ mod tests {
         ] {
             let (mut counts, pods) = (Counts::default(), ["10.42.0.0/16".parse().unwrap()]);
             for (source, replies, number) in connections {
-                let line = format!(
-                    "tcp      6 99 TIME_WAIT src={source} dst=10.43.0.1 sport=1 dport=80 \
-                     src=192.0.2.9 dst={replies} sport=443 dport=2 [ASSURED] mark=0 use=1"
-                );
-                (0..*number).for_each(|_| counts.add(&line, &pods));
+                let at = |text: &str, port| SocketAddr::new(text.parse().unwrap(), port);
+                let original = Tuple { source: at(source, 1), destination: at("10.43.0.1", 80) };
+                let reply = Tuple { source: at("192.0.2.9", 443), destination: at(replies, 2) };
+                let connection = Connection { protocol: 6, original, reply, is_syn_sent: false };
+                (0..*number).for_each(|_| counts.add(&connection, &pods));
             }
             let text = rules(&counts.limits(capacity).0, &[]);
             let prefix = format!("add element {TABLE} ");

@@ -11,11 +11,15 @@ use hickory_proto::{
     op::{Message, OpCode, Query, ResponseCode},
     rr::{DNSClass, Record, RecordType},
 };
-use ipnet::IpNet;
 use kontiki_base::{
     backoff::Backoff,
     errors::error_chain,
     tasks::{TaskKind, Tasks},
+};
+use kontiki_netlink::{
+    address::{self, AddressScope},
+    blocking,
+    link::LOOPBACK,
 };
 use rand::seq::SliceRandom;
 use tokio::{
@@ -29,7 +33,7 @@ use super::{
     upstream::{Upstreams, read_framed, write_framed},
     zone::{Resolution, Zone},
 };
-use crate::{accept::accept, command, metrics::METRICS, observed::Observed};
+use crate::{accept::accept, metrics::METRICS, observed::Observed};
 
 const PORT: u16 = 53;
 /// Most concurrent forwarded queries over UDP. More are refused, and clients retry.
@@ -43,8 +47,8 @@ const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 enum Error {
     /// The address cannot be added to the node.
-    #[error("cannot add the address to the node")]
-    Address(#[from] command::Error),
+    #[error(transparent)]
+    Address(#[from] kontiki_netlink::Error),
     /// The port is probably in use.
     #[error(
         "cannot listen on {address} (is there another name server on this host, on all of its addresses?)"
@@ -91,11 +95,7 @@ impl Server {
 
     /// Adds `address` to the node and serves queries there until the UDP or TCP server fails.
     async fn listen(&self, address: IpAddr, tasks: &Tasks) -> Result<(), Error> {
-        let range = IpNet::from(address).to_string();
-        // So that the kernel does not use it as a source address.
-        let quiet = if address.is_ipv4() { ["scope", "host"] } else { ["preferred_lft", "0"] };
-        let words = [&["addr", "replace", range.as_str(), "dev", "lo"], &quiet[..]].concat();
-        command::run("ip", &words, "").await?;
+        blocking(move || address::set(LOOPBACK, address, AddressScope::Host)).await?;
         let address = SocketAddr::new(address, PORT);
         let failed = |source| Error::Listen { address, source };
         let socket = Arc::new(UdpSocket::bind(address).await.map_err(failed)?);

@@ -1,64 +1,60 @@
-//! Tells when the node's interfaces, addresses or routing rules change.
+//! Tells when the node's interfaces change, or when routes and rules of ours are deleted.
 
 use std::{io, os::fd::OwnedFd, time::Duration};
 
-use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, Socket, Type};
+use kontiki_netlink::events;
 use tokio::{
     io::unix::AsyncFd,
     time::{sleep, timeout},
 };
 
-use crate::async_fd;
+use crate::{async_fd, routes};
 
-/// How long further changes are awaited. Each pod that starts makes some.
-const DEBOUNCE: Duration = Duration::from_secs(1);
+/// Enough for what we have made. Other messages are not read, so they may be cut off.
+const MESSAGE_MAX: usize = 1024;
 
-/// Messages are not read, so they may be cut off.
-const MESSAGE_MAX: usize = 64;
-
-/// A socket that receives the kernel's messages about interfaces and addresses.
-pub(super) struct LinkChanges(AsyncFd<OwnedFd>);
+/// A socket that receives the kernel's notifications.
+pub(super) struct LinkChanges {
+    socket: AsyncFd<OwnedFd>,
+    is_relevant: fn(&[u8]) -> bool,
+    /// How long further changes are awaited.
+    debounce: Duration,
+}
 
 impl LinkChanges {
+    /// Reports changes of interfaces and addresses. Each pod that starts makes some.
     pub(super) fn open() -> io::Result<LinkChanges> {
-        LinkChanges::subscribe(
-            libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR,
-        )
+        let groups = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
+        Ok(LinkChanges {
+            socket: async_fd::readable(events::subscribe(&groups)?)?,
+            is_relevant: |_| true,
+            debounce: Duration::from_secs(1),
+        })
     }
 
-    /// Reports changes of routing rules, not of links.
-    pub(super) fn for_rules() -> io::Result<LinkChanges> {
-        LinkChanges::subscribe(
-            (1 << (libc::RTNLGRP_IPV4_RULE - 1)) | (1 << (libc::RTNLGRP_IPV6_RULE - 1)),
-        )
-    }
-
-    fn subscribe(mask: libc::c_int) -> io::Result<LinkChanges> {
-        let protocol = Protocol::from(libc::NETLINK_ROUTE);
-        let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(protocol))?;
-        socket.bind(&groups(mask))?;
-        socket.set_nonblocking(true)?;
-        Ok(LinkChanges(async_fd::readable(socket)?))
+    /// Reports that a route or rule of ours, or the address of a tunnel, was deleted. systemd-networkd
+    /// deletes what it does not know whenever it configures an interface.
+    pub(super) fn for_removals() -> io::Result<LinkChanges> {
+        let groups = [
+            libc::RTNLGRP_IPV4_IFADDR,
+            libc::RTNLGRP_IPV4_ROUTE,
+            libc::RTNLGRP_IPV4_RULE,
+            libc::RTNLGRP_IPV6_ROUTE,
+            libc::RTNLGRP_IPV6_RULE,
+        ];
+        Ok(LinkChanges {
+            socket: async_fd::readable(events::subscribe(&groups)?)?,
+            is_relevant: |message| events::deleted(message).any(|one| routes::was_ours(&one)),
+            debounce: Duration::from_millis(100),
+        })
     }
 
     /// Waits for changes, and until they have probably ended.
     pub(super) async fn next(&self) {
-        // An error means that messages were lost, which are changes too.
-        let _ = async_fd::read(&self.0, MESSAGE_MAX).await;
-        sleep(DEBOUNCE).await;
-        let more = || timeout(Duration::ZERO, async_fd::read(&self.0, MESSAGE_MAX));
-        while let Ok(Ok(_)) = more().await {}
+        let read = || async_fd::read(&self.socket, MESSAGE_MAX);
+        // An error means that messages were lost, which may have been relevant.
+        while read().await.is_ok_and(|message| !(self.is_relevant)(&message)) {}
+        sleep(self.debounce).await;
+        while let Ok(Ok(_)) = timeout(Duration::ZERO, read()).await {}
     }
-}
-
-#[expect(unsafe_code, reason = "socket2 has no type for addresses of netlink")]
-fn groups(groups: libc::c_int) -> SockAddr {
-    let mut storage = SockAddrStorage::zeroed();
-    // SAFETY: `sockaddr_nl` is an address type, which fits and has no invalid values.
-    let netlink = unsafe { storage.view_as::<libc::sockaddr_nl>() };
-    netlink.nl_family = libc::sa_family_t::try_from(libc::AF_NETLINK).expect("a small constant");
-    netlink.nl_groups = groups.cast_unsigned();
-    let length = libc::socklen_t::try_from(size_of::<libc::sockaddr_nl>()).expect("12 bytes");
-    // SAFETY: the storage was initialised above, with this length.
-    unsafe { SockAddr::new(storage, length) }
 }

@@ -29,6 +29,8 @@ pub(super) struct Rules<'a> {
     pub(super) remote: &'a BTreeSet<IpAddr>,
     /// The tunnels that are in use.
     pub(super) tunnels: &'a [Device],
+    /// Whether pods may reach other nodes only through WireGuard.
+    pub(super) is_encrypted: bool,
 }
 
 impl Rules<'_> {
@@ -56,6 +58,9 @@ impl Rules<'_> {
             text += &chain("prerouting", "filter", "prerouting", "-90", &mark());
             text += &chain("input", "filter", "input", "filter", &drop_from_others());
             text += &chain("postrouting", "nat", "postrouting", "99", &self.sources());
+        }
+        if self.is_encrypted {
+            text += &chain("unencrypted", "filter", "postrouting", "filter", &drop_unencrypted());
         }
         text
     }
@@ -112,6 +117,23 @@ fn mark() -> Vec<String> {
     let rules = sides.map(|sides| {
         ["ct direction original", "ct direction reply ct status ! dnat"]
             .map(|connection| format!("{sides} {connection} {set}"))
+    });
+    rules.concat()
+}
+
+/// Drops what would take the default route after another program has deleted our rule or routes.
+fn drop_unencrypted() -> Vec<String> {
+    let tunnel = Device::Wireguard.name();
+    let rules = [("ip", 4), ("ip6", 6)].map(|(ip, digit)| {
+        [
+            // What came through the tunnel and goes on to a third node is sent as this node's own.
+            format!(
+                "meta mark & {TUNNEL_MARK:#x} != 0 {ip} saddr @pods{digit} {ip} daddr @remote{digit} \
+                 iifname != {tunnel:?} oifname != {tunnel:?} drop"
+            ),
+            // Routes to local pods and through WireGuard have no gateway.
+            format!("{ip} daddr @pods{digit} rt {ip} nexthop != @pods{digit} drop"),
+        ]
     });
     rules.concat()
 }

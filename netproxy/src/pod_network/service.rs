@@ -17,6 +17,7 @@ use super::{
     peer::{KEY_ANNOTATION, NETWORKS_ANNOTATION, NO_NETWORKS, Peer, address},
     plan::{self, Local, Plan},
     rules::{self, Rules},
+    tunnel,
     uplink::{self, Uplink},
     vxlan, wireguard,
 };
@@ -47,13 +48,15 @@ pub struct Options {
     pub cluster_cidrs: Vec<IpNet>,
     /// The file with the private key for WireGuard.
     pub wireguard_key: PathBuf,
+    /// Whether release 0.2.0 must be able to take over the routing rules.
+    pub may_roll_back: bool,
 }
 
 /// Why something is not as planned.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("cannot read the node's interfaces")]
-    Uplink(#[source] command::Error),
+    Uplink(#[source] kontiki_netlink::Error),
     #[error("no interface has the node's address {0:?}: give another one with --node-ip")]
     NoInterface(Vec<IpAddr>),
     #[error(
@@ -61,11 +64,11 @@ enum Error {
          {} must be free",
         vxlan::PORT
     )]
-    Vxlan(#[source] command::Error),
+    Vxlan(#[source] kontiki_netlink::Error),
     #[error("pods cannot reach other nodes")]
     Wireguard(#[source] wireguard::Error),
     #[error("cannot update routes to pods of other nodes")]
-    Routes(#[source] command::Error),
+    Routes(#[source] kontiki_netlink::Error),
     #[error("cannot write the rules of the pod network")]
     Rules(#[source] command::Error),
 }
@@ -84,7 +87,7 @@ pub struct Service {
 struct Written {
     uplink: Uplink,
     rules: String,
-    wireguard: String,
+    has_wireguard: bool,
     problems: BTreeSet<String>,
 }
 
@@ -117,7 +120,7 @@ impl Service {
     }
 
     async fn follow(&mut self, changed: &Notify, annotations: &[Annotation; 2]) {
-        let (links, rules) = (LinkChanges::open(), LinkChanges::for_rules());
+        let (links, rules) = (LinkChanges::open(), LinkChanges::for_removals());
         if let Err(error) = &links {
             tracing::warn!("changes of interfaces are noticed late: {error}");
         }
@@ -128,7 +131,7 @@ impl Service {
                 table.written();
             }
             let check_at = Instant::now() + CHECK_INTERVAL;
-            // Network managers remove the rules of others when they start.
+            // Network managers remove the routes and rules of others when they start.
             let mut rule_change = std::pin::pin!(next(rules.as_ref().ok()));
             loop {
                 tokio::select! { biased;
@@ -220,7 +223,7 @@ impl Service {
             let is_published = own.is_some_and(|own| own.key.is_some());
             if let Err(error) = self.wireguard(&plan, key, is_published).await {
                 errors.push(Error::Wireguard(error));
-                let has_worked = !self.written.wireguard.is_empty();
+                let has_worked = self.written.has_wireguard;
                 if !(has_worked && local.uplink.tunnels.contains(&Device::Wireguard)) {
                     plan.routes = plan.routes.without(Device::Wireguard);
                 }
@@ -229,13 +232,13 @@ impl Service {
         for device in [Device::Vxlan4, Device::Vxlan6] {
             if let Err(error) = self.vxlan(device, &local, &plan).await {
                 errors.push(Error::Vxlan(error));
-                // A tunnel that works does not stop because a program could not be run.
+                // A tunnel that works does not stop because one of its entries could not be written.
                 if !local.uplink.tunnels.contains(&device) {
                     plan.routes = plan.routes.without(device);
                 }
             }
         }
-        if let Err(error) = routes::apply(&plan.routes).await {
+        if let Err(error) = routes::apply(&plan.routes, self.options.may_roll_back).await {
             errors.push(Error::Routes(error));
         }
         self.write_rules(&local, &peers, &plan, errors).await;
@@ -249,10 +252,11 @@ impl Service {
         annotation: &Annotation,
         is_published: bool,
     ) -> Result<(), wireguard::Error> {
-        let keys = wireguard::keys(&self.options.wireguard_key).await?;
+        let keys = wireguard::keys(&self.options.wireguard_key)?;
         let remotes = plan.tunnels.get(&Device::Wireguard).map_or(&[][..], Vec::as_slice);
-        wireguard::apply(&keys, plan.mtu, remotes, &mut self.written.wireguard).await?;
-        let accepted = accept_other_ways(Device::Wireguard, &plan.routes.pods).await;
+        wireguard::apply(&keys, plan.mtu, remotes).await?;
+        self.written.has_wireguard = true;
+        let accepted = tunnel::accept_other_ways(Device::Wireguard, &plan.routes.pods).await;
         accepted.map_err(wireguard::Error::Configure)?;
         // Others use the key only once this node can receive their packets.
         annotation.set(keys.public);
@@ -267,13 +271,12 @@ impl Service {
         device: Device,
         local: &Local,
         plan: &Plan,
-    ) -> Result<(), command::Error> {
+    ) -> Result<(), kontiki_netlink::Error> {
         let Some(remotes) = plan.tunnels.get(&device) else { return Ok(()) };
         let family = if device == Device::Vxlan4 { Family::V4 } else { Family::V6 };
         let Some(own) = address(&local.uplink.addresses, family) else { return Ok(()) };
-        let exists = local.uplink.tunnels.contains(&device);
-        vxlan::apply(device, exists, &local.name, own, plan.mtu, remotes).await?;
-        accept_other_ways(device, &local.ranges).await
+        vxlan::apply(device, &local.name, own, plan.mtu, remotes).await?;
+        tunnel::accept_other_ways(device, &local.ranges).await
     }
 
     async fn write_rules(
@@ -293,6 +296,7 @@ impl Service {
             nodes: &nodes,
             own: &local.uplink.addresses,
             tunnels: &tunnels,
+            is_encrypted: plan.routes.are_encrypted(),
         };
         let text = rules.text();
         if text == self.written.rules {
@@ -311,9 +315,8 @@ impl Service {
                 || (*device == Device::Wireguard && self.options.mode == Mode::Wireguard)
         };
         for device in existing.iter().filter(|device| !is_used(device)) {
-            let name = device.name();
-            if let Err(error) = command::run("ip", &["link", "del", name], "").await {
-                tracing::debug!("cannot remove {name}: {}", error_chain(&error));
+            if let Err(error) = tunnel::remove(*device).await {
+                tracing::debug!("{}", error_chain(&error));
             }
         }
     }
@@ -324,23 +327,4 @@ async fn next(links: Option<&LinkChanges>) {
         Some(links) => links.next().await,
         None => std::future::pending().await,
     }
-}
-
-/// Accepts what nodes send to pods through the tunnel, although packets to those nodes leave outside of it,
-/// which a strict reverse path filter would drop.
-async fn accept_other_ways(device: Device, pods: &[IpNet]) -> Result<(), command::Error> {
-    let name = device.name();
-    // Without an address, the kernel treats a loose filter as a strict one.
-    if let Some(range) = pods.iter().find(|range| Family::from_address(range.addr()) == Family::V4)
-    {
-        let address = format!("{}/32", range.network());
-        let words = ["address", "replace", &address, "dev", name, "scope", "link"];
-        command::run("ip", &words, "").await?;
-    }
-    let path = format!("/proc/sys/net/ipv4/conf/{name}/rp_filter");
-    // The higher value of the device's and the host's own setting counts; 2 is loose.
-    if let Err(error) = std::fs::write(&path, "2") {
-        tracing::debug!("cannot write {path}: {error}");
-    }
-    Ok(())
 }

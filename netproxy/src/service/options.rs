@@ -34,6 +34,8 @@ pub struct Options {
     pub pod_network: pod_network::Mode,
     /// The file with the node's private key for WireGuard.
     pub wireguard_key: PathBuf,
+    /// Whether release 0.2.0 must be able to take over the routing rules.
+    pub may_roll_back: bool,
 }
 
 impl Options {
@@ -64,6 +66,7 @@ impl Default for Options {
             network_policies: true,
             pod_network: pod_network::Mode::default(),
             wireguard_key: PathBuf::from("wireguard.key"),
+            may_roll_back: false,
         }
     }
 }

@@ -99,6 +99,7 @@ fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Receiver<Optio
                 node_ips: Vec::new(),
                 cluster_cidrs: vec![range("10.42.0.0/16"), range("fd42::/56")],
                 wireguard_key: "/dev/null/wireguard.key".into(),
+                may_roll_back: false,
             };
             Service::new(options, client, nodes, sender).run(tasks).await;
         });

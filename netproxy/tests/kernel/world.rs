@@ -182,7 +182,9 @@ impl World {
         for endpoints in [self.table.udp_endpoints(), self.table.tcp_endpoints()] {
             self.runtime.block_on(async {
                 let stale = conntrack::find_stale(&endpoints, &[[10, 99, 0, 11].into()]).await;
-                conntrack::delete(stale.expect("conntrack is installed")).await.expect("it works");
+                conntrack::delete(stale.expect("the kernel tracks connections"))
+                    .await
+                    .expect("it works");
             });
         }
     }
@@ -203,7 +205,7 @@ impl World {
             let text = changes.transaction.text.clone();
             let committed = changes.transaction.commit(&mut Netlink::default()).await;
             committed.unwrap_or_else(|error| panic!("{error:?}\n{text}"));
-            conntrack::delete(changes.stale_flows).await.expect("conntrack is installed");
+            conntrack::delete(changes.stale_flows).await.expect("the kernel tracks connections");
         });
     }
 

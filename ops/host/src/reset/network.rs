@@ -4,7 +4,7 @@ use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result};
 use ipnet::IpNet;
-use kontiki_json::Value;
+use kontiki_netlink::{address, link, route};
 use kontiki_netproxy::{
     command,
     command::Error,
@@ -26,12 +26,11 @@ pub(super) async fn remove(layout: &Layout) -> Result<()> {
         .await
         .context("cannot remove the rules of iptables")?;
     remove_tables().await.context("cannot remove the tables of nftables")?;
-    match routes::apply(&Routes::default()).await {
-        Ok(()) | Err(Error::Start { .. }) => {}
-        Err(error) => return Err(error).context("cannot remove the routes to other nodes"),
-    }
-    remove_links(layout).await.context("cannot remove the links of pods and tunnels")?;
-    remove_dns_addresses(layout).await.context("cannot remove the address of the DNS server")?;
+    routes::apply(&Routes::default(), false)
+        .await
+        .context("cannot remove the routes to other nodes")?;
+    remove_links(layout).context("cannot remove the links of pods and tunnels")?;
+    remove_dns_addresses(layout).context("cannot remove the address of the DNS server")?;
     remove_cni_results()
 }
 
@@ -54,32 +53,29 @@ async fn remove_tables() -> Result<(), Error> {
 }
 
 /// The link of a pod that was killed is found by the route to its address.
-async fn remove_links(layout: &Layout) -> Result<(), Error> {
-    let mut links: Vec<String> = Device::ALL.map(|device| device.name().to_owned()).into();
-    for address in names(&layout.kubelet().join("cni/data").join(NETWORK)) {
-        let Ok(parsed) = address.parse::<IpAddr>() else { continue };
-        let family = if parsed.is_ipv4() { "-4" } else { "-6" };
-        let routes = list("ip", &[family, "-j", "route", "show", &address]).await?;
-        let routes: Value = serde_json::from_str(&routes).unwrap_or_default();
-        let link = routes[0]["dev"].as_str().filter(|link| link.starts_with("veth"));
-        links.extend(link.filter(|_| routes[0]["gateway"].is_null()).map(str::to_owned));
-    }
-    for link in &links {
-        if let Err(error) = command::run("ip", &["link", "del", "dev", link], "").await
-            && command::run("ip", &["link", "show", "dev", link], "").await.is_ok()
-        {
-            return Err(error);
+fn remove_links(layout: &Layout) -> Result<()> {
+    let pods: Vec<IpNet> = names(&layout.kubelet().join("cni/data").join(NETWORK))
+        .into_iter()
+        .filter_map(|name| Some(name.parse::<IpAddr>().ok()?.into()))
+        .collect();
+    let routes = route::list(|route| {
+        route.table == route::MAIN && route.gateway.is_none() && pods.contains(&route.destination)
+    })?;
+    for link in link::list()? {
+        let has_pod = routes.iter().any(|route| route.link == Some(link.index));
+        let is_tunnel = Device::ALL.iter().any(|device| device.name() == link.name);
+        if is_tunnel || has_pod && link.name.starts_with("veth") {
+            link::delete(&link.name)?;
         }
     }
     Ok(())
 }
 
-async fn remove_dns_addresses(layout: &Layout) -> Result<(), Error> {
+fn remove_dns_addresses(layout: &Layout) -> Result<()> {
     let Some(state) = layout.state.as_ref().filter(|_| layout.is_worker()) else { return Ok(()) };
-    let present = list("ip", &["-o", "address", "show", "dev", "lo"]).await?;
-    for address in state.cluster.cluster_dns.iter().map(|dns| IpNet::from(*dns).to_string()) {
-        if present.split_whitespace().any(|word| word == address) {
-            command::run("ip", &["address", "del", &address, "dev", "lo"], "").await?;
+    for present in address::list()?.iter().map(|address| address.local.addr()) {
+        if state.cluster.cluster_dns.contains(&present) {
+            address::delete(link::LOOPBACK, present)?;
         }
     }
     Ok(())

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use kontiki_netlink::{conntrack, describe};
 use tokio::{io::AsyncReadExt, process::Command};
 
 use super::{
@@ -23,13 +24,15 @@ const LOG_BYTES_MAX: u64 = FILE_BYTES_MAX as u64 / 2;
 
 const SYSTEM_FILES: [&str; 5] =
     ["/etc/os-release", "/proc/version", "/proc/loadavg", "/proc/meminfo", "/proc/mounts"];
-/// Files of a worker, and the commands that print them.
-const WORKER_COMMANDS: [(&str, &str); 5] = [
-    ("addresses", "ip address show"),
-    ("routes", "ip route show table all"),
-    ("routing-rules", "ip rule show"),
-    ("nftables", "nft list ruleset"),
-    ("conntrack", "conntrack -S"),
+
+type Describe = fn() -> Result<String, kontiki_netlink::Error>;
+
+/// Files about a worker's network.
+const NETWORK_FILES: [(&str, Describe); 4] = [
+    ("addresses", describe::addresses),
+    ("routes", describe::routes),
+    ("routing-rules", describe::rules),
+    ("conntrack", conntrack::statistics),
 ];
 
 /// The tokens that this host has, to remove them wherever they turn up.
@@ -93,10 +96,12 @@ pub(super) async fn collect(
             &host.data_dir.join("kubelet/containerd/containerd.log"),
         )
         .await?;
-        for (name, command) in WORKER_COMMANDS {
-            let text = archive.read(output(command)).await;
-            archive.add(&format!("host/{name}.txt"), text)?;
+        for (name, describe) in NETWORK_FILES {
+            let text = archive.read(on_thread(archive.step_timeout(), describe)).await;
+            archive.add(&format!("host/{name}.txt"), text.and_then(|text| Ok(text?)))?;
         }
+        let ruleset = archive.read(output("nft list ruleset")).await;
+        archive.add("host/nftables.txt", ruleset)?;
     }
     Ok(())
 }

@@ -1,0 +1,83 @@
+//! The IP addresses of links.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use netlink_packet_core::Parseable;
+pub use netlink_packet_route::address::AddressScope;
+use netlink_packet_route::{
+    RouteNetlinkMessage::{DelAddress, GetAddress, NewAddress},
+    address::{
+        AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage, AddressMessageBuffer,
+        CacheInfo,
+    },
+};
+
+use crate::{
+    Error,
+    attributes::{Attributes, family},
+    socket::{self, CREATE_OR_REPLACE, Request},
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Address {
+    /// The index of its link.
+    pub link: u32,
+    /// The address, with the prefix length of its network.
+    pub local: IpNet,
+    pub scope: AddressScope,
+    pub flags: AddressHeaderFlags,
+    /// Only IPv4 has labels. The default is the link's name.
+    pub label: Option<String>,
+}
+
+pub fn list() -> Result<Vec<Address>, Error> {
+    let listed = socket::dump(&GetAddress(AddressMessage::default()), decode);
+    listed.map_err(|cause| Error::new("list the addresses", cause))
+}
+
+/// Gives a link a single address, which the kernel does not choose as a source outside of `scope`.
+/// The scope of an IPv6 address cannot be set, so that one is deprecated instead.
+pub fn set(link: u32, address: IpAddr, scope: AddressScope) -> Result<(), Error> {
+    let mut request = message(link, address);
+    request.header.scope = scope;
+    if address.is_ipv6() {
+        // Otherwise no socket can be bound to it for a moment, even on `lo`.
+        request.header.flags = AddressHeaderFlags::Nodad;
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid = u32::MAX;
+        request.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+    }
+    let action = format!("add the address {address}");
+    socket::execute([Request::new(NewAddress(request), CREATE_OR_REPLACE, action)])
+}
+
+/// Deletes a single address if the link has it.
+pub fn delete(link: u32, address: IpAddr) -> Result<(), Error> {
+    let (request, action) = (message(link, address), format!("delete the address {address}"));
+    socket::execute([Request::new(DelAddress(request), 0, action).ignoring(libc::EADDRNOTAVAIL)])
+}
+
+fn message(link: u32, address: IpAddr) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    message.header.family = family(address);
+    message.header.prefix_len = IpNet::from(address).prefix_len();
+    message.header.index = link;
+    message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
+    message
+}
+
+pub(crate) fn decode(payload: &[u8]) -> Option<Address> {
+    let buffer = AddressMessageBuffer::new_checked(payload).ok()?;
+    let header = AddressHeader::parse(&buffer).ok()?;
+    let attributes = Attributes::<4>::new(buffer.payload());
+    // If there are both, the second is that of the link's other end.
+    let local = attributes.address(libc::IFA_LOCAL).or(attributes.address(libc::IFA_ADDRESS))?;
+    Some(Address {
+        link: header.index,
+        local: IpNet::new(local, header.prefix_len).ok()?,
+        scope: header.scope,
+        flags: header.flags,
+        label: attributes.text(libc::IFA_LABEL),
+    })
+}

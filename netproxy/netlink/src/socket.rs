@@ -1,0 +1,222 @@
+//! Sends requests and reads their replies. Each call has a socket of its own, so none finds what an
+//! earlier one has left unread.
+
+use std::io;
+
+use netlink_packet_core::{
+    NLM_F_ACK_TLVS, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REPLACE, NLM_F_REQUEST,
+    NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+    NetlinkSerializable,
+};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+
+use crate::{Error, attributes::Attributes, error::Cause};
+
+/// Requests in one system call. If all fail, their errors still fit into a socket's default buffer.
+const BATCH_MAX: usize = 64;
+/// The kernel fills 32 KiB, and more only for a single link with many names.
+const DATAGRAM_MAX: usize = 128 * 1024;
+/// How often a dump is started while changes interrupt it.
+const DUMPS_MAX: usize = 10;
+
+const HEADER_LENGTH: usize = size_of::<libc::nlmsghdr>();
+const NLMSGERR_ATTR_MSG: u16 = 1;
+
+pub(crate) const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
+
+/// A request of one of netlink's protocols.
+pub(crate) trait Message: NetlinkSerializable {
+    const PROTOCOL: isize;
+}
+
+impl Message for RouteNetlinkMessage {
+    const PROTOCOL: isize = NETLINK_ROUTE;
+}
+
+/// A request that changes something.
+pub(crate) struct Request<M> {
+    pub(crate) message: M,
+    pub(crate) flags: u16,
+    /// The error number by which the kernel says that there was nothing to do.
+    pub(crate) ignored: Option<i32>,
+    /// What it does, to follow "cannot".
+    pub(crate) action: String,
+}
+
+impl<M> Request<M> {
+    pub(crate) fn new(message: M, flags: u16, action: String) -> Self {
+        Request { message, flags, ignored: None, action }
+    }
+
+    pub(crate) fn ignoring(self, code: i32) -> Self {
+        Request { ignored: Some(code), ..self }
+    }
+}
+
+/// Runs requests in their order. One that fails does not stop the others; the first error is returned.
+pub(crate) fn execute<M: Message>(
+    requests: impl IntoIterator<Item = Request<M>>,
+) -> Result<(), Error> {
+    let mut requests = requests.into_iter().peekable();
+    let Some(first) = requests.peek() else { return Ok(()) };
+    let socket = open(M::PROTOCOL).map_err(|error| Error::new(&first.action, error))?;
+    let (mut outcome, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM_MAX));
+    while requests.peek().is_some() {
+        let (mut bytes, mut sent) = (Vec::new(), Vec::new());
+        for (sequence, request) in (0..).zip(requests.by_ref().take(BATCH_MAX)) {
+            bytes.extend(encode(request.message, request.flags, sequence));
+            sent.push((request.action, request.ignored));
+        }
+        let failed = |error: io::Error| Error::new(&sent[0].0, error);
+        socket.send(&bytes, 0).map_err(failed)?;
+        // Only errors are answered, and all have arrived when `send` returns.
+        loop {
+            match receive(&socket, &mut datagram, libc::MSG_DONTWAIT) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                received => received.map_err(failed)?,
+            }
+            for reply in messages(&datagram) {
+                if let Some(cause) = failure(&reply)
+                    && let Some((action, ignored)) = sent.get(reply.sequence_number() as usize)
+                    && cause.error.raw_os_error() != *ignored
+                {
+                    outcome = outcome.and(Err(Error::new(action, cause)));
+                }
+            }
+        }
+    }
+    outcome
+}
+
+/// The entries of a table for which `decode` returns a value.
+pub(crate) fn dump<T>(
+    message: &(impl Message + Clone),
+    mut decode: impl FnMut(&[u8]) -> Option<T>,
+) -> Result<Vec<T>, Cause> {
+    until_consistent(|entries| {
+        query(message.clone(), NLM_F_DUMP, |payload| entries.extend(decode(payload)))
+    })
+}
+
+/// Whether a table has changed while it was read, so that entries may be missing or repeated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dump {
+    Consistent,
+    Interrupted,
+}
+
+/// If changes never pause, the last result is used: a node whose pods come and go must still get routes.
+fn until_consistent<T>(
+    mut read: impl FnMut(&mut Vec<T>) -> Result<Dump, Cause>,
+) -> Result<Vec<T>, Cause> {
+    let mut entries = Vec::new();
+    for _ in 0..DUMPS_MAX {
+        entries.clear();
+        if read(&mut entries)? == Dump::Consistent {
+            break;
+        }
+    }
+    Ok(entries)
+}
+
+/// Calls `visit` with the payload of each reply to a request.
+pub(crate) fn query<M: Message>(
+    message: M,
+    flags: u16,
+    mut visit: impl FnMut(&[u8]),
+) -> Result<Dump, Cause> {
+    let socket = open(M::PROTOCOL)?;
+    socket.send(&encode(message, flags, 0), 0)?;
+    let (mut dump, mut datagram) = (Dump::Consistent, Vec::with_capacity(DATAGRAM_MAX));
+    loop {
+        receive(&socket, &mut datagram, 0)?;
+        for reply in messages(&datagram) {
+            if reply.flags() & NLM_F_DUMP_INTR != 0 {
+                dump = Dump::Interrupted;
+            }
+            if matches!(reply.message_type(), NLMSG_DONE | NLMSG_ERROR) {
+                return failure(&reply).map_or(Ok(dump), Err);
+            }
+            visit(reply.payload());
+            if flags & NLM_F_DUMP == 0 {
+                return Ok(dump);
+            }
+        }
+    }
+}
+
+fn open(protocol: isize) -> io::Result<Socket> {
+    let mut socket = Socket::new(protocol)?;
+    socket.bind_auto()?;
+    socket.set_cap_ack(true)?;
+    // Without these, errors have no explanation, and dumps are filtered only by their readers.
+    let _ = socket.set_ext_ack(true);
+    let _ = socket.set_netlink_get_strict_chk(true);
+    Ok(socket)
+}
+
+fn encode(message: impl NetlinkSerializable, flags: u16, sequence: u32) -> Vec<u8> {
+    let mut message =
+        NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::InnerMessage(message));
+    message.header.flags = NLM_F_REQUEST | flags;
+    message.header.sequence_number = sequence;
+    message.finalize();
+    let mut bytes = vec![0; message.buffer_len()];
+    message.serialize(&mut bytes);
+    bytes
+}
+
+fn receive(socket: &Socket, datagram: &mut Vec<u8>, flags: i32) -> io::Result<()> {
+    datagram.clear();
+    loop {
+        match socket.recv(datagram, flags | libc::MSG_TRUNC) {
+            Ok(length) if length > datagram.len() => {
+                return Err(io::Error::from_raw_os_error(libc::EMSGSIZE));
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            received => return received.map(drop),
+        }
+    }
+}
+
+pub(crate) fn messages(mut datagram: &[u8]) -> impl Iterator<Item = NetlinkBuffer<&[u8]>> {
+    std::iter::from_fn(move || {
+        let message = NetlinkBuffer::new_checked(datagram).ok()?;
+        let length = (message.length() as usize).next_multiple_of(4);
+        datagram = datagram.get(length..).unwrap_or_default();
+        Some(message)
+    })
+}
+
+/// The error in a reply, or in the end of a dump.
+fn failure(reply: &NetlinkBuffer<&[u8]>) -> Option<Cause> {
+    let (code, rest) = reply.payload().split_first_chunk()?;
+    let details = match reply.message_type() {
+        NLMSG_ERROR => rest.get(HEADER_LENGTH..).unwrap_or_default(),
+        NLMSG_DONE => rest,
+        _ => return None,
+    };
+    let explanation = Attributes::<2>::new(details).text(NLMSGERR_ATTR_MSG);
+    let explanation = explanation.filter(|_| reply.flags() & NLM_F_ACK_TLVS != 0);
+    let code = i32::from_ne_bytes(*code);
+    (code < 0).then(|| Cause { error: io::Error::from_raw_os_error(-code), explanation })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interrupted_dumps_are_discarded_and_repeated() {
+        for (interruptions, expected) in [(0, 1), (3, 4), (usize::MAX, DUMPS_MAX)] {
+            let mut attempt = 0;
+            let entries = until_consistent(|entries| {
+                attempt += 1;
+                entries.push(attempt);
+                Ok(if attempt > interruptions { Dump::Consistent } else { Dump::Interrupted })
+            });
+            assert_eq!(entries.unwrap(), [expected]);
+        }
+    }
+}

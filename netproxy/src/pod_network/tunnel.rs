@@ -1,0 +1,33 @@
+//! What the devices of VXLAN and WireGuard have in common.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use kontiki_netlink::{
+    Error,
+    address::{self, AddressScope},
+    blocking, link,
+};
+
+use crate::routes::Device;
+
+/// Removes a device if it exists.
+pub(super) async fn remove(device: Device) -> Result<(), Error> {
+    blocking(move || link::delete(device.name())).await
+}
+
+/// Accepts what nodes send to pods through the tunnel, although packets to those nodes leave outside of it,
+/// which a strict reverse path filter would drop.
+pub(super) async fn accept_other_ways(device: Device, pods: &[IpNet]) -> Result<(), Error> {
+    let name = device.name();
+    // Without an address, the kernel treats a loose filter as a strict one.
+    if let Some(own) = pods.iter().map(IpNet::network).find(IpAddr::is_ipv4) {
+        blocking(move || address::set(link::get(name)?.index, own, AddressScope::Link)).await?;
+    }
+    let path = format!("/proc/sys/net/ipv4/conf/{name}/rp_filter");
+    // The higher value of the device's and the host's own setting counts; 2 is loose.
+    if let Err(error) = std::fs::write(&path, "2") {
+        tracing::debug!("cannot write {path}: {error}");
+    }
+    Ok(())
+}
