@@ -1,6 +1,12 @@
 //! The demo's app with other software in place of built-in parts. `cargo xtask ci --full` runs these.
 
-use std::{collections::BTreeSet, fs, net::SocketAddr, process::Command, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_json::Value;
@@ -51,7 +57,6 @@ fn bridge_plugin_and_kube_proxy_serve_the_demo() -> Result<()> {
 #[test]
 fn components_are_disabled_and_enabled_under_running_pods() -> Result<()> {
     Cluster::builder().workers(1).start()?.run(async |cluster| {
-        busybox::import(cluster, &["w1"])?;
         cluster.apply(WEB)?;
         until(cluster, "all is built in", || check_demo(cluster)).await?;
 
@@ -60,7 +65,8 @@ fn components_are_disabled_and_enabled_under_running_pods() -> Result<()> {
         check_lacks(cluster, "kontiki-dns")?;
         let service =
             text(&items(cluster, "services", "demo")?[0]["spec"]["clusterIP"])?.to_owned();
-        cluster.apply(&include_str!("replacements/dns.yaml").replace("@ADDRESS@", &service))?;
+        let server = serve_dns(cluster, service.parse()?)?;
+        cluster.apply(&include_str!("replacements/dns.yaml").replace("@ADDRESS@", &server))?;
         let pod = &items(cluster, "pods", "demo")?[0];
         until(cluster, "the other DNS answers", || get(cluster, pod, "own")).await?;
         ensure!(from_outside(cluster, INGRESS_PORT).is_err(), "Ingress is still served");
@@ -110,6 +116,24 @@ fn give_own_directories(cluster: &Cluster) -> Result<()> {
     done";
     let mut workers = cluster.workers().iter();
     workers.try_for_each(|name| cluster.lab().host(name)?.run(&["sh", "-ec", script]).map(drop))
+}
+
+/// Answers all queries with one address, from outside the cluster. Returns the server's address.
+fn serve_dns(cluster: &Cluster, answer: Ipv4Addr) -> Result<String> {
+    let lan = cluster.lab().lan();
+    let socket = lan.network()?.run(|| UdpSocket::bind((lan.address(), 53)))?;
+    socket.set_read_timeout(Some(STEP_MAX))?;
+    std::thread::spawn(move || {
+        let mut packet = [0; 512];
+        while let Ok((length, client)) = socket.recv_from(&mut packet) {
+            // A response with one record: the question's name, type A, class IN, no lifetime.
+            (packet[2], packet[7]) = (0x81, 1);
+            let record = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4];
+            let _ =
+                socket.send_to(&[&packet[..length], &record, &answer.octets()].concat(), client);
+        }
+    });
+    Ok(lan.address().to_string())
 }
 
 async fn until<T>(cluster: &Cluster, what: &str, check: impl Fn() -> Result<T>) -> Result<T> {

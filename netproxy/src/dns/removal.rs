@@ -3,20 +3,23 @@
 use std::{net::IpAddr, time::Duration};
 
 use kontiki_base::backoff::{Backoff, retry};
+use kontiki_netlink::{address, blocking, link::LOOPBACK};
 
-use crate::{command, tables};
+use crate::tables;
 
 /// Removes what an earlier process has set up.
 pub(crate) async fn run(addresses: &[IpAddr]) {
     let backoff = || Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
     retry(backoff(), "remove the rules of DNS", || tables::remove(tables::DNS)).await;
-    for address in addresses {
-        retry(backoff(), "remove the DNS address", || remove_address(*address)).await;
+    for &address in addresses {
+        retry(backoff(), "remove the DNS address", || blocking(move || remove_address(address)))
+            .await;
     }
 }
 
-async fn remove_address(address: IpAddr) -> Result<(), command::Error> {
-    command::run("ip", &["addr", "flush", "dev", "lo", "to", &address.to_string()], "")
-        .await
-        .map(drop)
+fn remove_address(own: IpAddr) -> Result<(), kontiki_netlink::Error> {
+    if address::list()?.iter().any(|present| present.local.addr() == own) {
+        address::delete(LOOPBACK, own)?;
+    }
+    Ok(())
 }
