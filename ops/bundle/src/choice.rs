@@ -1,7 +1,7 @@
 //! Finds out whose containerd has started a node's pods.
 //!
-//! A node stays with that one while they run. containerd 1 cannot talk to the shims of containerd 2,
-//! and containerd 2 takes over pods of containerd 1 only while that one's shim stays installed.
+//! A node stays with that one while they run. containerd 1.6 restarts the containers of 2.1. The
+//! other direction keeps them, but it cannot be undone, and their shims still call the host's runc.
 
 use std::{fs, path::Path};
 
