@@ -12,6 +12,7 @@ mod mirror_pods;
 mod namespace_lifecycle;
 mod node_restriction;
 mod optional;
+mod pod_network;
 mod pod_security;
 mod pod_topology_labels;
 mod policies;

@@ -17,7 +17,7 @@ use kontiki_command::{
 use kontiki_ctl::{apply, delete, describe, get, logs, rollout, scale, version};
 use kontiki_explain::{plan, why};
 use kontiki_host::{doctor, reset, support, tools};
-use kontiki_membership::commands::{member, node, rotate, token};
+use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
 /// Kubernetes in one binary, highly available.
@@ -43,6 +43,8 @@ enum Verb {
     /// Names of nodes
     #[command(subcommand)]
     Node(node::Verb),
+    /// Show or change how pods of different nodes reach each other
+    PodNetwork(pod_network::Arguments),
     /// Backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
@@ -121,6 +123,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Token(verb) => done(block_on(token::run(verb))),
         Verb::Member(verb) => done(block_on(member::run(verb))),
         Verb::Node(verb) => done(block_on(node::run(verb))),
+        Verb::PodNetwork(arguments) => done(block_on(pod_network::run(arguments))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
         Verb::Upgrade(arguments) => upgrade::run(arguments),

@@ -33,6 +33,7 @@ use kontiki_config::Server;
 use kontiki_host::preflight;
 use kontiki_membership::{
     join::state::{DataDirectory, Origin},
+    pod_network,
     server::{bootstrap, bootstrap::Prepared, rotation, tokens},
     servers,
 };
@@ -149,6 +150,10 @@ impl Running {
             tokens::ensure(&own_client(&self.api), directory, &fingerprint).await?;
         }
         tokens::hash_when_possible(own_client(&self.api), store.clone(), tasks);
+        if let Some(given) = config.pod_network {
+            let initial = prepared.state.cluster.pod_network;
+            pod_network::check_flag(own_client(&self.api), initial, given, tasks);
+        }
         let others = self.follow_servers(directory, prepared);
         if config.with_agent {
             self.start_node(config, prepared, others)?;

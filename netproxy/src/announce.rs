@@ -18,7 +18,7 @@ pub mod announcer;
 pub mod heartbeats;
 pub mod interfaces;
 pub mod leader;
-mod link;
+pub(crate) mod link;
 pub(crate) mod offers;
 pub mod packet;
 pub mod state;

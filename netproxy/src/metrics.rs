@@ -28,6 +28,7 @@ pub(crate) struct Metrics {
     pub(crate) dns_responses: IntCounterVec,
     pub(crate) announced_addresses: IntGauge,
     pub(crate) address_packets: IntCounter,
+    pub(crate) silent_paths: IntGauge,
 }
 
 /// One set for the process.
@@ -119,6 +120,11 @@ pub(crate) static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
         announced_addresses: register_int_gauge!(
             "kontiki_announced_addresses",
             "Addresses that this host announces by ARP and NDP"
+        )
+        .expect(unique),
+        silent_paths: register_int_gauge!(
+            "kontiki_pod_network_silent_paths",
+            "Pod ranges of other nodes from which probes get no answer"
         )
         .expect(unique),
         address_packets: register_int_counter!(

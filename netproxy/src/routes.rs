@@ -14,9 +14,10 @@ pub use self::{
 };
 pub(crate) use self::{kernel::was_ours, table::TUNNEL_MARK};
 
-/// The addresses by which other nodes reach a node.
+/// The addresses by which other nodes reach a node. Some cloud controllers give it only external ones.
 pub fn internal_addresses(node: &Node) -> Vec<IpAddr> {
-    addresses(node, "InternalIP")
+    let internal = addresses(node, "InternalIP");
+    if internal.is_empty() { external_addresses(node) } else { internal }
 }
 
 /// The addresses by which clients outside the cluster reach a node, if they are others.

@@ -6,7 +6,7 @@ use kontiki_json::Value;
 use super::{
     Attributes, DynPlugin, Operation, certificates, conversion_gate, default_ingress_class,
     default_toleration_seconds, device_access, limit_ranger, namespace_lifecycle, node_restriction,
-    optional, pod_security, pod_topology_labels,
+    optional, pod_network, pod_security, pod_topology_labels,
     policies::Policies,
     policy_params, priority, rbac_escalation, runtime_class, server_tokens, service_account,
     storage, taint_nodes_by_condition,
@@ -58,6 +58,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &policy_params::PolicyParams),
     enabled("", &device_access::DeviceAccess),
     enabled("", &conversion_gate::ConversionGate),
+    enabled("", &pod_network::PodNetwork),
     enabled("", &server_tokens::ServerTokens),
     enabled("TaintNodesByCondition", &taint_nodes_by_condition::TaintNodesByCondition),
     disabled("AlwaysPullImages", &optional::AlwaysPullImages),

@@ -29,6 +29,7 @@ mod node_view;
 mod not_serving;
 mod oidc;
 mod placement;
+mod pod_network;
 mod policies;
 mod proxies;
 mod quotas;

@@ -15,6 +15,7 @@
 //! load_balancer    names of the contract between controllers and nodes for load balancers
 //! local_volumes    names of the contract between controllers, scheduler and kubelets
 //! ingress          names of the contract between API servers, controllers and workers that serve Ingress
+//! pod_network      modes of the pod network, and names of the contract between servers and nodes
 //! jsonpath         paths into objects, as kubectl writes them
 //! patch            JSON patch, merge patch, strategic merge patch
 //! managed_fields   server-side apply, based on fieldpath (structured merge and diff)
@@ -39,6 +40,7 @@ pub mod meta;
 pub mod names;
 mod object_meta;
 pub mod patch;
+pub mod pod_network;
 pub mod pod_references;
 pub mod quantity;
 pub mod quota;

@@ -89,7 +89,7 @@ fn open(interface: u32, content: u16, filter: &[SockFilter]) -> io::Result<Async
 }
 
 #[expect(unsafe_code, reason = "socket2 has no type for addresses of interfaces")]
-fn address(interface: u32, content: u16) -> SockAddr {
+pub(crate) fn address(interface: u32, content: u16) -> SockAddr {
     let mut storage = SockAddrStorage::zeroed();
     // SAFETY: `sockaddr_ll` is an address type, which fits and has no invalid values.
     let link = unsafe { storage.view_as::<libc::sockaddr_ll>() };

@@ -122,7 +122,7 @@ fn advertisement(address: Ipv6Addr, mac: Mac, to: (Ipv6Addr, Mac), flags: u8) ->
 }
 
 /// The sum of the internet protocols (RFC 1071).
-fn checksum(bytes: &[u8]) -> u16 {
+pub(crate) fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes
         .chunks(2)
         .map(|pair| u32::from(pair[0]) << 8 | pair.get(1).map_or(0, |b| (*b).into()));

@@ -1,30 +1,53 @@
-//! The condition NetworkUnavailable of the own Node. The scheduler avoids a node that has it.
+//! The conditions of the own Node that are about the pod network.
 
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::Time};
+use kontiki_api::pod_network::DROPPED_CONDITION;
 use kontiki_client::{Client, Error, ObjectKey, Patch};
 use kontiki_json::{Value, json};
 
-const TYPE: &str = "NetworkUnavailable";
+/// A condition that is true while there is a problem.
+pub(super) struct Condition {
+    name: &'static str,
+    reason_if_true: &'static str,
+    reason_if_false: &'static str,
+}
 
-/// Reports a problem, or its end.
-pub(super) async fn report(
-    client: &Client,
-    node: &Node,
-    problem: Option<&str>,
-) -> Result<(), Error> {
-    let Some(condition) = change(node, problem, Timestamp::now()) else { return Ok(()) };
-    let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
-    client.patch_status::<Node>(&ObjectKey::from_object(node), patch).await.map(drop)
+/// The scheduler avoids a node that has it.
+pub(super) const UNAVAILABLE: Condition = Condition {
+    name: "NetworkUnavailable",
+    reason_if_true: "TunnelFailed",
+    reason_if_false: "TunnelReady",
+};
+
+/// Both ends of a path have it, so it must not keep pods away: one firewall would stop all nodes.
+pub(super) const DROPPED: Condition = Condition {
+    name: DROPPED_CONDITION,
+    reason_if_true: "ProbesUnanswered",
+    reason_if_false: "ProbesAnswered",
+};
+
+impl Condition {
+    /// Reports a problem, or its end.
+    pub(super) async fn report(
+        &self,
+        client: &Client,
+        node: &Node,
+        problem: Option<&str>,
+    ) -> Result<(), Error> {
+        let Some(condition) = change(self, node, problem, Timestamp::now()) else { return Ok(()) };
+        let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
+        client.patch_status::<Node>(&ObjectKey::from_object(node), patch).await.map(drop)
+    }
 }
 
 /// The new condition, if the node's is another. Without a problem, none is added.
-fn change(node: &Node, problem: Option<&str>, now: Timestamp) -> Option<Value> {
+fn change(kind: &Condition, node: &Node, problem: Option<&str>, now: Timestamp) -> Option<Value> {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let current = conditions.into_iter().flatten().find(|condition| condition.type_ == TYPE);
+    let current = conditions.into_iter().flatten().find(|condition| condition.type_ == kind.name);
     let (status, reason, message) = match problem {
-        Some(problem) => ("True", "TunnelFailed", problem),
-        None => ("False", "TunnelReady", "the pod network works"),
+        Some(problem) => ("True", kind.reason_if_true, problem),
+        None => ("False", kind.reason_if_false, "the pod network works"),
     };
     let is_current = match current {
         Some(known) => {
@@ -36,7 +59,7 @@ fn change(node: &Node, problem: Option<&str>, now: Timestamp) -> Option<Value> {
     let changed_at = changed_at.and_then(|known| known.last_transition_time.clone());
     (!is_current).then(|| {
         json!({
-            "type": TYPE, "status": status, "reason": reason, "message": message,
+            "type": kind.name, "status": status, "reason": reason, "message": message,
             "lastHeartbeatTime": Time(now), "lastTransitionTime": changed_at.unwrap_or(Time(now)),
         })
     })
@@ -54,13 +77,14 @@ mod tests {
         let check = |status: &str, message: &str, problem: Option<&str>, expected: Option<&str>| {
             let mut conditions = vec![json!({"type": "Ready", "status": "True"})];
             if !status.is_empty() {
-                conditions.push(json!({"type": TYPE, "status": status, "message": message}));
+                conditions
+                    .push(json!({"type": UNAVAILABLE.name, "status": status, "message": message}));
             }
             let node = Node::from_value(json!({
                 "apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
                 "status": {"conditions": conditions},
             }));
-            let change = change(&node.expect("a Node"), problem, now);
+            let change = change(&UNAVAILABLE, &node.expect("a Node"), problem, now);
             let status = change.as_ref().map(|change| change["status"].as_str().expect("a status"));
             assert_eq!(status, expected, "{status:?} {problem:?}");
         };

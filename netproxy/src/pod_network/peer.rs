@@ -1,9 +1,10 @@
 //! What the pod network needs to know of a node, from its Node object.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use kontiki_api::pod_network::is_of_earlier_release;
 
 use crate::{plan::Family, routes};
 
@@ -17,6 +18,10 @@ pub(super) const NO_NETWORKS: &str = "none";
 /// Annotation of a Node: its public key for WireGuard.
 pub(super) const KEY_ANNOTATION: &str = "kontiki.dev/wireguard-public-key";
 
+/// Annotation of a Node: the neighbours to which routes do not carry packets of pods, as ranges of their
+/// addresses.
+pub(super) const DROPPED_ANNOTATION: &str = "kontiki.dev/dropped-routes";
+
 /// A node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Peer {
@@ -29,20 +34,33 @@ pub(super) struct Peer {
     pub(super) networks: Option<Vec<IpNet>>,
     /// Its public key for WireGuard.
     pub(super) key: Option<String>,
+    /// Whether its release answers probes, and follows what they find.
+    pub(super) knows_probes: bool,
+    /// The neighbours to which its routes do not work.
+    pub(super) dropped: BTreeSet<IpNet>,
+    /// Whether its heartbeats have ended.
+    pub(super) is_lost: bool,
 }
 
 impl Peer {
     pub(super) fn from_node(node: &Node) -> Peer {
         let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key);
-        let networks = annotation(NETWORKS_ANNOTATION).map(|text| {
-            text.split(',').filter_map(|network| network.trim().parse().ok()).collect()
-        });
+        let ranges = |key: &str| -> Option<Vec<IpNet>> {
+            Some(
+                annotation(key)?.split(',').filter_map(|range| range.trim().parse().ok()).collect(),
+            )
+        };
+        let mut conditions =
+            node.status.iter().flat_map(|status| status.conditions.iter().flatten());
         Peer {
             name: node.metadata.name.clone().unwrap_or_default(),
             addresses: routes::internal_addresses(node),
             ranges: routes::pod_ranges(node),
-            networks,
+            networks: ranges(NETWORKS_ANNOTATION),
             key: annotation(KEY_ANNOTATION).filter(|key| is_key(key)).cloned(),
+            knows_probes: !is_of_earlier_release(node),
+            dropped: ranges(DROPPED_ANNOTATION).into_iter().flatten().collect(),
+            is_lost: conditions.any(|one| one.type_ == "Ready" && one.status == "Unknown"),
         }
     }
 

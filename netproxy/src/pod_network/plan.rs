@@ -1,6 +1,9 @@
 //! Decides for each other node and address family between a route and a tunnel. Pure.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
 
@@ -21,6 +24,8 @@ pub(super) struct Local {
     pub(super) uplink: Uplink,
     /// The ranges of its pods.
     pub(super) ranges: Vec<IpNet>,
+    /// The neighbours to which its routes do not work, as its Node says.
+    pub(super) dropped: BTreeSet<IpNet>,
 }
 
 /// What the kernel and the kubelet need.
@@ -31,6 +36,35 @@ pub(super) struct Plan {
     pub(super) tunnels: BTreeMap<Device, Vec<Remote>>,
     /// The MTU of pods and tunnels; `None` leaves it to the kernel.
     pub(super) mtu: Option<u32>,
+    /// What is probed.
+    pub(super) paths: Vec<Path>,
+}
+
+/// How pods reach those of another node, in one address family.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Path {
+    pub(super) node: String,
+    /// The first address of this node's pod range.
+    pub(super) from: IpAddr,
+    /// That of the other node's.
+    pub(super) to: IpAddr,
+    /// The other node's address for a tunnel.
+    pub(super) endpoint: Option<IpAddr>,
+    pub(super) way: Way,
+    /// What the nodes may change to.
+    pub(super) alternative: Option<Way>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    /// Through the neighbour with this address.
+    Route(IpAddr),
+    Tunnel(Device),
+    /// As the packets of a VXLAN tunnel would go, which does not exist yet.
+    VxlanPort {
+        own: IpAddr,
+        other: IpAddr,
+    },
 }
 
 /// A node behind a tunnel.
@@ -79,7 +113,8 @@ fn connect(plan: &mut Plan, mode: Mode, local: &Local, peer: &Peer) {
         let of_family = |range: &&IpNet| Family::from_address(range.addr()) == family;
         let ranges: Vec<IpNet> = peer.ranges.iter().filter(of_family).map(IpNet::trunc).collect();
         let Some(gateway) = ranges.first().map(IpNet::network) else { continue };
-        if let Some(neighbour) = neighbour(mode, local, peer, family) {
+        plan.paths.extend(path(mode, local, peer, gateway));
+        if let Some(neighbour) = route(mode, local, peer, family) {
             let hops = ranges.into_iter().map(|range| ((Table::Main, range), Hop::Node(neighbour)));
             plan.routes.hops.extend(hops);
             continue;
@@ -105,6 +140,35 @@ fn connect(plan: &mut Plan, mode: Mode, local: &Local, peer: &Peer) {
     {
         plan.tunnels.entry(device).or_default().push(remote);
     }
+}
+
+/// The path to the pod range that begins with `to`, if its node can be expected to answer probes.
+fn path(mode: Mode, local: &Local, peer: &Peer, to: IpAddr) -> Option<Path> {
+    if !peer.knows_probes || peer.is_lost {
+        return None;
+    }
+    let family = Family::from_address(to);
+    let from = address(&Vec::from_iter(local.ranges.iter().map(IpNet::network)), family)?;
+    let (device, endpoint) = tunnel(mode, local, peer).unzip();
+    let port = |other: IpAddr| {
+        let own = address(&local.uplink.addresses, Family::from_address(other))?;
+        Some(Way::VxlanPort { own, other })
+    };
+    let (way, alternative) = match route(mode, local, peer, family) {
+        Some(neighbour) => (Way::Route(neighbour), endpoint.and_then(port)),
+        None => (Way::Tunnel(device?), neighbour(mode, local, peer, family).map(Way::Route)),
+    };
+    Some(Path { node: peer.name.clone(), from, to, endpoint, way, alternative })
+}
+
+/// The neighbour, unless one of the two nodes has found that the route does not work.
+fn route(mode: Mode, local: &Local, peer: &Peer, family: Family) -> Option<IpAddr> {
+    let other = neighbour(mode, local, peer, family)?;
+    let own = address(&local.uplink.addresses, family)?;
+    let is_dropped = local.dropped.iter().any(|range| range.contains(&other))
+        || peer.dropped.iter().any(|range| range.contains(&own));
+    let both_switch = mode == Mode::VxlanCrossSubnet && peer.knows_probes;
+    (!(is_dropped && both_switch)).then_some(other)
 }
 
 /// The address of a node on the same segment, if packets of its pods may be sent there.

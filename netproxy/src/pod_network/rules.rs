@@ -6,6 +6,7 @@ use ipnet::IpNet;
 
 use super::{
     peer::address,
+    probe::MAGIC,
     vxlan::{NETWORK_ID, PORT},
 };
 use crate::{
@@ -53,6 +54,10 @@ impl Rules<'_> {
             );
         }
         text += &chain("forward", "filter", "forward", "mangle", &clamp());
+        // Packet sockets have seen those of other nodes by now, and those of pods must go nowhere. Any
+        // port counts, because a Service could change it.
+        let probes = format!("meta l4proto udp @th,64,64 {MAGIC:#x} drop");
+        text += &chain("probes", "filter", "prerouting", "raw", &[probes]);
         if !self.tunnels.is_empty() {
             // After nat, which may have replaced the destination.
             text += &chain("prerouting", "filter", "prerouting", "-90", &mark());

@@ -1,9 +1,12 @@
 //! Keeps the node's tunnels, routes and rules as the plan has them.
 
+mod apply;
+
 use std::{collections::BTreeSet, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kontiki_api::pod_network::MODE_ANNOTATION;
 use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, ObjectKey, Store};
 use tokio::{
@@ -14,20 +17,14 @@ use tokio::{
 use super::{
     Mode, condition,
     link_changes::LinkChanges,
-    peer::{KEY_ANNOTATION, NETWORKS_ANNOTATION, NO_NETWORKS, Peer, address},
-    plan::{self, Local, Plan},
-    rules::{self, Rules},
-    tunnel,
+    mode,
+    peer::{KEY_ANNOTATION, NETWORKS_ANNOTATION, Peer, address},
+    probe::{self, Targets},
+    rules,
     uplink::{self, Uplink},
     vxlan, wireguard,
 };
-use crate::{
-    annotation::Annotation,
-    command,
-    nftables::TableCheck,
-    plan::Family,
-    routes::{self, Device, Table},
-};
+use crate::{annotation::Annotation, command, nftables::TableCheck, plan::Family, routes};
 
 /// How often everything is checked, because other programs may change it, and routes disappear when a
 /// link goes down. It is kube-proxy's sync period.
@@ -39,7 +36,7 @@ const REPORT_MAX: Duration = Duration::from_secs(5);
 /// Options of the pod network.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The cluster's mode.
+    /// The cluster's mode, unless the API has another.
     pub mode: Mode,
     pub node_name: String,
     /// The node's own addresses, before its Node object has them.
@@ -80,6 +77,18 @@ pub struct Service {
     nodes: Store<Node>,
     mtu: watch::Sender<Option<u32>>,
     written: Written,
+    /// The ConfigMap with the mode, if that was changed.
+    settings: Store<ConfigMap>,
+    /// That of the current pass.
+    mode: Mode,
+}
+
+/// The tasks that get the results of a pass.
+struct Outputs {
+    networks: Annotation,
+    key: Annotation,
+    mode: Annotation,
+    probes: watch::Sender<Targets>,
 }
 
 /// What the last pass has found or written.
@@ -99,7 +108,8 @@ impl Service {
         nodes: Store<Node>,
         mtu: watch::Sender<Option<u32>>,
     ) -> Service {
-        Service { options, client, nodes, mtu, written: Written::default() }
+        let (mode, settings) = (options.mode, Store::default());
+        Service { options, client, nodes, mtu, written: Written::default(), settings, mode }
     }
 
     /// Runs until the tasks are stopped. The network stays as it is.
@@ -113,20 +123,31 @@ impl Service {
                 wake.notify_one();
             }
         });
+        let wake = changed.clone();
+        self.settings.on_change(move |_| wake.notify_one());
         let annotation =
             |name| Annotation::new(self.client.clone(), &self.options.node_name, name, &tasks);
-        let annotations = [annotation(NETWORKS_ANNOTATION), annotation(KEY_ANNOTATION)];
-        tasks.shutdown().run_until_cancelled(self.follow(&changed, &annotations)).await;
+        let outputs = Outputs {
+            networks: annotation(NETWORKS_ANNOTATION),
+            key: annotation(KEY_ANNOTATION),
+            mode: annotation(MODE_ANNOTATION),
+            probes: probe::start(&self.client, &self.nodes, &self.options.node_name, &tasks),
+        };
+        let following = async {
+            mode::follow(&self.settings, &self.client, &tasks).await;
+            self.follow(&changed, &outputs).await;
+        };
+        tasks.shutdown().run_until_cancelled(following).await;
     }
 
-    async fn follow(&mut self, changed: &Notify, annotations: &[Annotation; 2]) {
+    async fn follow(&mut self, changed: &Notify, outputs: &Outputs) {
         let (links, rules) = (LinkChanges::open(), LinkChanges::for_removals());
         if let Err(error) = &links {
             tracing::warn!("changes of interfaces are noticed late: {error}");
         }
         let mut table = TableCheck::new(rules::TABLE);
         loop {
-            self.sync(annotations).await;
+            self.sync(outputs).await;
             if !self.written.rules.is_empty() {
                 table.written();
             }
@@ -162,7 +183,13 @@ impl Service {
         Family::ALL.into_iter().filter_map(|family| address(&all, family)).collect()
     }
 
-    async fn sync(&mut self, annotations: &[Annotation; 2]) {
+    async fn sync(&mut self, outputs: &Outputs) {
+        let changed_to = mode::changed_to(&self.settings);
+        let mode = changed_to.unwrap_or(self.options.mode);
+        if std::mem::replace(&mut self.mode, mode) != mode {
+            tracing::info!("the pod network is {mode}");
+            self.written.has_wireguard = false;
+        }
         let mut errors = Vec::new();
         let own = self.own_addresses();
         // Without an interface, everything stays as it is.
@@ -171,8 +198,11 @@ impl Service {
                 self.mtu.send_if_modified(|mtu| mtu.is_none() && mtu.replace(0).is_none());
                 errors.push(Error::NoInterface(own));
             }
-            Ok(uplink) => self.apply(uplink, annotations, &mut errors).await,
+            Ok(uplink) => self.apply(uplink, outputs, &mut errors).await,
             Err(error) => errors.push(Error::Uplink(error)),
+        }
+        if changed_to.is_some() {
+            self.publish_mode(&outputs.mode, errors.is_empty());
         }
         let problems: BTreeSet<String> = errors.iter().map(|error| error_chain(error)).collect();
         for problem in problems.difference(&self.written.problems) {
@@ -182,142 +212,23 @@ impl Service {
         // Where most nodes need no tunnel, one that does is no reason to avoid all.
         let cuts_off = |error: &&Error| match error {
             Error::Wireguard(_) => true,
-            Error::Vxlan(_) => self.options.mode == Mode::Vxlan,
+            Error::Vxlan(_) => self.mode == Mode::Vxlan,
             _ => false,
         };
         let problem = errors.iter().find(cuts_off).map(|error| error_chain(error));
         if let Some(node) = self.own_node() {
-            let report = condition::report(&self.client, &node, problem.as_deref());
+            let report = condition::UNAVAILABLE.report(&self.client, &node, problem.as_deref());
             // It is tried again at the next check.
             let _ = timeout(REPORT_MAX, report).await;
         }
     }
 
-    async fn apply(
-        &mut self,
-        uplink: Uplink,
-        [networks, key]: &[Annotation; 2],
-        errors: &mut Vec<Error>,
-    ) {
-        let Options { mode, node_name, cluster_cidrs, .. } = &self.options;
-        let mode = *mode;
-        let mut peers: Vec<Peer> =
-            self.nodes.list().iter().map(|node| Peer::from_node(node)).collect();
-        peers.sort_by(|a, b| a.name.cmp(&b.name));
-        let own = peers.iter().find(|peer| peer.name == *node_name).cloned();
-        let ranges = own.as_ref().map(|own| own.ranges.clone()).unwrap_or_default();
-        let local = Local { name: node_name.clone(), uplink, ranges };
-        if mode == Mode::VxlanCrossSubnet {
-            let text: Vec<String> = local.uplink.networks.iter().map(IpNet::to_string).collect();
-            networks.set(if text.is_empty() { NO_NETWORKS.to_owned() } else { text.join(",") });
-            if own.as_ref().is_some_and(|own| own.networks.is_none()) {
-                networks.restore();
-            }
-        }
-        let mut plan = plan::plan(mode, cluster_cidrs, &local, &peers);
-        self.mtu.send_if_modified(|mtu| {
-            let new = Some(plan.mtu.unwrap_or(0));
-            std::mem::replace(mtu, new) != new
-        });
-        if mode == Mode::Wireguard {
-            let is_published = own.is_some_and(|own| own.key.is_some());
-            if let Err(error) = self.wireguard(&plan, key, is_published).await {
-                errors.push(Error::Wireguard(error));
-                let has_worked = self.written.has_wireguard;
-                if !(has_worked && local.uplink.tunnels.contains(&Device::Wireguard)) {
-                    plan.routes = plan.routes.without(Device::Wireguard);
-                }
-            }
-        }
-        for device in [Device::Vxlan4, Device::Vxlan6] {
-            if let Err(error) = self.vxlan(device, &local, &plan).await {
-                errors.push(Error::Vxlan(error));
-                // A tunnel that works does not stop because one of its entries could not be written.
-                if !local.uplink.tunnels.contains(&device) {
-                    plan.routes = plan.routes.without(device);
-                }
-            }
-        }
-        if let Err(error) = routes::apply(&plan.routes, self.options.may_roll_back).await {
-            errors.push(Error::Routes(error));
-        }
-        self.write_rules(&local, &peers, &plan, errors).await;
-        self.remove_unused(&local.uplink.tunnels, &plan).await;
-        self.written.uplink = local.uplink;
-    }
-
-    async fn wireguard(
-        &mut self,
-        plan: &Plan,
-        annotation: &Annotation,
-        is_published: bool,
-    ) -> Result<(), wireguard::Error> {
-        let keys = wireguard::keys(&self.options.wireguard_key)?;
-        let remotes = plan.tunnels.get(&Device::Wireguard).map_or(&[][..], Vec::as_slice);
-        wireguard::apply(&keys, plan.mtu, remotes).await?;
-        self.written.has_wireguard = true;
-        let accepted = tunnel::accept_other_ways(Device::Wireguard, &plan.routes.pods).await;
-        accepted.map_err(wireguard::Error::Configure)?;
-        // Others use the key only once this node can receive their packets.
-        annotation.set(keys.public);
-        if !is_published {
+    /// Tells `kontiki pod-network` whether this node has followed.
+    fn publish_mode(&self, annotation: &Annotation, is_set_up: bool) {
+        annotation.set(if is_set_up { self.mode.to_string() } else { String::new() });
+        let all = self.own_node().and_then(|node| node.metadata.annotations.clone());
+        if is_set_up && !all.is_some_and(|all| all.contains_key(MODE_ANNOTATION)) {
             annotation.restore();
-        }
-        Ok(())
-    }
-
-    async fn vxlan(
-        &self,
-        device: Device,
-        local: &Local,
-        plan: &Plan,
-    ) -> Result<(), kontiki_netlink::Error> {
-        let Some(remotes) = plan.tunnels.get(&device) else { return Ok(()) };
-        let family = if device == Device::Vxlan4 { Family::V4 } else { Family::V6 };
-        let Some(own) = address(&local.uplink.addresses, family) else { return Ok(()) };
-        vxlan::apply(device, &local.name, own, plan.mtu, remotes).await?;
-        tunnel::accept_other_ways(device, &local.ranges).await
-    }
-
-    async fn write_rules(
-        &mut self,
-        local: &Local,
-        peers: &[Peer],
-        plan: &Plan,
-        errors: &mut Vec<Error>,
-    ) {
-        let nodes = peers.iter().flat_map(|peer| peer.addresses.iter().copied()).collect();
-        let tunnels: Vec<Device> = plan.tunnels.keys().copied().collect();
-        let hops = plan.routes.hops.keys().filter(|(table, _)| *table == Table::Pods);
-        let remote = hops.map(|(_, range)| range.addr()).collect();
-        let rules = Rules {
-            remote: &remote,
-            pods: &self.options.cluster_cidrs,
-            nodes: &nodes,
-            own: &local.uplink.addresses,
-            tunnels: &tunnels,
-            is_encrypted: plan.routes.are_encrypted(),
-        };
-        let text = rules.text();
-        if text == self.written.rules {
-            return;
-        }
-        match command::run("nft", &["-f", "-"], &text).await {
-            Ok(_) => self.written.rules = text,
-            Err(error) => errors.push(Error::Rules(error)),
-        }
-    }
-
-    /// Removes tunnels that an earlier plan or process has left.
-    async fn remove_unused(&self, existing: &[Device], plan: &Plan) {
-        let is_used = |device: &Device| {
-            plan.tunnels.contains_key(device)
-                || (*device == Device::Wireguard && self.options.mode == Mode::Wireguard)
-        };
-        for device in existing.iter().filter(|device| !is_used(device)) {
-            if let Err(error) = tunnel::remove(*device).await {
-                tracing::debug!("{}", error_chain(&error));
-            }
         }
     }
 }

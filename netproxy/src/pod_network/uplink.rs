@@ -64,6 +64,23 @@ fn read_blocking(own: &[IpAddr]) -> Result<Uplink, Error> {
     Ok(uplink)
 }
 
+/// The indexes of the interfaces on which packets of other nodes arrive: tunnels, and all in the
+/// networks of these addresses, because each of those answers ARP requests for them.
+pub(super) async fn arrivals(own: &[IpAddr]) -> Result<Vec<u32>, Error> {
+    let own = own.to_vec();
+    blocking(move || {
+        let (mut links, mut addresses) = (link::list()?, address::list()?);
+        links.retain(|link| Device::ALL.iter().any(|device| link.name == device.name()));
+        addresses.retain(|one| own.iter().any(|own| one.local.contains(own)));
+        Ok(links
+            .iter()
+            .map(|link| link.index)
+            .chain(addresses.iter().map(|one| one.link))
+            .collect())
+    })
+    .await
+}
+
 /// Whether hosts on the link are neighbours, as on Ethernet. On the interface of a VPN they are not,
 /// though there is no gateway.
 fn has_neighbours(link: &Link) -> bool {

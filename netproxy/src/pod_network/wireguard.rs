@@ -22,7 +22,7 @@ use super::plan::Remote;
 use crate::routes::Device;
 
 /// The port that WireGuard's own documentation uses.
-const PORT: u16 = 51820;
+pub(super) const PORT: u16 = 51820;
 
 /// Why there is no tunnel.
 #[derive(Debug, thiserror::Error)]

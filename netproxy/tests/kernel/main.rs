@@ -12,6 +12,7 @@ mod node;
 mod pod_network;
 mod policies;
 mod policy_world;
+mod probes;
 mod world;
 
 use std::time::{Duration, Instant};

@@ -15,10 +15,10 @@ use crate::{
     world::{Connection, Response, enter, inside, serve, within},
 };
 
-const PORT: u16 = 8080;
+pub(crate) const PORT: u16 = 8080;
 
 /// The first node is in the namespace of this process. Both have a strict reverse path filter.
-const SETUP: &str = "
+pub(crate) const SETUP: &str = "
 set -e
 mkdir -p /run/netns; mount -t tmpfs none /run/netns
 for place in router n2 pod1 pod2; do ip netns add $place; ip -n $place link set lo up; done
@@ -66,7 +66,7 @@ table ip nodeport {
 END
 ";
 
-fn node(index: u8) -> Value {
+pub(crate) fn node(index: u8) -> Value {
     let pods = [format!("10.42.{index}.0/24"), format!("fd42:0:0:{index}::/64")];
     let networks = format!("10.{index}.0.0/24,fd0{index}::/64");
     let addresses = [format!("10.{index}.0.11"), format!("fd0{index}::11")]
@@ -82,7 +82,7 @@ fn node(index: u8) -> Value {
 }
 
 /// Runs the pod network of a node on a thread of its own, which is in the node's namespace.
-fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Receiver<Option<u32>> {
+pub(crate) fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Receiver<Option<u32>> {
     let (sender, mtu) = watch::channel(None);
     let client = api.client();
     std::thread::spawn(move || {
@@ -107,11 +107,11 @@ fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Receiver<Optio
     mtu
 }
 
-fn ask(from: &str, to: &str) -> std::io::Result<Response> {
+pub(crate) fn ask(from: &str, to: &str) -> std::io::Result<Response> {
     Connection::open(from, &format!("{to}:{PORT}"))?.ask()
 }
 
-fn ip(words: &str) -> String {
+pub(crate) fn ip(words: &str) -> String {
     let output = Command::new("ip").args(words.split(' ')).output().expect("ip starts");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -24,7 +24,7 @@ pub struct ClusterSettings {
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     pub service_node_port_range: PortRange,
-    /// Missing in clusters of earlier releases.
+    /// The mode unless the API has another. Missing in clusters of earlier releases.
     #[serde(default)]
     pub pod_network: PodNetworkMode,
     /// Whether the cluster was created with `--store-only`.

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Result, bail, ensure};
 use ipnet::IpNet;
+use kontiki_api::cluster_version::Feature;
 use kontiki_controllers::{AddressRange, AutoscalerOptions};
 use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_netproxy::{plan::Family, pod_network::Mode as PodNetworkMode};
@@ -87,7 +88,7 @@ settings! {
         /// How pods of different nodes reach each other: vxlan-cross-subnet, vxlan, routes,
         /// wireguard, or none for a network plugin of your own
         pod_network: PodNetworkMode, "MODE", default "vxlan-cross-subnet",
-            prose "by routes where two nodes share a segment, by VXLAN elsewhere";
+            prose "by routes where they work, by VXLAN elsewhere";
         /// How long certificates are valid that are requested through the API, at most
         cluster_signing_duration: Duration, "TIME", default "365d";
         /// How long a node may miss heartbeats before it is marked not ready
@@ -129,6 +130,8 @@ pub struct Server {
     pub watch_progress_notify_interval: Duration,
     pub with_agent: bool,
     pub cluster: ClusterSettings,
+    /// `--pod-network`, if it is given.
+    pub pod_network: Option<PodNetworkMode>,
     pub signing_duration: Duration,
     pub node_monitor_grace_period: Duration,
     pub node_monitor_period: Duration,
@@ -182,6 +185,7 @@ impl Server {
             load_balancer_pool: settings.load_balancer.pool(&cluster)?,
             with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only,
             cluster,
+            pod_network: settings.pod_network,
             signing_duration: settings.cluster_signing_duration(),
             node_monitor_grace_period: settings.node_monitor_grace_period(),
             node_monitor_period: settings.node_monitor_period(),
@@ -283,6 +287,12 @@ fn check_values(settings: &ServerSettings) -> Result<()> {
     ensure!(
         settings.snapshot_rate != Some(0),
         "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
+    );
+    let needed = Feature::PodNetworkModes.since();
+    ensure!(
+        settings.pod_network != Some(PodNetworkMode::None)
+            || settings.cluster_version.is_none_or(|version| version >= needed),
+        "--pod-network none needs --cluster-version {needed} or higher: earlier releases lack it"
     );
     if let Some(address) = settings.advertise_address {
         ensure!(!address.is_unspecified(), "--advertise-address {address} is no host's address");

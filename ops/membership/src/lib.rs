@@ -7,5 +7,6 @@
 pub mod agent;
 pub mod commands;
 pub mod join;
+pub mod pod_network;
 pub mod server;
 pub mod servers;

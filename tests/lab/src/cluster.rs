@@ -280,7 +280,8 @@ fn stdout_of(what: &str, output: &Output) -> anyhow::Result<String> {
     if output.status.success() {
         return Ok(text);
     }
-    bail!("{what} failed ({}): {}", output.status, String::from_utf8_lossy(&output.stderr).trim())
+    let printed = text + &String::from_utf8_lossy(&output.stderr);
+    bail!("{what} failed ({}): {}", output.status, printed.trim())
 }
 
 #[cfg(test)]

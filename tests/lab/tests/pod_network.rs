@@ -1,10 +1,10 @@
-//! Pods of nodes on two segments, with a router between them that drops packets of pods.
+//! Pods of nodes with a router or a switch between them that drops packets of pods.
 
 use std::{collections::BTreeSet, fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::{
-    k8s_openapi::api::core::v1::{Pod, Service},
+    k8s_openapi::api::core::v1::{Node, Pod, Service},
     typed::Object,
 };
 use kontiki_base::tasks::Tasks;
@@ -75,6 +75,75 @@ async fn run(cluster: &Cluster) -> Result<()> {
     progress.log(&format!("w2 has moved, and is connected after {:?}", start.elapsed()));
     ensure!(is_tunnelled("w1", "w2")? && !is_tunnelled("w3", "w2")?, "w2 and w3 share a segment");
     check_policy(cluster, &view).await.context("a network policy")?;
+    tasks.stop().await;
+    Ok(())
+}
+
+#[test]
+fn pods_reach_each_other_in_the_subnet_of_a_cloud() -> Result<()> {
+    let cluster = Cluster::builder()
+        .workers(WORKERS.len())
+        .server_flags(&["--pod-network=vxlan-cross-subnet"])
+        .node_flags(&["--node-status-update-frequency=2s"])
+        .build()?;
+    // As in EC2, a port passes only the address of its host. The security group of w3 lacks VXLAN.
+    let mut checks = String::new();
+    for name in WORKERS {
+        let own = cluster.lab().host(name)?.address();
+        checks += &format!("iifname {name} ip saddr != {own} drop; ");
+        checks += &format!("oifname {name} ip daddr != {own} drop; ");
+    }
+    for (table, rules) in [("cloud", &*checks), ("closed", "oifname w3 udp dport 8472 drop;")] {
+        let chain = format!("chain forward {{ type filter hook forward priority 0; {rules} }}");
+        cluster.lab().lan().run(&["nft", &format!("table bridge {table} {{ {chain}; }}")])?;
+    }
+    cluster.form()?;
+    cluster.run(run_in_cloud)
+}
+
+async fn run_in_cloud(cluster: &Cluster) -> Result<()> {
+    let (progress, tasks) = (Progress::default(), Tasks::new());
+    let client = cluster.client(&[SERVER])?;
+    let view = View::start(&client, &tasks);
+    cluster.apply(&manifests().to_string())?;
+    let service = client.get::<Service>("default", "web").await?;
+    let service = service.spec.and_then(|spec| spec.cluster_ip).context("a cluster IP")?;
+    let reports = async |text: &str| -> Result<()> {
+        let conditions = client.get::<Node>("", "w1").await?.status.and_then(|s| s.conditions);
+        let found = conditions.into_iter().flatten().find(|one| one.type_ == "PodTrafficDropped");
+        let message = found.and_then(|one| one.message).unwrap_or_default();
+        ensure!(message.contains(text), "w1 reports {message:?}");
+        Ok(())
+    };
+    let remedy = "those of w3: allow UDP port 8472";
+    cluster.eventually("w1 names the port", STEP_MAX, async || reports(remedy).await).await?;
+    progress.log("the closed port is reported");
+    let doctor = cluster.kontiki(&["doctor"]).unwrap_or_else(|error| format!("{error:#}"));
+    ensure!(doctor.contains(remedy), "{doctor}");
+    let (lan, w1) = (cluster.lab().lan(), cluster.lab().host("w1")?);
+    let port = SocketAddr::new(w1.address(), 10256);
+    let metrics = prober::get(&w1.network()?, port, "/metrics", REQUEST_MAX)?;
+    ensure!(metrics.contains("kontiki_pod_network_silent_paths 1"), "{metrics}");
+
+    lan.run(&["nft", "delete table bridge closed"])?;
+    cluster.eventually("the report ends", STEP_MAX, async || reports("works").await).await?;
+    progress.log("the tunnel to w3 works");
+    // The pod of w3 has started without a tunnel, with an MTU that is too large now.
+    until_connected(cluster, &view, &service).await.context("by tunnels")?;
+
+    lan.run(&["nft", "delete table bridge cloud"])?;
+    for (mode, has_tunnel) in [("vxlan", true), ("routes", false)] {
+        cluster.kontiki(&["pod-network", mode])?;
+        ensure!(cluster.kontiki(&["pod-network"])?.trim() == mode);
+        ensure!(w1.run(&["ip", "route"])?.contains("kontiki-vxlan") == has_tunnel, "{mode}");
+    }
+    until_connected(cluster, &view, &service).await.context("by routes")?;
+    cluster.stop_service(SERVER, STEP_MAX).await?;
+    cluster.start_again(SERVER)?;
+    let log = cluster.lab().host(SERVER)?.disk().join("kontiki.log");
+    let warning = "does not apply: the cluster has routes";
+    let warns = async || fs::read_to_string(&log).is_ok_and(|log| log.contains(warning));
+    cluster.eventually("the server warns of its flag", STEP_MAX, warns).await?;
     tasks.stop().await;
     Ok(())
 }

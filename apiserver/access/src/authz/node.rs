@@ -14,7 +14,7 @@ mod volumes;
 use std::{collections::BTreeSet, sync::LazyLock};
 
 use k8s_openapi::api::{core::v1::Pod, rbac::v1::PolicyRule};
-use kontiki_api::{Object, PodReferences};
+use kontiki_api::{Object, PodReferences, pod_network};
 
 use super::{attributes::Attributes, bootstrap_policy, rbac::rule_allows};
 use crate::ObjectReader;
@@ -23,6 +23,9 @@ const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// The ConfigMap with the settings of each node's DNS server, by namespace and name.
 const DNS_SETTINGS: (&str, &str) = ("kube-system", "kube-dns");
+
+/// The ConfigMap with the mode of the pod network.
+const POD_NETWORK: (&str, &str) = (pod_network::NAMESPACE, pod_network::CONFIG_MAP);
 
 static RULES: LazyLock<Vec<PolicyRule>> =
     LazyLock::new(|| bootstrap_policy::rules_of("system:node"));
@@ -49,11 +52,13 @@ pub fn allows(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
     match (attributes.group, attributes.resource, attributes.subresource) {
         ("", "nodes", _) => reads || attributes.verb == "create" || attributes.name == node,
         ("coordination.k8s.io", "leases", _) => {
+            // Unlike in Kubernetes, a node gets those of others: they tell a node that is down from a
+            // path that drops packets.
             attributes.namespace == "kube-node-lease"
-                && (attributes.verb == "create" || attributes.name == node)
+                && (matches!(attributes.verb, "create" | "get") || attributes.name == node)
         }
         ("", "configmaps", _) => {
-            (attributes.namespace, attributes.name) == DNS_SETTINGS
+            [DNS_SETTINGS, POD_NETWORK].contains(&(attributes.namespace, attributes.name))
                 || pods_refer_to(|references| &references.config_maps)
         }
         ("", "persistentvolumeclaims", _) => {

@@ -19,6 +19,9 @@ fn peer(line: &str) -> Peer {
         match word.split_once('=') {
             Some(("pods", ranges)) => peer.ranges = list(ranges),
             Some(("networks", networks)) => peer.networks = Some(list(networks)),
+            Some(("dropped", ranges)) => peer.dropped = list(ranges).into_iter().collect(),
+            _ if word == "probes" => peer.knows_probes = true,
+            _ if word == "lost" => peer.is_lost = true,
             _ if word == "key" => peer.key = Some(KEY.to_owned()),
             _ => peer.addresses = list(word),
         }
@@ -55,7 +58,12 @@ fn plan_of(mode: Mode, nodes: &[Peer]) -> Plan {
     let networks = own.networks.clone().unwrap_or_default();
     let addresses = own.addresses.clone();
     let uplink = Uplink { addresses, networks, mtu: Some(1500), ..Uplink::default() };
-    let local = Local { name: own.name.clone(), uplink, ranges: own.ranges.clone() };
+    let local = Local {
+        name: own.name.clone(),
+        uplink,
+        ranges: own.ranges.clone(),
+        dropped: own.dropped.clone(),
+    };
     plan(mode, &list("10.42.0.0/16,fd42::/56"), &local, nodes)
 }
 
@@ -177,4 +185,29 @@ fn both_nodes_choose_the_same_way() {
         }
     }
     assert_eq!(ways.len(), 2, "the table has pairs of both kinds");
+}
+
+#[test]
+fn route_that_one_node_found_dropped_becomes_a_tunnel() {
+    let (default, all) = (Mode::default(), "dropped=0.0.0.0/0");
+    // The way, and for each path that is probed whether it has an alternative.
+    for (mode, own, other, way, probed) in [
+        (default, "", "probes", "10.1.0.12", Some(true)),
+        (default, "dropped=10.1.0.12/32", "probes", "kontiki-vxlan", Some(true)),
+        (default, "", "probes dropped=10.1.0.11/32", "kontiki-vxlan", Some(true)),
+        (default, "dropped=::/0", "probes dropped=10.1.0.13/32", "10.1.0.12", Some(true)),
+        (default, all, "probes lost", "kontiki-vxlan", None),
+        // An earlier release, also after a rollback.
+        (default, all, all, "10.1.0.12", None),
+        (Mode::Routes, all, "probes", "10.1.0.12", Some(false)),
+        (Mode::Vxlan, "", "probes", "kontiki-vxlan", Some(false)),
+        (Mode::Wireguard, all, "probes key", "kontiki-wg", Some(false)),
+    ] {
+        let nodes = [(1, own), (2, other)].map(|(i, rest)| {
+            peer(&format!("n{i} 10.1.0.1{i} pods=10.42.{i}.0/24 networks=10.1.0.0/24 {rest}"))
+        });
+        let (plan, row) = (plan_of(mode, &nodes), format!("{mode}: {own} | {other}"));
+        assert!(text(&plan).contains(&format!("10.42.2.0/24 -> {way}")), "{row}");
+        assert_eq!(plan.paths.first().map(|path| path.alternative.is_some()), probed, "{row}");
+    }
 }

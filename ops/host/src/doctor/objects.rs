@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use kontiki_api::{local_volumes::SELECTED_NODE, meta};
+use kontiki_api::{local_volumes::SELECTED_NODE, meta, pod_network::DROPPED_CONDITION};
 use kontiki_command::{
     object::{condition, is_true, items, text},
     render::{count, some_of},
@@ -160,14 +160,27 @@ pub(super) struct Nodes {
     pressure: Groups,
     versions: Groups,
     clocks: Groups,
+    dropped: Groups,
+    /// What the first of those reports.
+    dropped_remedy: Option<String>,
 }
 
 impl Nodes {
     /// `version` is the response of `/version`.
     pub(super) fn new(version: &Value, now: Timestamp) -> Nodes {
-        let [not_ready, pressure, versions, clocks] = Default::default();
+        let [not_ready, pressure, versions, clocks, dropped] = Default::default();
         let version = text(&version["gitVersion"]).to_owned();
-        Nodes { version, now, heartbeats: BTreeMap::new(), not_ready, pressure, versions, clocks }
+        Nodes {
+            version,
+            now,
+            heartbeats: BTreeMap::new(),
+            not_ready,
+            pressure,
+            versions,
+            clocks,
+            dropped,
+            dropped_remedy: None,
+        }
     }
 
     /// `elapsed` is the seconds since the time that was given at first.
@@ -187,6 +200,11 @@ impl Nodes {
                 self.pressure.add(&format!("with {kind}"), node);
             }
         }
+        if let Some(found) = condition(node, DROPPED_CONDITION).filter(|c| c["status"] == "True") {
+            self.dropped.add(&format!("with {DROPPED_CONDITION}"), node);
+            let remedy = || format!("on {}, {}", meta::name(node), text(&found["message"]));
+            self.dropped_remedy.get_or_insert_with(remedy);
+        }
         let version = text(&node["status"]["nodeInfo"]["kubeletVersion"]);
         if !version.is_empty() && version != self.version {
             self.versions.add(&format!("at {version}, and the server at {}", self.version), node);
@@ -205,6 +223,7 @@ impl Nodes {
     pub(super) fn findings(&self) -> Vec<Finding> {
         [
             self.not_ready.findings(Finding::error, None),
+            self.dropped.findings(Finding::error, self.dropped_remedy.as_deref()),
             self.pressure.warnings(),
             self.versions.findings(Finding::warning, Some("finish the upgrade")),
             self.clocks.findings(

@@ -18,7 +18,7 @@ impl Operations {
         tracing::info!("agent {:?} joins", request.node_name);
         self.check_tokens()?;
         // First, so that a name that no node may have is refused as such.
-        let reply = self.sign(request).await?;
+        let mut reply = self.sign(request).await?;
         let Some(api) = &self.api else { return Ok(reply) };
         let name = &request.node_name;
         let node = api.find::<Node>("", name).await;
@@ -31,6 +31,10 @@ impl Operations {
                 ..Status::bad_request(holder::taken(name))
             });
         }
+        // An agent of an earlier release learns the mode only here.
+        let mode = crate::pod_network::current(api, self.cluster.pod_network).await;
+        reply.cluster.pod_network =
+            mode.map_err(|error| Status::service_unavailable(error.to_string()))?;
         Ok(reply)
     }
 

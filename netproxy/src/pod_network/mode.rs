@@ -1,0 +1,51 @@
+//! Follows the cluster's mode.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kontiki_api::pod_network::{CONFIG_MAP, Mode, NAMESPACE};
+use kontiki_base::{
+    backoff::{Backoff, retry},
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::{Client, Informer, ListOptions, Store};
+
+/// How often servers are asked that do not let nodes read the mode.
+const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Keeps the ConfigMap with the mode in `maps`. Returns when the mode is known, so that a node that
+/// restarts does not send in clear text for a moment after a change to WireGuard.
+pub(super) async fn follow(maps: &Store<ConfigMap>, client: &Client, tasks: &Tasks) {
+    let options = ListOptions::namespace(NAMESPACE).fields(&format!("metadata.name={CONFIG_MAP}"));
+    if is_readable(client).await {
+        Informer::fill(maps, client.clone(), options, tasks);
+        return maps.synced().await;
+    }
+    // Servers of earlier releases refuse it. While there are any, the mode cannot be changed.
+    let (maps, client, informers) = (maps.clone(), client.clone(), tasks.clone());
+    let waiting = tasks.shutdown().run_until_cancelled_owned(async move {
+        while !is_readable(&client).await {
+            tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
+        }
+        Informer::fill(&maps, client, options, &informers);
+    });
+    tasks.spawn_infallible(TaskKind::logged("mode of the pod network"), async {
+        waiting.await;
+    });
+}
+
+/// The mode that the cluster was changed to.
+pub(super) fn changed_to(maps: &Store<ConfigMap>) -> Option<Mode> {
+    Mode::from_config_map(maps.list().first()?)
+}
+
+async fn is_readable(client: &Client) -> bool {
+    let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+    retry(backoff, "read the mode of the pod network", || async move {
+        match client.find::<ConfigMap>(NAMESPACE, CONFIG_MAP).await {
+            Err(error) if error.is_forbidden() => Ok(false),
+            found => found.map(|_| true),
+        }
+    })
+    .await
+}

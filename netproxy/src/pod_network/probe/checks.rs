@@ -1,0 +1,190 @@
+//! When paths are probed, and what follows from the answers. Without I/O.
+//!
+//! A check begins with one probe, and ends with its answer. Without one, each further round sends
+//! several probes and then one by the path's alternative.
+
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::pod_network::plan::{Path, Way};
+
+const ROUND: Duration = Duration::from_millis(500);
+const ROUNDS_MAX: u32 = 7;
+/// So many rounds in a row in which only the alternative answers show that it is the better way.
+const ROUNDS_TO_SWITCH: u32 = 4;
+/// Probes by the way in use, for each by the alternative, so that random losses do not favour that.
+const COPIES: usize = 4;
+const RUNNING_MAX: usize = 32;
+
+/// The time between two checks of a path: at least this, …
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// … and this for each path that there is.
+const INTERVAL_PER_PATH: Duration = Duration::from_millis(100);
+/// So many failed checks are repeated at once, which is enough for a report.
+const QUICK_RETRIES: u32 = 8;
+
+/// Probes to send.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub(super) path: &'a Path,
+    pub(super) way: Way,
+    pub(super) token: u64,
+    pub(super) copies: usize,
+}
+
+/// What is known of a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Health {
+    pub(super) path: Path,
+    /// Checks in a row without an answer.
+    pub(super) failures: u32,
+    /// Whether the alternative answered during the last of them.
+    pub(super) alternative_works: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Findings {
+    pub(super) silent: Vec<Health>,
+    /// Whether each path was checked at least once.
+    pub(super) is_complete: bool,
+}
+
+struct Tracked {
+    health: Health,
+    is_checked: bool,
+    due: Instant,
+}
+
+#[derive(Default)]
+struct Check {
+    token: u64,
+    is_answered: bool,
+    rounds: u32,
+    /// That of the last round, until it is answered. Late answers do not count.
+    alternative_token: Option<u64>,
+    alternative_answers: u32,
+}
+
+/// All paths of a node, by their destinations.
+pub(super) struct Checks {
+    paths: BTreeMap<IpAddr, Tracked>,
+    running: BTreeMap<IpAddr, Check>,
+    last_round: Instant,
+}
+
+impl Checks {
+    pub(super) fn new(now: Instant) -> Checks {
+        Checks { paths: BTreeMap::new(), running: BTreeMap::new(), last_round: now }
+    }
+
+    pub(super) fn path(&self, to: IpAddr) -> Option<&Path> {
+        self.paths.get(&to).map(|tracked| &tracked.health.path)
+    }
+
+    /// Forgets all about paths that have changed.
+    pub(super) fn set_paths(&mut self, paths: Vec<Path>, now: Instant) {
+        // A node that joins a large cluster is not probed by all at once. If the fault is on its side,
+        // it finds that first, and the others have nothing to write.
+        let spread = time_for(paths.len()) / 10;
+        let mut known = std::mem::take(&mut self.paths);
+        for path in paths {
+            let to = path.to;
+            let same = known.remove(&to).filter(|tracked| tracked.health.path == path);
+            let tracked = same.unwrap_or_else(|| {
+                self.running.remove(&to);
+                let health = Health { path, failures: 0, alternative_works: false };
+                Tracked { health, is_checked: false, due: now + spread.mul_f64(rand::random()) }
+            });
+            self.paths.insert(to, tracked);
+        }
+    }
+
+    pub(super) fn next_round(&self) -> Option<Instant> {
+        let due = self.paths.values().map(|tracked| tracked.due).min()?;
+        Some(due.max(self.last_round + ROUND))
+    }
+
+    /// `send` returns whether this host let the probes out.
+    pub(super) fn round(&mut self, now: Instant, mut send: impl FnMut(&Request<'_>) -> bool) {
+        self.last_round = now;
+        let interval = time_for(self.paths.len()).max(INTERVAL_MIN);
+        let mut advance = |tracked: &mut Tracked, check: &mut Check| {
+            let goes_on = check.advance(&mut tracked.health, &mut send);
+            if !goes_on {
+                let is_retried = (1..=QUICK_RETRIES).contains(&tracked.health.failures);
+                tracked.due = if is_retried { now } else { now + interval };
+                tracked.is_checked = true;
+            }
+            goes_on
+        };
+        self.running.retain(|to, check| {
+            self.paths.get_mut(to).is_some_and(|tracked| advance(tracked, check))
+        });
+        let idle = self.paths.iter_mut().filter(|(to, _)| !self.running.contains_key(*to));
+        let mut due: Vec<_> = idle.filter(|(_, tracked)| tracked.due <= now).collect();
+        due.sort_by_key(|(_, tracked)| tracked.due);
+        for (to, tracked) in due.into_iter().take(RUNNING_MAX - self.running.len()) {
+            let mut check = Check { token: rand::random(), ..Check::default() };
+            if advance(tracked, &mut check) {
+                self.running.insert(*to, check);
+            }
+        }
+    }
+
+    pub(super) fn answered(&mut self, token: u64) {
+        for check in self.running.values_mut() {
+            check.is_answered |= check.token == token;
+            if check.alternative_token.take_if(|sent| *sent == token).is_some() {
+                check.alternative_answers += 1;
+            }
+        }
+    }
+
+    pub(super) fn findings(&self) -> Findings {
+        let all = self.paths.values().map(|tracked| &tracked.health);
+        Findings {
+            silent: all.filter(|health| health.failures > 0).cloned().collect(),
+            is_complete: self.paths.values().all(|tracked| tracked.is_checked),
+        }
+    }
+}
+
+impl Check {
+    /// Judges the last round, and begins the next. Returns whether there is one.
+    fn advance(
+        &mut self,
+        health: &mut Health,
+        send: &mut impl FnMut(&Request<'_>) -> bool,
+    ) -> bool {
+        if self.alternative_token.take().is_some() {
+            self.alternative_answers = 0;
+        }
+        let alternative_works = self.alternative_answers >= ROUNDS_TO_SWITCH;
+        if !self.is_answered && (alternative_works || self.rounds == ROUNDS_MAX) {
+            health.failures = health.failures.saturating_add(1);
+            health.alternative_works = alternative_works;
+            return false;
+        }
+        let path = &health.path;
+        let copies = if self.rounds == 0 { 1 } else { COPIES };
+        // A probe that this host's firewall holds back says nothing against the path.
+        if self.is_answered || !send(&Request { path, way: path.way, token: self.token, copies }) {
+            (health.failures, health.alternative_works) = (0, false);
+            return false;
+        }
+        if let Some(way) = path.alternative.filter(|_| self.rounds > 0) {
+            let token = *self.alternative_token.insert(rand::random());
+            send(&Request { path, way, token, copies: 1 });
+        }
+        self.rounds += 1;
+        true
+    }
+}
+
+fn time_for(paths: usize) -> Duration {
+    INTERVAL_PER_PATH * u32::try_from(paths).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+pub(super) mod tests;
