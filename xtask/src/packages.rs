@@ -19,7 +19,7 @@ pub(crate) const BUILD: &[Package] = &[
 
 /// For a cluster in the lab, as the demo's is.
 pub(crate) const NODE: &[Package] = &[
-    ("conntrack", "connections of removed endpoints"),
+    ("conntrack", "tests that read or flush tracked connections"),
     ("containerd", "the workers' runtime"),
     ("containernetworking-plugins", "pod networks"),
     ("e2fsprogs", "file systems of local volumes"),
@@ -40,6 +40,7 @@ pub(crate) const PEERS: &[Package] = &[
     ("etcd-server", "compatibility tests of the store"),
     ("prometheus", "the tests of scrapes and alerts"),
     ("systemd", "the test of slices and scopes"),
+    ("wireguard-go", "the test of WireGuard, where the kernel has none"),
 ];
 
 /// For tests in a browser.

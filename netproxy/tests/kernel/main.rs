@@ -4,6 +4,7 @@
 
 mod announce;
 mod cases;
+mod conntrack;
 mod dns_fallback;
 mod firewall;
 mod host_ports;
@@ -13,6 +14,8 @@ mod pod_network;
 mod policies;
 mod policy_world;
 mod probes;
+mod routes;
+mod wireguard;
 mod world;
 
 use std::time::{Duration, Instant};

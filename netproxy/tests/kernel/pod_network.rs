@@ -98,7 +98,7 @@ pub(crate) fn start(name: &'static str, api: &FakeApi, mode: Mode) -> watch::Rec
                 node_name: name.to_owned(),
                 node_ips: Vec::new(),
                 cluster_cidrs: vec![range("10.42.0.0/16"), range("fd42::/56")],
-                wireguard_key: "/dev/null/wireguard.key".into(),
+                wireguard_key: "/run/wireguard/private.key".into(),
                 may_roll_back: false,
             };
             Service::new(options, client, nodes, sender).run(tasks).await;

@@ -377,3 +377,10 @@ pub(crate) fn nft(command: &str) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
+
+/// Runs a script, which must succeed, and returns its output.
+pub(crate) fn shell(script: &str) -> String {
+    let output = Command::new("bash").args(["-ec", script]).output().expect("bash starts");
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
