@@ -31,6 +31,7 @@ mod server;
 mod setup;
 mod skip;
 mod tables;
+mod test_host;
 mod testing;
 mod tidy;
 mod upstream;
@@ -99,6 +100,11 @@ const VERBS: &[Verb] = &[
         help: "run all tests, or those of -p CRATE; other arguments filter",
         run: testing::run,
     },
+    Verb {
+        name: "test-host",
+        help: "test a release on Debian 13 in QEMU (see --help)",
+        run: test_host::run,
+    },
     Verb { name: "tidy", help: "check the project's own rules", run: tidy::run },
     Verb {
         name: "upstream",
@@ -122,7 +128,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     let name = arguments.first().map_or("help", String::as_str);
     if matches!(name, "help" | "-h" | "--help") {
         for verb in VERBS {
-            environment::say(&format!("cargo xtask {:<8} {}", verb.name, verb.help));
+            environment::say(&format!("cargo xtask {:<9} {}", verb.name, verb.help));
         }
         return Ok(());
     }

@@ -10,8 +10,9 @@ use crate::{
     build::{self, Profile},
     deny,
     environment::{Environment, run as run_command},
-    fuzz, pgo,
+    fuzz, pgo, release,
     skip::{Requirement, Skipped},
+    test_host,
 };
 
 /// The tests that start `kontiki`, without the one that needs its failpoints.
@@ -63,6 +64,10 @@ pub(super) fn run(
             run_command(chaos(environment, &product).arg(file).arg(format!("--seed={seed}")))?;
         }
         Ok(())
+    })?;
+    timings.step("Debian 13 in QEMU", || {
+        let files = release::default_output(environment);
+        run_command(test_host::command(environment)?.arg("--release").arg(files))
     })
 }
 

@@ -1,0 +1,93 @@
+//! The cluster in the guests, as its clients see it. They run on this machine, without emulation.
+
+use std::{path::PathBuf, process::Command, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_lab::progress::Progress;
+use kontiki_testkit::{Wait, programs};
+use serde_json::Value;
+
+use crate::{guest::LIMIT, process, release};
+
+pub(crate) const KUBECONFIG: &str = "admin.kubeconfig";
+
+pub(crate) struct Cluster {
+    pub(crate) image: PathBuf,
+    pub(crate) progress: Progress,
+}
+
+impl Cluster {
+    /// Polls seldom, because a guest pays for each look.
+    pub(crate) fn wait<T>(&self, what: &str, observe: impl Fn() -> Result<T>) -> Result<T> {
+        let wait = Wait::new(what, LIMIT).every(Duration::from_secs(4));
+        loop {
+            match observe() {
+                Ok(value) => {
+                    self.progress.log(what);
+                    return Ok(value);
+                }
+                Err(seen) => wait.again_blocking(seen)?,
+            }
+        }
+    }
+
+    /// Waits for this many pods with the label `app`, all ready.
+    pub(crate) fn ready_pods(&self, app: &str, count: usize) -> Result<Vec<Value>> {
+        self.wait(&format!("the pods of {app} are ready"), || {
+            let pods = pods(&format!("app={app}"))?;
+            ensure!(pods.len() == count, "there are {}", pods.len());
+            pods.iter().try_for_each(ensure_ready)?;
+            Ok(pods)
+        })
+    }
+}
+
+fn client(program: PathBuf, arguments: &str, input: &str) -> Result<String> {
+    let mut command = Command::new(program);
+    command.env_clear().env("KUBECONFIG", KUBECONFIG).env("HOME", ".");
+    process::output(command.args(arguments.split_whitespace()), input)
+}
+
+pub(crate) fn kubectl(arguments: &str) -> Result<String> {
+    client(programs::kubectl()?, arguments, "")
+}
+
+pub(crate) fn kontiki(arguments: &str) -> Result<String> {
+    client(release::BINARY.into(), arguments, "")
+}
+
+pub(crate) fn apply(manifest: &str) -> Result<()> {
+    client(release::BINARY.into(), "apply -f -", manifest).map(drop)
+}
+
+/// Runs the demo's program in a pod.
+pub(crate) fn exec(pod: &str, arguments: &str) -> Result<String> {
+    kubectl(&format!("exec {pod} -- /bin/demo-web {arguments}"))
+}
+
+/// The JSON at a path below `/api/v1`.
+pub(crate) fn get(path: &str) -> Result<Value> {
+    Ok(serde_json::from_str(&kubectl(&format!("get --request-timeout=2m --raw /api/v1/{path}"))?)?)
+}
+
+/// The pods that a selector of labels chooses, without those that have ended.
+pub(crate) fn pods(selector: &str) -> Result<Vec<Value>> {
+    let fields = "status.phase!=Failed,status.phase!=Succeeded";
+    let mut list = get(&format!("pods?labelSelector={selector}&fieldSelector={fields}"))?;
+    Ok(serde_json::from_value(list["items"].take())?)
+}
+
+pub(crate) fn text<'a>(object: &'a Value, pointer: &str) -> Result<&'a str> {
+    object
+        .pointer(pointer)
+        .and_then(Value::as_str)
+        .with_context(|| format!("no {pointer}: {object}"))
+}
+
+/// For a pod or a node.
+pub(crate) fn ensure_ready(object: &Value) -> Result<()> {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let is_ready = conditions.any(|c| c["type"] == "Ready" && c["status"] == "True");
+    ensure!(is_ready, "{} is not ready: {}", object["metadata"]["name"], object["status"]);
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! The guests' network: a namespace with a bridge, and no way out.
+
+use std::{fs, process::Command, time::Duration};
+
+use anyhow::{Result, ensure};
+use kontiki_lab::Network;
+use kontiki_testkit::eventually_blocking;
+
+use crate::process::{self, shell};
+
+/// It holds the namespace, and serves the working directory at [`URL`].
+pub(crate) const PROCESS: &str = "lan";
+pub(crate) const URL: &str = "http://10.99.0.1";
+
+const SET_UP: &str = "ip link set lo up
+    ip link add br0 address 52:54:00:00:00:01 type bridge
+    ip address add 10.99.0.1/24 dev br0
+    ip link set br0 up
+    echo ready
+    exec busybox httpd -f";
+
+/// Moves this thread, and all that it starts later, into the namespace. Makes it if there is none.
+pub(crate) fn enter() -> Result<()> {
+    let pid = match process::find(PROCESS) {
+        Some(pid) => pid,
+        None => process::start(PROCESS, Command::new("unshare").args(["-n", "sh", "-ec", SET_UP]))?,
+    };
+    eventually_blocking("the network is set up", Duration::from_secs(30), || {
+        let log = fs::read_to_string(format!("{PROCESS}.log"))?;
+        ensure!(log.starts_with("ready"), "{log}");
+        Ok(())
+    })?;
+    Ok(Network::from_process(pid)?.enter()?)
+}
+
+pub(crate) fn add_port(name: &str) -> Result<()> {
+    shell(&format!(
+        "ip link show dev {name} || ip tuntap add dev {name} mode tap
+        ip link set dev {name} master br0 up"
+    ))
+    .map(drop)
+}
+
+/// From now on, the bridge passes no packet of a pod unless it is encrypted.
+pub(crate) fn drop_plain_pod_traffic() -> Result<()> {
+    let rules = "table bridge lan {
+        chain forward {
+            type filter hook forward priority 0
+            ip saddr 10.42.0.0/16 drop
+            ip daddr 10.42.0.0/16 drop
+            udp dport 8472 drop
+        }
+    }\n";
+    process::output(Command::new("nft").args(["-f", "-"]), rules).map(drop)
+}
+
+/// The body of a successful response.
+pub(crate) fn get(address: &str, port: u16) -> Result<String> {
+    shell(&format!("curl -fsS --noproxy '*' --max-time 30 http://{address}:{port}/"))
+}

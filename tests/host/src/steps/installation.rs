@@ -1,0 +1,93 @@
+//! The install script: a server, a worker, and their removal.
+
+use std::{collections::BTreeSet, fs};
+
+use anyhow::{Result, ensure};
+
+use super::application;
+use crate::{
+    cluster::{Cluster, KUBECONFIG, ensure_ready, get, text},
+    guest::{Guest, SERVER, WORKER},
+    lan, release,
+};
+
+/// The clock of an idle server runs much faster than that of a busy worker.
+const SERVER_CONFIG: &str = "node-monitor-grace-period: 15m";
+const INVENTORY: &str = include_str!("inventory.sh");
+
+pub(super) fn install(cluster: &Cluster) -> Result<()> {
+    start_bare(cluster, SERVER)?;
+    SERVER.run(&format!(
+        "mkdir -p /etc/kontiki; umask 077; echo '{SERVER_CONFIG}' > /etc/kontiki/config.yaml"
+    ))?;
+    let output = run_script(cluster, SERVER, release::TESTED, "")?;
+    let kubeconfig = SERVER.run("cat /var/lib/kontiki/admin.kubeconfig")?;
+    fs::write(KUBECONFIG, kubeconfig.replace("127.0.0.1", SERVER.address))?;
+    wait_for_node(cluster, SERVER, "containerd://2.")?;
+    let nodes = SERVER.run(output.lines().last().unwrap_or_default())?;
+    ensure!(nodes.contains(" Ready "), "the script's last line, as a command, prints {nodes:?}");
+    Ok(())
+}
+
+pub(super) fn join(cluster: &Cluster) -> Result<()> {
+    start_bare(cluster, WORKER)?;
+    let token = SERVER.run("cat /var/lib/kontiki/agent-token")?;
+    let flags = format!("--agent --join {} --token '{token}'", SERVER.address);
+    run_script(cluster, WORKER, release::TESTED, &flags)?;
+    wait_for_node(cluster, WORKER, "containerd://2.")?;
+    application::check(cluster)
+}
+
+fn start_bare(cluster: &Cluster, guest: Guest) -> Result<()> {
+    if !guest.is_running() {
+        guest.start(&cluster.image)?;
+        fs::write(format!("{}.inventory", guest.name), guest.run(INVENTORY)?)?;
+    }
+    cluster.progress.log(&guest.run("uname -nr")?);
+    let programs = "containerd runc nft iptables conntrack ip wg mkfs.ext4";
+    guest.expect(&format!("for name in {programs}; do command -v $name || :; done"), "")
+}
+
+/// Installs from a directory of the web server, and returns what the script prints.
+pub(super) fn run_script(
+    cluster: &Cluster,
+    guest: Guest,
+    from: &str,
+    flags: &str,
+) -> Result<String> {
+    let url = format!("{}/{from}", lan::URL);
+    let output =
+        guest.run(&format!("curl -fsS {url}/install.sh | sh -s -- --from {url} {flags}"))?;
+    cluster.progress.output(&output);
+    Ok(output)
+}
+
+pub(super) fn wait_for_node(cluster: &Cluster, guest: Guest, runtime: &str) -> Result<()> {
+    cluster.wait(&format!("the node {} is ready", guest.name), || {
+        let node = get(&format!("nodes/{}", guest.name))?;
+        let version = text(&node, "/status/nodeInfo/containerRuntimeVersion")?;
+        ensure!(version.starts_with(runtime), "it has {version}");
+        ensure_ready(&node)
+    })
+}
+
+/// With pods running.
+pub(super) fn remove(cluster: &Cluster) -> Result<()> {
+    let mut traces = Vec::new();
+    for guest in [WORKER, SERVER].into_iter().filter(|guest| guest.is_running()) {
+        let flags = "--uninstall --yes --force --delete-local-volumes";
+        run_script(cluster, guest, release::TESTED, flags)?;
+        if guest.run("command -v containerd").is_ok() {
+            guest.expect("ctr -n k8s.io containers list --quiet", "")?;
+            guest.remove_layer("containerd")?;
+            guest.run("rm -rf /var/lib/containerd /run/containerd /opt/containerd")?;
+        }
+        let name = guest.name;
+        let texts = [fs::read_to_string(format!("{name}.inventory"))?, guest.run(INVENTORY)?];
+        let [before, after] = texts.each_ref().map(|text| text.lines().collect::<BTreeSet<_>>());
+        traces.extend(after.difference(&before).map(|line| format!("{name} has {line}")));
+        traces.extend(before.difference(&after).map(|line| format!("{name} lacks {line}")));
+    }
+    ensure!(traces.is_empty(), "compared with before the installation:\n{}", traces.join("\n"));
+    Ok(())
+}
