@@ -46,11 +46,9 @@ pub(crate) struct HostPorts {
     has_all: AtomicBool,
 }
 
-/// Whether new sandboxes leave their ports to CNI. An outside containerd has its own plugins.
+/// Whether new sandboxes leave their ports to CNI.
 fn uses_cni(options: &Options) -> bool {
-    options.may_roll_back
-        || options.containerd_endpoint.is_some()
-        || !options.pod_network.forwards_host_ports()
+    options.may_roll_back || options.cni.is_external || !options.pod_network.forwards_host_ports()
 }
 
 fn ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
