@@ -15,7 +15,11 @@ pub(super) fn wireguard(cluster: &Cluster) -> Result<()> {
     // The command's own wait is measured by this machine's clock.
     cluster.wait("the nodes have changed to WireGuard", || kontiki("pod-network wireguard"))?;
     lan::drop_plain_pod_traffic()?;
-    application::check(cluster)
+    application::check(cluster)?;
+    // The nodes probe each other every five seconds.
+    let metric = "kontiki_pod_network_silent_paths";
+    let read = format!("sleep 10; curl -fsS {}:10256/metrics | grep ^{metric}", WORKER.address);
+    cluster.wait("probes pass the tunnel", || WORKER.expect(&read, &format!("{metric} 0")))
 }
 
 /// By default, systemd-networkd deletes rules and routes that it has not made.
