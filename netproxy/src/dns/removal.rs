@@ -12,14 +12,9 @@ pub(crate) async fn run(addresses: &[IpAddr]) {
     let backoff = || Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
     retry(backoff(), "remove the rules of DNS", || tables::remove(tables::DNS)).await;
     for &address in addresses {
-        retry(backoff(), "remove the DNS address", || blocking(move || remove_address(address)))
-            .await;
+        retry(backoff(), "remove the DNS address", || {
+            blocking(move || address::delete(LOOPBACK, address))
+        })
+        .await;
     }
-}
-
-fn remove_address(own: IpAddr) -> Result<(), kontiki_netlink::Error> {
-    if address::list()?.iter().any(|present| present.local.addr() == own) {
-        address::delete(LOOPBACK, own)?;
-    }
-    Ok(())
 }
