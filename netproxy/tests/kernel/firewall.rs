@@ -1,10 +1,8 @@
 //! The administrator's own nftables rules.
 
-use std::process::Command;
-
 use kontiki_netproxy::firewall::Firewall;
 
-use crate::world::{World, inside, nft};
+use crate::world::{World, inside, nft, shell};
 
 #[test]
 fn named_commands_open_chains_that_drop() {
@@ -24,8 +22,7 @@ fn named_commands_open_chains_that_drop() {
         let closed = runtime.block_on(firewall.closed_chains());
         assert_eq!(closed.len(), 6, "{closed:?}");
         for chain in closed {
-            let status = Command::new("sh").args(["-c", &chain.command]).status().unwrap();
-            assert!(status.success(), "{chain:?}");
+            shell(&chain.command);
         }
         assert_eq!(flow.ask().unwrap().pod, "pod2");
         let closed = runtime.block_on(firewall.closed_chains());

@@ -4,7 +4,6 @@ use std::{
     fs,
     io::{BufRead, BufReader, ErrorKind, Write},
     net::SocketAddr,
-    process::Command,
     time::Duration,
 };
 
@@ -13,7 +12,7 @@ use kontiki_netproxy::host_ports::HostPorts;
 use socket2::{Domain, Socket, Type};
 use tokio::runtime::Runtime;
 
-use crate::world::{World, inside, nft};
+use crate::world::{World, inside, nft, shell};
 
 struct Node(HostPorts, Runtime);
 
@@ -38,11 +37,6 @@ impl Node {
         });
         self.1.block_on(self.0.set(&ports.collect::<Vec<_>>())).expect("nft takes the rules");
     }
-}
-
-fn shell(script: &str) {
-    let output = Command::new("sh").args(["-ec", script]).output().expect("sh starts");
-    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]

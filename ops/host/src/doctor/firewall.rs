@@ -11,7 +11,8 @@ use std::{
 use ipnet::IpNet;
 use kontiki_base::programs;
 use kontiki_command::block_on;
-use kontiki_netproxy::{announce::interfaces, firewall::Firewall, pod_network::Mode};
+use kontiki_netlink::{address, link};
+use kontiki_netproxy::{firewall::Firewall, pod_network::Mode};
 
 use super::{
     installation::Installation,
@@ -80,12 +81,12 @@ fn closed_chains(firewall: &Firewall) -> Vec<Finding> {
 }
 
 fn uplink(host: &Installation) -> Option<String> {
-    let address = match &host.common.node_ip {
+    let own = match &host.common.node_ip {
         Some(given) => *given.addresses().first()?,
         None => *kontiki_config::present_addresses(None).ok()?.first()?,
     };
-    let all = block_on(async { Ok(interfaces::list().await?) }).ok()?;
-    Some(interfaces::find(&all, address)?.name.clone())
+    let index = address::list().ok()?.iter().find(|address| address.local.addr() == own)?.link;
+    Some(link::list().ok()?.into_iter().find(|link| link.index == index)?.name)
 }
 
 /// What a program prints, untranslated; `None` if it is missing or fails.
