@@ -51,11 +51,30 @@ pub async fn get(
     }
 }
 
-/// The address of a node's kubelet.
-fn address_of(node: &Value) -> Option<SocketAddr> {
+/// The address of a node's kubelet. A cloud's controller may leave only an external one.
+pub fn address_of(node: &Value) -> Option<SocketAddr> {
     let addresses = node["status"]["addresses"].as_array()?;
-    let internal = addresses.iter().find(|address| address["type"] == "InternalIP")?;
+    let of_type = |kind: &str| addresses.iter().find(|address| address["type"] == kind);
+    let preferred = of_type("InternalIP").or_else(|| of_type("ExternalIP"))?;
     let port = node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64();
     let port = u16::try_from(port.unwrap_or(PORT_DEFAULT)).ok()?;
-    Some(SocketAddr::new(internal["address"].as_str()?.parse().ok()?, port))
+    Some(SocketAddr::new(preferred["address"].as_str()?.parse().ok()?, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_external_address_is_the_second_choice() {
+        for (second, expected) in
+            [("InternalIP", "10.0.0.1:10250"), ("Hostname", "192.0.2.1:10250")]
+        {
+            let node = kontiki_json::json!({"status": {"addresses": [
+                {"type": "ExternalIP", "address": "192.0.2.1"},
+                {"type": second, "address": "10.0.0.1"},
+            ]}});
+            assert_eq!(address_of(&node).unwrap().to_string(), expected);
+        }
+    }
 }

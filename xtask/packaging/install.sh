@@ -13,8 +13,8 @@ MANIFEST=$SHARE/installed
 WORK=$PREFIX/.kontiki-install
 CONFIG=/etc/kontiki/config.yaml
 # A node makes these, and `kontiki reset` keeps them because other programs may use them.
-NODE_DIRECTORIES="/etc/cni /opt/cni /opt/containerd /run/containerd /run/kontiki /run/nri
-    /var/lib/cni /var/log/containers /var/log/pods"
+NODE_DIRECTORIES="/etc/cni /opt/cni /opt/containerd /run/containerd /run/kontiki /run/netns
+    /run/nri /var/lib/cni /var/log/containers /var/log/pods"
 
 usage() {
     cat <<EOF

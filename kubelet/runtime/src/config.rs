@@ -16,7 +16,7 @@ use self::{
 };
 use crate::{
     builtin::PAUSE_IMAGE,
-    handlers::{self, Available, RUNC, RUNC_SHIM},
+    handlers::{self, Available, GVISOR_SHIM, RUNC, RUNC_SHIM},
     registries::Registries,
     tables::{at, merge, set, text},
 };
@@ -24,6 +24,10 @@ use crate::{
 /// The OOM score of containerd and the kubelet, which protects them more than nearly all other
 /// processes.
 pub const OWN_OOM_SCORE: i32 = -999;
+
+/// gVisor learns the driver `systemd` only from a file, without which its pods escape their limits.
+pub(crate) const GVISOR_FILE: &str = "runsc.toml";
+pub(crate) const GVISOR_SYSTEMD: &str = "[runsc_config]\nsystemd-cgroup = \"true\"\n";
 
 const DEVICE_MAPPER: &str = "io.containerd.snapshotter.v1.devmapper";
 const HANDLERS: [&str; 4] = ["plugins", RUNTIME, "containerd", "runtimes"];
@@ -111,6 +115,10 @@ impl ContainerdConfig<'_> {
         set(all, &[RUNC, "options", "Root"], text(self.state.join(RUNC)));
         for (name, program) in &self.handlers.programs {
             set(all, &[name], handlers::table(name, program, self.state));
+            if self.systemd_cgroup && program.ends_with(GVISOR_SHIM) {
+                set(all, &[name, "options", "TypeUrl"], "io.containerd.runsc.v1.options");
+                set(all, &[name, "options", "ConfigPath"], own(GVISOR_FILE));
+            }
         }
         config
     }

@@ -15,6 +15,7 @@ use crate::{
 /// The handler that always exists.
 pub const RUNC: &str = "runc";
 pub(crate) const RUNC_SHIM: &str = "io.containerd.runc.v2";
+pub(crate) const GVISOR_SHIM: &str = "containerd-shim-runsc-v1";
 /// Where NVIDIA's operator installs its runtimes.
 const NVIDIA_DIR: &str = "/usr/local/nvidia/toolkit";
 
@@ -28,7 +29,7 @@ const WELL_KNOWN: &[(&str, &str)] = &[
     ("nvidia", "nvidia-container-runtime"),
     ("nvidia-cdi", "nvidia-container-runtime.cdi"),
     ("nvidia-legacy", "nvidia-container-runtime.legacy"),
-    ("runsc", "containerd-shim-runsc-v1"),
+    ("runsc", GVISOR_SHIM),
     ("spin", "containerd-shim-spin-v2"),
     ("wasmedge", "containerd-shim-wasmedge-v1"),
     ("wasmtime", "containerd-shim-wasmtime-v1"),

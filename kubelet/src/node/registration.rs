@@ -188,11 +188,11 @@ impl NodeStatusUpdater {
         let options = &self.context.options;
         let mut patch = Map::new();
         if !options.node_labels.is_empty() {
-            patch.insert("metadata".into(), json!({ "labels": options.node_labels }));
+            patch.insert("metadata", json!({ "labels": options.node_labels }));
         }
         match options.cloud.missing_provider_id(node) {
             Ok(Some(id)) => {
-                patch.insert("spec".into(), json!({ "providerID": id }));
+                patch.insert("spec", json!({ "providerID": id }));
             }
             Ok(None) => {}
             Err(error) => tracing::warn!("{error}"),

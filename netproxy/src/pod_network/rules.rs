@@ -22,6 +22,8 @@ pub(super) const TABLE: &str = tables::POD_NETWORK;
 pub(super) struct Rules<'a> {
     /// The ranges of all pods.
     pub(super) pods: &'a [IpNet],
+    /// The ranges of this node's pods.
+    pub(super) own_pods: &'a [IpNet],
     /// The addresses of all nodes.
     pub(super) nodes: &'a BTreeSet<IpAddr>,
     /// The addresses of this node.
@@ -54,10 +56,7 @@ impl Rules<'_> {
             );
         }
         text += &chain("forward", "filter", "forward", "mangle", &clamp());
-        // Packet sockets have seen those of other nodes by now, and those of pods must go nowhere. Any
-        // port counts, because a Service could change it.
-        let probes = format!("meta l4proto udp @th,64,64 {MAGIC:#x} drop");
-        text += &chain("probes", "filter", "prerouting", "raw", &[probes]);
+        text += &self.drop_probes();
         if !self.tunnels.is_empty() {
             // After nat, which may have replaced the destination.
             text += &chain("prerouting", "filter", "prerouting", "-90", &mark());
@@ -68,6 +67,21 @@ impl Rules<'_> {
             text += &chain("unencrypted", "filter", "postrouting", "filter", &drop_unencrypted());
         }
         text
+    }
+
+    /// Probes of other nodes end once a packet socket has seen them, and those of pods go nowhere. Any
+    /// port counts, because a Service could change it.
+    fn drop_probes(&self) -> String {
+        let probes = format!("meta l4proto udp @th,64,64 {MAGIC:#x} drop");
+        let to_own = |range: &IpNet| {
+            let ip = if range.addr().is_ipv4() { "ip" } else { "ip6" };
+            format!("{ip} daddr {} {probes}", range.trunc())
+        };
+        let to_own: Vec<String> = self.own_pods.iter().map(to_own).collect();
+        // With br_netfilter, this hook gets the frames of a bridge before a socket does.
+        let bridged = r#"meta iifkind "bridge" accept"#.to_owned();
+        chain("probes", "filter", "prerouting", "raw", &[bridged, probes])
+            + &chain("bridged-probes", "filter", "forward", "raw", &to_own)
     }
 
     /// What leaves through a tunnel must have a source that leads back through it. A Service that the

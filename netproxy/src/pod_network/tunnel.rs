@@ -11,9 +11,13 @@ use kontiki_netlink::{
 
 use crate::routes::Device;
 
-/// Removes a device if it exists.
+/// Removes a device if it exists. That of a WireGuard in user space is the administrator's.
 pub(super) async fn remove(device: Device) -> Result<(), Error> {
-    blocking(move || link::delete(device.name())).await
+    blocking(move || match link::find(device.name())? {
+        Some(link) if link.kind.as_deref() != Some("tun") => link::delete(device.name()),
+        _ => Ok(()),
+    })
+    .await
 }
 
 /// Accepts what nodes send to pods through the tunnel, although packets to those nodes leave outside of it,

@@ -1,6 +1,6 @@
 //! Two nodes on one segment, whose switch drops some of their packets.
 
-use std::{net::UdpSocket, process::Command, time::Duration};
+use std::{net::UdpSocket, time::Duration};
 
 use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
@@ -9,15 +9,20 @@ use kontiki_netproxy::pod_network::Mode;
 use crate::{
     node::{put, until},
     pod_network::{PORT, SETUP, ask, ip, node, start},
-    world::{inside, serve, within},
+    world::{inside, serve, shell, within},
 };
 
-/// Makes a switch of the router. The hosts' firewalls pass nothing but VXLAN.
+/// Makes a switch of the router. The hosts' firewalls pass nothing but VXLAN. The second host has its
+/// addresses on a bridge, as hypervisors do.
 const ONE_SEGMENT: &str = "
 ip -n router link add switch up type bridge mcast_snooping 0
 nsenter --net=/run/netns/router nft 'flush ruleset; table bridge cloud {
   chain forward { type filter hook forward priority 0; }
 }'
+ip -n n2 link set eth0 down; ip -n n2 addr flush eth0; ip -n n2 link set eth0 name port
+ip -n n2 link add eth0 up type bridge mcast_snooping 0; ip -n n2 link set port master eth0 up
+ip -n n2 addr add 10.2.0.11/24 dev eth0; ip -n n2 addr add fd02::11/64 dev eth0 nodad
+ip -n n2 route add default via 10.2.0.1; ip -n n2 route add default via fd02::1
 for i in 1 2; do
   ip -n router link set s$i master switch
   ip -n n$i route add 10.$((3-i)).0.0/24 dev eth0; ip -n n$i route add fd0$((3-i))::/64 dev eth0
@@ -26,11 +31,6 @@ for i in 1 2; do
   }; }'
 done
 ";
-
-fn shell(script: &str) {
-    let output = Command::new("bash").args(["-c", script]).output().expect("bash starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
 
 fn switch_drops(packets: &str) {
     shell(&format!(

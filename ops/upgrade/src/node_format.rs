@@ -18,8 +18,8 @@ use crate::{Process, orders::UPGRADE, record::Record};
 
 /// In the kubelet's directory, which the `reset` of every release deletes.
 const MARK: &str = "kubelet/format-2";
-/// One of these exists where a worker of any release has run.
-const TRACES: [&str; 3] = ["node.json", "kubelet/containerd/config.toml", "kubelet/pods"];
+/// Where a worker of any release has run, there is one of these, or a pod's directory.
+const TRACES: [&str; 2] = ["node.json", "kubelet/containerd/config.toml"];
 
 /// The answer holds for the life of the process.
 pub fn may_roll_back(data_dir: &Path, process: &Process) -> bool {
@@ -30,8 +30,11 @@ pub fn may_roll_back(data_dir: &Path, process: &Process) -> bool {
 /// more than the mark, because an agent can be taken back by hand at any time.
 fn decide(data_dir: &Path, previous_level: Option<u32>) -> bool {
     let exists = |path: &str| data_dir.join(path).exists();
+    // A new node may have a disk mounted there.
+    let mut pods = fs::read_dir(data_dir.join("kubelet/pods")).into_iter().flatten().flatten();
+    let has_pods = pods.any(|entry| entry.file_name() != "lost+found");
     previous_level.is_some_and(|level| !Feature::NodeFormat.is_allowed_by(level))
-        || (!exists(MARK) && TRACES.into_iter().any(exists))
+        || (!exists(MARK) && (has_pods || TRACES.into_iter().any(exists)))
 }
 
 /// Leaves the mark, now or when there is no way back any more. Called before the kubelet starts.
@@ -76,8 +79,9 @@ mod tests {
     fn only_a_node_of_an_earlier_release_may_roll_back() {
         let directory = tempfile::tempdir().unwrap();
         let answers = || [None, Some(5), Some(4)].map(|level| decide(directory.path(), level));
+        fs::create_dir_all(directory.path().join("kubelet/pods/lost+found")).unwrap();
         assert_eq!(answers(), [false, false, true]);
-        fs::create_dir_all(directory.path().join("kubelet/pods")).unwrap();
+        fs::create_dir_all(directory.path().join("kubelet/pods/1-2")).unwrap();
         assert_eq!(answers(), [true, true, true]);
         mark(directory.path()).unwrap();
         assert_eq!(answers(), [false, false, true]);

@@ -1,7 +1,7 @@
 //! Tests that this release opens the data directories of earlier ones.
 //!
 //! `tests/data/RELEASE/store` is a member's directory, `tests/data/RELEASE/contents` its contents as
-//! text. A release adds its own: `KONTIKI_WRITE_DATA_DIRECTORY=1 cargo xtask test -p raft stored`.
+//! text. A release adds its own: `KONTIKI_WRITE_DATA_FOLDER=1 cargo xtask test -p raft stored`.
 
 use std::{
     fs,

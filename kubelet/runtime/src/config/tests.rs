@@ -16,7 +16,10 @@ fn render(release: Release, lowers_oom_scores: bool, drop_in: &str) -> (Table, V
         selinux: true,
         huge_pages: true,
         systemd_cgroup: true,
-        handlers: &Available { programs: Default::default(), default: RUNC.to_owned() },
+        handlers: &Available {
+            programs: [("runsc".to_owned(), Path::new("/bin").join(GVISOR_SHIM))].into(),
+            default: RUNC.to_owned(),
+        },
         registries: &Registries::default(),
         drop_ins: &DropIns::default().updated(&files).0,
     }
@@ -99,4 +102,11 @@ fn drop_ins_cannot_change_what_the_kubelet_depends_on() {
         warnings,
         ["/etc/a.toml: ignoring state, cni.bin_dirs, options.SystemdCgroup, set by Kontiki"]
     );
+}
+
+#[test]
+fn gvisor_is_told_the_cgroup_driver() {
+    let options = format!("plugins.'{RUNTIME}'.containerd.runtimes.runsc.options");
+    let part = format!("{options}.ConfigPath = '/da\"ta/runsc.toml'");
+    assert_contains(&render(Release(2, 1), true, "").0, &part);
 }

@@ -12,7 +12,7 @@ use tokio::{process::Command, time::timeout};
 use super::{Containerd, Error, RunningContainerd, failed};
 use crate::{
     config::{
-        ContainerdConfig,
+        ContainerdConfig, GVISOR_FILE, GVISOR_SYSTEMD,
         drop_ins::{self, DropIns},
         versions::Release,
     },
@@ -110,6 +110,11 @@ impl Containerd {
     /// running one is configured.
     async fn apply(&self, text: &str) -> Result<RunningContainerd, Error> {
         self.write_hosts()?;
+        let gvisor = self.dir.join(GVISOR_FILE);
+        if self.options.systemd_cgroup && !gvisor.exists() {
+            let written = write_durably(&gvisor, GVISOR_SYSTEMD.as_bytes());
+            written.map_err(failed(format!("write {}", gvisor.display())))?;
+        }
         let current = self.config_file();
         let is_new = !fs::read_to_string(&current).is_ok_and(|old| old == text);
         let next = if is_new { current.with_added_extension("next") } else { current.clone() };

@@ -8,7 +8,7 @@ use kontiki_base::backoff::Backoff;
 
 use crate::{
     options::Options,
-    resources::hierarchy::{DEFAULT_ROOT, Driver, pods_in_path},
+    resources::hierarchy::{DEFAULT_ROOT, Driver, Hierarchy, pods_in_path},
     runtime::{Runtime, cgroup_driver, systemd::Systemd},
 };
 
@@ -58,15 +58,24 @@ pub(crate) async fn for_outside_containerd(options: &Options, runtime: &Runtime)
 }
 
 async fn in_use(options: &Options) -> Option<Driver> {
-    let pods = options.paths().pods();
-    tokio::task::spawn_blocking(move || of_processes(Path::new("/proc"), &pods)).await.ok()?
+    let (pods, root) = (options.paths().pods(), options.cgroup_root.clone());
+    tokio::task::spawn_blocking(move || of_processes(Path::new("/proc"), &pods, &root))
+        .await
+        .ok()?
 }
 
-/// Only pods with a directory in `pods` count, since the machine may run other kubelets.
-fn of_processes(proc: &Path, pods: &Path) -> Option<Driver> {
+/// Only pods with a directory in `pods` count, since the machine may run other kubelets. So do only
+/// cgroups below the root of pods, since users can give their own cgroups any name.
+fn of_processes(proc: &Path, pods: &Path, root: &str) -> Option<Driver> {
+    // The setting may have changed since the pods started.
+    let roots = [root, DEFAULT_ROOT]
+        .map(|root| Driver::ALL.map(|driver| Hierarchy::new(driver, root).all_pods()))
+        .concat();
+    let is_below = |path: &&str| roots.iter().any(|root| Path::new(path).starts_with(root));
     fs::read_dir(proc).ok()?.flatten().find_map(|process| {
         let cgroups = fs::read_to_string(process.path().join("cgroup")).ok()?;
-        let mut named = cgroups.lines().flat_map(pods_in_path);
+        let paths = cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
+        let mut named = paths.filter(is_below).flat_map(pods_in_path);
         named.find(|(uid, _)| !uid.is_empty() && pods.join(uid).exists()).map(|(_, driver)| driver)
     })
 }
@@ -90,12 +99,13 @@ mod tests {
         fs::create_dir_all(pods.join("1-2")).unwrap();
         for (cgroups, expected) in [
             ("0::/system.slice/podman.service/pod\n", None),
+            ("0::/user.slice/kubepods/pod1-2/c\n", None),
             ("0::/kubepods/pod3-4/c\n", None),
             ("1:cpu:/\n4:memory:/n1/kubepods/burstable/pod1-2/c\n", Some(Driver::Cgroupfs)),
             ("0::/kubepods.slice/kubepods-pod1_2.slice/c.scope\n", Some(Driver::Systemd)),
         ] {
             fs::write(proc.join("7/cgroup"), cgroups).unwrap();
-            assert_eq!(of_processes(&proc, &pods), expected, "{cgroups}");
+            assert_eq!(of_processes(&proc, &pods, "/n1/kubepods"), expected, "{cgroups}");
         }
     }
 }

@@ -172,7 +172,7 @@ fn both_nodes_choose_the_same_way() {
     let node = |name: &str, address: &str, pods: &str, networks: &str| {
         peer(&format!("{name} {address} pods={pods} networks={networks}"))
     };
-    let mut ways = std::collections::BTreeSet::new();
+    let mut ways = BTreeSet::new();
     for (first, second) in networks.iter().flat_map(|a| networks.map(|b| (*a, b))) {
         for other in ["10.1.0.12", "10.1.5.12", "10.2.0.12"] {
             let one = node("n1", "10.1.0.11", "10.42.1.0/24", first);

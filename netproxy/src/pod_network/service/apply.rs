@@ -129,6 +129,7 @@ impl Service {
         let rules = Rules {
             remote: &remote,
             pods: &self.options.cluster_cidrs,
+            own_pods: &local.ranges,
             nodes: &nodes,
             own: &local.uplink.addresses,
             tunnels: &tunnels,

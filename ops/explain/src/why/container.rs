@@ -12,7 +12,7 @@ use super::{
 };
 
 /// Reasons of events that keep all containers from starting, and their remedies.
-const POD_EVENTS: [(&str, &str); 5] = [
+const POD_EVENTS: [(&str, &str); 6] = [
     ("FailedMount", "create what the volume refers to, or check its driver on the node"),
     ("FailedMapVolume", "check the volume's driver on the node"),
     (

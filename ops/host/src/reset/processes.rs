@@ -16,10 +16,11 @@ pub(super) struct Process {
     cgroups: String,
 }
 
-/// All of them, but this one.
+/// All of them, but this one and the runtime of a node in a container, which has the same paths.
 pub(super) fn all() -> Vec<Process> {
     let pids = names(Path::new("/proc")).into_iter().filter_map(|name| name.parse().ok());
-    pids.filter(|pid: &i32| pid.unsigned_abs() != std::process::id()).filter_map(read).collect()
+    let others = pids.filter(|pid: &i32| pid.unsigned_abs() != std::process::id()).filter_map(read);
+    others.filter(|one| !one.program().starts_with("containerd") || one.shares_network()).collect()
 }
 
 fn read(pid: i32) -> Option<Process> {

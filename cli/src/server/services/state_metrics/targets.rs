@@ -3,12 +3,10 @@
 //! Debian builds Prometheus without Kubernetes' discovery. Nodes have the labels that it would give
 //! them. Servers are the store's members, so that one that is down remains a target.
 
-use std::net::{IpAddr, SocketAddr};
-
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use kontiki_api::{meta, user::UserInfo};
-use kontiki_apiserver::response;
+use kontiki_apiserver::{kubelets, response};
 use kontiki_json::{Value, json};
 use kontiki_raft::Store;
 use kontiki_routes::{Handler, HandlerResult, Route, server_state};
@@ -29,12 +27,9 @@ impl Handler for Targets {
 }
 
 fn kubelet(node: &Value) -> Option<Value> {
-    let (name, status) = (meta::name(node), &node["status"]);
-    let address = status["addresses"].as_array()?.iter().find(|one| one["type"] == "InternalIP")?;
-    let address: IpAddr = address["address"].as_str()?.parse().ok()?;
-    let port = status["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64()?.try_into().ok()?;
+    let (name, address) = (meta::name(node), kubelets::address_of(node)?);
     Some(json!({
-        "targets": [SocketAddr::new(address, port).to_string()],
+        "targets": [address.to_string()],
         "labels": { "instance": name, "__meta_kubernetes_node_name": name },
     }))
 }
