@@ -123,7 +123,7 @@ pub(crate) static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
         )
         .expect(unique),
         silent_paths: register_int_gauge!(
-            "kontiki_pod_network_silent_paths",
+            "kontiki_network_silent_paths",
             "Pod ranges of other nodes from which probes get no answer"
         )
         .expect(unique),

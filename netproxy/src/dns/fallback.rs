@@ -248,6 +248,7 @@ mod tests {
               meta l4proto { tcp, udp } th dport 53 accept
               ct direction reply accept
               ip saddr { 10.42.0.0/16 } ip daddr { 10.43.0.10, 10.42.0.0 } iifname != "lo" drop
+              ip6 saddr { fd42::/48 } ip6 daddr { fd43::a } iifname != "lo" drop
             }
         "#]]
         .assert_eq(&fallback(&[node("n1", true, &["10.42.0.0/24"])], "n1").rules());

@@ -38,7 +38,7 @@ const TOPICS: &[(&str, &str)] = &[
     ),
     (
         "Containers",
-        "allowed-unsafe- cgroup- container default-runtime pod-logs- runtime- seccomp- selinux",
+        "allowed-unsafe- cgroup- container default-runtime pod-logs- prefer-host- runtime- seccomp- selinux",
     ),
     (
         "Resources of a node",

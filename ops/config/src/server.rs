@@ -407,7 +407,7 @@ mod tests {
                 "--vip 10.0.0.7 is also in --load-balancer-pool 10.0.0.0/24",
             ),
             (
-                "{disable: [proxy], load-balancer-pool: [192.0.2.0/28]}",
+                "disable: [proxy]\nload-balancer-pool: [192.0.2.0/28]",
                 "--load-balancer-pool needs the built-in proxy",
             ),
             ("disable: [kubelet]", "--disable \"kubelet\" is unknown"),

@@ -21,7 +21,7 @@ const PROGRAMS: &[(&str, &str)] = &[("nft", "nftables")];
 /// Programs that its own containerd needs.
 const RUNTIME_PROGRAMS: &[(&str, &str)] = &[("containerd", "containerd"), ("runc", "runc")];
 
-/// Something that the kernel lacks.
+/// Something that the host lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) message: String,
@@ -35,7 +35,17 @@ pub fn check(config: &Common) -> Result<()> {
     check_programs(config)?;
     let mut problems = cgroups::problems(config);
     problems.extend(Kernel::read().for_images(config));
+    problems.extend(hosts_file());
     decide(&problems, &config.data_dir)
+}
+
+/// containerd copies it into each sandbox.
+pub(crate) fn hosts_file() -> Option<Problem> {
+    (!Path::new("/etc/hosts").exists()).then(|| Problem {
+        message: "/etc/hosts is missing".to_owned(),
+        remedy: "run `echo 127.0.0.1 localhost > /etc/hosts`".to_owned(),
+        is_fatal: true,
+    })
 }
 
 /// The same for the network of pods, whose mode an agent learns when it joins.

@@ -9,7 +9,7 @@ use kontiki_testkit::programs;
 use crate::machine::Machine;
 
 /// Packages the binary under test, as `cargo xtask package` does.
-fn package() -> Result<PathBuf> {
+pub(crate) fn package() -> Result<PathBuf> {
     let binary = product()?;
     let xtask = programs::built("xtask")?;
     let output = Command::new(&xtask).args(["package", "--binary"]).arg(&binary).output();
@@ -37,6 +37,9 @@ async fn an_installed_package_runs_a_cluster_and_is_purged() {
     machine.run(&[&install[..], &["/var/lib/kontiki/kontiki.deb"]].concat()).unwrap();
 
     machine.write_lab_settings().unwrap();
+    let without_hosts = "mv /etc/hosts /; ! timeout 60 kontiki server 2>&1; mv /hosts /etc";
+    let refusal = machine.shell(without_hosts).unwrap();
+    assert!(refusal.contains("/etc/hosts is missing; run"), "{refusal}");
     let unit = machine.run(&["cat", "/usr/lib/systemd/system/kontiki.service"]).unwrap();
     let server = machine.host.spawn("kontiki", &mut machine.command(&exec_start(&unit))).unwrap();
 

@@ -123,7 +123,7 @@ async fn run_in_cloud(cluster: &Cluster) -> Result<()> {
     let (lan, w1) = (cluster.lab().lan(), cluster.lab().host("w1")?);
     let port = SocketAddr::new(w1.address(), 10256);
     let metrics = prober::get(&w1.network()?, port, "/metrics", REQUEST_MAX)?;
-    ensure!(metrics.contains("kontiki_pod_network_silent_paths 1"), "{metrics}");
+    ensure!(metrics.contains("kontiki_network_silent_paths 1"), "{metrics}");
 
     lan.run(&["nft", "delete table bridge closed"])?;
     cluster.eventually("the report ends", STEP_MAX, async || reports("works").await).await?;

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use kontiki_lab::{Daemon, Lab, Options, cluster::product};
 use kontiki_testkit::programs;
 
-use crate::machine::Machine;
+use crate::{machine::Machine, package::package};
 
 const STOP_MAX: Duration = Duration::from_secs(30);
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -102,6 +102,36 @@ async fn the_deb_runs_a_pod_and_is_purged() -> Result<()> {
         machine.shell("ls /var/lib/kontiki; grep -l containerd /proc/[0-9]*/comm || :")?,
         ""
     );
+    Ok(())
+}
+
+/// `KONTIKI_OLD_DEB` names the package of release 0.2.0. The default is that of `cargo xtask package`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_package_without_programs_is_upgraded_and_taken_back_under_its_pod() -> Result<()> {
+    let old = std::env::var_os("KONTIKI_OLD_DEB").map_or_else(package, |old| Ok(old.into()))?;
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = bare_machine(&lab)?;
+    fs::copy(old, machine.host.disk().join("var-lib-kontiki/old.deb"))?;
+    machine.shell("apt-get install --yes --no-install-recommends /var/lib/kontiki/old.deb")?;
+    machine.shell("echo 'cluster-version: 4' >> /etc/kontiki/config.yaml")?;
+    let server = start_server_and_pod(&machine)?;
+    let process = || machine.shell("grep -lx demo-web /proc/[0-9]*/comm || :");
+    let size =
+        || machine.shell("stat -Lc %s $(grep -lx kontiki /proc/[0-9]*/comm | sed 's/comm/exe/;q')");
+    let (pod, old_size) = (process()?, size()?);
+    assert_eq!(pod.lines().count(), 1);
+    machine.shell(&format!("dpkg --install /mnt/kontiki_{VERSION}_{ARCH}.deb"))?;
+    machine.shell("apt-get autoremove --yes")?;
+    for (flag, is_old) in [("", false), ("--rollback", true)] {
+        machine.shell(&format!("kontiki upgrade --settle=1s {flag}"))?;
+        assert_eq!(size()? == old_size, is_old);
+        machine.wait_for(&["kontiki", "logs", "n1"], "");
+        assert_eq!(process()?, pod);
+    }
+    machine.shell("dpkg --install /var/lib/kontiki/old.deb; kontiki delete pod n1")?;
+    machine.shell(&apply_pod("n1"))?;
+    machine.wait_for(&["kontiki", "get", "pod", "n1"], "1/1");
+    assert!(server.stop(STOP_MAX).await.success());
     Ok(())
 }
 

@@ -108,6 +108,7 @@ fn kernel(host: &Installation) -> Outcome {
     }
     let (kernel, mode) = (Kernel::read(), pod_network(host));
     let needed = kernel.for_images(&host.common).into_iter().chain(kernel.for_network(mode));
+    let needed = needed.chain(preflight::hosts_file());
     let tunnel = kernel.for_tunnel(mode).map(|one| Finding::warning(one.message, one.remedy));
     let findings: Vec<Finding> = needed.map(error).chain(tunnel).collect();
     if findings.is_empty() && !kernel.is_known() {

@@ -17,7 +17,7 @@ pub(super) fn wireguard(cluster: &Cluster) -> Result<()> {
     lan::drop_plain_pod_traffic()?;
     application::check(cluster)?;
     // The nodes probe each other every five seconds.
-    let metric = "kontiki_pod_network_silent_paths";
+    let metric = "kontiki_network_silent_paths";
     let read = format!("sleep 10; curl -fsS {}:10256/metrics | grep ^{metric}", WORKER.address);
     cluster.wait("probes pass the tunnel", || WORKER.expect(&read, &format!("{metric} 0")))
 }
