@@ -55,7 +55,7 @@ pub(crate) async fn leaves_hosts_as_they_were(stage: &Stage, before: &States) ->
     let volume = volume.trim().trim_start_matches("persistentvolume/");
     let used = state(stage.host("w2"), volume)?;
     for ours in
-        ["kontiki-vxlan", "kontiki-pods", "CNI-DN-", "veth", "proto 107", "kubepods", ".img"]
+        ["kontiki-vxlan", "kontiki-pods", "host-ports", "veth", "proto 107", "kubepods", ".img"]
     {
         ensure!(used.contains(ours), "no {ours} in {used}");
     }

@@ -65,7 +65,7 @@ pub fn check_server(config: &Server) -> Result<()> {
 }
 
 fn decide(problems: &[Problem], data_dir: &Path) -> Result<()> {
-    let is_first_start = !data_dir.join("kubelet").exists();
+    let is_first_start = !kontiki_upgrade::node_format::has_run(data_dir);
     let line = |problem: &Problem| format!("{}; {}", problem.message, problem.remedy);
     let lines: Vec<String> = problems.iter().map(line).collect();
     let is_refused = is_first_start && problems.iter().any(|problem| problem.is_fatal);
@@ -147,7 +147,7 @@ mod tests {
         decide(&[problem(false)], data.path()).unwrap();
         let error = decide(&[problem(true)], data.path()).unwrap_err();
         assert_eq!(error.to_string(), "this machine cannot run pods:\n  a; b");
-        std::fs::create_dir(data.path().join("kubelet")).unwrap();
+        std::fs::write(data.path().join("node.json"), "").unwrap();
         decide(&[problem(true)], data.path()).unwrap();
     }
 }

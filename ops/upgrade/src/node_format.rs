@@ -29,12 +29,15 @@ pub fn may_roll_back(data_dir: &Path, process: &Process) -> bool {
 /// On trial, `previous_level` is the highest cluster version that the binary before knows. It counts
 /// more than the mark, because an agent can be taken back by hand at any time.
 fn decide(data_dir: &Path, previous_level: Option<u32>) -> bool {
-    let exists = |path: &str| data_dir.join(path).exists();
-    // A new node may have a disk mounted there.
-    let mut pods = fs::read_dir(data_dir.join("kubelet/pods")).into_iter().flatten().flatten();
-    let has_pods = pods.any(|entry| entry.file_name() != "lost+found");
     previous_level.is_some_and(|level| !Feature::NodeFormat.is_allowed_by(level))
-        || (!exists(MARK) && (has_pods || TRACES.into_iter().any(exists)))
+        || (!data_dir.join(MARK).exists() && has_run(data_dir))
+}
+
+/// Whether a worker has run here. A new node may have empty directories, for disks that are mounted.
+pub fn has_run(data_dir: &Path) -> bool {
+    let mut pods = fs::read_dir(data_dir.join("kubelet/pods")).into_iter().flatten().flatten();
+    TRACES.iter().any(|path| data_dir.join(path).exists())
+        || pods.any(|entry| entry.file_name() != "lost+found")
 }
 
 /// Leaves the mark, now or when there is no way back any more. Called before the kubelet starts.

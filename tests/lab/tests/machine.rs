@@ -109,8 +109,9 @@ impl<'a> Machine<'a> {
 
     /// The paths of all files and directories that an installation could have made.
     pub(crate) fn files(&self) -> Result<BTreeSet<String>> {
-        // `mount` keeps a table of its own.
-        let list = self.shell("find / /run /var/lib/kontiki -xdev ! -path '/run/mount*'")?;
+        // `mount` keeps a table of its own, and the lab makes the kubelet's directory.
+        let others = "! -path '/run/mount*' ! -path /var/lib/kontiki/kubelet";
+        let list = self.shell(&format!("find / /run /var/lib/kontiki -xdev {others}"))?;
         Ok(list.lines().map(str::to_owned).collect())
     }
 

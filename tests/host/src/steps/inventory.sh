@@ -9,7 +9,7 @@ find /run/systemd \( -name '*kontiki*' -o -name '*kubepods*' -o -name '*cri-cont
 find /sys/fs/cgroup -type d ! -name '*.mount' -printf 'cgroup %p\n'
 find /proc/[0-9]*/exe -printf 'process %l\n' 2>/dev/null || :
 awk '$2 !~ /^\/(run\/credentials|proc)\// { print "mount", $2 }' /proc/mounts
-losetup --noheadings
+losetup --list --noheadings
 systemctl list-units --all --plain --no-legend 'kontiki*' 'kubepods*' 'cri-containerd*'
 tool ip -brief address
 tool ip -4 route show table all

@@ -27,21 +27,23 @@ pub(super) fn networkd(cluster: &Cluster) -> Result<()> {
     let read = "tool ip rule; tool ip -4 route show table all; tool ip -4 -brief address";
     let before = SERVER.run(read)?;
     ensure!(before.contains("lookup 107"), "no rule leads to a tunnel; run `wireguard` first");
-    // A running node could restore what is deleted before the test looks.
-    let restart = format!(
-        "systemctl stop kontiki; trap 'systemctl start kontiki' EXIT
-        systemctl restart systemd-networkd; /usr/lib/systemd/systemd-networkd-wait-online -q
-        {read}"
-    );
-    SERVER.expect(&restart, &before)?;
+    let restart =
+        "systemctl restart systemd-networkd; /usr/lib/systemd/systemd-networkd-wait-online -q";
+    SERVER.run(restart)?;
+    cluster.wait("the running node has all its routes", || SERVER.expect(read, &before))?;
+    // A stopped node loses the route for unknown pods, whose packets nftables drops as well.
+    let stop = "systemctl stop kontiki; trap 'systemctl start kontiki' EXIT";
+    let kept: Vec<&str> = before.lines().filter(|line| !line.starts_with("unreachable")).collect();
+    SERVER.expect(&format!("{stop}; {restart}; {read}"), &kept.join("\n"))?;
     application::check(cluster)?;
     ensure_passes("network-managers")
 }
 
 pub(super) fn firewalld(cluster: &Cluster) -> Result<()> {
     SERVER.add_layer("firewalld")?;
-    SERVER.run("systemctl reload dbus; systemctl start firewalld")?;
+    SERVER.run("systemd-sysusers; systemctl reload dbus; systemctl start firewalld")?;
     let outcome = open_firewall(cluster);
+    SERVER.run("systemctl stop polkit")?;
     SERVER.remove_layer("firewalld")?;
     SERVER.run("rm -rf /var/log/firewalld /run/firewalld")?;
     outcome

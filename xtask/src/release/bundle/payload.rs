@@ -15,8 +15,8 @@ use crate::environment::capture;
 const MAGIC: &str = "kontiki-programs-1";
 const TRAILER_SIZE: usize = 110;
 const RPATH_SIZE: usize = 512;
-/// Level 17 saves 7 percent more, in ten times the time.
-const LEVEL: &str = "-9";
+/// It takes minutes, once for each version of a program. Higher levels need more memory to unpack.
+const LEVEL: &str = "-19";
 
 /// An RPATH that leaves room for the real one, which depends on the node's data directory.
 pub(super) fn placeholder() -> String {
