@@ -163,7 +163,7 @@ pub(crate) fn queue_counts(counts: &mut Counts, profile: &str) {
     }
     for (plugin, pods) in &counts.rejected {
         let pods = i64::try_from(*pods).unwrap_or(i64::MAX);
-        UNSCHEDULABLE_PODS.with_label_values(&[plugin, profile]).set(pods);
+        UNSCHEDULABLE_PODS.with_label_values(&[*plugin, profile]).set(pods);
     }
 }
 
