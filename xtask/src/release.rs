@@ -28,7 +28,6 @@ use crate::{
 };
 
 const USAGE: &str = "usage: cargo xtask release [--arch amd64|arm64] [--pgo | --binary FILE [--compress]] [--output DIR]";
-const ARCHIVE_BYTES_MAX: u64 = 100_000_000;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Options {
@@ -108,11 +107,6 @@ pub(crate) fn make(
         ));
     }
     write_checksums(output, &tree.version)?;
-    let bytes = fs::metadata(&archive)?.len();
-    ensure!(
-        effort == Effort::Quick || bytes < ARCHIVE_BYTES_MAX,
-        "the archive has {bytes} bytes, and {ARCHIVE_BYTES_MAX} are allowed"
-    );
     Ok(archive)
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::{tests, timings::Timings};
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
     skip::Skipped,
 };
 
+const ARCHIVE_BYTES_MAX: u64 = 100_000_000;
 const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
 const BUNDLES: &str = "binary(lab) & test(/^bundle::/)";
 /// The black-box tests of the API that do not put a server under load.
@@ -27,8 +28,15 @@ pub(super) fn run(
     timings: &mut Timings,
 ) -> Result<()> {
     let output = release::default_output(environment);
-    let make =
-        |arch, binary: &Path| release::make(environment, arch, binary, &output, Effort::Best);
+    let make = |arch, binary: &Path| -> Result<()> {
+        let bytes =
+            release::make(environment, arch, binary, &output, Effort::Best)?.metadata()?.len();
+        ensure!(
+            bytes < ARCHIVE_BYTES_MAX,
+            "the archive has {bytes} bytes, and {ARCHIVE_BYTES_MAX} are allowed"
+        );
+        Ok(())
+    };
     timings.step("release files", || make(Arch::HOST, product))?;
     timings.step("installations", || {
         let mut tests = tests(environment, skipped, INSTALLATIONS);
