@@ -1,0 +1,52 @@
+//! Decides, without I/O, which nodes are overdue and which machines are unreachable.
+//!
+//! Every server has an [`Observer`]. The leader collects their [`Report`]s and calls [`judge`].
+//! Reports contain durations only, so the servers' clocks need not agree.
+
+mod judge;
+mod observer;
+mod peers;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    judge::{Received, judge},
+    observer::{Observer, Sign},
+    peers::TARGETS_MAX,
+};
+
+/// How often a server probes, and the leader collects reports.
+pub const TICK: Duration = Duration::from_millis(250);
+
+/// The interval of heartbeats. No server receives more than 500 of them a second, up to 2,000 nodes;
+/// beyond that a longer interval would let promises for fencing run out.
+pub fn interval(nodes: usize) -> Duration {
+    Duration::from_millis((nodes as u64).saturating_mul(2).clamp(500, 4000))
+}
+
+/// The nodes whose heartbeats one server misses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    pub suspects: BTreeMap<String, Suspect>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Suspect {
+    /// Time without a heartbeat.
+    pub overdue_ms: u32,
+    /// Time without a heartbeat, an answer to a probe of this server, or one to a peer.
+    pub silent_ms: u32,
+    /// The silence that justifies a verdict at this server's interval of heartbeats.
+    pub limit_ms: u32,
+    /// This server's probes were answered, and no longer are.
+    pub lost_by_server: bool,
+    /// The same holds for a peer that is in contact with this server.
+    pub lost_by_peer: bool,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,80 @@
+//! Combines the reports of servers into verdicts.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use super::{Report, Suspect};
+use crate::{Verdict, Verdicts};
+
+/// An older report is ignored.
+const REPORT_AGE_MAX: Duration = Duration::from_millis(1500);
+/// Reports take varying times to arrive, which must not count as a change of a verdict.
+const JITTER: Duration = Duration::from_millis(750);
+
+/// The latest report of a member.
+#[derive(Clone, Debug)]
+pub struct Received {
+    pub member: u64,
+    /// When the leader asked for it.
+    pub asked: Instant,
+    pub report: Report,
+}
+
+/// The verdicts that the reports justify. `is_majority` decides about a set of members.
+pub fn judge(
+    reports: &[Received],
+    is_majority: &dyn Fn(&BTreeSet<u64>) -> bool,
+    previous: &Verdicts,
+    now: Instant,
+) -> Verdicts {
+    let fresh: Vec<&Received> =
+        reports.iter().filter(|received| now - received.asked <= REPORT_AGE_MAX).collect();
+    let names: BTreeSet<&String> =
+        fresh.iter().flat_map(|received| received.report.suspects.keys()).collect();
+    let verdicts = names.into_iter().filter_map(|name| {
+        let new = verdict(name, &fresh, is_majority)?;
+        let same = previous.get(name).copied().filter(|old| {
+            old.is_unreachable() == new.is_unreachable() && new.since() - old.since() < JITTER
+        });
+        Some((name.clone(), same.unwrap_or(new)))
+    });
+    Arc::new(verdicts.collect())
+}
+
+fn verdict(
+    name: &str,
+    reports: &[&Received],
+    is_majority: &dyn Fn(&BTreeSet<u64>) -> bool,
+) -> Option<Verdict> {
+    let overdue: Vec<(&Received, &Suspect)> = reports
+        .iter()
+        .filter_map(|received| Some((*received, received.report.suspects.get(name)?)))
+        .filter(|(_, suspect)| suspect.overdue_ms >= suspect.limit_ms)
+        .collect();
+    let began = |received: &Received, ms: u32| {
+        received.asked.checked_sub(Duration::from_millis(ms.into())).unwrap_or(received.asked)
+    };
+    let mut starts: Vec<(Instant, u64)> = overdue
+        .iter()
+        .map(|(received, suspect)| (began(received, suspect.overdue_ms), received.member))
+        .collect();
+    starts.sort_unstable();
+    let mut members = BTreeSet::new();
+    let (since, _) =
+        starts.into_iter().find(|(_, member)| members.insert(*member) && is_majority(&members))?;
+
+    let lost = overdue.iter().filter(|(_, suspect)| suspect.lost_by_server);
+    // One sign, seen by anyone, outweighs all silence.
+    let is_unreachable = overdue.len() == reports.len()
+        && overdue.iter().all(|(_, suspect)| suspect.silent_ms >= suspect.limit_ms)
+        && overdue.iter().any(|(_, suspect)| suspect.lost_by_peer)
+        && is_majority(&lost.map(|(received, _)| received.member).collect());
+    if !is_unreachable {
+        return Some(Verdict::Overdue { since });
+    }
+    let signs = overdue.iter().map(|(received, suspect)| began(received, suspect.silent_ms));
+    signs.max().map(|since| Verdict::Unreachable { since })
+}

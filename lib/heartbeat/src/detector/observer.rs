@@ -1,0 +1,231 @@
+//! What one server has heard of each node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use super::{Report, Suspect, TARGETS_MAX, interval, peers};
+use crate::probe::{Echo, milliseconds};
+
+/// A longer pause between ticks means that this server was stalled.
+const STALL: Duration = Duration::from_secs(1);
+/// How often a healthy machine is probed, to know that it answers.
+const BASELINE: Duration = Duration::from_secs(5);
+/// Answers that ended this long before the heartbeats were ended by a firewall, not by a failure.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(12);
+/// An agent that is silent for this long is replaced as a prober.
+const PROBER_SILENCE_MAX: Duration = Duration::from_secs(15);
+const MISSED_BY_SERVER: u32 = 3;
+const MISSED_BY_PEER: u32 = 2;
+/// How long a silent name without a Node is remembered. A witness knows no Nodes.
+const MEMORY: Duration = Duration::from_secs(3600);
+
+/// What a heartbeat says.
+#[derive(Clone, Copy, Debug)]
+pub struct Sign<'a> {
+    pub address: IpAddr,
+    /// The agent runs in a server's process.
+    pub is_server: bool,
+    /// The results of the agent's probes.
+    pub echoes: &'a [Echo],
+}
+
+#[derive(Clone, Copy)]
+struct Probed {
+    address: IpAddr,
+    answered: Instant,
+    missed: u32,
+}
+
+impl Probed {
+    fn new(echo: &Echo, now: Instant) -> Option<Probed> {
+        let answered = now.checked_sub(Duration::from_millis(echo.silent_ms.into()))?;
+        Some(Probed { address: echo.address, answered, missed: echo.missed })
+    }
+}
+
+struct Node {
+    /// The last heartbeat, or when this server learned of the node.
+    heard: Instant,
+    /// Known from the first heartbeat on.
+    address: Option<IpAddr>,
+    is_server: bool,
+    is_listed: bool,
+    next_probe: Instant,
+    by_server: Option<Probed>,
+    probers: Vec<String>,
+    /// What its agent is to probe, and what it has found.
+    targets: Vec<IpAddr>,
+    findings: Vec<Probed>,
+}
+
+impl Node {
+    fn new(now: Instant) -> Node {
+        Node {
+            heard: now,
+            address: None,
+            is_server: false,
+            is_listed: false,
+            next_probe: now,
+            by_server: None,
+            probers: Vec::new(),
+            targets: Vec::new(),
+            findings: Vec::new(),
+        }
+    }
+
+    fn is_late(&self, interval: Duration, now: Instant) -> bool {
+        now - self.heard >= interval * 3 / 2
+    }
+
+    fn is_lost_by(&self, probed: &Probed, missed: u32) -> bool {
+        probed.missed >= missed && self.heard - probed.answered <= ANSWER_AGE_MAX
+    }
+}
+
+pub struct Observer {
+    nodes: BTreeMap<String, Node>,
+    ticked: Instant,
+    assigned: Instant,
+    /// The start of this server, or the end of its last stall.
+    watching_since: Instant,
+}
+
+impl Observer {
+    pub fn new(now: Instant) -> Observer {
+        Observer { nodes: BTreeMap::new(), ticked: now, assigned: now, watching_since: now }
+    }
+
+    /// The interval that agents are asked to keep.
+    pub fn interval(&self) -> Duration {
+        interval(self.nodes.len())
+    }
+
+    /// Takes the names of all Nodes, so that one that has never been heard is overdue too.
+    pub fn set_nodes(&mut self, names: &BTreeSet<String>, now: Instant) {
+        self.nodes.retain(|name, node| !node.is_listed || names.contains(name));
+        for name in names {
+            self.nodes.entry(name.clone()).or_insert_with(|| Node::new(now)).is_listed = true;
+        }
+    }
+
+    /// Records a heartbeat, and returns the machines that its agent is to probe.
+    pub fn heartbeat(&mut self, name: &str, sign: Sign<'_>, now: Instant) -> Vec<IpAddr> {
+        let node = self.nodes.entry(name.to_owned()).or_insert_with(|| Node::new(now));
+        if node.address.replace(sign.address) != Some(sign.address) {
+            node.by_server = None;
+            node.next_probe = now;
+        }
+        node.heard = now;
+        node.is_server = sign.is_server;
+        let asked = sign.echoes.iter().filter(|echo| node.targets.contains(&echo.address));
+        node.findings = asked.filter_map(|echo| Probed::new(echo, now)).take(TARGETS_MAX).collect();
+        node.targets.clone()
+    }
+
+    /// To be called at every [`TICK`](super::TICK). `probe` is one round of this server's prober.
+    pub fn tick(&mut self, now: Instant, probe: impl FnOnce(&[IpAddr]) -> Vec<Echo>) {
+        let interval = self.interval();
+        if now - self.ticked > STALL {
+            // Heartbeats may be waiting in this server's sockets.
+            self.watching_since = now;
+            for node in self.nodes.values_mut().filter(|node| !node.is_late(interval, self.ticked))
+            {
+                node.heard = now;
+            }
+        }
+        self.ticked = now;
+        if now - self.assigned >= interval {
+            self.nodes.retain(|_, node| node.is_listed || now - node.heard < MEMORY);
+            self.assign_probers(now);
+        }
+        let mut due = Vec::new();
+        for node in self.nodes.values_mut() {
+            if now >= node.next_probe || node.is_late(interval, now) {
+                node.next_probe = now + BASELINE;
+                due.extend(node.address);
+            }
+        }
+        due.sort_unstable();
+        due.dedup();
+        let echoes: HashMap<IpAddr, Echo> =
+            probe(&due).into_iter().map(|echo| (echo.address, echo)).collect();
+        for node in self.nodes.values_mut() {
+            if let Some(echo) = node.address.and_then(|address| echoes.get(&address)) {
+                node.by_server = Probed::new(echo, now);
+            }
+        }
+    }
+
+    fn assign_probers(&mut self, now: Instant) {
+        self.assigned = now;
+        let live = |is_server: bool| -> Vec<&str> {
+            let nodes = self.nodes.iter().filter(|(_, node)| {
+                node.address.is_some()
+                    && node.is_server == is_server
+                    && now - node.heard < PROBER_SILENCE_MAX
+            });
+            nodes.map(|(name, _)| name.as_str()).collect()
+        };
+        let (workers, servers) = (live(false), live(true));
+        let mut targets: HashMap<String, Vec<IpAddr>> = HashMap::new();
+        let mut all = Vec::new();
+        for (name, node) in &self.nodes {
+            let probers: Vec<String> =
+                peers::probers(name, &workers, &servers).into_iter().map(str::to_owned).collect();
+            for prober in &probers {
+                targets.entry(prober.clone()).or_default().extend(node.address);
+            }
+            all.push(probers);
+        }
+        for ((name, node), probers) in self.nodes.iter_mut().zip(all) {
+            node.probers = probers;
+            node.targets = targets.remove(name).unwrap_or_default();
+            node.targets.truncate(TARGETS_MAX);
+        }
+    }
+
+    /// The nodes that send heartbeats and do not answer this server's probes. Their loss would be
+    /// noticed only by their Leases.
+    pub fn unprobed(&self) -> impl Iterator<Item = &str> {
+        let nodes = self.nodes.iter().filter(|(_, node)| {
+            node.address.is_some()
+                && !node.by_server.is_some_and(|probed| node.is_lost_by(&probed, 0))
+        });
+        nodes.map(|(name, _)| name.as_str())
+    }
+
+    /// Times count up to the last tick, so that a stalled server accuses no node.
+    pub fn report(&self) -> Report {
+        let late = self.nodes.iter().filter(|(_, node)| node.is_late(self.interval(), self.ticked));
+        Report { suspects: late.map(|(name, node)| (name.clone(), self.suspect(node))).collect() }
+    }
+
+    fn suspect(&self, node: &Node) -> Suspect {
+        let (now, limit) = (self.ticked, self.interval() * 7 / 2);
+        let mut last_sign = node.heard.max(self.watching_since);
+        let (mut lost_by_peer, mut is_reached) = (false, false);
+        for peer in node.probers.iter().filter_map(|name| self.nodes.get(name)) {
+            for probed in peer.findings.iter().filter(|probed| Some(probed.address) == node.address)
+            {
+                last_sign = last_sign.max(probed.answered);
+                lost_by_peer |= now - peer.heard < limit && node.is_lost_by(probed, MISSED_BY_PEER);
+                // The word of a peer that reached it without heartbeats holds while that peer restarts.
+                is_reached |=
+                    probed.missed < MISSED_BY_PEER && probed.answered - node.heard > limit;
+            }
+        }
+        last_sign = node.by_server.map_or(last_sign, |probed| last_sign.max(probed.answered));
+        Suspect {
+            overdue_ms: milliseconds(now - node.heard),
+            silent_ms: milliseconds(now - last_sign),
+            limit_ms: milliseconds(limit),
+            lost_by_server: node
+                .by_server
+                .is_some_and(|probed| node.is_lost_by(&probed, MISSED_BY_SERVER)),
+            lost_by_peer: lost_by_peer && !is_reached,
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Three servers and three workers on a simulated network.
+
+use std::{
+    collections::HashMap,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use super::*;
+use crate::{
+    Verdict, Verdicts,
+    probe::{Echo, milliseconds},
+};
+
+const SERVERS: [u8; 3] = [0, 1, 2];
+/// The worker whose verdict the tests look at.
+const NODE: u8 = 3;
+
+/// The state of the hosts for a while. Every host has an agent.
+#[derive(Clone, Copy, Default)]
+struct Faults {
+    off: &'static [u8],
+    /// Their processes stand still, and their kernels answer.
+    paused: &'static [u8],
+    /// The hosts that cannot reach [`NODE`].
+    cut: &'static [u8],
+    drops_probes: bool,
+}
+
+impl Faults {
+    fn runs(self, host: u8) -> bool {
+        !self.off.contains(&host) && !self.paused.contains(&host)
+    }
+
+    fn reaches(self, from: u8, to: u8) -> bool {
+        let is_cut = |a, b| a == NODE && self.cut.contains(&b);
+        !(self.off.contains(&to) || is_cut(from, to) || is_cut(to, from))
+    }
+}
+
+fn address(host: u8) -> IpAddr {
+    IpAddr::from([10, 0, 0, host])
+}
+
+#[derive(Default)]
+struct FakeProber(HashMap<IpAddr, (Instant, u32)>);
+
+impl FakeProber {
+    fn round(&mut self, from: u8, targets: &[IpAddr], faults: Faults, now: Instant) -> Vec<Echo> {
+        let mut echoes = Vec::new();
+        for to in (0..6).filter(|host| targets.contains(&address(*host))) {
+            let address = address(to);
+            if let Some((answered, missed)) = self.0.get_mut(&address) {
+                echoes.push(Echo {
+                    address,
+                    silent_ms: milliseconds(now - *answered),
+                    missed: *missed,
+                });
+                *missed += 1;
+            }
+            if faults.reaches(from, to) && !faults.drops_probes {
+                self.0.insert(address, (now, 0));
+            }
+        }
+        echoes
+    }
+}
+
+struct Cluster {
+    now: Instant,
+    ticks: u32,
+    servers: [(Observer, FakeProber); 3],
+    agents: [(Vec<IpAddr>, FakeProber); 6],
+    reports: Vec<Received>,
+    verdicts: Verdicts,
+}
+
+impl Cluster {
+    fn healthy() -> Cluster {
+        let now = Instant::now();
+        let mut cluster = Cluster {
+            now,
+            ticks: 0,
+            servers: SERVERS.map(|_| (Observer::new(now), FakeProber::default())),
+            agents: Default::default(),
+            reports: Vec::new(),
+            verdicts: Verdicts::default(),
+        };
+        assert_eq!(cluster.run(3, Faults::default()), None);
+        assert!(cluster.verdicts.is_empty());
+        cluster
+    }
+
+    /// The time until [`NODE`] was first unreachable.
+    fn run(&mut self, seconds: u32, faults: Faults) -> Option<Duration> {
+        let mut first = None;
+        for tick in 1..=seconds * 4 {
+            self.step(faults);
+            if self.verdict(NODE).is_some_and(Verdict::is_unreachable) {
+                first.get_or_insert(TICK * tick);
+            }
+        }
+        first
+    }
+
+    fn verdict(&self, host: u8) -> Option<Verdict> {
+        self.verdicts.get(&host.to_string()).copied()
+    }
+
+    fn step(&mut self, faults: Faults) {
+        self.now += TICK;
+        self.ticks += 1;
+        let now = self.now;
+        for host in SERVERS.into_iter().filter(|host| faults.runs(*host)) {
+            let (observer, prober) = &mut self.servers[usize::from(host)];
+            observer.tick(now, |targets| prober.round(host, targets, faults, now));
+            self.reports.retain(|received| received.member != u64::from(host));
+            self.reports.push(Received {
+                member: host.into(),
+                asked: now,
+                report: observer.report(),
+            });
+        }
+        self.verdicts = judge(&self.reports, &|members| members.len() >= 2, &self.verdicts, now);
+        for host in
+            (0..6).filter(|host| faults.runs(*host) && u32::from(*host) % 2 == self.ticks % 2)
+        {
+            let (targets, prober) = &mut self.agents[usize::from(host)];
+            let echoes = prober.round(host, targets, faults, now);
+            let sign = Sign {
+                address: address(host),
+                is_server: SERVERS.contains(&host),
+                echoes: &echoes,
+            };
+            for to in SERVERS.into_iter().filter(|to| faults.runs(*to) && faults.reaches(host, *to))
+            {
+                *targets = self.servers[usize::from(to)].0.heartbeat(&host.to_string(), sign, now);
+            }
+        }
+    }
+}
+
+const NONE: Faults = Faults { off: &[], paused: &[], cut: &[], drops_probes: false };
+const OFF: Faults = Faults { off: &[NODE], ..NONE };
+
+#[test]
+fn a_lost_machine_is_unreachable_until_it_is_back() {
+    for faults in [OFF, Faults { off: &[NODE, 0], ..NONE }, Faults { paused: &[4], ..OFF }] {
+        let mut cluster = Cluster::healthy();
+        let after = cluster.run(3, faults).unwrap();
+        assert!((1250..=2250).contains(&after.as_millis()), "{after:?}");
+        let verdict = cluster.verdict(NODE);
+        cluster.run(400, faults);
+        assert_eq!(cluster.verdict(NODE), verdict);
+        cluster.run(1, NONE);
+        assert!(cluster.verdicts.is_empty());
+    }
+}
+
+#[test]
+fn a_lost_server_is_unreachable_too() {
+    let mut cluster = Cluster::healthy();
+    cluster.run(3, Faults { off: &[0], ..NONE });
+    assert!(cluster.verdict(0).unwrap().is_unreachable());
+}
+
+#[test]
+fn unclear_evidence_makes_no_machine_unreachable() {
+    let cases = [
+        ("its agent hangs", Faults { paused: &[NODE], ..NONE }, true),
+        ("only workers reach it", Faults { cut: &SERVERS, ..NONE }, true),
+        ("only one worker reaches it", Faults { cut: &[0, 1, 2, 4], ..NONE }, true),
+        ("only one server reaches it", Faults { cut: &[0, 1, 4, 5], ..NONE }, true),
+        ("one server misses it", Faults { cut: &[0, 4, 5], ..NONE }, false),
+        ("most servers are paused", Faults { paused: &[0, 1], ..OFF }, false),
+        ("all servers are paused", Faults { paused: &SERVERS, ..NONE }, false),
+        ("everything is paused", Faults { paused: &[0, 1, 2, 3, 4, 5], ..NONE }, false),
+    ];
+    for (case, faults, is_overdue) in cases {
+        for seconds in [5, 20, 45] {
+            let mut cluster = Cluster::healthy();
+            assert_eq!(cluster.run(seconds, faults), None, "{case}");
+            assert_eq!(cluster.verdict(NODE).is_some(), is_overdue, "{case}");
+            assert_eq!(cluster.run(3, NONE), None, "{case}");
+            assert!(cluster.verdicts.is_empty(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn probes_that_a_firewall_drops_do_not_count() {
+    let mut cluster = Cluster::healthy();
+    let firewall = Faults { drops_probes: true, ..NONE };
+    cluster.run(15, firewall);
+    assert_eq!(cluster.servers[0].0.unprobed().count(), 6);
+    assert_eq!(cluster.run(20, Faults { paused: &[NODE], ..firewall }), None);
+}
+
+#[test]
+fn the_only_peer_that_reaches_a_node_may_restart() {
+    let mut cluster = Cluster::healthy();
+    let cut = Faults { cut: &[0, 1, 2, 4], ..NONE };
+    cluster.run(5, cut);
+    assert_eq!(cluster.run(10, Faults { paused: &[5], ..cut }), None);
+}
+
+#[test]
+fn a_stall_of_the_servers_begins_the_silence_again() {
+    let mut cluster = Cluster::healthy();
+    cluster.run(3, OFF);
+    cluster.run(20, Faults { paused: &SERVERS, ..OFF });
+    let resumed = cluster.now;
+    cluster.run(3, OFF).unwrap();
+    assert!(cluster.verdict(NODE).unwrap().since() >= resumed);
+}
+
+#[test]
+fn a_node_without_heartbeats_is_overdue_until_it_is_deleted() {
+    let mut cluster = Cluster::healthy();
+    let since = cluster.now;
+    for (names, expected) in [(["9"], Some(Verdict::Overdue { since })), (["3"], None)] {
+        for (observer, _) in &mut cluster.servers {
+            observer.set_nodes(&names.map(str::to_owned).into(), cluster.now);
+        }
+        cluster.run(5, NONE);
+        assert_eq!(cluster.verdict(9), expected);
+    }
+}
