@@ -205,6 +205,11 @@ impl ApiServer {
         self.state.streams.count()
     }
 
+    /// The agents that have a tunnel to this server.
+    pub fn agents(&self) -> &kontiki_base::tunnel::server::Agents {
+        self.state.dialer.tunnels().agents()
+    }
+
     /// Number of tunnels that agents keep open to this server.
     pub fn tunnels(&self) -> watch::Receiver<usize> {
         self.state.dialer.tunnels().count()

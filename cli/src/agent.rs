@@ -10,7 +10,7 @@ pub(crate) mod tunnels;
 use std::time::Duration;
 
 use anyhow::Result;
-use kontiki_base::{tasks::Tasks, tls};
+use kontiki_base::{tasks::Tasks, tls, tunnel::Channels};
 use kontiki_client::{Client, ServerList};
 use kontiki_config::Common;
 use kontiki_host::preflight;
@@ -72,7 +72,8 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         tls: tls::renewable_client_config(&identity.roots, &node.client, &[b"h2"])?,
     };
     node::start(&config, &identity, &client, beats, &tasks);
-    tunnels::start(&identity, node.client, followed, &tasks)?;
+    let channels = Channels::default();
+    tunnels::start(&identity, node.client, followed, channels, &tasks)?;
     let outcome = signals.stopped(&tasks).await;
     if tokio::time::timeout(DRAIN_MAX, tasks.stop()).await.is_err() {
         let tasks = tasks.running().join(", ");

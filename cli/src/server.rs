@@ -27,7 +27,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result};
 use kontiki_api::user::UserInfo;
 use kontiki_apiserver::ApiServer;
-use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates};
+use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates, tunnel::Channels};
 use kontiki_client::Client;
 use kontiki_config::Server;
 use kontiki_host::preflight;
@@ -203,7 +203,8 @@ impl Running {
             tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
         };
         node::start(&config.common, &identity, &client, servers, &self.component_tasks);
-        tunnels::start(&identity, credentials, others, &self.component_tasks)
+        let channels = Channels::default();
+        tunnels::start(&identity, credentials, others, channels, &self.component_tasks)
     }
 
     fn client(&self, user: &str, groups: &[&str]) -> Client {

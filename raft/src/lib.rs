@@ -53,6 +53,6 @@ pub use error::{CommandError, Error};
 pub use identity::{DATA_LEVEL, PROTOCOL_VERSION};
 pub use kontiki_base::Fence;
 pub use options::{Options, PeerTls, Retention, Start, Timing, Tuning};
-pub use store::{Alarm, MemberReport, MemberStatus, Status, Store};
+pub use store::{Alarm, AskError, MemberReport, MemberStatus, Status, Store};
 pub use types::*;
 pub use watch::{ProgressRequest, Watch, WatchError};

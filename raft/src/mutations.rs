@@ -16,6 +16,10 @@ pub enum Mutation {
     IgnoreCompare,
     /// An object is removed although it has finalizers.
     IgnoreFinalizers,
+    /// The leader reaches no verdicts on nodes, so only their Leases count.
+    IgnoreHeartbeats,
+    /// Missing heartbeats alone make a node unreachable.
+    IgnoreProbes,
     /// The renewal of a lease is acknowledged and has no effect.
     IgnoreRenewal,
     /// A member drops the last entries of its log when it starts.
@@ -56,6 +60,8 @@ impl Mutation {
             Mutation::IgnoreBudget => "ignore-budget",
             Mutation::IgnoreCompare => "ignore-compare",
             Mutation::IgnoreFinalizers => "ignore-finalizers",
+            Mutation::IgnoreHeartbeats => "ignore-heartbeats",
+            Mutation::IgnoreProbes => "ignore-probes",
             Mutation::IgnoreRenewal => "ignore-renewal",
             Mutation::LoseLogTail => "lose-log-tail",
             Mutation::ReorderEvents => "reorder-events",

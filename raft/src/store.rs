@@ -26,6 +26,7 @@ mod read_index;
 mod retention;
 mod serving;
 mod status;
+mod topics;
 mod versions;
 
 use std::{sync::Arc, time::Duration};
@@ -57,6 +58,7 @@ pub use self::{
     alarm::Alarm,
     members::{MemberReport, MemberStatus},
     status::Status,
+    topics::AskError,
 };
 use self::{corruption::Corruption, health::Health, read_index::ReadIndexes};
 
@@ -86,6 +88,7 @@ struct Inner {
     batching: batching::ProposalSender,
     health: Health,
     corruption: Corruption,
+    topics: topics::Topics,
     ready: tokio::sync::OnceCell<()>,
     tasks: Tasks,
     runtime: Mutex<Option<Runtime>>,
@@ -303,6 +306,7 @@ impl Store {
     /// tests.
     #[doc(hidden)]
     pub fn crash(&self) {
+        self.0.topics.clear();
         self.0.state.watch_hub().close();
         if let Some(runtime) = self.0.runtime.lock().take() {
             runtime.shutdown_background();
@@ -315,6 +319,7 @@ impl Store {
         if let Err(error) = timeout(HANDOVER_MAX, inner.hand_over()).await {
             tracing::info!("leadership was not handed over before the shutdown: {error}");
         }
+        inner.topics.clear();
         inner.sequencer.close();
         inner.state.watch_hub().close();
         inner.tasks.stop().await;

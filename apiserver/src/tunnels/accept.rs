@@ -1,53 +1,29 @@
 //! Accepts an agent's tunnel.
 
-use std::{sync::Arc, time::Duration};
-
-use http::{HeaderValue, Response, StatusCode, header};
-use hyper::upgrade::OnUpgrade;
+use http::Response;
 use kontiki_api::Status;
-use kontiki_base::{
-    errors::error_chain,
-    tasks::TaskKind,
-    tls::peer::{PeerCertificates, Validity},
-    tunnel::PROTOCOL,
-};
-use rustls::pki_types::UnixTime;
-use tokio::time::timeout;
+use kontiki_base::{tls::peer::PeerCertificates, tunnel::server::AcceptError};
 
-use super::{Reservation, Tunnels, tunnel::Tunnel};
+use super::Tunnels;
 use crate::{
     request_context::{RequestContext, Source},
     response::Body,
 };
 
-const TUNNEL: TaskKind = TaskKind::logged("tunnel");
-
 /// Answers the upgrade request of an agent.
 pub(crate) fn accept(
-    tunnels: &Arc<Tunnels>,
+    tunnels: &Tunnels,
     context: &mut RequestContext,
 ) -> Result<Response<Body>, Status> {
     let node = node_of(&context.source)?.to_owned();
-    if !context.header(header::UPGRADE).eq_ignore_ascii_case(PROTOCOL) {
-        return Err(Status::bad_request(format!("the request must upgrade to {PROTOCOL}")));
+    let certificates = context.parts.extensions.get::<PeerCertificates>().cloned();
+    match tunnels.agents.accept(&node, certificates.as_ref(), &mut context.parts) {
+        Ok(response) => Ok(response.map(|()| Body::empty())),
+        Err(error @ AcceptError::TooMany(_)) => {
+            Err(Status::too_many_requests(error.to_string(), 10))
+        }
+        Err(error) => Err(Status::bad_request(error.to_string())),
     }
-    let agent = context.parts.extensions.remove::<OnUpgrade>();
-    let agent = agent.ok_or_else(|| Status::bad_request("this connection cannot be upgraded"))?;
-    let certificates = context.parts.extensions.get::<PeerCertificates>();
-    let expires = time_left(certificates, UnixTime::now());
-    let reservation = tunnels.reserve(&node).ok_or_else(|| {
-        Status::too_many_requests(format!("node {node} has too many tunnels to this server"), 10)
-    })?;
-    let shutdown = tunnels.tasks.shutdown();
-    tunnels.tasks.spawn_infallible(TUNNEL, async move {
-        shutdown.run_until_cancelled(keep(reservation, agent, expires)).await;
-    });
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let headers = response.headers_mut();
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static(PROTOCOL));
-    Ok(response)
 }
 
 /// The node whose certificate the connection has. Tokens and impersonation do not count, because
@@ -62,34 +38,10 @@ fn node_of(source: &Source) -> Result<&str, Status> {
     })
 }
 
-/// Time until the node's certificate expires.
-fn time_left(certificates: Option<&PeerCertificates>, now: UnixTime) -> Duration {
-    let leaf = certificates.and_then(|certificates| certificates.0.first());
-    let end = leaf.and_then(|leaf| Validity::from_certificate(leaf)).map(|valid| valid.not_after);
-    Duration::from_secs(end.map_or(0, |end| end.as_secs().saturating_sub(now.as_secs())))
-}
-
-/// Holds the tunnel until it is lost or its certificate expires. Connections through it go on after
-/// that.
-async fn keep(reservation: Reservation, agent: OnUpgrade, expires: Duration) {
-    let started = async { Tunnel::start(agent.await?).await };
-    let driver = match started.await {
-        Ok((tunnel, driver)) => {
-            reservation.fill(tunnel);
-            driver
-        }
-        Err(error) => {
-            tracing::debug!(node = reservation.node, "no tunnel: {}", error_chain(&error));
-            return;
-        }
-    };
-    if let Ok(Err(error)) = timeout(expires, driver).await {
-        tracing::debug!(node = reservation.node, "tunnel lost: {}", error_chain(&error));
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use kontiki_api::user::UserInfo;
 
     use super::*;

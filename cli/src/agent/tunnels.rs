@@ -5,7 +5,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::Credentials,
     tunnel::{
-        Destinations,
+        Channels, Destinations,
         agent::{Options, Service},
     },
 };
@@ -20,6 +20,7 @@ pub(crate) fn start(
     identity: &NodeIdentity,
     credentials: Credentials,
     servers: watch::Receiver<Vec<String>>,
+    channels: Channels,
     tasks: &Tasks,
 ) -> Result<()> {
     let destinations = Destinations {
@@ -28,6 +29,7 @@ pub(crate) fn start(
     };
     let options = Options { roots: identity.roots.clone(), credentials, destinations };
     let service = Service::new(options).context("cannot set up the tunnels to the servers")?;
+    let service = service.with_channels(channels);
     tasks.spawn_infallible(TUNNELS, service.run(servers, tasks.clone()));
     Ok(())
 }

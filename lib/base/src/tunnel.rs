@@ -7,16 +7,19 @@
 //! ```
 //!
 //! After the upgrade the API server is the HTTP/2 client, so it can reach pods behind a firewall or
-//! without a route to them. This module has the protocol and the agent's side ([`agent`]); the
-//! agent decides by [`Destinations`] what it connects to.
+//! without a route to them. This module has the protocol and both sides ([`agent`], [`server`]). The
+//! agent decides by [`Destinations`] what it connects to, and answers on a [`Channel`] itself.
 
 pub mod agent;
+pub mod channel;
 mod destinations;
+pub mod server;
 
 use std::io;
 
 use http::StatusCode;
 
+pub use channel::{Channel, ChannelError, Channels};
 pub use destinations::Destinations;
 
 /// Where agents ask for the upgrade.

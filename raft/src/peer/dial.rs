@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use parking_lot::Mutex;
 use tokio::{
@@ -348,6 +349,17 @@ impl Peers {
         let response =
             self.unary(member, ConnectionClass::Forward, Method::Examine, encode(request));
         decode(&response.await?)
+    }
+
+    /// Calls `Ask`; `None` if the member has no handler for the topic.
+    pub(crate) async fn ask(
+        &self,
+        to: MemberId,
+        topic: &str,
+        question: Bytes,
+    ) -> Result<Option<Bytes>, Status> {
+        let request = encode(&(topic, question));
+        decode(&self.unary(to, ConnectionClass::Forward, Method::Ask, request).await?)
     }
 
     /// Requests a membership change from the leader.

@@ -132,6 +132,7 @@ impl Transport for Grpc {
                 Method::HeldFiles => client.held_files(request).await,
                 Method::Lease => client.lease(request).await,
                 Method::Examine => client.examine(request).await,
+                Method::Ask => client.ask(request).await,
             };
             response.map(tonic::Response::into_inner).inspect(|frame| traffic.count_received(frame))
         })

@@ -30,7 +30,7 @@ impl Relay {
                 ConnectionClass::Append
             }
             Method::HeldFiles => ConnectionClass::Snapshot,
-            Method::Hello | Method::Administer | Method::Lease | Method::Examine => {
+            Method::Hello | Method::Administer | Method::Lease | Method::Examine | Method::Ask => {
                 ConnectionClass::Forward
             }
         };

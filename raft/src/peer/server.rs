@@ -290,4 +290,8 @@ impl Peer for Service {
     async fn examine(&self, request: Request<Frame>) -> UnaryResponse {
         self.handle_unary(Method::Examine, request).await
     }
+
+    async fn ask(&self, request: Request<Frame>) -> UnaryResponse {
+        self.handle_unary(Method::Ask, request).await
+    }
 }

@@ -2,7 +2,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
+use bytes::Bytes;
+use futures::{
+    StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::BoxStream,
+};
 use kontiki_base::{
     CancellationToken,
     tasks::{TaskKind, Tasks},
@@ -63,6 +68,14 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
 
     /// Answers the leader.
     fn examine(&self, request: ExamineRequest) -> BoxFuture<'_, ExamineResponse>;
+
+    /// Answers a question; `None` if its topic has no handler.
+    fn ask(
+        &self,
+        from: MemberId,
+        topic: &str,
+        question: Bytes,
+    ) -> Option<BoxFuture<'static, Bytes>>;
 }
 
 /// The parts of this member that peers' requests reach without the store.
@@ -225,7 +238,7 @@ impl Service {
         if let Some(relay) = self.relay_for(caller, method == Method::Hello)? {
             return relay.unary(method, request).await;
         }
-        if matches!(method, Method::Administer | Method::Lease | Method::Examine) {
+        if matches!(method, Method::Administer | Method::Lease | Method::Examine | Method::Ask) {
             self.check_member(caller.header.from)?;
         }
         match method {
@@ -262,6 +275,11 @@ impl Service {
                 Ok(encode(&Forwarded::from(self.handler.administer(change).await)))
             }
             Method::Examine => Ok(encode(&self.handler.examine(decode(&request)?).await)),
+            Method::Ask => {
+                let (topic, question): (String, Bytes) = decode(&request)?;
+                let answer = self.handler.ask(caller.header.from, &topic, question);
+                Ok(encode(&OptionFuture::from(answer).await))
+            }
             Method::Lease => {
                 let query: LeaseQuery = decode(&request)?;
                 Ok(encode(&Forwarded::from(self.handler.lease(query).await)))

@@ -34,6 +34,7 @@ pub(crate) enum Method {
     HeldFiles,
     Lease,
     Examine,
+    Ask,
 }
 
 /// Methods with a stream in both directions. Responses come in the order of the requests.

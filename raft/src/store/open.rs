@@ -211,6 +211,7 @@ async fn start(
         batching,
         health: health::Health::default(),
         corruption: Corruption::new(corrupt),
+        topics: super::topics::Topics::default(),
         ready: tokio::sync::OnceCell::new(),
         tasks: tasks.clone(),
         runtime: Mutex::new(None),

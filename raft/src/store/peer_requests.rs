@@ -1,5 +1,6 @@
 //! The requests of other members that the store answers.
 
+use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
 
 use super::Inner;
@@ -42,6 +43,15 @@ impl PeerHandler for Inner {
 
     fn lease(&self, query: LeaseQuery) -> BoxFuture<'_, Attempt<Option<LeaseStatus>>> {
         Box::pin(self.query_lease_locally(query))
+    }
+
+    fn ask(
+        &self,
+        from: MemberId,
+        topic: &str,
+        question: Bytes,
+    ) -> Option<BoxFuture<'static, Bytes>> {
+        self.topics.answer(from, topic, question)
     }
 
     fn examine(&self, request: ExamineRequest) -> BoxFuture<'_, ExamineResponse> {

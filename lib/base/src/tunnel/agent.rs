@@ -1,8 +1,10 @@
 //! The agent's side: keeps a tunnel open to every API server.
 //!
-//! A lost tunnel is opened again with a growing delay. Before the node's certificate expires the
-//! next tunnel is opened with the renewed one; connections through the old one go on until they
-//! end. The server notices a lost agent by its pings, the agent a lost server by TCP keep-alive.
+//! A tunnel is replaced when it is lost, before the node's certificate expires, and when its
+//! [`Watchdog`] is not fed: after a partition TCP would take as long again to send. The old tunnel
+//! is used until the next one is open, and connections through it go on until they end.
+
+mod open;
 
 use std::{
     collections::BTreeMap, convert::Infallible, net::SocketAddr, pin::pin, sync::Arc,
@@ -10,11 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, header};
+use futures::FutureExt;
+use http::{Method, Request, Response};
 use http_body_util::Empty;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn, upgrade::Upgraded};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::UnixTime;
 use tokio::{
     net::TcpStream,
     sync::watch,
@@ -24,13 +27,13 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ConnectError, Destinations, PATH, PROTOCOL, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    Channel, Channels, ConnectError, Destinations, STREAM_WINDOW_BYTES, STREAMS_MAX,
     TUNNEL_WINDOW_BYTES,
+    channel::{AUTHORITY_SUFFIX, Handler, Watchdog},
 };
 use crate::{
     backoff::Backoff,
     errors::error_chain,
-    http1::send_once,
     splice,
     tasks::{TaskKind, Tasks},
     tls::{self, Credentials, Roots, peer::Validity},
@@ -38,17 +41,15 @@ use crate::{
 
 const SERVER: TaskKind = TaskKind::logged("tunnels to a server");
 const TUNNEL: TaskKind = TaskKind::logged("tunnel");
+const CHANNEL: TaskKind = TaskKind::logged("channel of a tunnel");
 const CONNECTION: TaskKind = TaskKind::logged("connection through a tunnel");
 
 /// Servers that get a tunnel; clusters have at most seven.
 const SERVERS_MAX: usize = 16;
-/// Time limit of TCP, TLS and the upgrade.
-const OPEN_MAX: Duration = Duration::from_secs(10);
-/// Delays between attempts.
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(10);
-/// Delay after a server of an earlier release, which has no tunnels, has answered.
-const RETRY_UNSUPPORTED: Duration = Duration::from_secs(60);
+/// The delay between attempts to reach a server, unless its watchdog allows a longer one.
+const PACE_MIN: Duration = Duration::from_millis(500);
+/// How long a new tunnel may take to feed the watchdog.
+const FIRST_FEED_MAX: Duration = Duration::from_secs(5);
 /// Time limit of a connection to a pod: one lost packet is sent again after a second.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Idle time after which a connection is closed: the kubelet's limit of streams.
@@ -75,34 +76,16 @@ pub struct Options {
 pub struct Service {
     tls: TlsConnector,
     credentials: Credentials,
-    destinations: Arc<Destinations>,
+    destinations: Destinations,
+    channels: Channels,
 }
 
-/// Why there is no tunnel.
-#[derive(Debug, thiserror::Error)]
-enum Error {
-    #[error("no answer within {OPEN_MAX:?}")]
-    TimedOut,
-    #[error("{0:?} is not HOST:PORT")]
-    Address(String),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    #[error(transparent)]
-    Http(#[from] hyper::Error),
-    #[error("the server answered {0}")]
-    Refused(StatusCode),
-}
-
-impl Error {
-    /// Whether the server has no tunnels at all.
-    fn is_unsupported(&self) -> bool {
-        match self {
-            // Servers that are starting answer 503, full ones 429, those with a wrong clock 401.
-            Error::Refused(StatusCode::TOO_MANY_REQUESTS | StatusCode::UNAUTHORIZED) => false,
-            Error::Refused(status) => status.is_client_error(),
-            _ => false,
-        }
-    }
+/// What the channels of one tunnel share.
+#[derive(Clone)]
+struct Link {
+    server: String,
+    watchdog: Watchdog,
+    retire: CancellationToken,
 }
 
 impl Service {
@@ -113,8 +96,14 @@ impl Service {
         Ok(Service {
             tls: TlsConnector::from(Arc::new(config)),
             credentials: options.credentials,
-            destinations: Arc::new(options.destinations),
+            destinations: options.destinations,
+            channels: Channels::default(),
         })
+    }
+
+    /// Lets servers open these channels. Others are refused.
+    pub fn with_channels(self, channels: Channels) -> Service {
+        Service { channels, ..self }
     }
 
     /// Keeps a tunnel to each of the `host:port` in `servers`, which may change, until the tasks
@@ -137,7 +126,8 @@ impl Service {
                 kept.entry(server.clone()).or_insert_with(|| {
                     let stop = shutdown.child_token();
                     let keeping = this.clone().keep(server, stop.clone(), tasks.clone());
-                    tasks.spawn_infallible(SERVER, keeping);
+                    let keeping = stop.clone().run_until_cancelled_owned(keeping);
+                    tasks.spawn_infallible(SERVER, keeping.map(drop));
                     stop
                 });
             }
@@ -152,42 +142,50 @@ impl Service {
 
     /// Keeps a tunnel to one server.
     async fn keep(self: Arc<Self>, server: String, stop: CancellationToken, tasks: Tasks) {
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
-        // The tunnel with the previous certificate, used until there is the next.
-        let mut previous: Option<CancellationToken> = None;
+        let watchdog = Watchdog::default();
+        let mut upgraded = self.open(&server, &watchdog).await;
         loop {
-            let opening = timeout(OPEN_MAX, self.open(&server));
-            let Some(opened) = stop.run_until_cancelled(opening).await else { return };
-            let delay = match opened.unwrap_or(Err(Error::TimedOut)) {
-                Ok(upgraded) => {
-                    let retire = stop.child_token();
-                    let serving = self.clone().serve(upgraded, retire.clone(), tasks.clone());
-                    let tunnel = tasks.spawn_infallible(TUNNEL, serving);
-                    if let Some(previous) = previous.take() {
-                        previous.cancel();
-                    }
-                    backoff.reset();
-                    tokio::select! { biased;
-                        () = stop.cancelled() => return,
-                        _ = tunnel => sleep(backoff.next_delay()),
-                        () = sleep(self.renew_after(UnixTime::now())) => {
-                            previous = Some(retire);
-                            continue;
-                        }
-                    }
-                }
-                Err(error) if error.is_unsupported() => {
-                    tracing::debug!(server, "no tunnel: {error}");
-                    sleep(Backoff::new(RETRY_UNSUPPORTED, RETRY_UNSUPPORTED).next_delay())
-                }
-                Err(error) => {
-                    backoff.failed(format!("open a tunnel to {server}"), error_chain(&error))
+            let retire = stop.child_token();
+            let _retired_when_replaced = retire.clone().drop_guard();
+            let link = Link { server: server.clone(), watchdog: watchdog.clone(), retire };
+            let serving = self.clone().serve(upgraded, link, tasks.clone());
+            let tunnel = tasks.spawn_infallible(TUNNEL, serving);
+            let next = tokio::select! { biased;
+                next = self.open_when_stalled(&server, &watchdog) => Some(next),
+                _ = tunnel => None,
+                () = sleep(self.renew_after(UnixTime::now())) => None,
+            };
+            upgraded = match next {
+                Some(next) => next,
+                None => {
+                    Backoff::new(open::RETRY_FIRST, open::RETRY_FIRST).wait().await;
+                    self.open(&server, &watchdog).await
                 }
             };
-            if stop.run_until_cancelled(delay).await.is_none() {
-                return;
-            }
         }
+    }
+
+    /// Returns a new tunnel if one opens while the watchdog is overdue.
+    async fn open_when_stalled(&self, server: &str, watchdog: &Watchdog) -> Upgraded {
+        let mut fed = watchdog.0.subscribe();
+        let mut limit = fed.borrow().map(|limit| limit.max(FIRST_FEED_MAX));
+        loop {
+            let replacing = async move {
+                sleep(limit?).await;
+                Some(self.open(server, watchdog).await)
+            };
+            tokio::select! { biased;
+                _ = fed.changed() => {}
+                Some(next) = replacing => return next,
+            }
+            limit = *fed.borrow_and_update();
+        }
+    }
+
+    async fn open(&self, server: &str, watchdog: &Watchdog) -> Upgraded {
+        // The limit grows with the cluster, whose nodes would overrun a starting server.
+        let pace = watchdog.0.borrow().map_or(PACE_MIN, |limit| PACE_MIN.max(limit / 2));
+        open::until_open(&self.tls, server, pace).await
     }
 
     /// When to open the next tunnel.
@@ -199,34 +197,25 @@ impl Service {
         left.saturating_sub(RENEW_BEFORE).max(RENEW_MIN)
     }
 
-    async fn open(&self, server: &str) -> Result<Upgraded, Error> {
-        let (host, _) = server.rsplit_once(':').ok_or_else(|| Error::Address(server.to_owned()))?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let name =
-            ServerName::try_from(host.to_owned()).map_err(|_| Error::Address(server.to_owned()))?;
-        let stream = TcpStream::connect(server).await?;
-        stream.set_nodelay(true)?;
-        splice::keep_alive(&stream)?;
-        let stream = self.tls.connect(name, stream).await?;
-        let request = Request::get(PATH)
-            .header(header::HOST, server)
-            .header(header::CONNECTION, "Upgrade")
-            .header(header::UPGRADE, PROTOCOL)
-            .body(Empty::<Bytes>::new())
-            .map_err(|_| Error::Address(server.to_owned()))?;
-        let response = send_once(stream, request).await?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(Error::Refused(response.status()));
-        }
-        Ok(hyper::upgrade::on(response).await?)
+    /// The handler of the channel that a request opens.
+    fn handler(&self, request: &Request<Incoming>) -> Option<Handler> {
+        let name = request.uri().authority()?.as_str().strip_suffix(AUTHORITY_SUFFIX)?;
+        self.channels.0.get(name).cloned()
     }
 
     /// Serves the connections through a tunnel until it is lost or retired.
-    async fn serve(self: Arc<Self>, tunnel: Upgraded, retire: CancellationToken, tasks: Tasks) {
-        let shutdown = tasks.shutdown();
-        let service = service_fn(move |request| {
-            let (destinations, tasks) = (self.destinations.clone(), tasks.clone());
-            async move { Ok::<_, Infallible>(connect(&destinations, request, &tasks).await) }
+    async fn serve(self: Arc<Self>, tunnel: Upgraded, link: Link, tasks: Tasks) {
+        let (shutdown, retire) = (tasks.shutdown(), link.retire.clone());
+        let _ends_channels = retire.clone().drop_guard();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let (this, link, tasks) = (self.clone(), link.clone(), tasks.clone());
+            async move {
+                let Some(handler) = this.handler(&request) else {
+                    return Ok(connect(&this.destinations, request, &tasks).await);
+                };
+                tasks.spawn_infallible(CHANNEL, serve_channel(request, handler, link));
+                Ok::<_, Infallible>(Response::new(Empty::new()))
+            }
         });
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -255,6 +244,16 @@ impl Service {
             tracing::debug!("tunnel ended: {}", error_chain(&error));
         }
     }
+}
+
+async fn serve_channel(request: Request<Incoming>, handler: Handler, link: Link) {
+    let Link { server, watchdog, retire } = link;
+    let serving = async {
+        if let Ok(upgraded) = hyper::upgrade::on(request).await {
+            handler(Channel::new(&server, TokioIo::new(upgraded), watchdog)).await;
+        }
+    };
+    retire.run_until_cancelled(serving).await;
 }
 
 /// Answers a `CONNECT` request.
@@ -302,18 +301,4 @@ async fn open_destination(
         })
         .map_err(|error| ConnectError::from_io(&error))?;
     Ok(stream)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_servers_without_tunnels_are_left_alone_for_long() {
-        for (code, is_long) in [(401, false), (403, true), (404, true), (429, false), (503, false)]
-        {
-            let error = Error::Refused(StatusCode::from_u16(code).unwrap());
-            assert_eq!(error.is_unsupported(), is_long, "{code}");
-        }
-    }
 }

@@ -10,9 +10,13 @@ use hyper::{
     upgrade::Upgraded,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use kontiki_base::tunnel::{ConnectError, STREAM_WINDOW_BYTES, TUNNEL_WINDOW_BYTES};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
+
+use crate::tunnel::{
+    Channel, ConnectError, STREAM_WINDOW_BYTES, TUNNEL_WINDOW_BYTES,
+    channel::{AUTHORITY_SUFFIX, Watchdog},
+};
 
 /// How long an agent may take to answer. It gives up connecting earlier, so one that takes longer
 /// is lost or hangs.
@@ -26,7 +30,7 @@ const SILENT_MAX: Duration = PING_INTERVAL.saturating_add(PING_MAX);
 
 /// Why there is no connection through an agent.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The agent did not connect.
     #[error(transparent)]
     Refused(#[from] ConnectError),
@@ -38,7 +42,8 @@ pub(crate) enum Failure {
     Lost,
 }
 
-pub(crate) struct Tunnel {
+/// The server's end of a tunnel.
+pub struct Tunnel {
     sender: SendRequest<Empty<Bytes>>,
     /// When the agent has left the latest request without an answer.
     silent_since: Mutex<Option<Instant>>,
@@ -64,20 +69,26 @@ impl Tunnel {
     }
 
     /// Whether the agent is likely to answer.
-    pub(super) fn answers(&self) -> bool {
+    pub fn answers(&self) -> bool {
         let is_silent = self.silent_since.lock().is_some_and(|since| since.elapsed() < SILENT_MAX);
         !is_silent && !self.sender.is_closed()
     }
 
     /// A connection from the agent's node to an address.
-    pub(crate) async fn connect(&self, address: SocketAddr) -> Result<TokioIo<Upgraded>, Failure> {
-        let answer = timeout(ANSWER_MAX, self.request(address)).await;
+    pub async fn connect(&self, address: SocketAddr) -> Result<TokioIo<Upgraded>, Failure> {
+        let answer = timeout(ANSWER_MAX, self.request(address.to_string())).await;
         *self.silent_since.lock() = answer.is_err().then(Instant::now);
         answer.unwrap_or(Err(Failure::Silent))
     }
 
-    async fn request(&self, address: SocketAddr) -> Result<TokioIo<Upgraded>, Failure> {
-        let request = Request::connect(address.to_string()).body(Empty::new());
+    /// Has no time limit, so that an agent that was paused still gets its channels.
+    pub(super) async fn open_channel(&self, node: &str, name: &str) -> Result<Channel, Failure> {
+        let stream = self.request(format!("{name}{AUTHORITY_SUFFIX}")).await?;
+        Ok(Channel::new(node, stream, Watchdog::default()))
+    }
+
+    async fn request(&self, authority: String) -> Result<TokioIo<Upgraded>, Failure> {
+        let request = Request::connect(authority).body(Empty::new());
         let request = request.map_err(|_| Failure::Lost)?;
         let response =
             self.sender.clone().send_request(request).await.map_err(|_| Failure::Lost)?;

@@ -1,0 +1,138 @@
+//! Opens a tunnel: TCP, TLS and the upgrade, until they succeed.
+
+use std::{io, net::SocketAddr, time::Duration};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream::FuturesUnordered};
+use http::{Request, StatusCode, header};
+use http_body_util::Empty;
+use hyper::upgrade::Upgraded;
+use rustls::pki_types::ServerName;
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
+use tokio_rustls::TlsConnector;
+
+use crate::{
+    backoff::Backoff,
+    errors::error_chain,
+    http1::send_once,
+    splice,
+    tunnel::{PATH, PROTOCOL},
+};
+
+/// Time limit of TCP, TLS and the upgrade.
+const OPEN_MAX: Duration = Duration::from_secs(10);
+/// The first delay between attempts.
+pub(super) const RETRY_FIRST: Duration = Duration::from_millis(200);
+/// The longest delay, for a server that refuses the node or, as in earlier releases, has no tunnels.
+const RETRY_REFUSED: Duration = Duration::from_secs(10);
+
+/// Why there is no tunnel.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("no answer within {OPEN_MAX:?}")]
+    TimedOut,
+    #[error("{0:?} is not HOST:PORT")]
+    Address(String),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    #[error("the server answered {0}")]
+    Refused(StatusCode),
+}
+
+impl Error {
+    /// Whether one side does not accept the other, which is not over within seconds.
+    fn is_refusal(&self) -> bool {
+        match self {
+            Error::Refused(status) => status.is_client_error(),
+            // Errors of TLS have this kind.
+            Error::Io(error) => error.kind() == io::ErrorKind::InvalidData,
+            Error::Address(_) | Error::Http(_) => true,
+            Error::TimedOut => false,
+        }
+    }
+
+    /// Whether the server has no tunnels at all.
+    fn is_unsupported(&self) -> bool {
+        match self {
+            // Servers that are starting answer 503, full ones 429, those with a wrong clock 401.
+            Error::Refused(StatusCode::TOO_MANY_REQUESTS | StatusCode::UNAUTHORIZED) => false,
+            Error::Refused(status) => status.is_client_error(),
+            _ => false,
+        }
+    }
+}
+
+/// Tries until there is a tunnel, every `pace` while the server is away or starting.
+pub(super) async fn until_open(tls: &TlsConnector, server: &str, pace: Duration) -> Upgraded {
+    let mut away = Backoff::new(RETRY_FIRST, pace);
+    let mut refused = Backoff::new(RETRY_FIRST, RETRY_REFUSED);
+    loop {
+        let opened = timeout(OPEN_MAX, Box::pin(open(tls, server, pace))).await;
+        let error = match opened.unwrap_or(Err(Error::TimedOut)) {
+            Ok(upgraded) => return upgraded,
+            Err(error) => error,
+        };
+        if error.is_unsupported() {
+            tracing::debug!(server, "no tunnel: {error}");
+            refused.wait().await;
+        } else {
+            let backoff = if error.is_refusal() { &mut refused } else { &mut away };
+            backoff.failed(format!("open a tunnel to {server}"), error_chain(&error)).await;
+        }
+    }
+}
+
+async fn open(tls: &TlsConnector, server: &str, pace: Duration) -> Result<Upgraded, Error> {
+    let (host, _) = server.rsplit_once(':').ok_or_else(|| Error::Address(server.to_owned()))?;
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let name =
+        ServerName::try_from(host.to_owned()).map_err(|_| Error::Address(server.to_owned()))?;
+    let stream = connect(server, pace).await?;
+    stream.set_nodelay(true)?;
+    splice::keep_alive(&stream)?;
+    let stream = tls.connect(name, stream).await?;
+    let request = Request::get(PATH)
+        .header(header::HOST, server)
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::UPGRADE, PROTOCOL)
+        .body(Empty::<Bytes>::new())
+        .map_err(|_| Error::Address(server.to_owned()))?;
+    let response = send_once(stream, request).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(Error::Refused(response.status()));
+    }
+    Ok(hyper::upgrade::on(response).await?)
+}
+
+/// Adds an attempt every `pace`, because TCP repeats an unanswered one ever more rarely. Earlier
+/// attempts go on, for slow links.
+async fn connect(server: &str, pace: Duration) -> io::Result<TcpStream> {
+    let addresses: Vec<SocketAddr> = lookup_host(server).await?.collect();
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        let addresses = addresses.clone();
+        attempts.push(async move { TcpStream::connect(addresses.as_slice()).await });
+        if let Ok(Some(outcome)) = timeout(pace, attempts.next()).await {
+            return outcome;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_servers_without_tunnels_cause_no_warning() {
+        for (code, is_quiet) in [(401, false), (403, true), (404, true), (429, false), (503, false)]
+        {
+            let error = Error::Refused(StatusCode::from_u16(code).unwrap());
+            assert_eq!(error.is_unsupported(), is_quiet, "{code}");
+        }
+    }
+}
