@@ -9,6 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::{
     error::Error,
     log::LogStore,
+    memory,
     options::Options,
     peer::{self, Service, Transport},
     runtime::raise_thread_priority,
@@ -52,7 +53,7 @@ impl Environment for Host {
     fn runtime(&self) -> io::Result<Option<Runtime>> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = Builder::new_multi_thread()
-            .worker_threads((cores / 2).clamp(1, RAFT_THREADS_MAX))
+            .worker_threads((cores / 2).clamp(1, memory::size(RAFT_THREADS_MAX, 1)))
             .max_blocking_threads(8)
             .thread_name("raft")
             .on_thread_start(raise_thread_priority)

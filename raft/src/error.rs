@@ -51,6 +51,9 @@ pub enum Error {
     /// The member's directory cannot be used.
     #[error("cannot use the data folder {}: {reason}", path.display())]
     DataDirectory { path: PathBuf, reason: String },
+    /// The member's files are corrupt or missing, so it has forgotten what it had acknowledged.
+    #[error("cannot use the data folder {}: {reason}", path.display())]
+    Damaged { path: PathBuf, reason: String },
     /// The disk failed, or its data is corrupt.
     #[error("storage failed")]
     Storage(#[source] io::Error),

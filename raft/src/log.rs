@@ -28,6 +28,7 @@ use std::{
     sync::Arc,
 };
 
+use futures::{Stream, StreamExt, stream};
 use openraft::{
     LogState, OptionalSend, RaftLogReader,
     entry::RaftEntry,
@@ -51,9 +52,9 @@ use self::{
 };
 use crate::{
     codec,
-    disk::FsyncLatencies,
+    disk::{CorruptionSignal, FsyncLatencies},
     failpoints::{Step, pass},
-    metrics,
+    memory, metrics,
     mutations::Mutation,
     raft_types::{Entry, LogId, TypeConfig, Vote},
 };
@@ -65,6 +66,8 @@ const PURGED: MetaKey<LogId> = MetaKey::new("purged");
 /// Entries, and their bytes, in one message to a follower.
 const MESSAGE_ENTRIES_MAX: u64 = 1_024;
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// What a small process reads at once to apply it.
+const SMALL_PART_BYTES: usize = 512 << 10;
 
 /// The log of one member. Clones share it.
 #[derive(Clone)]
@@ -84,6 +87,7 @@ struct Shared {
     durable: Durable,
     flusher: Flusher,
     latencies: Arc<FsyncLatencies>,
+    alarm: CorruptionSignal,
 }
 
 impl LogStore {
@@ -97,9 +101,17 @@ impl LogStore {
         let durable = Durable::default();
         let latencies = Arc::new(FsyncLatencies::default());
         let flusher = flusher::start(disk.clone(), durable.clone(), latencies.clone())?;
-        let (tail, log_size, unwritten_committed) = Default::default();
-        let shared =
-            Shared { disk, tail, unwritten_committed, log_size, durable, flusher, latencies };
+        let (tail, log_size, unwritten_committed, alarm) = Default::default();
+        let shared = Shared {
+            disk,
+            tail,
+            unwritten_committed,
+            log_size,
+            durable,
+            flusher,
+            latencies,
+            alarm,
+        };
         let log = LogStore { shared: Arc::new(shared), on_append: None };
         if Mutation::LoseLogTail.is_on()
             && let Some(first_lost) =
@@ -131,6 +143,11 @@ impl LogStore {
     /// The last entry to purge so that the rest has at most `bytes`.
     pub(crate) fn last_beyond(&self, bytes: u64) -> Option<u64> {
         self.shared.log_size.lock().last_beyond(bytes)
+    }
+
+    /// Tells that corrupt data was found in the log.
+    pub(crate) fn alarm(&self) -> CorruptionSignal {
+        self.shared.alarm.clone()
     }
 
     /// The durations of fsyncs.
@@ -178,7 +195,10 @@ impl LogStore {
         // Held during the write, so that an older index cannot overwrite a newer one.
         let mut committed = self.shared.unwritten_committed.lock();
         writes.extend(committed.take().map(|id| COMMITTED.write(&Some(id))));
-        if writes.is_empty() { Ok(()) } else { self.shared.disk.write(writes) }
+        if writes.is_empty() {
+            return Ok(());
+        }
+        self.shared.disk.write(writes).inspect_err(|error| self.shared.alarm.note(error))
     }
 
     fn state(&self) -> io::Result<LogState<TypeConfig>> {
@@ -192,15 +212,17 @@ impl LogStore {
         Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
-    fn read(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    /// Stops reading from the disk once it has `bytes_max`.
+    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.shared.tail.lock().read(start, end) {
             return Ok(entries);
         }
         let purged = self.read_meta(PURGED)?;
         let start = start.max(purged.map_or(0, |id| id.index + 1));
         let mut entries: Vec<Entry> = Vec::new();
-        self.shared.disk.walk(start, &mut |index, bytes| {
-            if index >= end {
+        let mut bytes_read = 0;
+        let walked = self.shared.disk.walk(start, &mut |index, bytes| {
+            if index >= end || bytes_read >= bytes_max {
                 return Ok(ControlFlow::Break(()));
             }
             let entry = decode_entry(bytes)?;
@@ -209,8 +231,10 @@ impl LogStore {
                 assert_eq!(before.index() + 1, index, "the log has no holes");
             }
             entries.push(entry);
+            bytes_read += bytes.len();
             Ok(ControlFlow::Continue(()))
-        })?;
+        });
+        walked.inspect_err(|error| self.shared.alarm.note(error))?;
         Ok(entries)
     }
 }
@@ -220,22 +244,39 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let start = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => index + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => index + 1,
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
-        self.read(start, end)
+        let (start, end) = bounds(&range);
+        self.read(start, end, usize::MAX)
+    }
+
+    /// For the state machine, which may be far behind the log.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let (start, end) = bounds(&range);
+        let (log, part_bytes) = (self.clone(), memory::size(usize::MAX, SMALL_PART_BYTES));
+        let parts = stream::unfold((log, start), move |(log, next)| async move {
+            if next >= end {
+                return None;
+            }
+            if next > start {
+                // The reader takes all entries that are ready before it applies any.
+                tokio::task::yield_now().await;
+            }
+            let (after, part): (u64, Vec<io::Result<Entry>>) = match log.read(next, end, part_bytes)
+            {
+                Ok(entries) => (entries.last()?.index() + 1, entries.into_iter().map(Ok).collect()),
+                Err(error) => (end, vec![Err(error)]),
+            };
+            Some((stream::iter(part), (log, after)))
+        });
+        parts.flatten()
     }
 
     /// Reads as many entries as fit into one message to a follower, at least one.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let mut entries = self.read(start, end.min(start + MESSAGE_ENTRIES_MAX))?;
+        let mut entries =
+            self.read(start, end.min(start + MESSAGE_ENTRIES_MAX), MESSAGE_BYTES_MAX)?;
         let mut bytes = 0;
         let fitting = entries.iter().take_while(|entry| {
             let first = bytes == 0;
@@ -340,6 +381,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.durable.raise(last.index);
         self.shared.flusher.queue(Item::Removed(from..first_kept))
     }
+}
+
+/// The first index of a range, and the one after its last.
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(index) => index + 1,
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
 }
 
 fn decode_entry(bytes: &[u8]) -> io::Result<Entry> {

@@ -38,6 +38,8 @@ pub enum Mutation {
     SkipFsync,
     /// A leader serves reads without confirming its leadership.
     StaleRead,
+    /// A witness takes the leadership after a change of the leader, and keeps it.
+    WitnessLeads,
 }
 
 impl Mutation {
@@ -71,6 +73,7 @@ impl Mutation {
             Mutation::SkipFence => "skip-fence",
             Mutation::SkipFsync => "skip-fsync",
             Mutation::StaleRead => "stale-read",
+            Mutation::WitnessLeads => "witness-leads",
         };
         CHOSEN.as_deref() == Some(name)
     }

@@ -17,7 +17,8 @@ pub struct Options {
     pub peer_address: String,
     /// `host:port` of its API server, for clients and joining servers.
     pub api_address: String,
-    /// `host:port` where it serves etcd's API; empty if it does not.
+    /// `host:port` where it serves etcd's API; empty if it does not. For a witness, the result of
+    /// [`Member::client_address_of_witness`](crate::Member::client_address_of_witness).
     pub client_address: String,
     /// Its certificate, and the authorities of its peers.
     pub tls: PeerTls,
@@ -102,6 +103,8 @@ pub enum Start {
     Bootstrap,
     /// Wait until a leader adds this member.
     Join,
+    /// Fail: the directory has held a member before.
+    Resume,
 }
 
 /// Heartbeats and elections. A leader counts as lost when its lease expires, after `election_max`.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::{Proposal, Reply},
     runtime::AsyncRuntime,
-    types::{Member, MemberId},
+    types::{Member, MemberId, WITNESS_PREFIX},
 };
 
 /// What the replicated membership has of a member besides its id.
@@ -52,6 +52,11 @@ impl MemberNode {
             api_address: member.api_address.clone(),
             client_address: member.client_address.clone(),
         }
+    }
+
+    /// See [`Member::is_witness`].
+    pub(crate) fn is_witness(&self) -> bool {
+        self.client_address.starts_with(WITNESS_PREFIX)
     }
 
     /// Converts to the public type.

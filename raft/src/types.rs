@@ -155,9 +155,31 @@ pub struct Member {
     pub peer_address: String,
     /// `host:port` of its API server, for clients and joiners.
     pub api_address: String,
-    /// `host:port` where it serves etcd's API; empty if it does not.
+    /// `host:port` where it serves etcd's API; empty if it does not. For a witness, see
+    /// [`Member::witness_address`].
     pub client_address: String,
     pub voter: bool,
+}
+
+/// Begins the client address of a witness. The encoding of the membership cannot get another field
+/// while it has to be that of earlier releases.
+pub(crate) const WITNESS_PREFIX: &str = "witness://";
+
+impl Member {
+    /// The client address that makes a member a witness with this `host:port`.
+    pub fn client_address_of_witness(address: &str) -> String {
+        format!("{WITNESS_PREFIX}{address}")
+    }
+
+    /// `host:port` of a witness's port for agents and other servers. It has no API address.
+    pub fn witness_address(&self) -> Option<&str> {
+        self.client_address.strip_prefix(WITNESS_PREFIX)
+    }
+
+    /// Whether it serves no clients, and hands leadership over as soon as it gets it.
+    pub fn is_witness(&self) -> bool {
+        self.witness_address().is_some()
+    }
 }
 
 /// The leader, as far as this member knows.

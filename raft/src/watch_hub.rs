@@ -36,7 +36,7 @@ pub(crate) use self::{
 };
 use self::{mailbox::Mailbox, registry::Registry};
 use crate::{
-    metrics,
+    memory, metrics,
     types::{KeyRange, Revision, WatchBatch, WatchEventKind},
 };
 
@@ -121,7 +121,8 @@ enum Item {
 impl WatchHub {
     /// For a state at `revision`.
     pub(crate) fn new(revision: Revision) -> WatchHub {
-        WatchHub::with_capacity(revision, CAPACITY)
+        let recent_bytes = memory::buffer(CAPACITY.recent_bytes);
+        WatchHub::with_capacity(revision, Capacity { recent_bytes, ..CAPACITY })
     }
 
     fn with_capacity(revision: Revision, capacity: Capacity) -> WatchHub {

@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use super::{table, wal};
 
 /// The remedy, for operators.
-pub(crate) const ADVICE: &str = "this member cannot be repaired from itself: stop it, remove it \
-                                 from the cluster (`kontiki member remove`), empty its data \
-                                 folder and let it join again";
+pub(crate) const ADVICE: &str = "this member cannot be repaired from itself: the other members \
+                                 let it join again while they have a quorum; without one, recover \
+                                 the cluster from another member or restore a backup";
 
 /// Converts RocksDB's error, so that corruption and a full disk have their own kind.
 pub(crate) fn io_error(error: rocksdb::Error) -> io::Error {
@@ -50,10 +50,20 @@ impl CorruptionSignal {
     /// Converts an error, and sends the signal if it is corruption.
     pub(crate) fn report(&self, error: rocksdb::Error) -> io::Error {
         let error = io_error(error);
+        self.note(&error);
+        error
+    }
+
+    /// Sends the signal if the error is corruption.
+    pub(crate) fn note(&self, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             self.0.send_if_modified(|signalled| signalled.replace(error.to_string()).is_none());
         }
-        error
+    }
+
+    /// The error, if the signal was sent.
+    pub(crate) fn found(&self) -> Option<String> {
+        self.0.borrow().clone()
     }
 
     /// Waits for the signal, and returns the error.

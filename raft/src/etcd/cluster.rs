@@ -40,7 +40,7 @@ fn member(member: Member) -> etcdserverpb::Member {
     etcdserverpb::Member {
         id: member.id.0,
         peer_ur_ls: urls(&member.peer_address),
-        client_ur_ls: urls(&member.client_address),
+        client_ur_ls: urls(if member.is_witness() { "" } else { &member.client_address }),
         is_learner: !member.voter,
         name: member.name,
     }

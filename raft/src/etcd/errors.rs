@@ -80,7 +80,10 @@ impl From<Error> for EtcdError {
             Error::TooManyRequests => TOO_MANY_REQUESTS,
             Error::ShutDown | Error::Removed { .. } => STOPPED,
             Error::Declined { .. } => TOO_FEW_STARTED,
-            Error::DataDirectory { .. } | Error::Storage(_) | Error::Listen { .. } => CORRUPT,
+            Error::DataDirectory { .. }
+            | Error::Damaged { .. }
+            | Error::Storage(_)
+            | Error::Listen { .. } => CORRUPT,
         }
     }
 }

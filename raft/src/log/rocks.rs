@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     disk::{damage, database, directory, io_error},
+    memory,
     mutations::Mutation,
 };
 
@@ -148,7 +149,7 @@ fn index_of(key: &[u8]) -> io::Result<u64> {
 pub(super) fn columns() -> [ColumnFamilyDescriptor; 2] {
     [META, ENTRIES].map(|name| {
         let mut options = Options::default();
-        options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+        options.set_write_buffer_size(memory::buffer(WRITE_BUFFER_BYTES));
         options.set_arena_block_size(ARENA_BLOCK_BYTES);
         // Entries are purged within minutes.
         options.set_compression_type(DBCompressionType::None);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use openraft::{EntryPayload, entry::RaftEntry};
 
-use crate::raft_types::Entry;
+use crate::{memory, raft_types::Entry};
 
 /// Cached entries; a follower that is farther behind reads from disk.
 const ENTRIES_MAX: usize = 8_192;
@@ -29,7 +29,7 @@ impl Tail {
             self.bytes += size(&entry);
             self.entries.push_back(entry);
         }
-        while self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX {
+        while self.entries.len() > ENTRIES_MAX || self.bytes > memory::buffer(BYTES_MAX) {
             self.drop_front();
         }
     }

@@ -82,7 +82,7 @@ pub(crate) async fn listen(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let server = Server::builder()
-        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_stream_window_size(crate::memory::size(WINDOW_BYTES, WINDOW_BYTES / 4))
         .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size(Some(FRAME_BYTES_MAX))
         .max_concurrent_streams(STREAMS_MAX)

@@ -8,7 +8,10 @@ use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
 
-use crate::mvcc::{Space, Writes};
+use crate::{
+    memory,
+    mvcc::{Space, Writes},
+};
 
 /// Bytes of all entries.
 const BYTES_MAX: usize = 48 << 20;
@@ -89,7 +92,7 @@ impl RecentKeys {
             Entry { key_and_record: [key, record].concat().into(), hash, record_bytes, was_read };
         self.bytes += entry.bytes();
         self.entries.insert_unique(hash, entry, |entry| entry.hash);
-        while self.bytes > BYTES_MAX {
+        while self.bytes > memory::buffer(BYTES_MAX) {
             self.advance_hand();
         }
     }

@@ -5,7 +5,7 @@
 use kontiki_base::open_files;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
-use crate::{disk::database, mvcc::Space};
+use crate::{disk::database, memory, mvcc::Space};
 
 /// Unflushed state of all column families together: what a restart replays.
 const WRITE_BUFFERS_BYTES: usize = 24 << 20;
@@ -43,7 +43,7 @@ const CHANGES_STOP_TABLES: i32 = 400;
 /// The cache that all spaces share.
 pub(super) fn cache() -> Cache {
     // Without an estimated entry size, the table of the cache grows as needed.
-    Cache::new_hyper_clock_cache(BLOCK_CACHE_BYTES, 0)
+    Cache::new_hyper_clock_cache(memory::buffer(BLOCK_CACHE_BYTES), 0)
 }
 
 /// The options of the whole database. Compactions run with normal priority: if they starve,
@@ -53,8 +53,8 @@ pub(super) fn database() -> Options {
     options.set_atomic_flush(true);
     // One job flushes and two compact, so that a long compaction of one space does not delay the
     // others.
-    options.set_max_background_jobs(3);
-    options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
+    options.set_max_background_jobs(memory::size(3, 2));
+    options.set_db_write_buffer_size(memory::size(WRITE_BUFFERS_BYTES, WRITE_BUFFERS_BYTES / 8));
     let files = open_files::share(OPEN_FILES_PARTS, OPEN_FILES_MAX).max(OPEN_FILES_MIN);
     options.set_max_open_files(i32::try_from(files).expect("it is bounded"));
     options
@@ -84,7 +84,7 @@ pub(super) fn column(space: Space, cache: &Cache) -> Options {
         DELETIONS_MANY,
         DELETIONS_RATIO,
     );
-    options.set_arena_block_size(ARENA_BLOCK_BYTES);
+    options.set_arena_block_size(memory::size(ARENA_BLOCK_BYTES, ARENA_BLOCK_BYTES / 8));
     options.set_max_bytes_for_level_multiplier(LEVEL_MULTIPLIER);
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_TABLES);
     options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_TABLES);

@@ -110,7 +110,13 @@ pub(super) async fn run(
         let own = inner.health.own();
         inner.decide_on_puts(&own, &voters);
         let since = last_handover.map(|at| at.elapsed());
-        if let Some((candidates, reason)) = decisions::handover(&own, &voters, since) {
+        if let Some((mut candidates, reason)) = decisions::handover(&own, &voters, since) {
+            for witness in inner.members().iter().filter(|member| member.is_witness()) {
+                candidates.remove(&witness.id);
+            }
+            if candidates.is_empty() {
+                continue;
+            }
             last_handover = Some(Instant::now());
             inner.hand_leadership_over(&own, &candidates, reason, lease / 2).await;
         }

@@ -6,6 +6,7 @@
 mod announce;
 mod change;
 mod transfer;
+mod witness;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,6 +39,12 @@ type Change = ChangeMembers<u64, MemberNode>;
 
 /// Starts the background tasks for the membership.
 pub(super) fn start(inner: &Arc<Inner>, own: MemberNode, tuning: Tuning, tasks: &Tasks) {
+    if own.is_witness() {
+        let (witness, shutdown) = (witness::run(inner.clone()), tasks.shutdown());
+        tasks.spawn_infallible(TaskKind::vital("witness"), async move {
+            shutdown.run_until_cancelled(witness).await;
+        });
+    }
     tasks.spawn_infallible(
         TaskKind::vital("membership"),
         supervise(inner.clone(), tasks.shutdown()),

@@ -49,6 +49,8 @@ impl Store {
         let opened = blocking(move || prepare(&*disks, &directory, first, versions))
             .await
             .map_err(|error| Error::Storage(io::Error::other(error)))??;
+        let (directory, alarms) =
+            (options.data_dir.clone(), [opened.log.alarm(), opened.state.db().alarm()]);
         let runtime = environment.runtime()?;
         let callers = CallerRuntime::new(runtime.is_some().then(Handle::current));
         let starting = start(environment, options, opened, callers, tasks.clone());
@@ -74,7 +76,9 @@ impl Store {
                 if let Some(runtime) = runtime {
                     runtime.shutdown_background();
                 }
-                Err(error)
+                // Replaying the log reads files that opening does not.
+                let found = alarms.iter().find_map(CorruptionSignal::found);
+                Err(found.map_or(error, |reason| damaged(&directory, &reason)))
             }
         }
     }
@@ -101,11 +105,19 @@ fn prepare(
     crate::disk::directory::create(directory).map_err(unusable)?;
     space::wait_to_start(directory);
     let log = disks.open_log(directory).map_err(unusable)?;
+    let was_member = identity::stored_identity(&log).map_err(unusable)?.is_some();
+    let lost = || unusable(damage::corrupt("the log of its member is missing".to_owned()));
+    if !was_member && start == Start::Resume {
+        return Err(lost());
+    }
+    let state = disks.open_state(directory).map_err(unusable)?;
+    let (state, machine, entry) = state::from_db(directory, state).map_err(unusable)?;
+    if !was_member && entry.log_id.is_some() {
+        return Err(lost());
+    }
     let identity =
         MemberIdentity::load(&log, start == Start::Bootstrap, versions).map_err(unusable)?;
     let boot = identity::count_boot(&log).map_err(unusable)?;
-    let state = disks.open_state(directory).map_err(unusable)?;
-    let (state, machine, entry) = state::from_db(directory, state).map_err(unusable)?;
     check_log_reaches_state(&log, &entry).map_err(unusable)?;
     let corrupt = log.read_meta(CORRUPT).map_err(unusable)?;
     let machine = StateMachine::new(state.clone(), machine, entry, log.durable())
@@ -117,11 +129,15 @@ fn prepare(
 }
 
 fn unusable(directory: &Path, error: &io::Error) -> Error {
-    let mut reason = kontiki_base::errors::error_chain(error);
+    let reason = kontiki_base::errors::error_chain(error);
     if error.kind() == io::ErrorKind::InvalidData {
-        reason = format!("{reason}; {}", damage::ADVICE);
+        return damaged(directory, &reason);
     }
     Error::DataDirectory { path: directory.to_owned(), reason }
+}
+
+fn damaged(directory: &Path, reason: &str) -> Error {
+    Error::Damaged { path: directory.to_owned(), reason: format!("{reason}; {}", damage::ADVICE) }
 }
 
 /// The state must hold every entry that was purged from the log: otherwise one of them has lost

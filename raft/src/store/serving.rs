@@ -32,6 +32,13 @@ impl Store {
         self.0.may_serve()
     }
 
+    /// What is wrong with this member's data, if it has read a corrupt file or differs from the
+    /// majority. Also after its shutdown.
+    pub fn damage(&self) -> Option<String> {
+        let read = self.0.log.alarm().found().or_else(|| self.0.state.db().alarm().found());
+        read.or_else(|| self.0.corruption.reason().map(str::to_owned))
+    }
+
     /// Waits until this member may not serve any more, and returns why: then watches and other long
     /// requests have to move to another member.
     pub async fn wait_not_serving(&self) -> Error {

@@ -149,7 +149,7 @@ async fn log_with_damaged_acknowledged_writes_is_refused() {
     std::fs::write(&path, bytes).unwrap();
     let options = lab.options("m1", directory.path().to_owned(), Start::Bootstrap);
     match Store::open(options, &Tasks::new()).await {
-        Err(Error::DataDirectory { reason, .. }) => {
+        Err(Error::Damaged { reason, .. }) => {
             assert!(reason.contains("the log is damaged in"), "{reason}");
         }
         other => panic!("opened a damaged log: {other:?}"),

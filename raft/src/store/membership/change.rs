@@ -80,6 +80,16 @@ impl Inner {
                 member.id
             ));
         }
+        // So every majority has a member that can lead.
+        let is_other_witness = |other: &Member| other.is_witness() && other.id != member.id;
+        if member.is_witness()
+            && let Some(other) = self.members().into_iter().find(is_other_witness)
+        {
+            return Attempt::Refused(format!(
+                "a cluster has one witness at most, and {} is one: remove that member first",
+                other.name
+            ));
+        }
         // A wrong address or a directory of another cluster has to be found before the change.
         let version = if member.id == self.identity.member {
             self.identity.versions.cluster
@@ -240,6 +250,11 @@ impl Inner {
     ) -> Result<(), Attempt<()>> {
         if voters.is_empty() {
             let reason = format!("{without} is the only voter: there would be no cluster");
+            return Err(Attempt::Refused(reason));
+        }
+        let known = self.membership_known();
+        if voters.iter().all(|id| known.get_node(id).is_some_and(MemberNode::is_witness)) {
+            let reason = format!("without {without} only a witness would vote, which cannot lead");
             return Err(Attempt::Refused(reason));
         }
         let living =

@@ -5,7 +5,13 @@ use std::collections::BTreeSet;
 use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver};
 
 use super::Inner;
-use crate::{peer::Attempt, raft_types::TypeConfig, store::HANDOVER_MAX, types::MemberId};
+use crate::{
+    mutations::Mutation,
+    peer::Attempt,
+    raft_types::TypeConfig,
+    store::HANDOVER_MAX,
+    types::{Member, MemberId},
+};
 
 /// A member that has acknowledged nothing for this long does not count as live.
 pub(super) const LIVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(1);
@@ -14,7 +20,12 @@ pub(super) const LIVE_WITHIN: std::time::Duration = std::time::Duration::from_se
 fn successor(raft: &RaftMetrics<TypeConfig>, to: Option<MemberId>) -> Result<u64, String> {
     let voters: BTreeSet<u64> = raft.membership_config.voter_ids().collect();
     let live = live_members(raft);
+    let is_witness =
+        |id: &u64| raft.membership_config.get_node(id).is_some_and(|node| node.is_witness());
     if let Some(to) = to {
+        if is_witness(&to.0) && !Mutation::WitnessLeads.is_on() {
+            return Err(format!("{to} is a witness and cannot lead"));
+        }
         if !voters.contains(&to.0) {
             return Err(format!("{to} is not a voter and cannot lead"));
         }
@@ -26,9 +37,10 @@ fn successor(raft: &RaftMetrics<TypeConfig>, to: Option<MemberId>) -> Result<u64
     let progress = raft.replication.iter().flatten();
     progress
         .filter(|(id, _)| **id != raft.id && voters.contains(id) && live.contains(id))
+        .filter(|(id, _)| !is_witness(id))
         .max_by_key(|(_, matched)| matched.as_ref().map(|log_id| log_id.index))
         .map(|(id, _)| *id)
-        .ok_or_else(|| "there is no other live voter".to_owned())
+        .ok_or_else(|| "there is no other live voter that can lead".to_owned())
 }
 
 impl Inner {
@@ -71,7 +83,8 @@ impl Inner {
     pub(in crate::store) async fn hand_over(&self) {
         let own = self.identity.member;
         let leads = self.leadership.borrow().leader == Some(own);
-        if leads && self.members().iter().any(|member| member.voter && member.id != own) {
+        let can_lead = |member: &Member| member.voter && member.id != own && !member.is_witness();
+        if leads && self.members().iter().any(can_lead) {
             match self.transfer(None).await {
                 Attempt::Done(()) => tracing::info!("handed leadership over"),
                 outcome => tracing::info!(?outcome, "could not hand leadership over"),

@@ -1,0 +1,45 @@
+//! A witness hands leadership over as soon as it has it.
+//!
+//! It has to stand for election like any voter: after the loss of the leader it may be the only
+//! member that has the last acknowledged writes.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+use super::Inner;
+use crate::{mutations::Mutation, peer::Attempt, store::Store};
+
+/// Pause after a handover that has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs until it is dropped.
+pub(super) async fn run(inner: Arc<Inner>) {
+    if Mutation::WitnessLeads.is_on() {
+        return take_leadership(Store(inner)).await;
+    }
+    let mut leadership = inner.leadership.subscribe();
+    // There is a fence once an entry of its term is committed: then another voter has caught up.
+    while leadership.wait_for(|now| now.fence.is_some()).await.is_ok() {
+        match inner.transfer(None).await {
+            Attempt::Done(()) => tracing::info!("this witness has handed leadership over"),
+            outcome => {
+                tracing::debug!(?outcome, "this witness could not hand leadership over");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// The deliberate bug, which must not depend on who wins an election.
+async fn take_leadership(store: Store) {
+    let mut first = None;
+    loop {
+        sleep(RETRY_PAUSE).await;
+        let leader = store.0.leadership.borrow().leader;
+        first = first.or(leader);
+        if leader != first {
+            let _ = store.move_leadership(Some(store.id())).await;
+        }
+    }
+}
