@@ -12,6 +12,7 @@
 //! status           metav1.Status, the body of error responses
 //! selector, taints label, field and node selectors; tolerations
 //! quantity, quota  resource quantities and quotas; resource_usage
+//! fencing          names of the contract between kubelets and controllers for fencing
 //! load_balancer    names of the contract between controllers and nodes for load balancers
 //! local_volumes    names of the contract between controllers, scheduler and kubelets
 //! ingress          names of the contract between API servers, controllers and workers that serve Ingress
@@ -28,6 +29,7 @@ pub mod catalogue;
 pub mod cluster_version;
 pub mod cron;
 pub mod duration;
+pub mod fencing;
 pub mod field;
 pub mod fieldpath;
 pub mod ingress;

@@ -2,11 +2,17 @@
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 
+use crate::fencing;
+
 /// Whether a toleration matches a taint.
 ///
 /// The operators `Gt` and `Lt` match nothing, because Kubernetes 1.36 ships with the feature gate
 /// `TaintTolerationComparisonOperators` off.
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+    // Otherwise the replacement of a pod that tolerates everything could go to the lost node again.
+    if taint.key == fencing::TAINT && toleration.key.as_deref() != Some(fencing::TAINT) {
+        return false;
+    }
     let is_any_or = |field: &Option<String>, value: &str| {
         field.as_deref().is_none_or(|wanted| wanted.is_empty() || wanted == value)
     };
@@ -65,6 +71,8 @@ mod tests {
             ("a Equal c -", "a=b:NoSchedule", false),
             ("a - - -", "a:NoSchedule", true),
             ("a - - -", "a=b:NoSchedule", false),
+            ("- Exists - -", "kontiki.dev/fenced:NoSchedule", false),
+            ("kontiki.dev/fenced Exists - -", "kontiki.dev/fenced:NoSchedule", true),
             ("a Gt 1 -", "a=2:NoSchedule", false),
         ] {
             let found = tolerates(&toleration(tolerating), &taint(tainted));

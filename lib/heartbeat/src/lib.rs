@@ -1,6 +1,7 @@
 //! Heartbeats of nodes, and what servers conclude when they stop.
 
 pub mod detector;
+pub mod fencing;
 pub mod probe;
 mod verdict;
 

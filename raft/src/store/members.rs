@@ -1,5 +1,7 @@
 //! The membership API for operators.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::timeout;
@@ -46,6 +48,14 @@ impl Store {
     /// All members, as far as this one knows.
     pub fn members(&self) -> Vec<Member> {
         self.0.members()
+    }
+
+    /// The index of the last membership entry in this member's log, and the ids of its voters: one
+    /// set, or two while the voters change.
+    pub fn voter_sets(&self) -> (u64, Vec<BTreeSet<u64>>) {
+        let known = self.0.membership_known();
+        let index = known.log_id().as_ref().map_or(0, |id| id.index);
+        (index, known.membership().get_joint_config().clone())
     }
 
     /// The newest version that all members support: it limits what may be written to the store.

@@ -1,0 +1,86 @@
+//! A server's side: the promises that it has made.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{BootTime, MARGIN, PROMISE, Voters};
+
+/// A member's promise not to report silence towards a node for [`PROMISE`] and [`MARGIN`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promise {
+    pub member: u64,
+    pub voters: Voters,
+}
+
+/// What a member says about the nodes that the leader has asked for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub member: u64,
+    pub voters: Voters,
+    /// The nodes whose last promise ran out more than the margin ago, and since when it has made
+    /// them none. The time is that of its own clock, so others can only see whether it changes.
+    pub silent: BTreeMap<String, BootTime>,
+    /// The nodes that have a promise of it.
+    pub promised: BTreeSet<String>,
+}
+
+/// When a member last made a promise to each node. The times of its calls must not decrease.
+#[derive(Debug)]
+pub struct Promises {
+    member: u64,
+    voters: Option<Voters>,
+    /// Every node counts as having got a promise at this time.
+    to_all: BootTime,
+    last: BTreeMap<String, BootTime>,
+}
+
+impl Promises {
+    pub fn new(member: u64) -> Promises {
+        Promises { member, voters: None, to_all: BootTime::default(), last: BTreeMap::new() }
+    }
+
+    /// The promise in the answer to a heartbeat.
+    pub fn promise(&mut self, node: &str, voters: Voters, now: BootTime) -> Promise {
+        self.observe(&voters, now);
+        if self.last.insert(node.to_owned(), now).is_none() {
+            self.forget_silent_nodes(now);
+        }
+        Promise { member: self.member, voters }
+    }
+
+    pub fn report(&mut self, nodes: &BTreeSet<String>, voters: Voters, now: BootTime) -> Report {
+        self.observe(&voters, now);
+        let (mut silent, mut promised) = (BTreeMap::new(), BTreeSet::new());
+        for node in nodes {
+            let last = self.last.get(node).copied();
+            let since = last.unwrap_or_default().max(self.to_all);
+            if is_silent(since, now) {
+                silent.insert(node.clone(), since);
+            } else if last.is_some_and(|last| now < last + PROMISE) {
+                promised.insert(node.clone());
+            }
+        }
+        Report { member: self.member, voters, silent, promised }
+    }
+
+    /// A member that has just started does not know what it has promised. And after a change of
+    /// voters a node may still rely on a majority of the former ones.
+    fn observe(&mut self, voters: &Voters, now: BootTime) {
+        if self.voters.as_ref() != Some(voters) {
+            self.voters = Some(voters.clone());
+            self.to_all = now;
+        }
+    }
+
+    /// Bounds the memory when nodes come and go. No report names a time before a forgotten promise.
+    fn forget_silent_nodes(&mut self, now: BootTime) {
+        let forgotten = self.last.values().copied().filter(|last| is_silent(*last, now));
+        self.to_all = forgotten.fold(self.to_all, BootTime::max);
+        self.last.retain(|_, last| !is_silent(*last, now));
+    }
+}
+
+fn is_silent(since: BootTime, now: BootTime) -> bool {
+    now >= since + PROMISE + MARGIN
+}

@@ -1,0 +1,25 @@
+//! Which servers make a majority.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// The last membership entry in a member's log, committed or not.
+///
+/// Only members that name the same entry are counted together. So members that have missed a change
+/// make no majority once that change is committed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Voters {
+    /// The entry's index. It shows a change even if a later one has undone it.
+    pub index: u64,
+    /// The ids of the voters: one set, or the old and the new one during a change.
+    pub sets: Vec<BTreeSet<u64>>,
+}
+
+impl Voters {
+    /// Whether more than half of the voters of each set agree.
+    pub(super) fn has_majority(&self, agrees: impl Fn(u64) -> bool) -> bool {
+        let count = |set: &BTreeSet<u64>| set.iter().filter(|member| agrees(**member)).count();
+        !self.sets.is_empty() && self.sets.iter().all(|set| count(set) > set.len() / 2)
+    }
+}
