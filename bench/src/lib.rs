@@ -16,6 +16,7 @@ pub mod api;
 pub mod connection;
 pub mod custom;
 mod grpc_framing;
+pub mod idle;
 pub mod ingress;
 pub mod kubelets;
 pub mod latency;

@@ -17,6 +17,7 @@ use kontiki_bench::{
         servers::{self, ServerArgs},
     },
     custom::{self, CustomArgs},
+    idle::{self, IdleArgs},
     ingress::{self, IngressArgs},
     node::{self, NodeArgs},
     schedule::{self, ScheduleArgs},
@@ -64,6 +65,8 @@ enum Verb {
         #[command(flatten)]
         args: CustomArgs,
     },
+    /// What a cluster without pods writes to the device of a server; needs root
+    Idle(IdleArgs),
     /// Requests per second, latency and memory of the Ingress compared with nginx
     Ingress(IngressArgs),
     /// What an agent adds to the start of a pod, and its memory; needs root
@@ -161,6 +164,7 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Custom { target, args } => {
             custom::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
+        Verb::Idle(args) => idle::run(&args).await,
         Verb::Ingress(args) => ingress::run(&args).await,
         Verb::Node { args } => node::run(&args, &tasks).await?.print(),
         Verb::Schedule { target, args } => {

@@ -48,6 +48,8 @@ pub struct Options {
     pub keys: watch::Receiver<ClusterKeys>,
     /// `--cluster-signing-duration`: how long signed certificates are valid at most.
     pub signing_duration: Duration,
+    /// Of the controllers' Lease.
+    pub renewals: kontiki_client::Renewals,
     /// `--terminated-pod-gc-threshold`: ended pods kept.
     pub terminated_pod_gc_threshold: usize,
     /// How long pods are kept after their Node was deleted.
@@ -74,6 +76,7 @@ impl Default for Options {
             load_balancer_pool: Vec::new(),
             keys: watch::channel(ClusterKeys::default()).1,
             signing_duration: LEAF_LIFETIME,
+            renewals: kontiki_client::Renewals::default(),
             terminated_pod_gc_threshold: 12_500,
             orphaned_pod_quarantine: Duration::from_secs(40),
         }

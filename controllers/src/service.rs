@@ -79,7 +79,8 @@ impl Service {
             shutdown.run_until_cancelled(rotations).await;
         });
         metrics::set_leading(false);
-        let mut leadership = Leadership::new(self.client, self.leadership, LEASE, &tasks);
+        let mut leadership = Leadership::new(self.client, self.leadership, LEASE, &tasks)
+            .with_renewals(self.options.renewals);
         loop {
             let stores: Vec<&dyn Progress> = shared.stores.values().map(|store| &**store).collect();
             let Some(term) = leadership.wait_for_leadership(&stores).await else { return };

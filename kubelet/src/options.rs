@@ -81,6 +81,8 @@ pub struct Options {
     pub lease_duration: Duration,
     /// How often the Lease is renewed.
     pub lease_renew_interval: Duration,
+    /// When the Lease may be renewed less often than that.
+    pub lease_renewals: kontiki_client::Renewals,
     /// How often the node status is computed when nothing triggers it.
     pub status_update_interval: Duration,
     /// What the operating system needs (`systemReserved`).
@@ -168,6 +170,7 @@ impl Options {
             client_roots,
             lease_duration: Duration::from_secs(40),
             lease_renew_interval: Duration::from_secs(10),
+            lease_renewals: kontiki_client::Renewals::default(),
             status_update_interval: Duration::from_secs(10),
             system_reserved: Reserved::default(),
             kube_reserved: Reserved::default(),

@@ -71,6 +71,7 @@ pub struct Service {
     resolvers: settings::Shared,
     health: Arc<Health>,
     pod_mtu: watch::Sender<Option<u32>>,
+    is_suspected: watch::Sender<bool>,
 }
 
 impl Service {
@@ -91,6 +92,7 @@ impl Service {
             resolvers: settings::Shared::default(),
             health: Arc::default(),
             pod_mtu: watch::Sender::new(None),
+            is_suspected: watch::Sender::new(false),
         }
     }
 
@@ -107,6 +109,12 @@ impl Service {
     /// The MTU that new pods need: `None` until it is known, 0 if it is left to the kernel.
     pub fn pod_mtu(&self) -> watch::Receiver<Option<u32>> {
         self.pod_mtu.subscribe()
+    }
+
+    /// Whether a path to another node's pods has lately fallen silent. The other node sees the same,
+    /// and watches this node's Lease to tell a broken path from a node that is down.
+    pub fn is_suspected(&self) -> watch::Receiver<bool> {
+        self.is_suspected.subscribe()
     }
 
     /// The objects that it watches while it runs.
@@ -192,7 +200,8 @@ impl Service {
             may_roll_back: self.options.may_roll_back,
         };
         let (client, nodes) = (self.client.clone(), self.objects.nodes.clone());
-        let network = pod_network::Service::new(options, client, nodes, self.pod_mtu.clone());
+        let mut network = pod_network::Service::new(options, client, nodes, self.pod_mtu.clone());
+        network.is_suspected = self.is_suspected.clone();
         tasks.spawn_infallible(TaskKind::logged("pod network"), network.run(tasks.clone()));
     }
 

@@ -54,6 +54,8 @@ pub struct Options {
     pub bindings_max: usize,
     /// The `schedulerName` of the pods to schedule.
     pub profile: String,
+    /// Of the scheduler's Lease.
+    pub renewals: kontiki_client::Renewals,
 }
 
 impl Default for Options {
@@ -62,6 +64,7 @@ impl Default for Options {
             percentage_of_nodes_to_score: None,
             bindings_max: BINDINGS_MAX,
             profile: DEFAULT_SCHEDULER.to_owned(),
+            renewals: kontiki_client::Renewals::default(),
         }
     }
 }
@@ -120,7 +123,8 @@ impl Service {
     pub async fn run(self, tasks: Tasks) {
         let feed = Feed::start(&self.client, &tasks);
         let mut leadership =
-            Leadership::new(self.client.clone(), self.leadership.clone(), LEASE, &tasks);
+            Leadership::new(self.client.clone(), self.leadership.clone(), LEASE, &tasks)
+                .with_renewals(self.options.renewals.clone());
         let mut scheduler = Scheduler {
             options: self.options,
             feed,

@@ -1,13 +1,13 @@
 //! Scheduler and controllers of a server. Each uses the API with its own user and is active only while
 //! this member is the leader.
 
-use kontiki_api::user::UserInfo;
+use kontiki_api::{cluster_version::Feature, user::UserInfo};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::{
     Fence,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::Client;
+use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
 use kontiki_controllers::ClusterKeys;
 use kontiki_membership::server::bootstrap::Prepared;
@@ -33,7 +33,7 @@ pub(super) fn start(
     let client = |user: &str| Client::in_process(api.in_process(UserInfo::new(user, &[])));
     if !config.disabled.contains(&Component::Scheduler) {
         let service = kontiki_scheduler::Service::new(
-            kontiki_scheduler::Options::default(),
+            kontiki_scheduler::Options { renewals: renewals(store), ..Default::default() },
             client("system:kube-scheduler"),
             fence.clone(),
         );
@@ -41,7 +41,11 @@ pub(super) fn start(
     }
     if !config.disabled.contains(&Component::Controllers) {
         let service = kontiki_controllers::Service::new(
-            kontiki_controllers::Options { keys, ..controller_options(config, prepared) },
+            kontiki_controllers::Options {
+                keys,
+                renewals: renewals(store),
+                ..controller_options(config, prepared)
+            },
             client("system:kube-controller-manager"),
             fence,
         );
@@ -50,6 +54,12 @@ pub(super) fn start(
         kontiki_routes::mount(api, CONTROLLERS_PATH, history);
         tasks.spawn_infallible(CONTROLLERS, service.run(tasks.clone()));
     }
+}
+
+/// Among servers the fence decides who leads, so no fail-over waits for these Leases.
+fn renewals(store: &Store) -> Renewals {
+    let store = store.clone();
+    Renewals::rare_while(move || Feature::RareRenewals.is_allowed_by(store.cluster_version()))
 }
 
 fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controllers::Options {

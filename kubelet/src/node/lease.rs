@@ -1,4 +1,4 @@
-//! The node's Lease, which is its heartbeat.
+//! The node's Lease, by which the node is judged while its heartbeats are missing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use k8s_openapi::{
 };
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, errors::error_chain};
-use kontiki_client::{Error, ObjectKey, Patch, Store};
+use kontiki_client::{Error, ObjectKey, Patch, Store, renewals::Rate};
 use kontiki_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -24,13 +24,28 @@ const NAMESPACE: &str = "kube-node-lease";
 pub async fn renew_periodically(context: Arc<Context>, nodes: Store<Node>) {
     let interval = context.options.lease_renew_interval;
     let mut backoff = Backoff::new(Duration::from_millis(200).min(interval), interval);
+    let usual = Rate { interval, duration: context.options.lease_duration };
+    let mut last: Option<(Rate, Instant, Vec<OwnerReference>)> = None;
     loop {
         let started = Instant::now();
+        let rate = context.options.lease_renewals.rate(usual);
+        // A Node that was deleted and registered again needs a new Lease.
+        let owners = owners(&context.options.node_name, &nodes);
+        if let Some((last_rate, at, last_owners)) = &last
+            && rate.may_skip(*last_rate, started - *at)
+            && owners.as_ref() == Some(last_owners)
+        {
+            sleep_until(started + interval).await;
+            continue;
+        }
+        // A renewal that fails may still have been written.
+        last = None;
         // A response after the next renewal is due would be useless.
-        let outcome = timeout(interval, renew(&context, &nodes)).await;
+        let outcome = timeout(interval, renew(&context, &nodes, rate)).await;
         match outcome {
             Ok(Ok(())) => {
                 backoff.reset();
+                last = owners.map(|owners| (rate, started, owners));
                 sleep_until(started + interval).await;
             }
             failed => {
@@ -44,11 +59,11 @@ pub async fn renew_periodically(context: Arc<Context>, nodes: Store<Node>) {
     }
 }
 
-async fn renew(context: &Context, nodes: &Store<Node>) -> Result<(), Error> {
+async fn renew(context: &Context, nodes: &Store<Node>, rate: Rate) -> Result<(), Error> {
     let name = &context.options.node_name;
     let key = ObjectKey::new(NAMESPACE, name);
     let now = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
-    let seconds = duration_seconds(context.options.lease_duration);
+    let seconds = rate.duration_seconds();
     let mut patch = json!({ "spec": {
         "holderIdentity": name,
         "leaseDurationSeconds": seconds,
@@ -60,18 +75,18 @@ async fn renew(context: &Context, nodes: &Store<Node>) -> Result<(), Error> {
     }
     match context.node.client.patch::<Lease>(&key, Patch::Merge(patch)).await {
         Err(error) if error.is_not_found() => {
-            context.node.client.create(&lease(context, nodes)).await.map(drop)
+            context.node.client.create(&lease(context, nodes, rate)).await.map(drop)
         }
         outcome => outcome.map(drop),
     }
 }
 
-fn lease(context: &Context, nodes: &Store<Node>) -> Lease {
+fn lease(context: &Context, nodes: &Store<Node>, rate: Rate) -> Lease {
     let name = &context.options.node_name;
     let mut lease = Lease {
         spec: Some(LeaseSpec {
             holder_identity: Some(name.clone()),
-            lease_duration_seconds: Some(duration_seconds(context.options.lease_duration)),
+            lease_duration_seconds: Some(rate.duration_seconds()),
             renew_time: Some(MicroTime(Timestamp::now())),
             ..LeaseSpec::default()
         }),
@@ -93,9 +108,4 @@ fn owners(name: &str, nodes: &Store<Node>) -> Option<Vec<OwnerReference>> {
             ..OwnerReference::default()
         }]
     })
-}
-
-/// At least one second, the smallest unit of the API.
-fn duration_seconds(duration: Duration) -> i32 {
-    i32::try_from(duration.as_secs().max(1)).unwrap_or(i32::MAX)
 }

@@ -41,6 +41,7 @@ features! {
     Keyring               4 "rotation of keys and certificate authorities, and encrypted Secrets",
     HashedServerTokens    5 "the Secret of a server's join token has only a hash",
     Fencing               5 "nodes record in pods that they fence them",
+    RareRenewals          5 "Leases of nodes, scheduler and controllers are renewed rarely",
     NodeFormat            5 "older nodes change to slices, new host ports and bundled programs",
     Witness               5 "a witness among the servers",
     PodNetworkModes       5 "the pod network `none`, and changes of the pod network",

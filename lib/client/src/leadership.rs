@@ -24,15 +24,15 @@ use kontiki_base::{
 };
 use tokio::{sync::watch, time::Instant};
 
-use crate::{Client, Error, store::Progress};
+use crate::{Client, Error, Renewals, renewals::Rate, store::Progress};
 
 /// The fence of this member while it leads.
 pub type FenceReceiver = watch::Receiver<Option<Fence>>;
 
 /// All members of Kontiki use this prefix for the holder of a Lease.
 const IDENTITY_PREFIX: &str = "kontiki-";
-const LEASE_DURATION: Duration = Duration::from_secs(15);
-const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+/// While renewals are rare, the Lease is still read at this rate.
+const USUAL: Rate = Rate { interval: Duration::from_secs(2), duration: Duration::from_secs(15) };
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits for the leadership of one component.
@@ -41,6 +41,7 @@ pub struct Leadership {
     receiver: FenceReceiver,
     lease: &'static str,
     seen: ObservedLease,
+    renewals: Renewals,
     tasks: Tasks,
 }
 
@@ -65,7 +66,18 @@ impl Leadership {
         lease: &'static str,
         tasks: &Tasks,
     ) -> Leadership {
-        Leadership { client, receiver, lease, seen: ObservedLease::default(), tasks: tasks.clone() }
+        Leadership {
+            client,
+            receiver,
+            lease,
+            seen: ObservedLease::default(),
+            renewals: Renewals::default(),
+            tasks: tasks.clone(),
+        }
+    }
+
+    pub fn with_renewals(self, renewals: Renewals) -> Leadership {
+        Leadership { renewals, ..self }
     }
 
     /// Waits for the next term. Returns `None` when the process stops.
@@ -119,18 +131,18 @@ impl Leadership {
             }
             _ = passed => {}
         }
-        acquire(client, self.lease, fence, &mut self.seen).await
+        acquire(client, self.lease, fence, USUAL, &mut self.seen).await
     }
 
     fn hold_lease(&self, client: Client, fence: Fence) -> CancellationToken {
         let over = self.tasks.shutdown().child_token();
         let (token, mut receiver, lease) = (over.clone(), self.receiver.clone(), self.lease);
-        let mut seen = self.seen.clone();
+        let (mut seen, renewals) = (self.seen.clone(), self.renewals.clone());
         self.tasks.spawn_infallible(TaskKind::logged("leadership"), async move {
             let renew = async {
                 loop {
-                    tokio::time::sleep(RENEW_INTERVAL).await;
-                    match acquire(&client, lease, fence, &mut seen).await {
+                    tokio::time::sleep(USUAL.interval).await;
+                    match acquire(&client, lease, fence, renewals.rate(USUAL), &mut seen).await {
                         Ok(Some(holder)) => {
                             tracing::warn!(lease, "stopped: the Lease was taken by {holder}");
                             return;
@@ -162,6 +174,7 @@ async fn acquire(
     client: &Client,
     name: &str,
     fence: Fence,
+    rate: Rate,
     seen: &mut ObservedLease,
 ) -> Result<Option<String>, Error> {
     let identity = format!("{IDENTITY_PREFIX}{:016x}", fence.member);
@@ -170,16 +183,28 @@ async fn acquire(
         let mut lease = Lease::default();
         lease.metadata.namespace = Some("kube-system".to_owned());
         lease.metadata.name = Some(name.to_owned());
-        set_holder(&mut lease, &identity, now);
+        set_holder(&mut lease, &identity, rate, now);
         client.create(&lease).await?;
         return Ok(None);
     };
     if let Some(holder) = seen.foreign_holder(&lease, Instant::now()) {
         return Ok(Some(holder.to_owned()));
     }
-    set_holder(&mut lease, &identity, now);
-    client.update(&lease).await?;
+    if !is_recent(&lease, &identity, rate, now) {
+        set_holder(&mut lease, &identity, rate, now);
+        client.update(&lease).await?;
+    }
     Ok(None)
+}
+
+/// Whether this member's last renewal still suffices.
+fn is_recent(lease: &Lease, identity: &str, rate: Rate, now: Timestamp) -> bool {
+    let spec = lease.spec.as_ref().filter(|spec| {
+        spec.holder_identity.as_deref() == Some(identity)
+            && spec.lease_duration_seconds == Some(rate.duration_seconds())
+    });
+    let age = spec.and_then(|spec| now.duration_since(spec.renew_time.as_ref()?.0).try_into().ok());
+    age.is_some_and(|age| rate.may_skip(rate, age))
 }
 
 impl ObservedLease {
@@ -202,7 +227,7 @@ impl ObservedLease {
     }
 }
 
-fn set_holder(lease: &mut Lease, identity: &str, now: Timestamp) {
+fn set_holder(lease: &mut Lease, identity: &str, rate: Rate, now: Timestamp) {
     let spec = lease.spec.get_or_insert_default();
     if spec.holder_identity.as_deref() != Some(identity) {
         spec.holder_identity = Some(identity.to_owned());
@@ -210,12 +235,24 @@ fn set_holder(lease: &mut Lease, identity: &str, now: Timestamp) {
         spec.lease_transitions = Some(spec.lease_transitions.map_or(0, |count| count + 1));
     }
     spec.renew_time = Some(MicroTime(now));
-    spec.lease_duration_seconds = i32::try_from(LEASE_DURATION.as_secs()).ok();
+    spec.lease_duration_seconds = Some(rate.duration_seconds());
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_own_long_lease_is_left_alone() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut lease = Lease::default();
+        set_holder(&mut lease, "kontiki-1", Rate::RARE, at(1000));
+        assert!(is_recent(&lease, "kontiki-1", Rate::RARE, at(1199)));
+        assert!(!is_recent(&lease, "kontiki-1", Rate::RARE, at(1200)));
+        assert!(!is_recent(&lease, "kontiki-1", Rate::RARE, at(999)), "the clock was set back");
+        assert!(!is_recent(&lease, "kontiki-1", USUAL, at(1001)));
+        assert!(!is_recent(&lease, "kontiki-2", Rate::RARE, at(1001)));
+    }
 
     #[test]
     fn foreign_lease_expires_by_the_local_clock() {
@@ -224,7 +261,12 @@ mod tests {
             let (mut seen, start) = (ObservedLease::default(), Instant::now());
             let mut check = |holder: &str, renewal: i64, seconds: u64| {
                 let mut lease = Lease::default();
-                set_holder(&mut lease, holder, Timestamp::from_second(written + renewal).unwrap());
+                set_holder(
+                    &mut lease,
+                    holder,
+                    USUAL,
+                    Timestamp::from_second(written + renewal).unwrap(),
+                );
                 let now = start + Duration::from_secs(seconds);
                 seen.foreign_holder(&lease, now).map(str::to_owned)
             };
@@ -243,10 +285,10 @@ mod tests {
     fn transitions_count_only_changes_of_the_holder() {
         let mut lease = Lease::default();
         let now = Timestamp::from_second(1_000).unwrap();
-        set_holder(&mut lease, "kontiki-a", now);
-        set_holder(&mut lease, "kontiki-a", now);
+        set_holder(&mut lease, "kontiki-a", USUAL, now);
+        set_holder(&mut lease, "kontiki-a", USUAL, now);
         assert_eq!(lease.spec.as_ref().unwrap().lease_transitions, Some(0));
-        set_holder(&mut lease, "kontiki-b", now);
+        set_holder(&mut lease, "kontiki-b", USUAL, now);
         assert_eq!(lease.spec.as_ref().unwrap().lease_transitions, Some(1));
     }
 }

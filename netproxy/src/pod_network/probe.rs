@@ -50,6 +50,7 @@ pub(super) fn start(
     client: &Client,
     nodes: &Store<Node>,
     node_name: &str,
+    is_suspected: watch::Sender<bool>,
     tasks: &Tasks,
 ) -> watch::Sender<Targets> {
     let (sender, targets) = watch::channel(Targets::default());
@@ -60,7 +61,7 @@ pub(super) fn start(
         tokio::select! {
             () = shutdown.cancelled() => {}
             () = run(targets, found) => {}
-            () = reporter.run(findings) => {}
+            () = reporter.run(findings, is_suspected) => {}
         }
     });
     sender

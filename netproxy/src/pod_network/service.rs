@@ -76,6 +76,7 @@ pub struct Service {
     client: Client,
     nodes: Store<Node>,
     mtu: watch::Sender<Option<u32>>,
+    pub(crate) is_suspected: watch::Sender<bool>,
     written: Written,
     /// The ConfigMap with the mode, if that was changed.
     settings: Store<ConfigMap>,
@@ -109,7 +110,16 @@ impl Service {
         mtu: watch::Sender<Option<u32>>,
     ) -> Service {
         let (mode, settings) = (options.mode, Store::default());
-        Service { options, client, nodes, mtu, written: Written::default(), settings, mode }
+        Service {
+            options,
+            client,
+            nodes,
+            mtu,
+            is_suspected: watch::Sender::new(false),
+            written: Written::default(),
+            settings,
+            mode,
+        }
     }
 
     /// Runs until the tasks are stopped. The network stays as it is.
@@ -131,7 +141,13 @@ impl Service {
             networks: annotation(NETWORKS_ANNOTATION),
             key: annotation(KEY_ANNOTATION),
             mode: annotation(MODE_ANNOTATION),
-            probes: probe::start(&self.client, &self.nodes, &self.options.node_name, &tasks),
+            probes: probe::start(
+                &self.client,
+                &self.nodes,
+                &self.options.node_name,
+                self.is_suspected.clone(),
+                &tasks,
+            ),
         };
         let following = async {
             mode::follow(&self.settings, &self.client, &tasks).await;

@@ -32,6 +32,13 @@ pub fn judge(
 ) -> Verdicts {
     let fresh: Vec<&Received> =
         reports.iter().filter(|received| now - received.asked <= REPORT_AGE_MAX).collect();
+    if !is_majority(&fresh.iter().map(|received| received.member).collect()) {
+        // Nothing is known, so no node has recovered and no machine is certainly lost.
+        let unclear = previous
+            .iter()
+            .map(|(name, old)| (name.clone(), Verdict::Overdue { since: old.since() }));
+        return Arc::new(unclear.collect());
+    }
     let names: BTreeSet<&String> =
         fresh.iter().flat_map(|received| received.report.suspects.keys()).collect();
     let verdicts = names.into_iter().filter_map(|name| {

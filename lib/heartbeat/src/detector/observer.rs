@@ -49,6 +49,8 @@ impl Probed {
 struct Node {
     /// The last heartbeat, or when this server learned of the node.
     heard: Instant,
+    /// The first heartbeat after the last interruption.
+    in_contact_since: Instant,
     /// Known from the first heartbeat on.
     address: Option<IpAddr>,
     is_server: bool,
@@ -65,6 +67,7 @@ impl Node {
     fn new(now: Instant) -> Node {
         Node {
             heard: now,
+            in_contact_since: now,
             address: None,
             is_server: false,
             is_listed: false,
@@ -103,6 +106,11 @@ impl Observer {
         interval(self.nodes.len())
     }
 
+    /// The silence that justifies a verdict.
+    fn limit(&self) -> Duration {
+        self.interval() * 7 / 2
+    }
+
     /// Takes the names of all Nodes, so that one that has never been heard is overdue too.
     pub fn set_nodes(&mut self, names: &BTreeSet<String>, now: Instant) {
         self.nodes.retain(|name, node| !node.is_listed || names.contains(name));
@@ -113,10 +121,14 @@ impl Observer {
 
     /// Records a heartbeat, and returns the machines that its agent is to probe.
     pub fn heartbeat(&mut self, name: &str, sign: Sign<'_>, now: Instant) -> Vec<IpAddr> {
+        let limit = self.limit();
         let node = self.nodes.entry(name.to_owned()).or_insert_with(|| Node::new(now));
         if node.address.replace(sign.address) != Some(sign.address) {
             node.by_server = None;
             node.next_probe = now;
+        }
+        if now - node.heard >= limit {
+            node.in_contact_since = now;
         }
         node.heard = now;
         node.is_server = sign.is_server;
@@ -204,10 +216,12 @@ impl Observer {
     }
 
     fn suspect(&self, node: &Node) -> Suspect {
-        let (now, limit) = (self.ticked, self.interval() * 7 / 2);
+        let (now, limit) = (self.ticked, self.limit());
         let mut last_sign = node.heard.max(self.watching_since);
         let (mut lost_by_peer, mut is_reached) = (false, false);
         for peer in node.probers.iter().filter_map(|name| self.nodes.get(name)) {
+            // A peer that was cut off itself has not watched the machine.
+            last_sign = last_sign.max(peer.in_contact_since);
             for probed in peer.findings.iter().filter(|probed| Some(probed.address) == node.address)
             {
                 last_sign = last_sign.max(probed.answered);

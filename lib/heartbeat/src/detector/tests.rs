@@ -226,3 +226,14 @@ fn a_node_without_heartbeats_is_overdue_until_it_is_deleted() {
         assert_eq!(cluster.verdict(9), expected);
     }
 }
+
+#[test]
+fn the_return_of_a_peer_begins_the_silence_again() {
+    let mut cluster = Cluster::healthy();
+    cluster.run(10, Faults { off: &[NODE, 4], ..NONE });
+    let returned = cluster.now;
+    cluster.run(4, OFF);
+    assert!(
+        matches!(cluster.verdict(NODE), Some(Verdict::Unreachable { since }) if since >= returned)
+    );
+}

@@ -33,6 +33,8 @@ const DROPPED_MAX: usize = 8;
 const SUSPECTS_MAX: usize = 4;
 /// One may be that of an agent which has just started, and does not answer yet.
 const RENEWALS_MIN: u32 = 2;
+/// After so many failed checks, about two minutes, the other node has had its renewals.
+const NEW_FAILURES_MAX: u32 = 20;
 const REQUESTS_MAX: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -72,9 +74,15 @@ impl Reporter {
         Reporter { client, nodes, own, suspects: BTreeMap::new(), logged: None }
     }
 
-    pub(super) async fn run(mut self, mut findings: watch::Receiver<Findings>) {
+    pub(super) async fn run(
+        mut self,
+        mut findings: watch::Receiver<Findings>,
+        is_suspected: watch::Sender<bool>,
+    ) {
         while !matches!(timeout(RETRY_INTERVAL, findings.changed()).await, Ok(Err(_))) {
             let found = findings.borrow_and_update().clone();
+            is_suspected
+                .send_replace(found.silent.iter().any(|path| path.failures <= NEW_FAILURES_MAX));
             METRICS.silent_paths.set(found.silent.len().try_into().unwrap_or(i64::MAX));
             if let Ok(Err(error)) = timeout(REQUESTS_MAX, self.report(&found)).await {
                 tracing::debug!("cannot report the paths to other nodes: {}", error_chain(&error));
