@@ -3,10 +3,10 @@
 use crate::{
     Options, attachdetach, certificates, clusterroleaggregation, controller::Controller, cronjob,
     daemonset, deployment, devicetainteviction, disruption, endpoints, endpointslice,
-    ephemeralvolume, garbagecollector, horizontalpodautoscaler, ingress, job, loadbalancer,
-    namespace, nodeipam, nodelifecycle, persistentvolume, podgc, protection, replicaset,
-    resourceclaim, serviceaccount, serviceaddresses, statefulset, tokencleaner, ttlafterfinished,
-    volumeexpansion,
+    ephemeralvolume, fencing, garbagecollector, horizontalpodautoscaler, ingress, job,
+    loadbalancer, namespace, nodeipam, nodelifecycle, persistentvolume, podgc, protection,
+    replicaset, resourceclaim, serviceaccount, serviceaddresses, statefulset, tokencleaner,
+    ttlafterfinished, volumeexpansion,
 };
 
 /// All controllers, in alphabetical order of their names.
@@ -26,6 +26,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(endpointslice::EndpointSliceController),
         Box::new(endpoints::EndpointSliceMirroring),
         Box::new(ephemeralvolume::EphemeralVolumeController),
+        Box::new(fencing::FencingController),
         Box::new(garbagecollector::GarbageCollector),
         Box::new(horizontalpodautoscaler::HorizontalPodAutoscalerController::new(options)),
         Box::new(ingress::IngressController),

@@ -13,6 +13,7 @@ mod claim_releases;
 mod custom_kinds;
 mod delta;
 mod failed_pods;
+mod fencing;
 mod graph;
 mod health;
 mod kept;
@@ -44,6 +45,7 @@ pub use custom_kinds::CustomKinds;
 pub(crate) use custom_kinds::{definition_of, served};
 pub use delta::Delta;
 pub use failed_pods::FailedPods;
+pub use fencing::Fencing;
 pub use graph::{Entry, Graph};
 pub use health::NodeHealth;
 pub(crate) use kept::{ROOT_CA, is_account_token, is_bootstrap_token};
@@ -153,6 +155,7 @@ impl ClusterCache {
             _ => {}
         }
         match T::CACHED_KIND {
+            Kind::Pod => self.fencing.forget(key),
             Kind::CronJob => self.schedules.forget(key),
             Kind::HorizontalPodAutoscaler => self.scaling.forget(key),
             _ => {}
@@ -200,6 +203,7 @@ impl ClusterCache {
             }
             Kind::Pod => {
                 let Some(pod) = self.pods.get(key) else { return };
+                self.fencing.observe(key, pod);
                 self.failed_pods.observe(pod, now.instant);
                 let node = pod.bound_node().filter(|_| is_new);
                 if let Some(node) = node.filter(|node| !self.nodes.contains(&Key::new("", *node))) {

@@ -31,6 +31,7 @@ mod documents;
 mod endpoints;
 mod endpointslice;
 mod ephemeralvolume;
+mod fencing;
 mod garbagecollector;
 mod horizontalpodautoscaler;
 mod ingress;

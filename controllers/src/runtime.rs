@@ -2,6 +2,7 @@
 
 pub(crate) mod custom_informers;
 pub(crate) mod execute;
+pub(crate) mod findings;
 pub(crate) mod history;
 pub(crate) mod informers;
 pub(crate) mod metrics;

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, EventRecorder, FenceReceiver, Leadership, Term, store::Progress};
+use kontiki_heartbeat::fencing::Examine;
 use parking_lot::RwLock;
 use tokio::{sync::watch, time::Instant};
 
@@ -13,6 +14,7 @@ use crate::{
     controller::Keys,
     runtime::{
         custom_informers::UsedDefinitions,
+        findings,
         history::History,
         informers::{Informers, Stores},
         metrics, volume_counts,
@@ -30,19 +32,25 @@ pub struct Service {
     leadership: FenceReceiver,
     history: Arc<History>,
     used_definitions: UsedDefinitions,
+    examine: Option<Examine>,
 }
 
 impl Service {
     /// Controllers that write through `client` while `leadership` has a fence.
     pub fn new(options: Options, client: Client, leadership: FenceReceiver) -> Service {
         let history = Arc::default();
-        Service { options, client, leadership, history, used_definitions: None }
+        Service { options, client, leadership, history, used_definitions: None, examine: None }
     }
 
     /// The same controllers, which follow the objects of a CustomResourceDefinition only once it is
     /// among these: each informer costs memory, and most definitions have no objects.
     pub fn following(self, used_definitions: watch::Receiver<BTreeSet<String>>) -> Service {
         Service { used_definitions: Some(used_definitions), ..self }
+    }
+
+    /// The same controllers, which replace fenced pods by what `examine` finds.
+    pub fn fencing(self, examine: Examine) -> Service {
+        Service { examine: Some(examine), ..self }
     }
 
     /// What the controllers did last; empty while this member does not lead.
@@ -86,7 +94,8 @@ impl Service {
             let Some(term) = leadership.wait_for_leadership(&stores).await else { return };
             metrics::set_leading(true);
             volume_counts::count(Some(&shared.cache));
-            lead(&term, &loops, &shared, &tasks).await;
+            let fencing = findings::follow(self.examine.as_ref(), &term, &loops, &shared);
+            tokio::join!(lead(&term, &loops, &shared, &tasks), fencing);
             volume_counts::count(None);
             metrics::set_leading(false);
         }

@@ -9,7 +9,7 @@ use super::CsiVolume;
 use crate::{
     action::Context,
     cluster_cache::{CachedPod, ClusterCache, Key},
-    nodes, pods,
+    fencing, nodes, pods,
 };
 
 /// How long the kubelet of a node that is not ready has to unmount a volume.
@@ -60,14 +60,13 @@ pub(super) fn departure(
     node: &str,
     context: Context<'_>,
 ) -> Departure {
+    let claim = volume.volume.claim_ref().map(|owner| owner.key()).unwrap_or_default();
     let elapsed = match cache.nodes.get(&Key::new("", node)) {
         Some(node) if !is_in_use(node, &volume.unique_name()) => return Departure::Safe,
         Some(node) if nodes::is_out_of_service(node) => return Departure::Forced("out-of-service"),
+        Some(node) if fencing::has_released(node, &claim) => return Departure::Forced("fenced"),
         Some(node) if nodes::is_ready(node) => return Departure::Mounted(None),
-        Some(_) => {
-            let claim = volume.volume.claim_ref().map(|owner| owner.key()).unwrap_or_default();
-            cache.unused_for(&claim, node, context.instant)
-        }
+        Some(_) => cache.unused_for(&claim, node, context.instant),
         None => cache.missing_for(node, context.instant),
     };
     let remaining = UNMOUNT_TIMEOUT.saturating_sub(elapsed);

@@ -25,7 +25,7 @@ use kontiki_api::Object;
 use tokio::time::Instant;
 
 use super::{
-    CachedPod, CustomKinds, Delta, FailedPods, Graph, NodeHealth, PartialObject, Resource,
+    CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, NodeHealth, PartialObject, Resource,
     ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table, Taints, Unreadable,
     VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
 };
@@ -179,6 +179,8 @@ pub failed_pods: FailedPods,
 pub unreadable: Unreadable,
 /// Which volumes, claims, pods and attachments belong together.
 pub volume_index: VolumeIndex,
+/// Which pods are fenced, and whether their nodes have stopped them.
+pub fencing: Fencing,
 /// Which pods use which claims of devices.
 pub resource_claim_index: ResourceClaimIndex,
 /// When this process became the leader; `None` while it is not.

@@ -64,6 +64,11 @@ impl ControllerLoop {
         self.queue.add(keys);
     }
 
+    /// Whether the API server has refused a write for this key, which is now being retried.
+    pub(crate) fn was_refused(&self, key: &Key) -> bool {
+        self.failures.lock().contains_key(key)
+    }
+
     /// Remembers a plan's Events about lasting states, and returns those that the last plan lacked.
     fn new_events(&self, key: &Key, lasting: Vec<EventNote>) -> Vec<EventNote> {
         let mut emitted_events = self.emitted_events.lock();

@@ -1,0 +1,62 @@
+//! What a Node shows while its fenced pods are replaced. It outlasts the pods and the leader.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Node, Taint};
+use kontiki_api::{Object, fencing::TAINT};
+
+use crate::cluster_cache::{CachedPod, Key};
+
+/// The annotation with the claims of these pods, as `NAMESPACE/NAME` with commas between.
+const CLAIMS: &str = "kontiki.dev/fenced-claims";
+
+pub(super) fn is_marked(node: &Node) -> bool {
+    is_tainted(node) || claims(node).next().is_some()
+}
+
+/// Whether the node's guard has cut it off from a claim's volume. The annotation alone does not
+/// count, because a node can write its own.
+pub(crate) fn has_released(node: &Node, claim: &Key) -> bool {
+    let wanted = Some((claim.namespace.as_str(), claim.name.as_str()));
+    is_tainted(node) && claims(node).any(|listed| listed.split_once('/') == wanted)
+}
+
+pub(super) fn marked(node: &Node, pods: &[&CachedPod]) -> Node {
+    let mut marked = node.clone();
+    if !is_tainted(node) {
+        marked = unmarked(node);
+        let (key, effect) = (TAINT.to_owned(), "NoSchedule".to_owned());
+        let taints = marked.spec.get_or_insert_default().taints.get_or_insert_default();
+        taints.push(Taint { key, effect, ..Taint::default() });
+    }
+    let mut all: BTreeSet<String> = claims(&marked).map(str::to_owned).collect();
+    for pod in pods {
+        all.extend(pod.claims.iter().map(|claim| format!("{}/{}", pod.namespace(), claim.name)));
+    }
+    if !all.is_empty() {
+        let annotations = marked.metadata.annotations.get_or_insert_default();
+        annotations.insert(CLAIMS.to_owned(), Vec::from_iter(all).join(","));
+    }
+    marked
+}
+
+pub(super) fn unmarked(node: &Node) -> Node {
+    let mut node = node.clone();
+    if let Some(taints) = node.spec.as_mut().and_then(|spec| spec.taints.as_mut()) {
+        taints.retain(|taint| taint.key != TAINT);
+    }
+    if let Some(annotations) = &mut node.metadata.annotations {
+        annotations.remove(CLAIMS);
+    }
+    node
+}
+
+fn is_tainted(node: &Node) -> bool {
+    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
+    taints.into_iter().flatten().any(|taint| taint.key == TAINT)
+}
+
+fn claims(node: &Node) -> impl Iterator<Item = &str> {
+    let listed = node.metadata.annotations.as_ref().and_then(|all| all.get(CLAIMS));
+    listed.into_iter().flat_map(|listed| listed.split(','))
+}

@@ -1,0 +1,51 @@
+//! Gives the fencing controller what the voters say about the nodes that have fenced pods.
+
+use std::{sync::Arc, time::Duration};
+
+use kontiki_client::Term;
+use kontiki_heartbeat::fencing::{Examine, Finding};
+use tokio::time::sleep;
+
+use super::worker::{ControllerLoop, Shared};
+use crate::{controller::Keys, fencing};
+
+/// After an outage of the whole network, nodes have this time to return and keep their pods.
+const FIRST_PAUSE: Duration = Duration::from_secs(6);
+const PAUSE: Duration = Duration::from_millis(400);
+
+/// Runs until the term is over, unless fencing is disabled.
+pub(crate) async fn follow(
+    examine: Option<&Examine>,
+    term: &Term,
+    loops: &[Arc<ControllerLoop>],
+    shared: &Shared,
+) {
+    let enabled = loops.iter().find(|one| one.controller.name() == fencing::NAME);
+    let (Some(examine), Some(controller)) = (examine, enabled) else { return };
+    term.over.run_until_cancelled(rounds(examine, controller, shared)).await;
+    shared.cache.write().fencing.findings.clear();
+}
+
+async fn rounds(examine: &Examine, controller: &ControllerLoop, shared: &Shared) {
+    sleep(FIRST_PAUSE).await;
+    loop {
+        let nodes = fencing::nodes_to_examine(&shared.cache.read());
+        let is_idle = nodes.is_empty() && shared.cache.read().fencing.findings.is_empty();
+        if !is_idle {
+            let findings = examine(nodes).await;
+            shared.cache.write().fencing.findings = findings;
+            queue(controller, shared);
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn queue(controller: &ControllerLoop, shared: &Shared) {
+    let cache = shared.cache.read();
+    let mut keys = Keys::new();
+    controller.controller.all(&cache, &mut keys);
+    // A deletion that was refused is repeated with back-off, not with every round.
+    let is_back = |node: &str| cache.fencing.findings.get(node) == Some(&Finding::Promised);
+    keys.retain(|key| is_back(&key.name) || !controller.was_refused(key));
+    controller.queue.add(keys);
+}
