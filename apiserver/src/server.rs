@@ -205,6 +205,14 @@ impl ApiServer {
         self.state.streams.count()
     }
 
+    /// A function that gives the names of the Nodes in the cache.
+    pub fn node_names(&self) -> impl Fn() -> BTreeSet<String> + Send + use<> {
+        let caches = self.state.caches.clone();
+        move || {
+            caches.in_namespace("", "nodes", "").iter().map(|node| node.name().to_owned()).collect()
+        }
+    }
+
     /// The agents that have a tunnel to this server.
     pub fn agents(&self) -> &kontiki_base::tunnel::server::Agents {
         self.state.dialer.tunnels().agents()

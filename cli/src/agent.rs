@@ -13,6 +13,7 @@ use anyhow::Result;
 use kontiki_base::{tasks::Tasks, tls, tunnel::Channels};
 use kontiki_client::{Client, ServerList};
 use kontiki_config::Common;
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::preflight;
 use kontiki_membership::{
     agent::{enroll, enroll::Node, name, renew::Renewal},
@@ -60,6 +61,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     name::hold(&node.name, &config.data_dir, &client, &tasks);
     let identity = node::NodeIdentity {
         name: node.name,
+        heartbeats: Heartbeats::new(addresses[0], false),
         addresses,
         serving: node.serving,
         roots: node.roots,

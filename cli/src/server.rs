@@ -30,7 +30,9 @@ use kontiki_apiserver::ApiServer;
 use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates, tunnel::Channels};
 use kontiki_client::Client;
 use kontiki_config::Server;
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::preflight;
+use kontiki_liveness::Liveness;
 use kontiki_membership::{
     join::state::{DataDirectory, Origin},
     pod_network,
@@ -89,8 +91,15 @@ pub(crate) async fn run(config: Server) -> Result<()> {
 struct Running {
     base: BaseServer,
     api: ApiServer,
+    liveness: Liveness,
     component_tasks: Tasks,
     has_vip: bool,
+}
+
+/// `host:port` of the servers, with and without this one.
+struct ServerLists {
+    all: watch::Receiver<Vec<String>>,
+    others: watch::Receiver<Vec<String>>,
 }
 
 impl Running {
@@ -124,11 +133,13 @@ impl Running {
         let tasks = &component_tasks;
         services::start(config, &prepared.state, &base, &api, tasks)?;
         metrics_ports::serve_components(&config.common, &api, &tls, &base.api_tasks)?;
+        let liveness = Liveness::start(&base.store, api.agents(), &base.api_tasks);
+        liveness.follow_nodes(api.node_names(), &base.api_tasks);
         api.serve(listener, tls, &base.api_tasks);
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;
         }
-        Ok(Running { base, api, component_tasks, has_vip: config.vip.is_some() })
+        Ok(Running { base, api, liveness, component_tasks, has_vip: config.vip.is_some() })
     }
 
     /// Joins the store's members, starts the components, and creates the first tokens.
@@ -143,7 +154,15 @@ impl Running {
         rotation::start(keys, own_client(&self.api), discard, &self.component_tasks).await?;
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
-        components::start(config, prepared, &self.api, store, keys.controller_keys(), tasks);
+        components::start(
+            config,
+            prepared,
+            &self.api,
+            store,
+            keys.controller_keys(),
+            &self.liveness,
+            tasks,
+        );
         tokens::delete_restored(&own_client(&self.api), keys, directory).await?;
         if prepared.state.origin == Origin::Founder {
             let fingerprint = keys.secrets().await.fingerprint()?;
@@ -154,44 +173,37 @@ impl Running {
             let initial = prepared.state.cluster.pod_network;
             pod_network::check_flag(own_client(&self.api), initial, given, tasks);
         }
-        let others = self.follow_servers(directory, prepared);
+        let servers = self.follow_servers(directory, prepared);
         if config.with_agent {
-            self.start_node(config, prepared, others)?;
+            self.start_node(config, prepared, servers)?;
         }
         Ok(())
     }
 
     /// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
-    /// Returns that of the other servers.
-    fn follow_servers(
-        &self,
-        directory: &DataDirectory,
-        prepared: &Prepared,
-    ) -> watch::Receiver<Vec<String>> {
+    fn follow_servers(&self, directory: &DataDirectory, prepared: &Prepared) -> ServerLists {
         let client = own_client(&self.api);
         let mut server_list = self.base.server_list(directory, prepared);
         let own = self.base.api_address.to_string();
         let (others, followed) = watch::channel(Vec::new());
+        let (all, all_followed) = watch::channel(Vec::new());
         servers::follow(client, &self.component_tasks, move |found| {
+            all.send_replace(found.clone());
             others.send_replace(found.iter().filter(|server| **server != own).cloned().collect());
             server_list.update(found)
         });
-        followed
+        ServerLists { all: all_followed, others: followed }
     }
 
     /// Starts the worker, which uses the API of this process.
-    fn start_node(
-        &self,
-        config: &Server,
-        prepared: &Prepared,
-        others: watch::Receiver<Vec<String>>,
-    ) -> Result<()> {
+    fn start_node(&self, config: &Server, prepared: &Prepared, lists: ServerLists) -> Result<()> {
         let name = prepared.state.node_name.clone();
         let identity = node::NodeIdentity {
             serving: self.base.identities.kubelet.clone(),
             roots: prepared.secrets.cluster.roots(),
             cluster: prepared.state.cluster.clone(),
             name,
+            heartbeats: Heartbeats::new(self.base.node_addresses[0], true),
             addresses: self.base.node_addresses.clone(),
             store_dir: Some(config.common.data_dir.join("store")),
         };
@@ -199,12 +211,12 @@ impl Running {
         let credentials = self.base.identities.node.clone();
         let servers = heartbeats::Servers {
             own: Some(client.clone()),
-            others: others.clone(),
+            others: lists.others,
             tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
         };
         node::start(&config.common, &identity, &client, servers, &self.component_tasks);
         let channels = Channels::default();
-        tunnels::start(&identity, credentials, others, channels, &self.component_tasks)
+        tunnels::start(&identity, credentials, lists.all, channels, &self.component_tasks)
     }
 
     fn client(&self, user: &str, groups: &[&str]) -> Client {

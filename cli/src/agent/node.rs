@@ -12,6 +12,7 @@ use kontiki_base::{
 };
 use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Common, Component};
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::node_record::NodeRecord;
 use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
@@ -31,6 +32,7 @@ pub(crate) struct NodeIdentity {
     pub(crate) cluster: ClusterSettings,
     /// The directory of the store, on a server.
     pub(crate) store_dir: Option<PathBuf>,
+    pub(crate) heartbeats: Heartbeats,
 }
 
 /// Starts the kubelet, the service proxy and Ingress.
@@ -111,6 +113,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
     config.resources.apply(&mut defaults);
     defaults.store_dir.clone_from(&identity.store_dir);
     kontiki_kubelet::Options {
+        fencing_deadlines: Some(identity.heartbeats.deadlines()),
         manifest_dir: Some(config.data_dir.join("manifests")),
         well_known_dir: Some("/var/lib/kubelet".into()),
         containerd_endpoint: config

@@ -1,4 +1,8 @@
-//! The worker's tunnels to the API servers.
+//! The worker's tunnels to the API servers, and the heartbeats on them.
+//!
+//! They have a thread of their own, so that a busy kubelet or proxy delays no heartbeat.
+
+use std::{io, thread};
 
 use anyhow::{Context, Result};
 use kontiki_base::{
@@ -9,18 +13,22 @@ use kontiki_base::{
         agent::{Options, Service},
     },
 };
-use tokio::sync::watch;
+use kontiki_heartbeat::agent::Heartbeats;
+use tokio::{
+    runtime,
+    sync::{oneshot, watch},
+};
 
-use super::node::NodeIdentity;
+use super::{allocator, node::NodeIdentity};
 
-const TUNNELS: TaskKind = TaskKind::logged("tunnels");
+const TUNNELS: TaskKind = TaskKind::vital("tunnels");
 
-/// Keeps a tunnel to each of the servers in a list that may change.
+/// Keeps a tunnel to each of the servers in a list that may change, and to their witnesses.
 pub(crate) fn start(
     identity: &NodeIdentity,
     credentials: Credentials,
     servers: watch::Receiver<Vec<String>>,
-    channels: Channels,
+    mut channels: Channels,
     tasks: &Tasks,
 ) -> Result<()> {
     let destinations = Destinations {
@@ -29,7 +37,36 @@ pub(crate) fn start(
     };
     let options = Options { roots: identity.roots.clone(), credentials, destinations };
     let service = Service::new(options).context("cannot set up the tunnels to the servers")?;
+    let (heartbeats, group) = (identity.heartbeats.clone(), tasks.clone());
+    heartbeats.register(&mut channels);
     let service = service.with_channels(channels);
-    tasks.spawn_infallible(TUNNELS, service.run(servers, tasks.clone()));
+    let (end, ended) = oneshot::channel();
+    thread::Builder::new()
+        .name("tunnels".to_owned())
+        .spawn(move || drop(end.send(run(service, heartbeats, servers, group))))
+        .context("cannot start the thread of the tunnels")?;
+    tasks.spawn(TUNNELS, async move {
+        ended.await.unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))
+    });
+    Ok(())
+}
+
+fn run(
+    service: Service,
+    heartbeats: Heartbeats,
+    servers: watch::Receiver<Vec<String>>,
+    tasks: Tasks,
+) -> io::Result<()> {
+    allocator::share_arena();
+    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let tunnels = service.run(heartbeats.recipients(), tasks);
+    runtime.block_on(async {
+        tokio::select! { biased;
+            () = tunnels => {}
+            () = heartbeats.run(servers) => {}
+        }
+    });
+    // The lookup of a server's name may hang.
+    runtime.shutdown_background();
     Ok(())
 }

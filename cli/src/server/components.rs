@@ -10,6 +10,7 @@ use kontiki_base::{
 use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
 use kontiki_controllers::ClusterKeys;
+use kontiki_liveness::Liveness;
 use kontiki_membership::server::bootstrap::Prepared;
 use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::paths::CONTROLLERS_PATH;
@@ -27,6 +28,7 @@ pub(super) fn start(
     api: &ApiServer,
     store: &Store,
     keys: watch::Receiver<ClusterKeys>,
+    liveness: &Liveness,
     tasks: &Tasks,
 ) {
     let fence = fence(store, tasks);
@@ -43,6 +45,7 @@ pub(super) fn start(
         let service = kontiki_controllers::Service::new(
             kontiki_controllers::Options {
                 keys,
+                verdicts: liveness.verdicts(),
                 renewals: renewals(store),
                 ..controller_options(config, prepared)
             },

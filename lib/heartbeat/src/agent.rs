@@ -1,0 +1,135 @@
+//! The agent's side: probes its peers, and sends the results to every server as its heartbeat.
+
+mod answers;
+
+use std::{
+    collections::VecDeque,
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use kontiki_base::tunnel::{Channel, ChannelError, Channels};
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::sleep};
+
+use self::answers::Answers;
+use crate::{
+    fencing::{BootTime, Collector, Deadlines},
+    probe::Prober,
+    wire::{Answer, CHANNEL, Heartbeat},
+};
+
+/// Heartbeats do not wait for answers, so that a slow link delays them without making them rarer.
+/// This limits what a paused server finds when it goes on.
+const UNANSWERED_MAX: usize = 8;
+/// A tunnel has stalled when two answers in a row are missing for this long.
+const ANSWER_DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// The heartbeats of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Heartbeats {
+    latest: watch::Sender<Heartbeat>,
+    answers: Arc<Mutex<Answers>>,
+    promises: Collector,
+    answered: watch::Sender<bool>,
+    recipients: watch::Sender<Vec<String>>,
+}
+
+impl Heartbeats {
+    /// For the node whose machine is to be probed at `address`.
+    pub fn new(address: IpAddr, is_server: bool) -> Heartbeats {
+        Heartbeats {
+            latest: watch::Sender::new(Heartbeat { address, is_server, echoes: Vec::new() }),
+            answers: Arc::default(),
+            promises: Collector::default(),
+            answered: watch::Sender::new(false),
+            recipients: watch::Sender::default(),
+        }
+    }
+
+    /// Whether a majority of the voters answers the heartbeats.
+    pub fn answered(&self) -> watch::Receiver<bool> {
+        self.answered.subscribe()
+    }
+
+    /// Until when the servers' promises let the node run fenced pods.
+    pub fn deadlines(&self) -> Deadlines {
+        self.promises.deadlines()
+    }
+
+    /// `host:port` of the servers and witnesses, to which the agent has to keep tunnels.
+    pub fn recipients(&self) -> watch::Receiver<Vec<String>> {
+        self.recipients.subscribe()
+    }
+
+    /// Adds the channel of heartbeats to an agent's.
+    pub fn register(&self, channels: &mut Channels) {
+        let this = self.clone();
+        channels.register(CHANNEL, move |mut channel| {
+            let this = this.clone();
+            async move {
+                if let Err(error) = this.exchange(&mut channel).await {
+                    tracing::debug!(server = channel.peer, "heartbeats ended: {error}");
+                }
+            }
+        });
+    }
+
+    /// Makes heartbeats for `servers` and their witnesses until it is dropped.
+    pub async fn run(self, servers: watch::Receiver<Vec<String>>) {
+        let mut prober = Prober::open();
+        loop {
+            let interval = self.beat(&mut prober, &servers);
+            sleep(interval).await;
+        }
+    }
+
+    /// Returns the time until the next one.
+    fn beat(&self, prober: &mut Prober, servers: &watch::Receiver<Vec<String>>) -> Duration {
+        let (answers, now) = (self.answers.lock(), Instant::now());
+        let echoes = prober.round(&answers.targets(), now);
+        self.latest.send_modify(|heartbeat| heartbeat.echoes = echoes);
+        publish(&self.answered, answers.have_majority(now));
+        let recipients = servers.borrow().iter().cloned().chain(answers.witnesses()).collect();
+        publish(&self.recipients, recipients);
+        answers.interval()
+    }
+
+    async fn exchange(&self, channel: &mut Channel) -> Result<(), ChannelError> {
+        let mut latest = self.latest.subscribe();
+        latest.mark_changed();
+        let mut unanswered = VecDeque::new();
+        loop {
+            tokio::select! { biased;
+                _ = latest.changed(), if unanswered.len() < UNANSWERED_MAX => {
+                    let heartbeat = latest.borrow_and_update().clone();
+                    unanswered.push_back(BootTime::now());
+                    channel.sender.send(&heartbeat).await?;
+                }
+                answer = channel.receiver.receive::<Answer>() => {
+                    let answer = answer?;
+                    let Some(sent) = unanswered.pop_front() else { return Ok(()) };
+                    let interval = self.record(sent, answer);
+                    channel.watchdog.feed(interval * 2 + ANSWER_DELAY_MAX);
+                }
+            }
+        }
+    }
+
+    /// Returns the interval that holds now.
+    fn record(&self, sent: BootTime, mut answer: Answer) -> Duration {
+        if let Some(promise) = answer.promise.take() {
+            self.promises.record(sent, promise);
+        }
+        let mut answers = self.answers.lock();
+        answers.record(answer, Instant::now());
+        answers.interval()
+    }
+}
+
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    if *sender.borrow() != value {
+        sender.send_replace(value);
+    }
+}

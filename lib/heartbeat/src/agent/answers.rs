@@ -1,0 +1,118 @@
+//! What follows for an agent from the latest answers of all servers.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use crate::{detector, wire::Answer};
+
+/// How long a silent server's wishes are followed while others answer.
+const MEMORY: Duration = Duration::from_secs(15);
+/// Servers agree on the targets except while nodes come and go.
+const TARGETS_MAX: usize = 3 * detector::TARGETS_MAX;
+
+/// By member, with the time of arrival.
+#[derive(Default)]
+pub(super) struct Answers(BTreeMap<u64, (Instant, Answer)>);
+
+impl Answers {
+    pub(super) fn record(&mut self, answer: Answer, now: Instant) {
+        self.0.retain(|_, (arrived, _)| now - *arrived < MEMORY);
+        self.0.insert(answer.member, (now, answer));
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Answer> {
+        self.0.values().map(|(_, answer)| answer)
+    }
+
+    /// The interval that satisfies every server.
+    pub(super) fn interval(&self) -> Duration {
+        let shortest = self.all().map(|answer| answer.interval_ms).min().unwrap_or(0);
+        Duration::from_millis(shortest.into())
+            .clamp(detector::interval(0), detector::interval(usize::MAX))
+    }
+
+    pub(super) fn targets(&self) -> Vec<IpAddr> {
+        let all: BTreeSet<&IpAddr> = self.all().flat_map(|answer| &answer.targets).collect();
+        all.into_iter().take(TARGETS_MAX).copied().collect()
+    }
+
+    pub(super) fn witnesses(&self) -> BTreeSet<String> {
+        self.all().flat_map(|answer| &answer.witnesses).cloned().collect()
+    }
+
+    /// Whether a majority answers, by the voters of every server that answers.
+    pub(super) fn have_majority(&self, now: Instant) -> bool {
+        let limit = self.interval() * 4;
+        let is_fresh =
+            |member: u64| self.0.get(&member).is_some_and(|(arrived, _)| now - *arrived < limit);
+        // A server that is joining knows no voters yet.
+        let mut views = self
+            .all()
+            .filter(|answer| is_fresh(answer.member) && !answer.voters.is_empty())
+            .peekable();
+        views.peek().is_some()
+            && views.all(|Answer { voters, .. }| {
+                voters.iter().filter(|voter| is_fresh(**voter)).count() > voters.len() / 2
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        probe::Echo,
+        wire::{HEARTBEAT_BYTES_MAX, Heartbeat},
+    };
+
+    #[test]
+    fn only_recent_answers_of_different_voters_are_a_majority() {
+        let start = Instant::now();
+        // Members, and the seconds at which they answered.
+        for (seen, expected) in [
+            (vec![], false),
+            (vec![(1, 9), (2, 10)], true),
+            (vec![(1, 9), (1, 10)], false),
+            (vec![(1, 7), (2, 10)], false),
+            (vec![(1, 10), (4, 10)], false),
+        ] {
+            let mut answers = Answers::default();
+            for &(member, second) in &seen {
+                let answer = Answer { member, voters: vec![1, 2, 3], ..Answer::default() };
+                answers.record(answer, start + Duration::from_secs(second));
+            }
+            assert_eq!(
+                answers.have_majority(start + Duration::from_secs(10)),
+                expected,
+                "{seen:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn wishes_are_combined_until_their_server_is_forgotten() {
+        let answer = |member: u8, interval_ms| Answer {
+            member: member.into(),
+            interval_ms,
+            targets: vec![[192, 0, 2, member].into(), [192, 0, 2, 9].into()],
+            ..Answer::default()
+        };
+        let (mut answers, now) = (Answers::default(), Instant::now());
+        answers.record(answer(1, 1000), now);
+        answers.record(answer(2, 2000), now);
+        assert_eq!((answers.interval().as_secs(), answers.targets().len()), (1, 3));
+        answers.record(answer(2, 2000), now + MEMORY);
+        assert_eq!((answers.interval().as_secs(), answers.targets().len()), (2, 2));
+    }
+
+    #[test]
+    fn the_largest_heartbeat_is_within_the_limit() {
+        let address = IpAddr::from([0xfdfd_u16; 8]);
+        let echoes = vec![Echo { address, silent_ms: u32::MAX, missed: u32::MAX }; TARGETS_MAX];
+        let line = serde_json::to_vec(&Heartbeat { address, is_server: false, echoes }).unwrap();
+        assert!(line.len() < HEARTBEAT_BYTES_MAX);
+    }
+}

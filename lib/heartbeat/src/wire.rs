@@ -1,0 +1,44 @@
+//! The messages on the channel of heartbeats. A server answers each heartbeat once, in order.
+//!
+//! Unknown fields are ignored, so a later release may add optional ones.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{fencing::Promise, probe::Echo};
+
+/// The channel's name on a tunnel.
+pub const CHANNEL: &str = "heartbeats";
+/// Size limit of a heartbeat.
+pub const HEARTBEAT_BYTES_MAX: usize = 8 << 10;
+
+/// It has no name: the server takes that from the node's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Heartbeat {
+    /// Where the node's machine is to be probed.
+    pub address: IpAddr,
+    /// The agent runs in a server's process.
+    pub is_server: bool,
+    /// The results of the agent's probes.
+    pub echoes: Vec<Echo>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Answer {
+    /// The server's id in the store. Several addresses may lead to one server.
+    pub member: u64,
+    /// The ids of the store's voters.
+    pub voters: Vec<u64>,
+    /// The longest time between heartbeats that this server expects.
+    pub interval_ms: u32,
+    /// The machines that the agent is to probe.
+    pub targets: Vec<IpAddr>,
+    /// `host:port` of the witnesses. They serve no API, so the list of servers leaves them out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub witnesses: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promise: Option<Promise>,
+}

@@ -1,0 +1,112 @@
+//! The part in every server and witness: answers heartbeats, probes machines, and reports.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use kontiki_base::tunnel::{Channel, ChannelError};
+use kontiki_heartbeat::{
+    detector::{Observer, Sign, TICK},
+    probe::Prober,
+    wire::{Answer, HEARTBEAT_BYTES_MAX, Heartbeat},
+};
+use kontiki_raft::{Member, Store};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::metrics;
+
+/// A node that sends this many times as often as it should is held back by flow control.
+const RATE_FACTOR_MAX: u32 = 10;
+/// How often the names of Nodes are read.
+const LIST_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Observation {
+    store: Store,
+    observer: Mutex<Observer>,
+}
+
+impl Observation {
+    pub(crate) fn new(store: Store) -> Observation {
+        Observation { store, observer: Mutex::new(Observer::new(Instant::now())) }
+    }
+
+    /// Answers a node until its channel ends or it sends something invalid.
+    pub(crate) async fn serve(self: Arc<Self>, mut channel: Channel) {
+        if let Err(error) = self.exchange(&mut channel).await {
+            tracing::debug!(node = channel.peer, "heartbeats ended: {error}");
+        }
+    }
+
+    async fn exchange(&self, channel: &mut Channel) -> Result<(), ChannelError> {
+        channel.receiver.limit(HEARTBEAT_BYTES_MAX);
+        let mut earliest = Instant::now();
+        loop {
+            let heartbeat: Heartbeat = channel.receiver.receive().await?;
+            if let Some(rest) = earliest.checked_duration_since(Instant::now()) {
+                sleep(rest).await;
+            }
+            let answer = self.answer(&channel.peer, &heartbeat);
+            let interval = Duration::from_millis(answer.interval_ms.into());
+            earliest = Instant::now() + interval / RATE_FACTOR_MAX;
+            channel.sender.send(&answer).await?;
+        }
+    }
+
+    fn answer(&self, node: &str, heartbeat: &Heartbeat) -> Answer {
+        metrics::RECEIVED.inc();
+        let Heartbeat { address, is_server, echoes } = heartbeat;
+        let sign = Sign { address: *address, is_server: *is_server, echoes };
+        let targets = self.observer.lock().heartbeat(node, sign, Instant::now());
+        let members = self.store.members();
+        Answer {
+            member: self.store.id().0,
+            voters: members.iter().filter(|member| member.voter).map(|voter| voter.id.0).collect(),
+            interval_ms: u32::try_from(self.interval().as_millis()).unwrap_or(u32::MAX),
+            targets,
+            witnesses: members
+                .iter()
+                .filter_map(Member::witness_address)
+                .map(str::to_owned)
+                .collect(),
+            promise: None,
+        }
+    }
+
+    pub(crate) fn interval(&self) -> Duration {
+        self.observer.lock().interval()
+    }
+
+    /// The report for the leader, as JSON.
+    pub(crate) fn report(&self) -> Bytes {
+        let report = self.observer.lock().report();
+        serde_json::to_vec(&report).expect("the keys are strings").into()
+    }
+
+    /// Probes machines until it is dropped.
+    pub(crate) async fn probe(self: Arc<Self>) {
+        let mut prober = Prober::open();
+        loop {
+            sleep(TICK).await;
+            let (mut observer, now) = (self.observer.lock(), Instant::now());
+            observer.tick(now, |addresses| prober.round(addresses, now));
+            metrics::set(&metrics::UNPROBED, observer.unprobed().count());
+        }
+    }
+
+    /// Keeps the names of Nodes current until it is dropped.
+    pub(crate) async fn follow_nodes(self: Arc<Self>, list: impl Fn() -> BTreeSet<String>) {
+        let mut known = BTreeSet::new();
+        loop {
+            let names = list();
+            if names != known {
+                self.observer.lock().set_nodes(&names, Instant::now());
+                known = names;
+            }
+            sleep(LIST_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The leader's part: collects the voters' reports and publishes verdicts.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use kontiki_heartbeat::{
+    Verdicts,
+    detector::{Received, Report, TICK, judge},
+};
+use kontiki_raft::{MemberId, Store, mutations::Mutation};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use crate::{metrics, observation::Observation};
+
+/// The question is empty, and the answer a [`Report`] as JSON.
+pub(crate) const TOPIC: &str = "heartbeats";
+/// How long a round waits for its reports. Later ones count in the next round.
+const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
+/// Rounds are rarer in large clusters, but reports must not get too old for [`judge`].
+const ROUND_INTERVAL_MAX: Duration = Duration::from_millis(600);
+/// When a member that has not answered is asked again.
+const ASK_MAX: Duration = Duration::from_millis(1500);
+
+/// Publishes verdicts whenever this member leads, until it is dropped.
+pub(crate) async fn run(store: Store, own: Arc<Observation>, verdicts: watch::Sender<Verdicts>) {
+    let mut leadership = store.leadership();
+    loop {
+        publish(&verdicts, Verdicts::default());
+        let leads = leadership.borrow_and_update().fence.is_some();
+        let judges = leads && !is_witness(&store) && !Mutation::IgnoreHeartbeats.is_on();
+        tokio::select! { biased;
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = lead(&store, &own, &verdicts), if judges => {}
+        }
+    }
+}
+
+fn is_witness(store: &Store) -> bool {
+    store.members().iter().any(|member| member.id == store.id() && member.is_witness())
+}
+
+async fn lead(store: &Store, own: &Observation, verdicts: &watch::Sender<Verdicts>) {
+    let mut reports = Reports::default();
+    loop {
+        let next_round = sleep((own.interval() / 2).clamp(TICK, ROUND_INTERVAL_MAX));
+        let members = store.members();
+        let voters: BTreeSet<u64> =
+            members.iter().filter(|member| member.voter).map(|voter| voter.id.0).collect();
+        reports.ask(store, &voters);
+        let _ = timeout(ROUND_WAIT_MAX, reports.receive()).await;
+        let is_majority =
+            |some: &BTreeSet<u64>| some.intersection(&voters).count() > voters.len() / 2;
+        let previous = verdicts.borrow().clone();
+        let current = judge(&reports.latest, &is_majority, &previous, Instant::now());
+        log_changes(&previous, &current);
+        publish(verdicts, current);
+        let _ = tokio::time::timeout_at(next_round.deadline(), reports.receive()).await;
+        next_round.await;
+    }
+}
+
+/// The latest report of each voter. At most one question to each is under way.
+#[derive(Default)]
+struct Reports {
+    latest: Vec<Received>,
+    asked: BTreeSet<u64>,
+    answers: FuturesUnordered<BoxFuture<'static, (u64, Option<Received>)>>,
+}
+
+impl Reports {
+    fn ask(&mut self, store: &Store, voters: &BTreeSet<u64>) {
+        self.latest.retain(|received| voters.contains(&received.member));
+        for &member in voters {
+            if self.asked.insert(member) {
+                let answer = fetch(store.clone(), member).map(move |received| (member, received));
+                self.answers.push(answer.boxed());
+            }
+        }
+    }
+
+    /// Returns when no question is under way. Nothing is lost if this is cancelled.
+    async fn receive(&mut self) {
+        while let Some((member, received)) = self.answers.next().await {
+            self.asked.remove(&member);
+            if let Some(received) = received {
+                self.latest.retain(|earlier| earlier.member != member);
+                self.latest.push(received);
+            }
+        }
+    }
+}
+
+/// Failures are not logged: the store logs a lost member, and earlier releases have no reports.
+async fn fetch(store: Store, member: u64) -> Option<Received> {
+    let asked = Instant::now();
+    let answer = timeout(ASK_MAX, store.ask(MemberId(member), TOPIC, Bytes::new())).await;
+    let mut report: Report = serde_json::from_slice(&answer.ok()?.ok()?).ok()?;
+    if Mutation::IgnoreProbes.is_on() {
+        for suspect in report.suspects.values_mut() {
+            suspect.silent_ms = suspect.overdue_ms;
+            suspect.lost_by_server = true;
+            suspect.lost_by_peer = true;
+        }
+    }
+    Some(Received { member, asked, report })
+}
+
+fn unreachable(verdicts: &Verdicts) -> BTreeSet<&str> {
+    let lost = verdicts.iter().filter(|(_, verdict)| verdict.is_unreachable());
+    lost.map(|(node, _)| node.as_str()).collect()
+}
+
+fn log_changes(previous: &Verdicts, current: &Verdicts) {
+    let (before, now) = (unreachable(previous), unreachable(current));
+    for &node in now.difference(&before) {
+        tracing::info!(node, "neither servers nor peers reach the node's machine");
+    }
+    for &node in before.difference(&now) {
+        tracing::info!(node, "the node's machine no longer counts as unreachable");
+    }
+}
+
+fn publish(verdicts: &watch::Sender<Verdicts>, current: Verdicts) {
+    let lost = unreachable(&current).len();
+    metrics::set(&metrics::UNREACHABLE, lost);
+    metrics::set(&metrics::OVERDUE, current.len() - lost);
+    if *verdicts.borrow() != current {
+        verdicts.send_replace(current);
+    }
+}
