@@ -15,27 +15,13 @@ use tokio::time::Instant;
 use super::{SERVERS, STEP_MAX, Stage, WORKERS};
 use crate::measurements::{Measurements, milliseconds};
 
-/// Short thresholds, so that faults take effect within seconds.
-const SERVER_SETTINGS: [&str; 8] = [
-    "--tls-san=10.99.0.1,127.0.0.1",
-    "--node-monitor-grace-period=3s",
-    "--node-monitor-period=500ms",
-    "--default-not-ready-toleration-seconds=1",
-    "--default-unreachable-toleration-seconds=1",
-    "--cluster-cidr=10.42.0.0/16",
-    "--service-cidr=10.43.0.0/16",
-    "--service-node-port-range=30000-32767",
-];
-const AGENT_SETTINGS: [&str; 1] = ["--node-status-update-frequency=500ms"];
+/// The addresses of the balancers. Everything else has its default.
+const SERVER_SETTINGS: [&str; 1] = ["--tls-san=10.99.0.1,127.0.0.1"];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) fn builder() -> Builder {
-    Cluster::builder()
-        .servers(SERVERS.len())
-        .workers(WORKERS.len())
-        .server_flags(&SERVER_SETTINGS)
-        .node_flags(&AGENT_SETTINGS)
+    Cluster::builder().servers(SERVERS.len()).workers(WORKERS.len()).server_flags(&SERVER_SETTINGS)
 }
 
 /// Starts the first server and waits until it is ready; returns the time of its start.

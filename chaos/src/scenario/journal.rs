@@ -83,8 +83,10 @@ pub(super) fn remember(stage: &mut Stage) -> anyhow::Result<()> {
 /// Waits until all its pods are ready and checks that no record is missing. A pod does not start
 /// with records that are out of order.
 pub(super) async fn verify(stage: &mut Stage, after: &str) -> anyhow::Result<()> {
-    stage.until("the StatefulSet is ready", Instant::now(), all_ready).await?;
-    let now = written(stage)?;
+    // After a short power loss, a pod has its earlier status until its kubelet reports again.
+    let ask =
+        async || all_ready(&stage.view).context("a pod is not ready").and_then(|()| written(stage));
+    let now = stage.cluster.eventually("the StatefulSet answers", super::STEP_MAX, ask).await?;
     let lost: Vec<&String> = stage
         .records
         .iter()

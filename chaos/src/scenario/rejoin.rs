@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context;
+use kontiki_api::taints::is_unreachable;
 use kontiki_lab::view::{View, is_node_ready, node_of};
 use kontiki_testkit::Wait;
 use tokio::time::Instant;
@@ -22,7 +23,12 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     boot::until("the server is ready again", &stage.cluster, is_ready).await?;
     stage.progress.log(&format!("{server} is ready again after {:.1?}", start.elapsed()));
     let all_ready = |view: &View| {
-        let ready = view.nodes.list().iter().filter(|node| is_node_ready(node)).count();
+        let ready = view
+            .nodes
+            .list()
+            .iter()
+            .filter(|node| is_node_ready(node) && !is_unreachable(node))
+            .count();
         (ready == WORKERS.len()).then_some(())
     };
     let ((), took) = stage.until("the worker is ready again", start, all_ready).await?;

@@ -1,8 +1,8 @@
 //! A worker is powered off; its pods are replaced on the other.
 
 use anyhow::Context;
-use kontiki_api::typed::Object;
-use kontiki_lab::view::{View, is_node_ready, node_of};
+use kontiki_api::{taints::is_unreachable, typed::Object};
+use kontiki_lab::view::{View, node_of};
 use tokio::time::Instant;
 
 use super::{APP, NAMESPACE, Stage, WORKERS, app, tunnels};
@@ -56,7 +56,11 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.progress.log(&format!("its pods are replaced after {took:.1?}"));
     let node =
         stage.view.nodes.list().into_iter().find(|n| n.metadata.name.as_deref() == Some(victim));
-    stage.expect(node.is_some_and(|node| !is_node_ready(&node)), "its node is NotReady");
-    stage.progress.output(&stage.cluster.kubectl_or_kontiki(&["get", "nodes"])?);
+    stage.expect(
+        node.is_some_and(|node| is_unreachable(&node)),
+        "its node is tainted as unreachable",
+    );
+    let pods = ["get", "pods", "-n", NAMESPACE, "-o", "wide"];
+    stage.progress.output(&stage.cluster.kubectl_or_kontiki(&pods)?);
     Ok(())
 }
