@@ -3,4 +3,4 @@ description: A worker loses the servers, briefly and for longer than the grace p
 workers: 2
 steps:
   - [{fault: partition, target: worker, seconds: 6}]
-  - [{fault: partition, target: worker, seconds: 35}]
+  - [{fault: partition, target: worker, seconds: 60}]

@@ -34,7 +34,8 @@ use self::{
 use crate::{
     report::Verdict,
     requirements,
-    testbed::{Options, Testbed, build_cluster},
+    scenario::Scenario,
+    testbed::{Options, Testbed, cluster_builder},
 };
 
 /// The faults of a step are injected at the same time. The last steps leave hosts off.
@@ -52,6 +53,9 @@ const STEPS: &[&[&Fault]] = &[
 /// Members wait longer for each other than by default, where a round trip that is slow enough for
 /// an alert counts as a lost heartbeat.
 const SERVER_FLAGS: [&str; 2] = ["--heartbeat-interval=500ms", "--election-timeout=2s"];
+/// Half of the default times, so that a node can flap often enough for an alert.
+const NODE_MONITOR_FLAGS: [&str; 2] =
+    ["--node-monitor-grace-period=20s", "--node-monitor-period=2s"];
 /// For so long no alert may fire on the healthy cluster: the longest range, and a rule's wait.
 const SILENCE: Duration = Duration::from_secs(75);
 
@@ -103,10 +107,15 @@ impl Arguments {
             label: None,
             interrupted,
         };
-        let cluster = build_cluster(3, 2, &options.binary)?;
+        let scenario = Scenario::default();
+        let cluster = cluster_builder(&scenario, &options.binary)
+            .server_flags(&SERVER_FLAGS)
+            .server_flags(&NODE_MONITOR_FLAGS)
+            .node_flags(&["--node-status-update-frequency=5s"])
+            .build()?;
         let network = cluster.lab().lan().network()?;
         let runtime = network.runtime(2)?;
-        let testbed = Arc::new(Testbed::new(cluster, options, runtime.handle().clone()));
+        let testbed = Arc::new(Testbed::new(cluster, &scenario, options, runtime.handle().clone()));
         let mut report = Report::new(&rules, faults());
         let outcome = network.run(|| {
             let (_context, tasks) = (runtime.enter(), Tasks::new());
@@ -159,7 +168,7 @@ impl Arguments {
 
     /// Starts the cluster, Prometheus, and a healthy application.
     fn set_up<'a>(&self, testbed: &'a Testbed, rules: &Rules) -> Result<Stage<'a>> {
-        testbed.boot_with(&SERVER_FLAGS, None)?;
+        testbed.boot(None)?;
         let (lab, first) = (testbed.lab(), &testbed.servers[0]);
         testbed.until("all members and nodes", || {
             let nodes = testbed.kontiki(first, &["get", "nodes"])?;

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args, Parser};
 use kontiki_base::CancellationToken;
 use kontiki_lab::{cluster, progress::Progress};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
@@ -25,21 +25,27 @@ use crate::{
 };
 
 /// The deliberate bugs of a binary with failpoints.
-const MUTATIONS: [&str; 14] = [
+const MUTATIONS: [&str; 20] = [
     "apply-twice",
     "double-allocate-port",
     "ignore-budget",
     "ignore-compare",
     "ignore-finalizers",
+    "ignore-heartbeats",
+    "ignore-mass-loss",
+    "ignore-probes",
     "ignore-renewal",
     "lose-log-tail",
     "reorder-events",
     "repeat-event",
     "share-lock",
+    "skip-confirmation",
     "skip-event",
     "skip-fence",
     "skip-fsync",
+    "skip-guard",
     "stale-read",
+    "witness-leads",
 ];
 
 /// Injects faults into a Kontiki cluster on this machine, and checks that nothing is lost.
@@ -50,6 +56,9 @@ const MUTATIONS: [&str; 14] = [
 pub(crate) enum Command {
     /// Check that alerts fire under their faults and that dashboards have data
     Alerts(alerts::Arguments),
+    /// The CSI driver that the suite starts on its hosts
+    #[command(hide = true)]
+    CsiDriver(kontiki_csi_driver::Options),
     /// List scenarios, faults and invariants
     List,
     /// Run scenarios, each on a new cluster
@@ -90,6 +99,9 @@ pub(crate) struct Selection {
     /// Length of a random run, roughly
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, conflicts_with_all = ["scenarios", "all"])]
     duration: Duration,
+    /// Length of every fault [default: the scenario's]
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "random")]
+    fault_duration: Option<Duration>,
     /// Number of servers [default: the scenario's, or 3]
     #[arg(long, value_name = "N")]
     servers: Option<usize>,
@@ -127,6 +139,11 @@ impl Command {
     pub(crate) fn execute(self) -> Result<Verdict> {
         match self {
             Command::Alerts(arguments) => arguments.run(cancelled_by_signals()?),
+            Command::CsiDriver(options) => {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+                runtime.block_on(kontiki_csi_driver::Driver::new(options).serve())?;
+                Ok(Verdict::Passed)
+            }
             Command::List => list().map(|()| Verdict::Passed),
             Command::Run { selection, settings } => {
                 settings.run(&selection.plans()?, selection.all)
@@ -153,6 +170,10 @@ impl Selection {
         scenario.servers = self.servers.unwrap_or(scenario.servers);
         scenario.workers = self.workers.unwrap_or(scenario.workers);
         scenario.load = self.load.unwrap_or(scenario.load);
+        if let Some(time) = self.fault_duration {
+            let seconds = u32::try_from(time.as_secs())?;
+            scenario.steps.iter_mut().flatten().for_each(|planned| planned.seconds = seconds);
+        }
         if self.random {
             scenario.description = "Faults generated from the seed.".to_owned();
             scenario.generate(seed, self.duration);
@@ -178,11 +199,16 @@ impl Settings {
             label: None,
             interrupted: cancelled_by_signals()?,
         };
-        let plans = runnable(plans, &options, may_skip)?;
+        let mut plans = runnable(plans, &options, may_skip)?;
+        plans.sort_by_key(|plan| plan.scenario.needs_whole_machine());
+        let machine = RwLock::new(());
         let (queue, summary) = (Mutex::new(plans.as_slice()), Mutex::new(Summary::default()));
         let next = || queue.lock().split_off_first();
         let work = || {
             while let Some(plan) = next() {
+                let is_alone = plan.scenario.needs_whole_machine();
+                let _turn =
+                    (is_alone.then(|| machine.write()), (!is_alone).then(|| machine.read()));
                 ensure!(!options.interrupted.is_cancelled(), "interrupted");
                 // Without a report the machine is at fault, and further runs would fail too.
                 self.run_one(plan, &options, &summary).inspect_err(|_| *queue.lock() = &[])?;
@@ -234,19 +260,30 @@ impl Settings {
 
 /// The plans that the binary has the features for.
 fn runnable<'a>(plans: &'a [Plan], options: &Options, may_skip: bool) -> Result<Vec<&'a Plan>> {
-    let first_binary = options.upgrade_from.as_ref().unwrap_or(&options.binary);
-    let needs_failpoints =
-        |plan: &Plan| plan.mutation.is_some() || plan.scenario.needs_failpoints();
-    if !plans.iter().any(needs_failpoints) || requirements::has_failpoints(first_binary)? {
-        return Ok(plans.iter().collect());
+    let mut runnable = Vec::new();
+    for plan in plans {
+        let Some(reason) = obstacle(plan, options)? else {
+            runnable.push(plan);
+            continue;
+        };
+        ensure!(may_skip && plan.mutation.is_none(), "this run of {} {reason}", plan.name);
+        writeln!(stdout(), "skipped: {} {reason}", plan.name)?;
     }
-    let (skipped, rest): (Vec<_>, _) = plans.iter().partition(|plan| needs_failpoints(plan));
-    for Plan { name, mutation, .. } in skipped {
-        let reason = "needs a binary with failpoints; use `cargo xtask chaos --debug`";
-        ensure!(may_skip && mutation.is_none(), "this run of {name} {reason}");
-        writeln!(stdout(), "skipped: {name} {reason}")?;
+    Ok(runnable)
+}
+
+fn obstacle(
+    Plan { mutation, scenario, .. }: &Plan,
+    options: &Options,
+) -> Result<Option<&'static str>> {
+    let is_mixed = !scenario.keep_old.is_empty();
+    if is_mixed && options.upgrade_from.is_none() {
+        return Ok(Some("needs an earlier release; give --upgrade-from"));
     }
-    Ok(rest)
+    let tested = options.upgrade_from.as_ref().filter(|_| !is_mixed).unwrap_or(&options.binary);
+    let needs_failpoints = mutation.is_some() || scenario.needs_failpoints();
+    Ok((needs_failpoints && !requirements::has_failpoints(tested)?)
+        .then_some("needs a binary with failpoints; use `cargo xtask chaos --debug`"))
 }
 
 fn replay_command(directory: &Path, options: &Options) -> String {

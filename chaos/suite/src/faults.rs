@@ -8,6 +8,7 @@ mod add_member;
 mod bandwidth;
 mod bit_rot;
 mod bridge_partition;
+mod busy_cores;
 mod certificate_rotation;
 mod client_partition;
 mod clock_drift;
@@ -27,6 +28,7 @@ mod failpoint;
 mod fsync_error;
 mod half_open;
 mod kill;
+mod link_down;
 mod link_flap;
 mod lost_responses;
 mod move_leader;
@@ -34,6 +36,7 @@ mod new_addresses;
 mod nftables_flush;
 mod one_way_partition;
 mod out_of_memory;
+mod overload;
 mod packet_duplication;
 mod packet_loss;
 mod partition;
@@ -47,9 +50,11 @@ mod restore;
 mod rollback;
 mod rolling_restart;
 mod slow_disk;
+mod slow_link;
 mod stream_starvation;
 mod terminate;
 mod truncated_log;
+mod wait;
 
 use anyhow::{Context, Result};
 
@@ -61,6 +66,7 @@ pub(crate) const ALL: &[Fault] = &[
     bandwidth::FAULT,
     bit_rot::FAULT,
     bridge_partition::FAULT,
+    busy_cores::FAULT,
     certificate_rotation::FAULT,
     client_partition::FAULT,
     clock_drift::FAULT,
@@ -80,6 +86,7 @@ pub(crate) const ALL: &[Fault] = &[
     fsync_error::FAULT,
     half_open::FAULT,
     kill::FAULT,
+    link_down::FAULT,
     link_flap::FAULT,
     lost_responses::FAULT,
     move_leader::FAULT,
@@ -87,6 +94,7 @@ pub(crate) const ALL: &[Fault] = &[
     nftables_flush::FAULT,
     one_way_partition::FAULT,
     out_of_memory::FAULT,
+    overload::FAULT,
     packet_duplication::FAULT,
     packet_loss::FAULT,
     partition::FAULT,
@@ -100,9 +108,11 @@ pub(crate) const ALL: &[Fault] = &[
     rollback::FAULT,
     rolling_restart::FAULT,
     slow_disk::FAULT,
+    slow_link::FAULT,
     stream_starvation::FAULT,
     terminate::FAULT,
     truncated_log::FAULT,
+    wait::FAULT,
 ];
 
 const ONE_SERVER: &[Target] = &[Target::Leader, Target::Follower];
@@ -146,13 +156,22 @@ impl Fault {
         self.name == failpoint::FAULT.name
     }
 
-    /// A fault of servers does not excuse what happens to pods.
-    pub(crate) fn effects_on(&self, target: Target) -> Vec<Effect> {
+    pub(crate) fn takes_all_cores(&self) -> bool {
+        self.name == busy_cores::FAULT.name
+    }
+
+    /// Whether steps that are generated from a seed may have it.
+    pub(crate) fn is_random(&self) -> bool {
+        ![busy_cores::FAULT.name, failpoint::FAULT.name, wait::FAULT.name].contains(&self.name)
+    }
+
+    /// A fault of servers that are no nodes does not excuse what happens to pods.
+    pub(crate) fn effects_on(&self, target: Target, hits_node: bool) -> Vec<Effect> {
         let applies = |effect: &Effect| match effect {
             Effect::Exits => true,
             Effect::NoQuorum => !target.is_worker(),
             Effect::PodsReplaced | Effect::RequestsFail => {
-                target.is_worker() || self.scope == Scope::Cluster
+                hits_node || self.scope == Scope::Cluster
             }
         };
         self.effects.iter().copied().filter(applies).collect()
@@ -184,7 +203,7 @@ mod tests {
     fn effects_depend_on_the_hosts_that_a_step_hits() {
         let effects = |step: &[(Target, &str)]| {
             let record = |(target, host): &(Target, &str)| Injected {
-                effects: kill::FAULT.effects_on(*target),
+                effects: kill::FAULT.effects_on(*target, target.is_worker()),
                 hosts: vec![(*host).to_owned()],
                 ..Injected::default()
             };

@@ -3,6 +3,7 @@
 mod control_plane;
 mod keys;
 mod objects;
+mod outage;
 #[cfg(test)]
 pub(crate) mod text;
 
@@ -14,6 +15,7 @@ pub(crate) use self::{
     control_plane::{Budget, LeaderLeases, Owners},
     keys::{Api, Delivery, Item, Items, Operation, Outcome, Request, Revision, Watch},
     objects::{Node, Objects, Pod, Service},
+    outage::{Expect, Outage},
 };
 
 /// Time since the start of the run.
@@ -30,11 +32,28 @@ pub(crate) fn generation(revision: Revision) -> Generation {
     revision / RESTORE_INCREMENT
 }
 
+/// What uses the cluster during a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Workloads {
+    /// Clients of all APIs, and work for controllers and kubelets.
+    #[default]
+    All,
+    /// Steady requests to a Deployment, and a few writes to the store.
+    Requests,
+    /// The same, and a fenced StatefulSet on a shared volume.
+    Fenced,
+}
+
 /// The observations of a run. Each list is in the order in which they were complete.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct History {
     pub(crate) servers: Vec<String>,
+    /// All nodes, also those that are servers.
     pub(crate) workers: Vec<String>,
+    /// It is not among the servers.
+    pub(crate) has_witness: bool,
+    pub(crate) workloads: Workloads,
     /// When the workloads were first healthy, and when they stopped.
     pub(crate) began: Seconds,
     pub(crate) ended: Seconds,
@@ -62,6 +81,8 @@ pub(crate) struct History {
     pub(crate) probes: BTreeMap<String, Vec<Probe>>,
     /// How many records the StatefulSet had on its volume.
     pub(crate) records: Vec<(Seconds, u64)>,
+    /// Short periods in which a node wrote to the shared volume.
+    pub(crate) volume_writes: Vec<(Seconds, Seconds, String)>,
     /// Processes that ended without being asked to.
     pub(crate) exits: Vec<Exit>,
     /// What did not happen within the limit for recovery.
@@ -106,6 +127,7 @@ pub(crate) struct Injected {
     /// What the seed chose: a file, a rate, an offset.
     pub(crate) details: Vec<String>,
     pub(crate) effects: Vec<Effect>,
+    pub(crate) expect: Option<Expect>,
     pub(crate) began: Seconds,
     pub(crate) ended: Seconds,
     /// Time from the end of its step until everything worked again.

@@ -6,6 +6,7 @@ mod budgets;
 mod capacity;
 mod changes;
 mod disks;
+mod failover;
 mod fencing;
 mod finalizers;
 mod identities;
@@ -20,8 +21,11 @@ mod owners;
 mod pods;
 mod processes;
 mod requests;
+mod verdicts;
 mod volumes;
 mod watches;
+mod witness;
+mod writers;
 mod writes;
 
 use serde::Serialize;
@@ -48,6 +52,10 @@ pub(crate) const ALL: &[Invariant] = &[
     jobs::INVARIANT,
     volumes::INVARIANT,
     requests::INVARIANT,
+    failover::INVARIANT,
+    verdicts::INVARIANT,
+    writers::INVARIANT,
+    witness::INVARIANT,
     liveness::INVARIANT,
     processes::INVARIANT,
     disks::INVARIANT,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::history::{Api, History, Objects, Operation, Seconds};
+use crate::history::{Api, History, Objects, Operation, Seconds, Workloads};
 
 /// Consecutive requests that must succeed on each path, so that every endpoint has had one.
 const SUCCESSES_MIN: usize = 12;
@@ -13,8 +13,9 @@ const SUCCESSES_MIN: usize = 12;
 pub(crate) fn recovered(history: &History, since: Seconds) -> Result<Seconds> {
     let mut time = since;
     let recent = history.operations.iter().rev().take_while(|operation| operation.ended > since);
+    let is_used = |api: &Api| history.workloads == Workloads::All || *api == Api::Etcd;
     for server in &history.servers {
-        for api in Api::ALL {
+        for api in Api::ALL.into_iter().filter(is_used) {
             let writes = recent.clone().filter(|o| o.api == api && o.server == *server);
             let mut writes = writes.filter(|operation| operation.request.is_write());
             let first = writes.clone().filter(|o| o.began > since && o.written().is_some()).last();
@@ -51,13 +52,14 @@ fn watchers_have_caught_up(history: &History, time: Seconds) -> Result<()> {
 
 fn apps_recovered(history: &History, since: Seconds) -> Result<Seconds> {
     let workers = history.workers.len();
-    all_ready(history.objects.last().context("pods were not listed")?, workers)?;
+    all_ready(history.objects.last().context("pods were not listed")?, history)?;
     let lists = history.objects.iter().rev();
     let ready =
-        lists.take_while(|objects| objects.at > since && all_ready(objects, workers).is_ok());
+        lists.take_while(|objects| objects.at > since && all_ready(objects, history).is_ok());
     let mut time = ready.last().context("pods cannot be listed")?.at;
     ensure!(
-        history.records.last().is_some_and(|(at, _)| *at > since),
+        history.workloads == Workloads::Requests
+            || history.records.last().is_some_and(|(at, _)| *at > since),
         "journal-0 does not respond"
     );
     ensure!(history.probes.len() == 2 * workers, "a client pod does not respond");
@@ -70,10 +72,16 @@ fn apps_recovered(history: &History, since: Seconds) -> Result<Seconds> {
     Ok(time)
 }
 
-fn all_ready(objects: &Objects, workers: usize) -> Result<()> {
+fn all_ready(objects: &Objects, history: &History) -> Result<()> {
+    let workers = history.workers.len();
     let nodes = objects.nodes.iter().filter(|node| node.is_ready).count();
     ensure!(nodes == workers, "{nodes} of {workers} nodes are ready");
-    for (app, wanted) in [("web", 2), ("journal", 1), ("client", workers)] {
+    let pods = match history.workloads {
+        Workloads::All => [2, 1, workers],
+        Workloads::Requests => [workers, 0, 0],
+        Workloads::Fenced => [workers, 1, 0],
+    };
+    for (app, wanted) in ["web", "journal", "client"].into_iter().zip(pods) {
         let ready = objects.ready(app).count();
         ensure!(ready == wanted, "{ready} of {wanted} pods of {app} are ready");
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::summary::Summary;
 use crate::{
-    history::{History, Injected, Seconds},
+    history::{History, Injected, Outage, Seconds},
     invariants::{self, Invariant, Violation},
     run::Plan,
 };
@@ -38,6 +38,8 @@ pub(crate) struct Report<'a> {
     operations: usize,
     invariants: Vec<Checked>,
     faults: &'a [Injected],
+    /// Of the faults with an expectation.
+    outages: Vec<Outage>,
     /// Seconds by fault.
     recovery: BTreeMap<&'a str, Percentiles>,
 }
@@ -105,6 +107,7 @@ impl<'a> Report<'a> {
                 .filter_map(|other| other.recovery);
             Some((fault.as_str(), Percentiles::new(times)?))
         });
+        let measured = faults.iter().filter(|fault| fault.expect.is_some());
         let (error, operations) =
             (error.map(|error| format!("{error:#}")), history.operations.len());
         Report {
@@ -115,6 +118,7 @@ impl<'a> Report<'a> {
             operations,
             invariants,
             faults,
+            outages: measured.map(|fault| Outage::new(history, fault)).collect(),
             recovery: recovery.collect(),
         }
     }
@@ -140,6 +144,7 @@ impl fmt::Display for Report<'_> {
             "{verdict:?}: {name}, seed {seed} (faults: {}, operations: {operations})",
             faults.len()
         )?;
+        self.outages.iter().try_for_each(|outage| writeln!(f, "  {outage}"))?;
         for Checked { name, violation_count, violations, .. } in &self.invariants {
             let Some(Violation { at, message, evidence }) = violations.first() else { continue };
             writeln!(f, "  {name}, at {at:.1} s (1 of {violation_count}): {message}")?;

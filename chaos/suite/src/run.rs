@@ -9,20 +9,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cleanup,
-    faults::{self, Injection},
-    history::{History, Injected},
+    faults::{self, Injection, Target},
+    history::{History, Injected, Workloads},
     recovery::recovered,
     scenario::{Planned, Scenario},
-    testbed::{Options, Testbed, bounded, build_cluster},
+    testbed::{Options, Testbed, bounded, cluster_builder},
     workloads,
 };
+
+/// How long a cluster is left alone between steps that expect something of it: a wrong verdict may
+/// come late, and a node that has just returned has not been probed yet.
+const CALM: Duration = Duration::from_secs(8);
 
 /// Everything that a replay repeats.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
     pub(crate) name: String,
     pub(crate) seed: u64,
-    /// A deliberate bug in the servers.
+    /// A deliberate bug in servers and agents.
     pub(crate) mutation: Option<String>,
     pub(crate) scenario: Scenario,
 }
@@ -33,11 +37,11 @@ pub(crate) fn run(
     options: &Options,
     directory: &Path,
 ) -> Result<(History, Result<()>)> {
-    let Scenario { servers, workers, .. } = plan.scenario;
-    let cluster = build_cluster(servers, workers, &options.binary)?;
+    let cluster = cluster_builder(&plan.scenario, &options.binary).build()?;
     let network = cluster.lab().lan().network()?;
     let runtime = network.runtime(2)?;
-    let testbed = Arc::new(Testbed::new(cluster, options.clone(), runtime.handle().clone()));
+    let testbed =
+        Arc::new(Testbed::new(cluster, &plan.scenario, options.clone(), runtime.handle().clone()));
     let outcome = network.run(|| {
         let _context = runtime.enter();
         let tasks = Tasks::new();
@@ -49,7 +53,10 @@ pub(crate) fn run(
         let outcome = execute(&testbed, plan, &clients);
         testbed.history().ended = testbed.now();
         runtime.block_on(clients.stop());
-        let outcome = outcome.and_then(|()| cleanup::run(&testbed));
+        let outcome = outcome.and_then(|()| match plan.scenario.workloads {
+            Workloads::All => cleanup::run(&testbed),
+            Workloads::Requests | Workloads::Fenced => Ok(()),
+        });
         runtime.block_on(tasks.stop());
         Ok(tasks.failure().map_or(outcome, |failure| Err(anyhow::anyhow!("{failure}"))))
     })?;
@@ -67,6 +74,7 @@ fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     testbed.boot(plan.mutation.as_deref())?;
     workloads::start(testbed, plan.seed, &plan.scenario, tasks)?;
     testbed.until("the workloads to start", || recovered(&testbed.history(), 0.0))?;
+    settle(testbed)?;
     testbed.history().began = testbed.now();
     testbed.progress.log("the workloads are running");
     let mut random = StdRng::seed_from_u64(plan.seed);
@@ -77,6 +85,16 @@ fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
             .until("hashes of all members", || testbed.runtime.block_on(record_hashes(testbed)))?;
     }
     Ok(())
+}
+
+/// Brings the cluster back to the state in which steps begin.
+fn settle(testbed: &Testbed) -> Result<()> {
+    if testbed.history().workloads == Workloads::All {
+        return Ok(());
+    }
+    testbed.until_witness_votes()?;
+    testbed.until("one pod on each node", || workloads::steady::spread(testbed))?;
+    testbed.sleep(CALM)
 }
 
 fn execute_step(testbed: &Testbed, step: &[Planned], seeds: &mut StdRng) -> Result<()> {
@@ -94,7 +112,8 @@ fn execute_step(testbed: &Testbed, step: &[Planned], seeds: &mut StdRng) -> Resu
     let ended = testbed.now();
     let recovered =
         injected.and_then(|()| testbed.until("recovery", || recovered(&testbed.history(), ended)));
-    faults::combine_effects(&mut records, &testbed.servers);
+    let recovered = recovered.and_then(|at| settle(testbed).map(|()| at));
+    faults::combine_effects(&mut records, testbed.voters());
     let (recovery, settled) = (recovered.as_ref().ok().map(|at| at - ended), testbed.now());
     testbed.history().faults.extend(records.into_iter().map(|record| Injected {
         recovery,
@@ -112,25 +131,47 @@ fn inject(
     mut random: StdRng,
     record: &mut Injected,
 ) -> Result<()> {
-    let Planned { fault: name, target, seconds } = planned;
+    let Planned { fault: name, target, seconds, after, expect, .. } = planned;
     let fault = faults::find(name)?;
-    let candidates = if target.is_worker() { &testbed.workers } else { &testbed.servers };
-    let hosts = target.resolve(candidates, leader, &mut random);
+    let hosts = choose_hosts(testbed, planned, leader, &mut random);
+    testbed.sleep(Duration::from_secs((*after).into()))?;
     testbed.progress.log(&format!("{name}: {target} ({}), {seconds} s", hosts.join(", ")));
     let (began, duration) = (testbed.now(), Duration::from_secs((*seconds).into()));
     let mut injection = Injection { testbed, hosts: &hosts, duration, random, details: Vec::new() };
     let outcome = (fault.inject)(&mut injection);
-    let (details, effects) = (injection.details, fault.effects_on(*target));
+    let hits_node = hosts.iter().any(|host| testbed.nodes.contains(host));
+    let (details, effects) = (injection.details, fault.effects_on(*target, hits_node));
     *record = Injected {
         fault: name.clone(),
         hosts,
         details,
         effects,
+        expect: *expect,
         began,
         ended: testbed.now(),
         ..Injected::default()
     };
     outcome.with_context(|| format!("fault {name}"))
+}
+
+fn choose_hosts(
+    testbed: &Testbed,
+    planned: &Planned,
+    leader: &str,
+    random: &mut StdRng,
+) -> Vec<String> {
+    let (Planned { target, hosts, .. }, history) = (planned, testbed.history());
+    if !hosts.is_empty() {
+        return hosts.clone();
+    }
+    if history.workloads == Workloads::Fenced
+        && *target == Target::Worker
+        && let Some(pod) = history.objects.last().and_then(|all| all.ready("journal").next())
+    {
+        return vec![pod.node.clone()];
+    }
+    let candidates = if target.is_worker() { &testbed.workers } else { &testbed.servers };
+    target.resolve(candidates, leader, random)
 }
 
 async fn record_hashes(testbed: &Testbed) -> Result<()> {

@@ -6,7 +6,10 @@ use anyhow::{Context, Result, ensure};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 
-use crate::faults::{self, Fault, Scope, Target};
+use crate::{
+    faults::{self, Fault, Scope, Target},
+    history::{Expect, Workloads},
+};
 
 macro_rules! built_in {
     ($($name:literal,)*) => {
@@ -19,18 +22,28 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "all-workers-lost",
     "bad-network",
     "bit-rot",
+    "busy-cores",
     "certificates-renewed",
     "clock-jump",
     "containerd-dead",
     "disk-errors",
     "disk-full",
+    "failover-server",
+    "failover-witness",
+    "failover-worker",
     "failpoints",
+    "fenced-agent-stopped",
+    "fenced-partition",
+    "fenced-power-off",
+    "fenced-restarts",
     "half-open",
     "leader-killed",
     "leader-slow-disk",
     "lost-responses",
     "member-added",
     "member-replaced",
+    "mixed-releases",
+    "no-faults",
     "node-faults",
     "node-resources",
     "power-loss",
@@ -42,6 +55,14 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "stale-read",
     "stream-starvation",
     "thundering-herd",
+    "verdict-agent-restart",
+    "verdict-all-lost",
+    "verdict-cut-off",
+    "verdict-new-leader",
+    "verdict-overload",
+    "verdict-server-paused",
+    "verdict-several-lost",
+    "verdict-slow-link",
     "watch-after-partition",
     "worker-cut-off",
     "worker-lost",
@@ -54,12 +75,19 @@ const RECOVERY_SECONDS: u32 = 5;
 const PROCEDURE_SECONDS: u32 = 12;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct Scenario {
     pub(crate) description: String,
     pub(crate) servers: usize,
     /// Without workers, only the workloads on the APIs run.
     pub(crate) workers: usize,
+    /// Whether the servers are nodes too.
+    pub(crate) server_agents: bool,
+    /// Whether the last server is a witness.
+    pub(crate) witness: bool,
+    /// Hosts that a rolling restart leaves at the binary of `--upgrade-from`.
+    pub(crate) keep_old: Vec<String>,
+    pub(crate) workloads: Workloads,
     /// Percent of the usual rate of requests.
     pub(crate) load: u16,
     /// Watchers of ConfigMaps in addition to the usual ones.
@@ -74,6 +102,10 @@ impl Default for Scenario {
             description: String::new(),
             servers: 3,
             workers: 2,
+            server_agents: false,
+            witness: false,
+            keep_old: Vec::new(),
+            workloads: Workloads::All,
             load: 100,
             watchers: 0,
             steps: Vec::new(),
@@ -89,6 +121,14 @@ pub(crate) struct Planned {
     pub(crate) target: Target,
     #[serde(default)]
     pub(crate) seconds: u32,
+    /// The hosts of the target, if the seed is not to choose them.
+    #[serde(default)]
+    pub(crate) hosts: Vec<String>,
+    /// Seconds by which it begins later than its step.
+    #[serde(default)]
+    pub(crate) after: u32,
+    #[serde(default)]
+    pub(crate) expect: Option<Expect>,
 }
 
 impl Scenario {
@@ -115,8 +155,15 @@ impl Scenario {
                 let fault = faults::ALL.choose(&mut random).expect("there are faults");
                 let target = *fault.targets.choose(&mut random).expect("a fault has targets");
                 let seconds = random.random_range(1..=seconds_max);
-                step.push(Planned { fault: fault.name.to_owned(), target, seconds });
-                if fault.needs_failpoints() || self.validate_step(&step).is_err() {
+                step.push(Planned {
+                    fault: fault.name.to_owned(),
+                    target,
+                    seconds,
+                    hosts: Vec::new(),
+                    after: 0,
+                    expect: None,
+                });
+                if !fault.is_random() || self.validate_step(&step).is_err() {
                     step.pop();
                 }
             }
@@ -137,12 +184,45 @@ impl Scenario {
             .any(|planned| faults::find(&planned.fault).is_ok_and(Fault::needs_failpoints))
     }
 
+    /// Whether it measures times, or would disturb a run that does.
+    pub(crate) fn needs_whole_machine(&self) -> bool {
+        self.steps.iter().flatten().any(|planned| {
+            planned.expect == Some(Expect::Failover)
+                || faults::find(&planned.fault).is_ok_and(Fault::takes_all_cores)
+        })
+    }
+
+    /// The names of the servers that are nodes too.
+    pub(crate) fn servers_with_agent(&self) -> Vec<String> {
+        let count = if self.server_agents { self.servers - usize::from(self.witness) } else { 0 };
+        (1..=count).map(|number| format!("s{number}")).collect()
+    }
+
+    fn has_host(&self, name: &str, is_worker: bool) -> bool {
+        let (prefix, count) = if is_worker { ('w', self.workers) } else { ('s', self.servers) };
+        (1..=count).any(|number| name == format!("{prefix}{number}"))
+    }
+
     pub(crate) fn validate(&self) -> Result<()> {
         let Scenario { servers, workers, load, watchers, .. } = self;
         ensure!((10..=1000).contains(load), "a load of {load} %: use 10 to 1000");
         ensure!([3, 5, 7].contains(servers), "{servers} servers: use 3, 5 or 7");
         ensure!(*workers <= 20, "{workers} workers: use at most 20");
         ensure!(*watchers <= 10_000, "{watchers} watchers: use at most 10000");
+        if self.workloads == Workloads::All {
+            ensure!(
+                !self.server_agents && !self.witness,
+                "server-agents and witness need `workloads: requests`"
+            );
+        } else {
+            let nodes = workers + self.servers_with_agent().len();
+            ensure!(nodes >= 2, "these workloads need two nodes; add workers");
+            ensure!(*watchers == 0, "watchers need `workloads: all`");
+        }
+        for host in &self.keep_old {
+            let exists = self.has_host(host, false) || self.has_host(host, true);
+            ensure!(exists, "keep-old: there is no host {host}");
+        }
         (1..).zip(&self.steps).try_for_each(|(number, step)| {
             self.validate_step(step).with_context(|| format!("step {number}"))
         })
@@ -150,7 +230,7 @@ impl Scenario {
 
     fn validate_step(&self, step: &[Planned]) -> Result<()> {
         let mut taken = Vec::new();
-        for Planned { fault: name, target, .. } in step {
+        for Planned { fault: name, target, hosts, expect, .. } in step {
             let Fault { targets, scope, .. } = faults::find(name)?;
             ensure!(
                 targets.contains(target),
@@ -158,6 +238,13 @@ impl Scenario {
             );
             ensure!(self.workers > 0 || !target.is_worker(), "{name} of {target} needs workers");
             ensure!(*scope != Scope::Cluster || step.len() == 1, "{name} needs a step of its own");
+            for host in hosts {
+                ensure!(self.has_host(host, target.is_worker()), "{target} cannot be {host}");
+            }
+            ensure!(
+                expect.is_none() || self.workloads != Workloads::All,
+                "expect needs `workloads: requests` or `workloads: fenced`"
+            );
             let slot = (scope, *scope == Scope::Host && target.is_worker());
             ensure!(
                 *scope == Scope::Request || !taken.contains(&slot),
@@ -214,6 +301,11 @@ mod tests {
             ),
             ("steps: [[{fault: disk-full, target: worker}]]".to_owned(), "not for worker"),
             ("workers: 0\nsteps: [[{fault: kill, target: worker}]]".to_owned(), "needs workers"),
+            ("witness: true".to_owned(), "need `workloads: requests`"),
+            ("workloads: fenced\nworkers: 1".to_owned(), "need two nodes"),
+            ("keep-old: [w3]".to_owned(), "no host w3"),
+            ("steps: [[{fault: kill, target: worker, hosts: [s1]}]]".to_owned(), "cannot be s1"),
+            ("steps: [[{fault: kill, target: worker, expect: lease}]]".to_owned(), "expect needs"),
             (format!("steps: [[{kill}, {kill}]]"), "at most one fault each"),
             (
                 format!("steps: [[{kill}, {{fault: restore, target: servers}}]]"),

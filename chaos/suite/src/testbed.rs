@@ -25,10 +25,13 @@ use tokio::runtime::Handle;
 
 use self::progress::Progress;
 pub(crate) use self::{
-    boot::{NODE_PORTS, build_cluster},
+    boot::{NODE_PORTS, cluster_builder},
     clients::bounded,
 };
-use crate::history::{History, RESTORE_INCREMENT, Seconds};
+use crate::{
+    history::{History, RESTORE_INCREMENT, Seconds},
+    scenario::Scenario,
+};
 
 /// The data directory of a server, on its own disk.
 pub(crate) const DATA_DIR: &str = "/var/lib/kontiki/data";
@@ -50,8 +53,14 @@ pub(crate) struct Options {
 
 pub(crate) struct Testbed {
     pub(crate) options: Options,
+    /// Those with APIs, so without the witness.
     pub(crate) servers: Vec<String>,
+    pub(crate) witness: Option<String>,
     pub(crate) workers: Vec<String>,
+    /// The servers with an agent, and the workers.
+    pub(crate) nodes: Vec<String>,
+    /// Hosts that are not upgraded.
+    pub(crate) keep_old: Vec<String>,
     pub(crate) progress: Progress,
     pub(crate) runtime: Handle,
     services: BTreeMap<String, Mutex<supervisor::Service>>,
@@ -64,16 +73,31 @@ pub(crate) struct Testbed {
 
 impl Testbed {
     /// Nothing is started yet.
-    pub(crate) fn new(cluster: Cluster, options: Options, runtime: Handle) -> Testbed {
-        let (servers, workers) = (cluster.servers().to_vec(), cluster.workers().to_vec());
+    pub(crate) fn new(
+        cluster: Cluster,
+        scenario: &Scenario,
+        options: Options,
+        runtime: Handle,
+    ) -> Testbed {
+        let (mut servers, workers) = (cluster.servers().to_vec(), cluster.workers().to_vec());
+        let witness = servers.pop_if(|_| scenario.witness);
+        let nodes = [scenario.servers_with_agent(), workers.clone()].concat();
         let names = [cluster.servers(), cluster.workers()].concat();
-        let history =
-            History { servers: servers.clone(), workers: workers.clone(), ..History::default() };
+        let history = History {
+            servers: servers.clone(),
+            workers: nodes.clone(),
+            has_witness: scenario.witness,
+            workloads: scenario.workloads,
+            ..History::default()
+        };
         Testbed {
             progress: Progress::new(options.label.as_deref()),
             options,
             servers,
+            witness,
             workers,
+            nodes,
+            keep_old: scenario.keep_old.clone(),
             runtime,
             services: names.into_iter().map(|name| (name, Mutex::default())).collect(),
             clients: clients::Clients::default(),
@@ -95,13 +119,18 @@ impl Testbed {
         self.history.lock()
     }
 
-    /// Servers, then workers.
+    /// The servers and the witness.
+    pub(crate) fn voters(&self) -> &[String] {
+        self.cluster.servers()
+    }
+
+    /// Voters, then workers.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &String> {
-        self.servers.iter().chain(&self.workers)
+        self.voters().iter().chain(&self.workers)
     }
 
     pub(crate) fn is_server(&self, host: &str) -> bool {
-        self.servers.iter().any(|server| server == host)
+        self.voters().iter().any(|server| server == host)
     }
 
     /// The server that led the highest term so far.
@@ -160,6 +189,8 @@ impl Testbed {
     pub(crate) fn power_off(&self, hosts: &[String]) -> Result<()> {
         // All stop before the first is removed, which takes time.
         hosts.iter().for_each(|host| self.freeze(host));
+        // Their kernels and pods would still answer.
+        hosts.iter().try_for_each(|host| self.lab().set_link(host, false))?;
         for host in hosts {
             if self.is_server(host) {
                 disk::shut_down(self, host)?;

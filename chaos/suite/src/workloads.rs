@@ -2,7 +2,9 @@
 
 pub(crate) mod apps;
 mod budgets;
+mod changes;
 mod etcd;
+mod fenced;
 mod hosts;
 mod kubernetes;
 pub(crate) mod leases;
@@ -12,6 +14,7 @@ pub(crate) mod operator;
 mod probes;
 mod registers;
 pub(crate) mod services;
+pub(crate) mod steady;
 mod watchers;
 
 use std::{sync::Arc, time::Duration};
@@ -23,13 +26,16 @@ use kontiki_json::Value;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::{
-    history::{Api, Generation, generation},
+    history::{Api, Generation, Workloads, generation},
     scenario::Scenario,
     testbed::Testbed,
 };
 
 /// The path of the namespace that has all objects.
 pub(crate) const NAMESPACE: &str = "/api/v1/namespaces/chaos";
+
+/// A task of a workload.
+type Client = BoxFuture<'static, ()>;
 
 /// What each task of a workload has.
 struct Workload {
@@ -69,14 +75,36 @@ pub(crate) fn start(
     scenario: &Scenario,
     tasks: &Tasks,
 ) -> Result<()> {
-    create_objects(testbed)?;
     let mut seeds = StdRng::seed_from_u64(seed);
     let mut workload = || Workload {
         testbed: testbed.clone(),
         random: StdRng::from_rng(&mut seeds),
         load: scenario.load,
     };
-    let mut all: Vec<BoxFuture<'static, ()>> = vec![
+    let mut all = Vec::new();
+    if scenario.workloads == Workloads::All {
+        all.extend(all_clients(testbed, scenario, &mut workload)?);
+    } else {
+        all.push(changes::watch(workload(), tasks)?);
+        all.extend(steady::clients(testbed, &mut workload)?);
+    }
+    if scenario.workloads == Workloads::Fenced {
+        all.extend(fenced::clients(testbed, &mut workload)?);
+    }
+    for task in all {
+        let task = tasks.shutdown().run_until_cancelled_owned(task).map(drop);
+        tasks.spawn_infallible(TaskKind::vital("workload"), task);
+    }
+    Ok(())
+}
+
+fn all_clients(
+    testbed: &Testbed,
+    scenario: &Scenario,
+    workload: &mut impl FnMut() -> Workload,
+) -> Result<Vec<Client>> {
+    create_objects(testbed)?;
+    let mut all: Vec<Client> = vec![
         observers::objects(workload()).boxed(),
         observers::leader_leases(workload()).boxed(),
         hosts::disks(workload()).boxed(),
@@ -119,11 +147,7 @@ pub(crate) fn start(
         all.push(probes::node_port(workload(), worker.clone()).boxed());
         all.push(probes::client_pod(workload(), worker.clone()).boxed());
     }
-    for task in all {
-        let task = tasks.shutdown().run_until_cancelled_owned(task).map(drop);
-        tasks.spawn_infallible(TaskKind::vital("workload"), task);
-    }
-    Ok(())
+    Ok(all)
 }
 
 /// The items of a list, and the generation of the cluster that had them.

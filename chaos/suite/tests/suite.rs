@@ -66,7 +66,10 @@ fn the_cluster_survives_a_partition_a_crash_and_a_power_loss() -> Result<()> {
     assert_eq!(code, 0, "{text}\nThe report is in {}", directory.keep().display());
     let run = directory.path().join("chaos-reports/smoke-1");
     for invariant in report(&run)?["invariants"].as_array().unwrap() {
-        assert_ne!(invariant["observations"], 0, "{invariant}");
+        // These have scenarios of their own.
+        let is_unused = ["failover", "verdicts", "witness", "writers"]
+            .contains(&invariant["name"].as_str().unwrap());
+        assert_eq!(invariant["observations"] == 0, is_unused, "{invariant}");
     }
     let expected = json!({
         "heading": "Passed: smoke", "faults": 4, "hasLeader": true, "hasViolation": false,
@@ -107,6 +110,7 @@ fn wrong_arguments_are_explained_before_anything_starts() -> Result<()> {
         ("run --random --duration 0s", 2, "use 1s to 1h"),
         ("run smoke --binary absent", 2, "find absent"),
         ("run failpoints --binary /bin/true", 2, "needs a binary with failpoints"),
+        ("run mixed-releases --binary /bin/true", 2, "give --upgrade-from"),
         ("replay absent", 2, "read absent/report.json"),
     ] {
         let (code, text) = chaos(directory.path(), arguments)?;

@@ -3,6 +3,7 @@
 
 use std::{
     fs, io,
+    os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
 };
 
@@ -51,9 +52,13 @@ impl Images<'_> {
         Ok(PathBuf::from(device.trim()))
     }
 
-    /// The loop device of a volume, if it has one.
+    /// The loop device of a volume, if it has one. An image may be a link to its device.
     pub(crate) async fn find_device(&self, volume: &str) -> Result<Option<PathBuf>, Status> {
-        let path = text(&self.path(volume)?);
+        let path = self.path(volume)?;
+        if fs::metadata(&path).is_ok_and(|image| image.file_type().is_block_device()) {
+            return fs::canonicalize(path).map(Some).map_err(failed);
+        }
+        let path = text(&path);
         let list = ["--noheadings", "--output=NAME", "--associated", &path];
         Ok(run("losetup", &list).await?.lines().next().map(|device| PathBuf::from(device.trim())))
     }

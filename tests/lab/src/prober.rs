@@ -195,7 +195,8 @@ pub fn get(
     body(&answer).map_err(|problem| anyhow::anyhow!("{target}{path}: {problem}"))
 }
 
-async fn probe(target: SocketAddr, options: &Options) -> Record {
+/// Sends one request from the network of the calling thread.
+pub async fn probe(target: SocketAddr, options: &Options) -> Record {
     let start = Instant::now();
     let outcome = match timeout(options.timeout, send_request(target, &options.path)).await {
         Ok(Ok(answer)) => body(&answer),

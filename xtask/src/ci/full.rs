@@ -55,6 +55,10 @@ pub(super) fn run(
     timings.step("chaos scenarios", || {
         // Scenarios mostly wait: one after the other they take three times as long.
         run_command(chaos(environment, &product).args(["--all", "--jobs=3", "--load=30"]))?;
+        if let Some(old) = std::env::var_os("KONTIKI_OLD_BIN") {
+            let mixed = ["mixed-releases", "--upgrade-from"];
+            run_command(chaos(environment, &product).args(mixed).arg(old))?;
+        }
         // `--all` leaves this one out for a binary without failpoints, as the one that ships is.
         let debug = Profile::Dev.binary(environment, "kontiki");
         run_command(chaos(environment, &debug).args(["failpoints", "--load=20"]))

@@ -27,11 +27,16 @@ static NEXT_QUEUE: AtomicU16 = AtomicU16::new(0);
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let longest = fault.choose(&[20, 100, 400], "ms").unsigned_abs();
+    hold(fault, "INPUT -i eth0", longest, 0.0)
+}
+
+/// Delays the packets of an iptables chain by up to `longest` milliseconds, and loses a share of them.
+pub(super) fn hold(fault: &mut Injection<'_>, chain: &str, longest: u64, loss: f64) -> Result<()> {
     let mut queue = fault.testbed.lab().host(&fault.hosts[0])?.network()?.run(nfq::Queue::open)?;
     let number = NEXT_QUEUE.fetch_add(1, Ordering::Relaxed);
     queue.bind(number).context("the kernel needs the module nfnetlink_queue")?;
     queue.set_nonblocking(true);
-    let rule = format!("INPUT -i eth0 -j NFQUEUE --queue-num {number} --queue-bypass");
+    let rule = format!("{chain} -j NFQUEUE --queue-num {number} --queue-bypass");
     fault.run(&format!("iptables -A {rule}"))?;
     // The kernel limits the queue to 1,024 packets.
     let mut waiting = Vec::new();
@@ -41,7 +46,8 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
             waiting.push((Instant::now() + delay, packet));
         }
         for (_, mut packet) in waiting.extract_if(.., |(due, _)| *due <= Instant::now()) {
-            packet.set_verdict(nfq::Verdict::Accept);
+            let is_lost = fault.random.random_bool(loss);
+            packet.set_verdict(if is_lost { nfq::Verdict::Drop } else { nfq::Verdict::Accept });
             queue.verdict(packet)?;
         }
         fault.testbed.sleep(Duration::from_millis(2))

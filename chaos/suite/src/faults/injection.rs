@@ -94,9 +94,9 @@ impl<'a> Injection<'a> {
     /// are the fault's hosts, `$servers` the other servers.
     pub(super) fn hold_rules(&self, rules: &str) -> Result<()> {
         let set = |hosts: &[String]| format!("{{ {} }}", hosts.join(", "));
-        let rules = rules
-            .replace("$targets", &set(self.hosts))
-            .replace("$servers", &set(&self.other_servers()));
+        let mut servers = self.other_servers();
+        servers.extend(self.testbed.witness.clone().filter(|host| !self.hosts.contains(host)));
+        let rules = rules.replace("$targets", &set(self.hosts)).replace("$servers", &set(&servers));
         let chain =
             |hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules}; }}\n");
         let table = format!(

@@ -21,7 +21,9 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let testbed = fault.testbed;
     let pause = fault.duration / u32::try_from(testbed.hosts().count())?;
     for host in fault.hosts.iter().chain(&testbed.workers) {
-        testbed.service(host).binary.clone_from(&testbed.options.binary);
+        if !testbed.keep_old.contains(host) {
+            testbed.service(host).binary.clone_from(&testbed.options.binary);
+        }
         restart(testbed, host)?;
         testbed.sleep(pause)?;
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Seconds;
 
-/// One linearizable list of each kind.
+/// One linearizable list of each kind, or what watches have reported so far.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Objects {
     /// When the first list was requested.
@@ -24,6 +24,7 @@ impl Objects {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Node {
     pub(crate) name: String,
+    /// Ready, and not tainted as unreachable.
     pub(crate) is_ready: bool,
     pub(crate) allocatable_millicores: i64,
 }
@@ -42,6 +43,7 @@ pub(crate) struct Pod {
     pub(crate) restarts: u64,
     /// Ready, and not being deleted.
     pub(crate) is_ready: bool,
+    pub(crate) is_deleting: bool,
     /// Succeeded or failed.
     pub(crate) is_terminal: bool,
 }

@@ -7,7 +7,8 @@
 //! ```
 
 use super::{
-    Api, Delivery, Effect, History, Injected, Item, Operation, Outcome, Request, Seconds, Watch,
+    Api, Delivery, Effect, Expect, History, Injected, Item, Node, Objects, Operation, Outcome, Pod,
+    Request, Seconds, Watch,
 };
 
 pub(crate) fn parse(text: &str) -> History {
@@ -96,4 +97,28 @@ fn delivery(word: &str, at: Seconds) -> Delivery {
 
 fn int(word: &str) -> u64 {
     word.parse().unwrap()
+}
+
+/// A fault on `s1`, which has a pod of `app`. The node is marked, the pod deleted and its successor
+/// ready at these times after the fault's beginning; what happens after 60 s does not count.
+pub(crate) fn outage(expect: Expect, app: &str, times: [Seconds; 3]) -> History {
+    let [marked, deleted, replaced] = times;
+    let objects = |at: Seconds| {
+        let pod = |node: &str, is_ready, is_deleting| Pod {
+            uid: node.into(),
+            app: app.into(),
+            node: node.into(),
+            is_ready,
+            is_deleting,
+            ..Pod::default()
+        };
+        let pods = vec![pod("s1", at < marked, at >= deleted), pod("s2", at >= replaced, false)];
+        let nodes = vec![Node { name: "s1".into(), is_ready: at < marked, ..Node::default() }];
+        Objects { at, nodes, pods, services: Vec::new() }
+    };
+    History {
+        faults: vec![Injected { expect: Some(expect), ..fault(0.0, 60.0, &[]) }],
+        objects: (-1..100).map(f64::from).map(objects).collect(),
+        ..History::default()
+    }
 }

@@ -19,7 +19,8 @@ const STATUS_RETRY_MAX: Seconds = 10.0;
 /// Consecutive lists without a fault of a worker between them.
 fn periods(history: &History) -> impl Iterator<Item = &[Objects]> {
     // A list may be answered long after it was requested, but before the next is requested.
-    history.objects.windows(3).filter(|lists| !may_show_fault(history, lists[0].at, lists[2].at))
+    let periods = history.objects.windows(3).filter(|lists| lists[0].at >= history.began);
+    periods.filter(|lists| !may_show_fault(history, lists[0].at, lists[2].at))
 }
 
 /// What happened to pods while the API was down is reported some time later.

@@ -2,7 +2,7 @@
 
 use super::{Checked, Percentiles, Report, timeline};
 use crate::{
-    history::{History, Injected},
+    history::{History, Injected, Outage},
     invariants::Violation,
 };
 
@@ -28,7 +28,7 @@ pub(super) fn render(report: &Report<'_>, history: &History) -> String {
 <i class="leader"></i>leader, with its term <i class="follower"></i>follower
 <i class="track"></i>no observation</p>
 <h2>Invariants</h2>{invariants}
-<h2>Faults</h2>{faults}
+<h2>Faults</h2>{faults}{outages}
 <h2>Recovery</h2><p>From the end of a step until writes succeed on every server, nodes and pods are
 ready, and requests succeed on every path.</p>{recovery}
 </html>
@@ -50,6 +50,7 @@ ready, and requests succeed on every path.</p>{recovery}
             ["Fault", "Hosts", "Start", "Duration", "Longest write pause", "Recovery", "Details"],
             report.faults.iter().map(|injected| fault(injected, history))
         ),
+        outages = report.outages.iter().map(outage).collect::<String>(),
         recovery = table(
             ["Fault", "Count", "p50", "p99", "Max"],
             report.recovery.iter().map(|(name, times)| recovery(name, times))
@@ -89,6 +90,10 @@ fn fault(fault: &Injected, history: &History) -> [String; 7] {
         fault.recovery.map_or_else(|| "not recovered".to_owned(), seconds),
         fault.details.join("; "),
     ]
+}
+
+fn outage(outage: &Outage) -> String {
+    format!("<p>{}</p>", escape(&outage.to_string()))
 }
 
 fn recovery(name: &str, times: &Percentiles) -> [String; 5] {

@@ -2,52 +2,45 @@
 
 use std::{fs, ops::RangeInclusive, path::Path};
 
-use anyhow::Result;
-use kontiki_lab::{Signal, cluster::Cluster};
+use anyhow::{Result, ensure};
+use kontiki_lab::{
+    Signal,
+    cluster::{Builder, Cluster},
+};
 
 use super::{DATA_DIR, Testbed, disk, preload};
+use crate::scenario::Scenario;
 
 /// Few, so that Services compete for them.
 pub(crate) const NODE_PORTS: RangeInclusive<u16> = 30080..=30085;
 
-/// Half of the default times for nodes, so that scenarios are short.
-const SERVER_FLAGS: [&str; 3] =
-    ["--node-monitor-grace-period=20s", "--node-monitor-period=2s", "--service-cidr=10.43.0.0/27"];
-const AGENT_FLAGS: [&str; 1] = ["--node-status-update-frequency=5s"];
-
-/// Powers the hosts on, for [`Testbed::new`].
-pub(crate) fn build_cluster(servers: usize, workers: usize, binary: &Path) -> Result<Cluster> {
+/// The hosts for [`Testbed::new`]. All times are the product's defaults.
+pub(crate) fn cluster_builder(scenario: &Scenario, binary: &Path) -> Builder {
     let ports = format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end());
+    let agents = scenario.servers_with_agent();
     Cluster::builder()
         .binary(binary)
-        .servers(servers)
-        .workers(workers)
-        .server_flags(&SERVER_FLAGS)
-        .server_flags(&[&format!("--data-dir={DATA_DIR}"), &ports])
-        .node_flags(&AGENT_FLAGS)
-        .build()
+        .servers(scenario.servers)
+        .workers(scenario.workers)
+        .agents_on(&agents.iter().map(String::as_str).collect::<Vec<_>>())
+        .server_flags(&["--service-cidr=10.43.0.0/27", &format!("--data-dir={DATA_DIR}"), &ports])
 }
 
 impl Testbed {
     /// Starts all servers and agents.
     pub(crate) fn boot(&self, mutation: Option<&str>) -> Result<()> {
-        self.boot_with(&[], mutation)
-    }
-
-    /// The same with further flags for the servers.
-    pub(crate) fn boot_with(&self, flags: &[&str], mutation: Option<&str>) -> Result<()> {
+        self.witness.iter().for_each(|host| self.cluster.add_flags(host, &["--witness"]));
         self.lab().add_segment()?;
         for host in self.hosts() {
             let binary = self.options.upgrade_from.as_ref().unwrap_or(&self.options.binary);
             self.service(host).binary.clone_from(binary);
             self.service(host).arguments = self.cluster.arguments(host)?;
+            let variable = mutation.map(|name| ("KONTIKI_MUTATION", name.into()));
+            self.service(host).environment.extend(variable);
         }
-        for server in &self.servers {
+        for server in self.voters() {
             disk::create(self, server)?;
             preload::install(self, server)?;
-            let mut service = self.service(server);
-            service.arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
-            service.environment.extend(mutation.map(|name| ("KONTIKI_MUTATION", name.into())));
         }
         let first = &self.servers[0];
         self.start_as_first(first)?;
@@ -67,6 +60,19 @@ impl Testbed {
     pub(crate) fn until_ready(&self, server: &str) -> Result<()> {
         let ready = || self.runtime.block_on(self.get(server, "/readyz")).map(drop);
         self.until(&format!("{server} to be ready"), ready)
+    }
+
+    /// Waits until the witness, if there is one, is ready and votes. No workload talks to it.
+    pub(crate) fn until_witness_votes(&self) -> Result<()> {
+        let Some(witness) = &self.witness else { return Ok(()) };
+        self.until_ready(witness)?;
+        self.until("the witness to vote", || {
+            let list = self.runtime.block_on(self.get_json(witness, "/kontiki/v1/members"))?;
+            let members = list["members"].as_array().into_iter().flatten();
+            let voters = members.filter(|member| member["voter"] == true).count();
+            ensure!(voters == self.voters().len(), "{list}");
+            Ok(())
+        })
     }
 
     /// Starts a host with the address and the token of a server.

@@ -16,7 +16,7 @@ pub(super) async fn containers(mut workload: Workload) {
         workload.pause(700).await;
         let testbed = workload.testbed.clone();
         let sample = move || {
-            let all = testbed.workers.iter().flat_map(|worker| running(&testbed, worker)).collect();
+            let all = testbed.nodes.iter().flat_map(|worker| running(&testbed, worker)).collect();
             testbed.history().containers.push((testbed.now(), all));
         };
         spawn_blocking(sample).await.expect("sampling does not panic");

@@ -86,15 +86,17 @@ async fn list(testbed: &Testbed, server: &str) -> Result<Objects> {
     })
 }
 
-fn node(node: &Value) -> Node {
+pub(super) fn node(node: &Value) -> Node {
+    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    let is_unreachable = taints.any(|taint| taint["key"] == "node.kubernetes.io/unreachable");
     Node {
         name: text(&node["metadata"]["name"]),
-        is_ready: is_ready(&node["status"]),
+        is_ready: is_ready(&node["status"]) && !is_unreachable,
         allocatable_millicores: millicores(&node["status"]["allocatable"]),
     }
 }
 
-fn pod(pod: &Value) -> Pod {
+pub(super) fn pod(pod: &Value) -> Pod {
     let (metadata, spec, status) = (&pod["metadata"], &pod["spec"], &pod["status"]);
     Pod {
         name: text(&metadata["name"]),
@@ -106,6 +108,7 @@ fn pod(pod: &Value) -> Pod {
         requested_millicores: millicores(&spec["containers"][0]["resources"]["requests"]),
         restarts: status["containerStatuses"][0]["restartCount"].as_u64().unwrap_or(0),
         is_ready: is_ready(status) && metadata["deletionTimestamp"].is_null(),
+        is_deleting: !metadata["deletionTimestamp"].is_null(),
         is_terminal: status["phase"] == "Succeeded" || status["phase"] == "Failed",
     }
 }

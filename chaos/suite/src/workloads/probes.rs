@@ -12,7 +12,7 @@ use crate::{
     testbed::{NODE_PORTS, Testbed},
 };
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn node_port(mut workload: Workload, worker: String) {
     let testbed = workload.testbed.clone();

@@ -1,0 +1,109 @@
+//! What users saw of a fault, and what a scenario expects them to see.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{History, Injected, Objects, Probe, Seconds};
+
+/// How the cluster has to react to a fault of nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Expect {
+    /// Requests and pods move to other nodes within seconds.
+    Failover,
+    /// The fenced pod moves to another node.
+    Takeover,
+    /// No pod is deleted.
+    PodsStay,
+    /// No pod is deleted, and no node is marked as lost before its Lease has run out.
+    NoVerdict,
+    /// The node is marked as lost when its Lease has run out, and nothing happens sooner.
+    Lease,
+}
+
+/// Times are from the beginning of the fault, and absent if the event did not happen.
+#[derive(Debug, Serialize)]
+pub(crate) struct Outage {
+    fault: String,
+    hosts: Vec<String>,
+    seconds: Seconds,
+    /// Requests that were sent to other hosts than the fault's.
+    pub(crate) requests: usize,
+    failed_requests: usize,
+    /// When the last of them that failed was sent.
+    pub(crate) last_failure: Option<Seconds>,
+    /// When the first node was marked as lost.
+    pub(crate) marked: Option<Seconds>,
+    /// When the first pod was deleted.
+    pub(crate) deleted: Option<Seconds>,
+    /// When the Deployment had all its pods ready on other hosts.
+    pub(crate) replaced: Option<Seconds>,
+    /// When the StatefulSet's pod was ready on another host.
+    pub(crate) taken_over: Option<Seconds>,
+}
+
+impl Outage {
+    pub(crate) fn new(history: &History, fault: &Injected) -> Outage {
+        let is_hit = |path: &str| fault.hosts.iter().any(|host| path.ends_with(host.as_str()));
+        let paths = history.probes.iter().filter(|(path, _)| !is_hit(path));
+        let probes = paths.flat_map(|(_, probes)| probes);
+        let probes: Vec<&Probe> = probes.filter(|p| fault.overlaps(p.began, p.began)).collect();
+        let failed = probes.iter().filter(|probe| probe.error.is_some());
+
+        let none = Objects::default();
+        let before = history.objects.iter().rfind(|all| all.at < fault.began).unwrap_or(&none);
+        let first = |holds: &dyn Fn(&Objects) -> bool| {
+            let mut during = history.objects.iter().filter(|all| fault.overlaps(all.at, all.at));
+            during.find(|all| holds(all)).map(|all| all.at - fault.began)
+        };
+        let moved = |app: &str| {
+            let elsewhere =
+                |all: &Objects| all.ready(app).filter(|p| !fault.hosts.contains(&p.node)).count();
+            let wanted = before.ready(app).count();
+            first(&|all| elsewhere(all) >= wanted).filter(|_| elsewhere(before) < wanted)
+        };
+        let lacks_pod = |all: &Objects| {
+            let mut pods = before.pods.iter().filter(|pod| !pod.is_deleting);
+            pods.any(|pod| !all.pods.iter().any(|now| now.uid == pod.uid && !now.is_deleting))
+        };
+        Outage {
+            fault: fault.fault.clone(),
+            hosts: fault.hosts.clone(),
+            seconds: fault.ended - fault.began,
+            requests: probes.len(),
+            failed_requests: failed.clone().count(),
+            last_failure: failed.map(|probe| probe.began - fault.began).reduce(f64::max),
+            marked: first(&|all| all.nodes.iter().any(|node| !node.is_ready)),
+            deleted: first(&lacks_pod),
+            replaced: moved("web"),
+            taken_over: moved("journal"),
+        }
+    }
+}
+
+impl fmt::Display for Outage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Outage { fault, hosts, seconds, requests, failed_requests, .. } = self;
+        write!(f, "{fault} of {} for {seconds:.0} s: ", hosts.join(", "))?;
+        write!(f, "{failed_requests} of {requests} requests to other hosts failed")?;
+        for (event, time) in [
+            ("the last", self.last_failure),
+            ("node marked", self.marked),
+            ("pod deleted", self.deleted),
+            ("replaced", self.replaced),
+            ("fenced pod replaced", self.taken_over),
+        ] {
+            time.iter().try_for_each(|time| write!(f, ", {event} at {time:.1} s"))?;
+        }
+        Ok(())
+    }
+}
+
+impl History {
+    /// The faults with one of these expectations.
+    pub(crate) fn expecting(&self, wanted: &[Expect]) -> Vec<&Injected> {
+        let is_wanted = |fault: &&Injected| fault.expect.is_some_and(|one| wanted.contains(&one));
+        self.faults.iter().filter(is_wanted).collect()
+    }
+}

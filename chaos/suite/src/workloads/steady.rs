@@ -1,0 +1,88 @@
+//! Steady requests to a Deployment with one pod on each node, and little else: a light load, under
+//! which the times of a fail-over can be measured.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use http::Method;
+use kontiki_json::json;
+use kontiki_lab::prober;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::{Client, NAMESPACE, Workload, apply, observers, probes, registers};
+use crate::{
+    history::{Api, Pod, Probe},
+    testbed::{NODE_PORTS, Testbed},
+};
+
+/// Ways into each node, with their ports and the milliseconds between two requests.
+const PATHS: [(&str, u16, u64); 2] = [("NodePort", *NODE_PORTS.start(), 100), ("Ingress", 80, 250)];
+
+pub(super) fn clients(
+    testbed: &Arc<Testbed>,
+    workload: &mut impl FnMut() -> Workload,
+) -> Result<Vec<Client>> {
+    // Otherwise the first node would get all pods.
+    testbed.until("all nodes", || {
+        let history = testbed.history();
+        let nodes = &history.objects.last().context("nodes were not listed")?.nodes;
+        let ready = nodes.iter().filter(|node| node.is_ready).count();
+        ensure!(ready == testbed.nodes.len(), "{ready} nodes are ready");
+        Ok(())
+    })?;
+    let nodes = testbed.nodes.len().to_string();
+    apply(testbed, &include_str!("steady.yaml").replace("$NODES", &nodes))?;
+    let mut all = Vec::new();
+    for server in &testbed.servers {
+        all.push(observers::member(workload(), server.clone()).boxed());
+        all.push(registers::run(workload(), Api::Etcd, server.clone()).boxed());
+    }
+    for node in &testbed.nodes {
+        all.extend(PATHS.map(|path| requests(testbed.clone(), node.clone(), path).boxed()));
+    }
+    Ok(all)
+}
+
+/// Requests start on schedule, so that one that hangs does not hide the failures of the next.
+async fn requests(testbed: Arc<Testbed>, node: String, path: (&'static str, u16, u64)) {
+    let (name, port, milliseconds) = path;
+    let options = prober::Options { timeout: probes::TIMEOUT, ..prober::Options::new(Vec::new()) };
+    let host = testbed.lab().host(&node).expect("nodes are hosts");
+    let mut ticks = interval(Duration::from_millis(milliseconds));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut pending = FuturesUnordered::new();
+    loop {
+        tokio::select! { biased;
+            Some(probe) = pending.next() => {
+                testbed.history().probes.entry(format!("{name} of {node}")).or_default().push(probe);
+            }
+            _ = ticks.tick() => {
+                pending.push(request(&testbed, SocketAddr::new(host.address(), port), &options));
+            }
+        }
+    }
+}
+
+async fn request(testbed: &Testbed, target: SocketAddr, options: &prober::Options) -> Probe {
+    let began = testbed.now();
+    let error = prober::probe(target, options).await.outcome.err();
+    Probe { began, ended: testbed.now(), error }
+}
+
+/// Fails until each node has one pod, so that the next fault hits one. Deletes a pod to get there.
+pub(crate) fn spread(testbed: &Testbed) -> Result<()> {
+    let objects = testbed.history().objects.last().cloned().context("pods were not listed")?;
+    if let Some(Pod { name, node, .. }) = objects.pods.iter().find(|pod| !pod.is_ready) {
+        bail!("{name} on {node:?} is not ready or is terminating");
+    }
+    let mut pods: Vec<&Pod> = objects.ready("web").collect();
+    ensure!(pods.len() == testbed.nodes.len(), "web has {} pods", pods.len());
+    pods.sort_by_key(|pod| &pod.node);
+    let Some(pair) = pods.windows(2).find(|pair| pair[0].node == pair[1].node) else {
+        return Ok(());
+    };
+    let (server, path) = (&testbed.servers[0], format!("{NAMESPACE}/pods/{}", pair[0].name));
+    testbed.runtime.block_on(testbed.send(server, Method::DELETE, &path, &json!({})))?;
+    bail!("{} has two pods", pair[0].node)
+}
