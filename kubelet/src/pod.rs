@@ -24,6 +24,7 @@ pub mod static_pod_queue;
 pub mod status;
 pub mod status_reporter;
 pub mod user_namespaces;
+pub mod withdrawal;
 pub mod worker;
 pub mod worker_state;
 pub mod workers;

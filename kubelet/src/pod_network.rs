@@ -1,6 +1,10 @@
-//! What the node's network prepares for a pod before its containers start.
+//! What the node's network does for a pod before its containers start, and before they stop.
 
-use std::{fmt, net::IpAddr, sync::Arc};
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
@@ -12,6 +16,9 @@ type Prepare = dyn Fn(&Pod, &[IpAddr]) -> Prepared + Send + Sync;
 type HostPorts = Vec<(IpAddr, ContainerPort)>;
 type Forwarded = BoxFuture<'static, Result<(), String>>;
 type Forward = dyn Fn(HostPorts) -> Forwarded + Send + Sync;
+/// The endpoints of a pod, once no node sends new connections to them.
+type Withdrawn = BoxFuture<'static, Vec<SocketAddr>>;
+type Withdraw = dyn Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync;
 
 /// Prepares the network for the addresses of a pod, which are known here before the API has them.
 /// The default prepares nothing, and leaves host ports to CNI.
@@ -19,6 +26,7 @@ type Forward = dyn Fn(HostPorts) -> Forwarded + Send + Sync;
 pub struct PodNetwork {
     prepare: Option<Arc<Prepare>>,
     forward: Option<Arc<Forward>>,
+    withdraw: Option<Arc<Withdraw>>,
 }
 
 impl PodNetwork {
@@ -27,7 +35,7 @@ impl PodNetwork {
     pub fn new(
         prepare: impl Fn(&Pod, &[IpAddr]) -> Prepared + Send + Sync + 'static,
     ) -> PodNetwork {
-        PodNetwork { prepare: Some(Arc::new(prepare)), forward: None }
+        PodNetwork { prepare: Some(Arc::new(prepare)), ..PodNetwork::default() }
     }
 
     /// Calls `forward` with the host ports of all pods whenever they may have changed.
@@ -36,6 +44,19 @@ impl PodNetwork {
         forward: impl Fn(HostPorts) -> Forwarded + Send + Sync + 'static,
     ) -> PodNetwork {
         PodNetwork { forward: Some(Arc::new(forward)), ..self }
+    }
+
+    /// Calls `withdraw` for each pod that leaves its Services. If it returns a future, the pod's
+    /// containers wait for it before their stop signal, for a limited time.
+    pub fn with_withdrawal(
+        self,
+        withdraw: impl Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync + 'static,
+    ) -> PodNetwork {
+        PodNetwork { withdraw: Some(Arc::new(withdraw)), ..self }
+    }
+
+    pub(crate) fn withdrawn(&self, pod: &Arc<Pod>) -> Option<Withdrawn> {
+        self.withdraw.as_ref().and_then(|withdraw| withdraw(pod))
     }
 
     pub(crate) fn forwards_host_ports(&self) -> bool {

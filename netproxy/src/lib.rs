@@ -33,6 +33,7 @@ pub mod observed;
 pub mod plan;
 pub mod pod_network;
 pub mod policy;
+pub mod routed;
 pub mod routes;
 pub mod ruleset;
 pub mod service;

@@ -52,6 +52,8 @@ pub struct State {
     /// The addresses of endpoints on this node, with the number of slices that have each.
     local: BTreeMap<IpAddr, usize>,
     pending: PendingChanges,
+    /// The highest resource version of all EndpointSlices so far.
+    slice_revision: u64,
     /// When the first of the pending changes of endpoints arrived.
     endpoints_changed_at: Option<Instant>,
 }
@@ -170,6 +172,8 @@ impl Observed {
         let mut guard = self.state.write();
         let state = &mut *guard;
         state.replace_local(old, new.map(AsRef::as_ref));
+        let revision = new.and_then(|new| new.metadata.resource_version.as_ref()?.parse().ok());
+        state.slice_revision = state.slice_revision.max(revision.unwrap_or(0));
         if let Some((old, service)) = old.and_then(|old| Some((old, service_of(old)?))) {
             if let Some(slices) = state.slices.get_mut(&service) {
                 slices.remove(key);
@@ -233,6 +237,10 @@ impl State {
 
     pub fn slices(&self, service: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
         self.slices.get(service).into_iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    pub(crate) fn slice_revision(&self) -> u64 {
+        self.slice_revision
     }
 
     /// The addresses of endpoints on this node, each once.

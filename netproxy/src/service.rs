@@ -34,7 +34,9 @@ use crate::{
     metrics::METRICS,
     nftables::TableCheck,
     observed::{Observed, PendingChanges},
-    plan, pod_network, policy, routes, ruleset,
+    plan, pod_network, policy,
+    routed::Routed,
+    routes, ruleset,
 };
 
 /// How often settings are checked that other programs may change. It is kube-proxy's sync period.
@@ -70,6 +72,7 @@ pub struct Service {
     policies: Arc<policy::Observed>,
     resolvers: settings::Shared,
     health: Arc<Health>,
+    routed: Arc<Routed>,
     pod_mtu: watch::Sender<Option<u32>>,
     is_suspected: watch::Sender<bool>,
 }
@@ -91,6 +94,7 @@ impl Service {
             policies,
             resolvers: settings::Shared::default(),
             health: Arc::default(),
+            routed: Arc::default(),
             pod_mtu: watch::Sender::new(None),
             is_suspected: watch::Sender::new(false),
         }
@@ -115,6 +119,11 @@ impl Service {
     /// and watches this node's Lease to tell a broken path from a node that is down.
     pub fn is_suspected(&self) -> watch::Receiver<bool> {
         self.is_suspected.subscribe()
+    }
+
+    /// The endpoints in the kernel's rules. They are never known if another proxy writes those.
+    pub fn routed(&self) -> Arc<Routed> {
+        self.routed.clone()
     }
 
     /// The objects that it watches while it runs.
@@ -263,7 +272,8 @@ impl Service {
             Some(servers) => Offers::start(servers.clone(), tasks),
             None => Offers::none(),
         };
-        let mut kernel = KernelState::new(&self.options, &self.policies, listeners, offers);
+        let mut kernel =
+            KernelState::new(&self.options, &self.policies, &self.routed, listeners, offers);
         let mut service_health = self.service_health(tasks);
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
@@ -290,6 +300,8 @@ impl Service {
                 }
             }
             changed_at = changed_at.or(self.observed.take_endpoints_changed_at());
+            // Read first, so that no change up to this revision is left pending.
+            let revision = self.observed.read().slice_revision();
             let pending = self.take_pending();
             if pending.host_ports {
                 kernel.read_listeners(&self.observed);
@@ -301,7 +313,7 @@ impl Service {
             }
             service_health.sync().await;
             self.health.queued(Timestamp::now(), Instant::now());
-            match kernel.sync(&self.observed, &pending).await {
+            match kernel.sync(&self.observed, &pending, revision).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
                     if let Some(since) = changed_at.take() {

@@ -30,6 +30,8 @@ pub enum Mutation {
     RepeatEvent,
     /// A lock is granted without waiting for its holder.
     ShareLock,
+    /// Containers get their stop signal without waiting for the proxies of the nodes.
+    SkipConfirmation,
     /// A watch of the etcd API resumes ten revisions late.
     SkipEvent,
     /// Scheduler and controllers of a former leader go on, and the store accepts their writes.
@@ -69,6 +71,7 @@ impl Mutation {
             Mutation::ReorderEvents => "reorder-events",
             Mutation::RepeatEvent => "repeat-event",
             Mutation::ShareLock => "share-lock",
+            Mutation::SkipConfirmation => "skip-confirmation",
             Mutation::SkipEvent => "skip-event",
             Mutation::SkipFence => "skip-fence",
             Mutation::SkipFsync => "skip-fsync",

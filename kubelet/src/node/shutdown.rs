@@ -25,7 +25,7 @@ use crate::{
     node::context::Context,
     pod::{
         inbox::Stage,
-        worker_state::{Eviction, WorkerState},
+        worker_state::{Eviction, SHUTDOWN_REASON, WorkerState},
     },
 };
 
@@ -144,7 +144,7 @@ async fn terminate_all(context: &Context) {
             group.iter().filter_map(|pod| Some((pod, context.workers.inbox(pod.uid())?)))
         {
             inbox.evict(Eviction {
-                reason: "Terminated",
+                reason: SHUTDOWN_REASON,
                 message: "Pod was terminated in response to imminent node shutdown.".to_owned(),
                 is_disruption: true,
                 grace_period: pod.grace_period().min(period),

@@ -30,6 +30,7 @@ use crate::{
         admission::{self, NodeFeatures, Rejection},
         lifecycle::{KillReason, PodAction},
         resize::Allocation,
+        withdrawal::Withdrawal,
         worker_state::Operation,
     },
     runtime::features::apparmor_is_enabled,
@@ -71,6 +72,8 @@ pub struct OperationContext {
     pub mounted: MountedVolumes,
     /// Set while the operation can be cancelled.
     pub cancellable: Cancellable,
+    /// What stop signals wait for.
+    pub withdrawal: Option<Withdrawal>,
 }
 
 /// The sandbox in which containers are created.

@@ -39,6 +39,7 @@ use crate::{
         resize::with_allocation,
         status,
         status_reporter::StatusReporter,
+        withdrawal::{self, Withdrawal},
         worker_state::{Failure, Operation, Volumes, WorkerState},
     },
     volumes::MountedVolumes,
@@ -73,6 +74,7 @@ pub struct Worker {
     operations: FuturesUnordered<InFlight>,
     /// Running stops of containers: when they send SIGKILL, and how to abort them.
     kills: BTreeMap<String, (Instant, AbortHandle)>,
+    withdrawal: Option<Withdrawal>,
     /// Running operations that may be cancelled at times: whether they can be now, and how.
     cancellable: BTreeMap<Operation, (Cancellable, AbortHandle)>,
     backoff_events: BackoffEvents,
@@ -104,6 +106,7 @@ impl Worker {
             mounted: MountedVolumes::default(),
             operations: FuturesUnordered::new(),
             kills: BTreeMap::new(),
+            withdrawal: None,
             pending_exits: BTreeMap::new(),
             needs_volume_refresh: false,
             pending_since,
@@ -324,6 +327,11 @@ impl Worker {
                 // The grace period became shorter: replace the running stop.
                 handle.abort();
             }
+            if *reason != KillReason::PodEnds || !withdrawal::applies(&self.pod, &self.state) {
+                self.withdrawal = None;
+            } else if self.withdrawal.is_none() {
+                self.withdrawal = withdrawal::begin(&self.context, &self.pod, runtime, *grace);
+            }
             let (future, handle) =
                 abortable(operations::execute(self.pod_context(runtime), action.clone()));
             self.kills.insert(id.clone(), (kills_at, handle));
@@ -378,6 +386,7 @@ impl Worker {
             }),
             mounted: self.mounted.clone(),
             cancellable: Cancellable::default(),
+            withdrawal: self.withdrawal.clone(),
         }
     }
 

@@ -40,6 +40,9 @@ pub struct WorkerState {
     pub torn_down: bool,
 }
 
+/// The reason of an [`Eviction`] by a shutdown of the node.
+pub const SHUTDOWN_REASON: &str = "Terminated";
+
 /// Why a pod is evicted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eviction {
@@ -161,6 +164,11 @@ pub struct ProbeResults {
 }
 
 impl WorkerState {
+    /// Whether the pod's turn has come in a shutdown of the node.
+    pub fn ends_with_node(&self) -> bool {
+        self.evicted.as_ref().is_some_and(|eviction| eviction.reason == SHUTDOWN_REASON)
+    }
+
     /// Lengthens the back-off of a container that has ended and starts again. Another image gets a new one.
     pub fn count_restart(
         &mut self,

@@ -63,15 +63,21 @@ impl Backend {
         Backend { protocol, endpoints, next, start: Instant::now() }
     }
 
-    /// Replaces the endpoints. Requests under way end on those that are removed.
-    pub(crate) fn update(&self, addresses: &BTreeSet<SocketAddr>) {
+    /// Replaces the endpoints, and returns the added ones. Requests under way end on those that are
+    /// removed.
+    pub(crate) fn update(&self, addresses: &BTreeSet<SocketAddr>) -> Vec<Arc<Endpoint>> {
         let old = self.endpoints.load();
         if old.iter().map(|endpoint| &endpoint.address).eq(addresses) {
-            return;
+            return Vec::new();
         }
+        let mut added = Vec::new();
         let known = |address: &SocketAddr| {
-            let place = old.binary_search_by_key(address, |endpoint| endpoint.address);
-            place.map_or_else(|_| Arc::new(Endpoint::new(*address)), |place| old[place].clone())
+            if let Ok(place) = old.binary_search_by_key(address, |endpoint| endpoint.address) {
+                return old[place].clone();
+            }
+            let endpoint = Arc::new(Endpoint::new(*address));
+            added.push(endpoint.clone());
+            endpoint
         };
         let new: Vec<Arc<Endpoint>> = addresses.iter().map(known).collect();
         for endpoint in old.iter().filter(|endpoint| !addresses.contains(&endpoint.address)) {
@@ -79,6 +85,7 @@ impl Backend {
             endpoint.forget_idle();
         }
         self.endpoints.store(Arc::new(new));
+        added
     }
 
     /// The endpoint for the next request: in turns, and the less busy one of two. Those in `tried`

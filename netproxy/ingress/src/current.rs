@@ -25,6 +25,7 @@ use crate::{
     ports::holders,
     proxy::Proxy,
     secrets::Secrets,
+    usage::Usage,
 };
 
 /// A Secret with what was read from it.
@@ -46,6 +47,7 @@ pub(crate) struct Current {
     /// Services that rules name, whether they exist or not, and those that hold a port.
     pub(crate) named: BTreeSet<ObjectKey>,
     pub(crate) backends: HashMap<BackendKey, Arc<Backend>>,
+    pub(crate) usage: Arc<Usage>,
     pub(crate) metrics: HashMap<Labels, Arc<Requests>>,
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) certificates: Arc<Certificates>,
@@ -69,13 +71,19 @@ impl Current {
         let changed =
             self.backends.iter().filter(|(key, _)| pending.endpoints.contains(&key.service));
         for (key, backend) in changed {
-            backend.update(&endpoints::addresses(&self.changes.slices(&key.service), &key.port));
+            self.update_backend(key, backend);
         }
+    }
+
+    fn update_backend(&self, key: &BackendKey, backend: &Backend) {
+        let addresses = endpoints::addresses(&self.changes.slices(&key.service), &key.port);
+        self.usage.add(&backend.update(&addresses));
     }
 
     /// Closes connections to pods that are not needed any more.
     pub(crate) fn close_idle(&self) {
         self.backends.values().for_each(|backend| backend.close_idle());
+        self.usage.forget_unused();
     }
 
     fn update_all(&mut self) {
@@ -111,7 +119,7 @@ impl Current {
             Arc::new(LiveTarget { target, backend, metrics })
         });
         for (key, backend) in &self.backends {
-            backend.update(&endpoints::addresses(&self.changes.slices(&key.service), &key.port));
+            self.update_backend(key, backend);
         }
         self.proxy.routes.store(Arc::new(routes));
         self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);

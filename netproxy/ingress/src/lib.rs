@@ -41,10 +41,12 @@ pub mod service;
 mod threads;
 mod upgrade;
 mod upstream;
+mod usage;
 mod when_woken;
 
 pub use observed::Objects;
 pub use service::{Destination, Options, Service};
+pub use usage::Usage;
 
 #[cfg(test)]
 mod tests;

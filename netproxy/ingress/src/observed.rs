@@ -41,6 +41,8 @@ pub(crate) struct Pending {
     pub(crate) services: BTreeSet<ObjectKey>,
     /// Services with other endpoints.
     pub(crate) endpoints: BTreeSet<ObjectKey>,
+    /// The highest resource version of the changed EndpointSlices.
+    pub(crate) revision: u64,
 }
 
 impl Changes {
@@ -57,6 +59,7 @@ impl Changes {
         old: Option<&EndpointSlice>,
         new: Option<&Arc<EndpointSlice>>,
     ) {
+        let revision = new.and_then(|new| new.metadata.resource_version.as_ref()?.parse().ok());
         let (old, new) =
             (old.and_then(service_of), new.and_then(|new| Some((service_of(new)?, new))));
         let mut slices = self.slices.lock();
@@ -74,7 +77,9 @@ impl Changes {
             changed.insert(service);
         }
         drop(slices);
-        self.pending.lock().endpoints.append(&mut changed);
+        let mut pending = self.pending.lock();
+        pending.endpoints.append(&mut changed);
+        pending.revision = pending.revision.max(revision.unwrap_or(0));
         self.changed.notify_one();
     }
 

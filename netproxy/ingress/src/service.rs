@@ -29,6 +29,7 @@ use crate::{
     ports::{self, PortNumbers},
     proxy::Proxy,
     secrets::Secrets,
+    usage::Usage,
 };
 
 /// How often idle connections to pods are looked through.
@@ -56,6 +57,7 @@ pub struct Service {
     options: Options,
     client: Client,
     objects: Objects,
+    usage: Arc<Usage>,
 }
 
 fn is_labelled(node: Option<&Arc<Node>>) -> Option<bool> {
@@ -66,7 +68,12 @@ fn is_labelled(node: Option<&Arc<Node>>) -> Option<bool> {
 impl Service {
     /// The Ingress of a node, which watches through `client`.
     pub fn new(options: Options, client: Client, objects: Objects) -> Service {
-        Service { options, client, objects }
+        Service { options, client, objects, usage: Arc::default() }
+    }
+
+    /// It records in `usage` which endpoints have requests.
+    pub fn recording(self, usage: Arc<Usage>) -> Service {
+        Service { usage, ..self }
     }
 
     /// Runs until the tasks are stopped.
@@ -115,6 +122,7 @@ impl Service {
         let ports = self.options.http_port.into_iter().chain(self.options.https_port).collect();
         let node = self.options.node_name;
         let events = EventRecorder::start(self.client, "ingress", &node, tasks);
+        self.usage.advance(0);
         let mut current = Current {
             node,
             objects: self.objects,
@@ -126,6 +134,7 @@ impl Service {
             read: BTreeMap::new(),
             named: BTreeSet::new(),
             backends: HashMap::new(),
+            usage: self.usage,
             metrics: HashMap::new(),
             proxy,
             certificates,
@@ -140,6 +149,7 @@ impl Service {
                 () = changes.changed.notified() => {
                     let pending = std::mem::take(&mut *changes.pending.lock());
                     current.update(&pending);
+                    current.usage.advance(pending.revision);
                 }
                 _ = idle_check.tick() => {
                     current.close_idle();

@@ -19,7 +19,9 @@ use crate::{
     nftables::Netlink,
     observed::{Observed, PendingChanges, zone_of},
     plan::{self, LocalNode, Route},
-    policy, routes,
+    policy,
+    routed::{self, Routed},
+    routes,
     ruleset::{self, Affinities, Flow, Networks, Table},
 };
 
@@ -49,6 +51,7 @@ pub(super) fn choose_fallback(
 pub(super) struct KernelState<'a> {
     options: &'a Options,
     policies: &'a policy::Observed,
+    routed: &'a Routed,
     fallback: fallback::Rules,
     firewall: Firewall,
     pub(super) listeners: Listeners,
@@ -69,6 +72,7 @@ impl KernelState<'_> {
     pub(super) fn new<'a>(
         options: &'a Options,
         policies: &'a policy::Observed,
+        routed: &'a Routed,
         listeners: Listeners,
         offers: Offers,
     ) -> KernelState<'a> {
@@ -76,6 +80,7 @@ impl KernelState<'_> {
         KernelState {
             options,
             policies,
+            routed,
             fallback: fallback::Rules::default(),
             firewall: Firewall::new(options.cluster_cidrs.clone(), options.dns_addresses.clone()),
             listeners,
@@ -100,6 +105,7 @@ impl KernelState<'_> {
 
     pub(super) fn reset(&mut self) {
         self.needs_full_sync = true;
+        self.routed.reset();
         self.fallback = fallback::Rules::default();
     }
 
@@ -107,6 +113,7 @@ impl KernelState<'_> {
         &mut self,
         observed: &Observed,
         pending: &PendingChanges,
+        revision: u64,
     ) -> Result<(), ruleset::Error> {
         let started = std::time::Instant::now();
         METRICS.service_changes.inc_by(pending.service_changes);
@@ -126,6 +133,7 @@ impl KernelState<'_> {
         if pending.nodes || self.needs_full_sync {
             self.sync_fallback(observed).await;
         }
+        let mut endpoints = Vec::new();
         let changes = {
             let state = observed.read();
             if pending.endpoint_changes > 0 || self.needs_full_sync {
@@ -143,8 +151,9 @@ impl KernelState<'_> {
                 let in_use = shared.map(|service| plan::ports_in_use(service, &slices, here));
                 self.listeners.set_in_use(key, in_use);
                 self.offers.set(key, service.map(|service| &**service), &slices, name);
-                let routes = service.map(|s| plan::routes(s, &slices, here));
-                (key.clone(), routes.unwrap_or_default())
+                let routes = service.map(|s| plan::routes(s, &slices, here)).unwrap_or_default();
+                endpoints.push((key.clone(), routed::endpoints(&routes)));
+                (key.clone(), routes)
             });
             let services: Vec<(ObjectKey, Vec<Route>)> = services.collect();
             self.listeners.report();
@@ -152,6 +161,9 @@ impl KernelState<'_> {
             self.table.change(services, &self.hairpins, &self.nodes, &balancers)
         };
         self.commit(changes.transaction).await?;
+        if self.options.serves_services {
+            self.routed.committed(revision, endpoints);
+        }
         let node = observed.read().node(&self.options.node_name).cloned();
         self.offers.publish(node.as_deref());
         self.stale_flows.extend(changes.stale_flows);

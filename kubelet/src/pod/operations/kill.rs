@@ -1,4 +1,5 @@
-//! Stops a container: pre-stop hook, stop signal, SIGKILL after the grace period.
+//! Stops a container: pre-stop hook and withdrawal from Services, stop signal, SIGKILL after the
+//! grace period.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use kontiki_kubelet_core::spec::PodExt;
 use tokio::time::{Instant, timeout};
 
 use super::{OperationContext, OperationResult, hooks, kill_message};
-use crate::pod::lifecycle::KillReason;
+use crate::pod::{lifecycle::KillReason, withdrawal};
 
 /// The grace period that is left for a container after a hook that used all of it.
 const MINIMUM_GRACE: Duration = Duration::from_secs(2);
@@ -22,6 +23,36 @@ pub(super) async fn kill(
     let OperationContext { context, pod, .. } = pod_context;
     context.node.event(pod, Some(name), "Killing", &kill_message(name, reason));
     let started = Instant::now();
+    let hook = async {
+        pre_stop(pod_context, id, name, grace).await;
+        started.elapsed()
+    };
+    let withdrawn = async {
+        if let Some(wait) = pod_context.withdrawal.clone() {
+            // The grace period may have become shorter since the wait began.
+            let _ = timeout(withdrawal::limit(grace), wait).await;
+        }
+    };
+    let (hook_took, ()) = tokio::join!(hook, withdrawn);
+    let left = grace_left(grace, hook_took, started.elapsed());
+    match context.runtime.stop_container(id, left).await {
+        Ok(()) => OperationResult::Done,
+        Err(error) => {
+            OperationResult::Failed { reason: "FailedKillPod", message: error.message().to_owned() }
+        }
+    }
+}
+
+/// The time from the stop signal to SIGKILL. The runtime counts whole seconds, so a wait after the
+/// hook is rounded down: SIGKILL never comes sooner because of it.
+fn grace_left(grace: Duration, hook_took: Duration, elapsed: Duration) -> Duration {
+    let after_hook = grace.saturating_sub(hook_took).max(MINIMUM_GRACE.min(grace));
+    let waited = elapsed.saturating_sub(hook_took).min(withdrawal::limit(grace));
+    after_hook.saturating_sub(Duration::from_secs(waited.as_secs()))
+}
+
+async fn pre_stop(pod_context: &OperationContext, id: &str, name: &str, grace: Duration) {
+    let OperationContext { context, pod, .. } = pod_context;
     let container = pod.container(name);
     let container = container.as_deref();
     let hook = container
@@ -40,11 +71,26 @@ pub(super) async fn kill(
             context.node.warning(pod, Some(name), "FailedPreStopHook", &message);
         }
     }
-    let left = grace.saturating_sub(started.elapsed()).max(MINIMUM_GRACE.min(grace));
-    match context.runtime.stop_container(id, left).await {
-        Ok(()) => OperationResult::Done,
-        Err(error) => {
-            OperationResult::Failed { reason: "FailedKillPod", message: error.message().to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hook_and_withdrawal_count_towards_the_grace_period() {
+        for (grace, hook_took, elapsed, expected) in [
+            (30.0, 0.0, 0.1, 30),
+            (30.0, 0.0, 2.0, 28),
+            (30.0, 5.0, 5.0, 25),
+            (30.0, 30.0, 30.0, 2),
+            (2.0, 0.0, 1.0, 1),
+            (1.0, 0.0, 0.5, 1),
+            (1.0, 0.0, 3.0, 1),
+            (0.0, 0.0, 0.0, 0),
+        ] {
+            let times = [grace, hook_took, elapsed].map(Duration::from_secs_f64);
+            assert_eq!(grace_left(times[0], times[1], times[2]).as_secs(), expected, "{times:?}");
         }
     }
 }

@@ -172,6 +172,10 @@ fn containers_ready(
 
 /// Ready depends on the containers and on the pod's readiness gates.
 fn ready(input: StatusInput<'_>, containers: &ConditionState) -> ConditionState {
+    // Such a pod has no deletion timestamp that would take it out of its Services.
+    if containers.holds && input.state.ends_with_node() {
+        return ConditionState::no("NodeShutdown", None);
+    }
     let gates = input.pod.pod_spec().readiness_gates.iter().flatten();
     let unmet: Vec<String> = gates
         .filter(|gate| {

@@ -1,0 +1,97 @@
+//! What the containers of a pod behind a Service wait for before their stop signal: that no node
+//! sends it new connections, and that those which it has have ended.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::Object;
+use kontiki_base::backoff::Backoff;
+use kontiki_kubelet_core::{metrics::Histogram, spec::PodExt};
+use tokio::{
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{
+    node::context::Context,
+    pod::{observed::PodRuntimeStatus, worker_state::WorkerState},
+    resources::hierarchy::container_cgroup,
+    stats::connections,
+};
+
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// For the first packet of a connection that a node translated just before its rules changed. The
+/// node's confirmation has gone a longer way already, through a server.
+const TRANSIT: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_millis(320);
+
+static WAIT_SECONDS: Histogram = Histogram::new(
+    "kubelet_endpoint_withdrawal_duration_seconds",
+    "Time that the stop signal of a pod behind a Service was held back.",
+    &["result"],
+)
+.with_buckets(&[0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.5]);
+
+/// The wait of one pod, which all its containers share.
+pub type Withdrawal = Shared<BoxFuture<'static, ()>>;
+
+/// The longest wait. A container keeps at least half of its grace period.
+pub(crate) fn limit(grace: Duration) -> Duration {
+    WAIT_MAX.min(grace / 2)
+}
+
+/// Whether a pod leaves its Services while its containers still run. A forced deletion waits for
+/// nothing: the pod's successor may be starting already.
+pub(crate) fn applies(pod: &Pod, state: &WorkerState) -> bool {
+    !state.removed && (pod.is_deleting() || state.ends_with_node())
+}
+
+/// Begins the wait; `None` if the pod is behind no Service.
+pub(crate) fn begin(
+    context: &Context,
+    pod: &Arc<Pod>,
+    runtime: &PodRuntimeStatus,
+    grace: Duration,
+) -> Option<Withdrawal> {
+    let sandbox = container_cgroup(&context.cgroups().pod(pod), &runtime.ready_sandbox()?.id);
+    let published = if pod.is_static() { context.cache.mirror(pod)? } else { pod.clone() };
+    let confirmed = context.options.pod_network.withdrawn(&published)?;
+    let (started, name) = (Instant::now(), pod.log_name());
+    let deadline = started + limit(grace);
+    let wait = async move {
+        let result = match timeout_at(deadline, confirmed).await {
+            Ok(endpoints) => match timeout_at(deadline, closed(sandbox, endpoints)).await {
+                Ok(()) => "drained",
+                Err(_) => "connections_open",
+            },
+            Err(_) => "unconfirmed",
+        };
+        WAIT_SECONDS.observe(&[result], started.elapsed());
+        tracing::debug!(pod = name, result, took = ?started.elapsed(), "withdrew endpoints");
+    };
+    Some(wait.boxed().shared())
+}
+
+/// Waits until the sandbox in a cgroup has no TCP connection at the endpoints.
+async fn closed(cgroup: String, endpoints: Vec<SocketAddr>) {
+    // The kernel walks the sockets of the whole machine for each list, and all pods may end at once.
+    static READERS: Semaphore = Semaphore::const_new(2);
+    let mut pauses = Backoff::new(TRANSIT, POLL_MAX);
+    loop {
+        sleep(pauses.next_exact_delay()).await;
+        let (permit, cgroup, endpoints) =
+            (READERS.acquire().await, cgroup.clone(), endpoints.clone());
+        let are_open = spawn_blocking(move || {
+            let _permit = permit;
+            connections::are_open(&cgroup, &endpoints)
+        });
+        if !are_open.await.unwrap_or(false) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The endpoints that get requests, or still have some. A pod that ends waits until no node has it
+//! among them.
+
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::{Arc, Weak},
+};
+
+use parking_lot::Mutex;
+
+use crate::backend::Endpoint;
+
+/// The endpoints in use. Backends and requests own them, so requests pay nothing for this.
+#[derive(Default)]
+pub struct Usage(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Of the latest EndpointSlice in the backends; `None` while Ingress follows none.
+    revision: Option<u64>,
+    endpoints: HashMap<SocketAddr, Vec<Weak<Endpoint>>>,
+}
+
+impl Usage {
+    /// Whether the endpoints have no request, and get none by EndpointSlices up to `revision`.
+    pub fn is_free_of(&self, revision: u64, endpoints: &[SocketAddr]) -> bool {
+        let state = self.0.lock();
+        let mut known = endpoints.iter().filter_map(|one| state.endpoints.get(one)).flatten();
+        state.revision.is_none_or(|own| own >= revision) && known.all(|one| one.strong_count() == 0)
+    }
+
+    pub(crate) fn add(&self, endpoints: &[Arc<Endpoint>]) {
+        let mut state = self.0.lock();
+        for endpoint in endpoints {
+            state.endpoints.entry(endpoint.address).or_default().push(Arc::downgrade(endpoint));
+        }
+    }
+
+    /// Records that the backends follow EndpointSlices up to `revision`.
+    pub(crate) fn advance(&self, revision: u64) {
+        let mut state = self.0.lock();
+        state.revision = state.revision.max(Some(revision));
+    }
+
+    pub(crate) fn forget_unused(&self) {
+        self.0.lock().endpoints.retain(|_, endpoints| {
+            endpoints.retain(|endpoint| endpoint.strong_count() > 0);
+            !endpoints.is_empty()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use kontiki_api::ingress::annotations::Protocol;
+
+    use super::*;
+    use crate::backend::Backend;
+
+    #[tokio::test]
+    async fn a_removed_endpoint_is_in_use_until_its_last_request_ends() {
+        let (usage, pod) = (Usage::default(), [SocketAddr::from(([10, 42, 0, 5], 80))]);
+        assert!(usage.is_free_of(7, &pod), "this node serves no Ingress");
+        usage.advance(6);
+        assert!(!usage.is_free_of(7, &pod), "it lags, and may still add the endpoint");
+        let backend = Backend::new(Protocol::Http1);
+        usage.add(&backend.update(&pod.into()));
+        usage.advance(7);
+        assert!(!usage.is_free_of(7, &pod));
+        let request = backend.choose(&[]).unwrap();
+        backend.update(&BTreeSet::new());
+        usage.forget_unused();
+        assert!(!usage.is_free_of(7, &pod));
+        drop(request);
+        assert!(usage.is_free_of(7, &pod));
+    }
+}
