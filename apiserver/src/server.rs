@@ -200,6 +200,11 @@ impl ApiServer {
         self.state.authenticator.tokens.clone()
     }
 
+    /// The watch caches, for parts of the server that need no copy of their own.
+    pub fn caches(&self) -> Arc<Caches> {
+        self.state.caches.clone()
+    }
+
     /// Number of upgraded connections, such as `exec`.
     pub fn open_streams(&self) -> usize {
         self.state.streams.count()

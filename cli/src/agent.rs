@@ -1,6 +1,7 @@
 //! `kontiki agent`: the kubelet and the service proxy with the certificates of their node.
 
 pub(crate) mod allocator;
+mod confirmations;
 mod host_ports;
 pub(crate) mod metrics;
 pub(crate) mod node;
@@ -10,7 +11,7 @@ pub(crate) mod tunnels;
 use std::time::Duration;
 
 use anyhow::Result;
-use kontiki_base::{tasks::Tasks, tls, tunnel::Channels};
+use kontiki_base::{tasks::Tasks, tls};
 use kontiki_client::{Client, ServerList};
 use kontiki_config::Common;
 use kontiki_heartbeat::agent::Heartbeats;
@@ -73,8 +74,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         others: followed.clone(),
         tls: tls::renewable_client_config(&identity.roots, &node.client, &[b"h2"])?,
     };
-    node::start(&config, &identity, &client, beats, &tasks);
-    let channels = Channels::default();
+    let channels = node::start(&config, &identity, &client, beats, &tasks);
     tunnels::start(&identity, node.client, followed, channels, &tasks)?;
     let outcome = signals.stopped(&tasks).await;
     if tokio::time::timeout(DRAIN_MAX, tasks.stop()).await.is_err() {

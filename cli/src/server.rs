@@ -16,6 +16,7 @@
 mod announcements;
 mod clients;
 mod components;
+mod confirmations;
 mod controller_history;
 mod foundation;
 mod services;
@@ -27,7 +28,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result};
 use kontiki_api::user::UserInfo;
 use kontiki_apiserver::ApiServer;
-use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates, tunnel::Channels};
+use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates};
 use kontiki_client::Client;
 use kontiki_config::Server;
 use kontiki_heartbeat::agent::Heartbeats;
@@ -120,6 +121,7 @@ impl Running {
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
         kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
+        confirmations::serve(&api);
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
@@ -214,8 +216,8 @@ impl Running {
             others: lists.others,
             tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
         };
-        node::start(&config.common, &identity, &client, servers, &self.component_tasks);
-        let channels = Channels::default();
+        let channels =
+            node::start(&config.common, &identity, &client, servers, &self.component_tasks);
         tunnels::start(&identity, credentials, lists.all, channels, &self.component_tasks)
     }
 

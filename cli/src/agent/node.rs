@@ -3,12 +3,14 @@
 use std::{
     net::{IpAddr, Ipv6Addr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
 };
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{Credentials, Roots},
+    tunnel::Channels,
 };
 use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Common, Component};
@@ -17,7 +19,7 @@ use kontiki_host::node_record::NodeRecord;
 use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
-use super::host_ports;
+use super::{confirmations, host_ports};
 
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
@@ -35,25 +37,23 @@ pub(crate) struct NodeIdentity {
     pub(crate) heartbeats: Heartbeats,
 }
 
-/// Starts the kubelet, the service proxy and Ingress.
+/// Starts the kubelet, the service proxy and Ingress. Returns their channels for the tunnels.
 pub(crate) fn start(
     config: &Common,
     identity: &NodeIdentity,
     client: &Client,
     servers: Servers,
     tasks: &Tasks,
-) {
+) -> Channels {
     let proxy = kontiki_netproxy::Service::new(proxy_options(config, identity), client.clone());
     let proxy = proxy.announcing(servers);
     let policies = proxy.policies();
     let prepare = move |pod: &Pod, addresses: &[IpAddr]| policies.prepare(pod, addresses);
+    let (mut channels, usage) = (Channels::default(), Arc::new(kontiki_ingress::Usage::default()));
+    let network =
+        confirmations::connect(PodNetwork::new(prepare), &proxy, usage.clone(), &mut channels);
     let options = kontiki_kubelet::Options {
-        pod_network: host_ports::start(
-            PodNetwork::new(prepare),
-            &identity.addresses,
-            &identity.cluster,
-            tasks,
-        ),
+        pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),
         ..kubelet_options(config, identity)
     };
@@ -75,13 +75,14 @@ pub(crate) fn start(
         tracing::info!(?disabled, "the cluster has disabled components of its nodes");
     }
     if !identity.cluster.runs(Component::Ingress) {
-        return;
+        return channels;
     }
     let options = config.ingress.options(&identity.name);
     let objects = kontiki_ingress::Objects { services, slices, nodes };
-    let ingress = kontiki_ingress::Service::new(options, client.clone(), objects);
+    let ingress = kontiki_ingress::Service::new(options, client.clone(), objects).recording(usage);
     let ingress_tasks = tasks.clone();
     tasks.spawn(INGRESS, async move { ingress.run(&ingress_tasks).await });
+    channels
 }
 
 /// A worker has to start on a full disk too.

@@ -1,0 +1,94 @@
+//! Collects the nodes' confirmations for pods that end, by the pods and nodes in the watch cache.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use k8s_openapi::api::core::v1::Node;
+use kontiki_api::{Object, taints};
+use kontiki_apiserver::{ApiServer, cache::Caches};
+use kontiki_confirmation::{CHANNEL, Cluster, Server};
+use kontiki_raft::Revision;
+use parking_lot::Mutex;
+
+/// How long a list of live nodes is used, so that many questions share one.
+const LIST_AGE_MAX: Duration = Duration::from_millis(250);
+
+/// Opens the channel on the tunnel of every agent.
+pub(super) fn serve(api: &ApiServer) {
+    let server = Server::new(Cached { caches: api.caches(), nodes: Mutex::default() });
+    api.agents().serve(CHANNEL, move |channel| server.clone().serve(channel));
+}
+
+struct Cached {
+    caches: Arc<Caches>,
+    nodes: Mutex<Nodes>,
+}
+
+#[derive(Default)]
+struct Nodes {
+    listed_at: Option<Instant>,
+    live: Arc<[String]>,
+    /// Whether each node was live at a revision, so that only changed ones are decoded.
+    known: BTreeMap<String, (Revision, bool)>,
+}
+
+impl Cluster for Cached {
+    fn pod_addresses(&self, node: &str, namespace: &str, name: &str) -> Option<Vec<IpAddr>> {
+        let pod = self.caches.get("", "pods", namespace, name);
+        let pod = pod.filter(|pod| pod.field("spec.nodeName") == Some(node))?.value();
+        let addresses = pod["status"]["podIPs"].as_array().into_iter().flatten();
+        Some(addresses.filter_map(|address| address["ip"].as_str()?.parse().ok()).collect())
+    }
+
+    fn live_nodes(&self) -> Arc<[String]> {
+        let mut nodes = self.nodes.lock();
+        if nodes.listed_at.is_none_or(|at| at.elapsed() > LIST_AGE_MAX) {
+            let mut known = BTreeMap::new();
+            for node in self.caches.in_namespace("", "nodes", "") {
+                let is_live = match nodes.known.get(node.name()) {
+                    Some((revision, was_live)) if *revision == node.revision => *was_live,
+                    _ => node.with_json(Node::decode).ok().is_none_or(|node| is_live(&node)),
+                };
+                known.insert(node.name().to_owned(), (node.revision, is_live));
+            }
+            let live = known.iter().filter(|(_, (_, is_live))| *is_live);
+            let live = live.map(|(name, _)| name.clone()).collect();
+            *nodes = Nodes { listed_at: Some(Instant::now()), live, known };
+        }
+        nodes.live.clone()
+    }
+}
+
+/// Heartbeats do not decide this: the rules of a node whose agent is old or restarts are in use too.
+fn is_live(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status != "Unknown")
+        && !taints::is_unreachable(node)
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_live_until_the_cluster_takes_it_for_lost() {
+        for (ready, taint, expected) in [
+            ("True", "node.kubernetes.io/unschedulable", true),
+            ("False", "node.kubernetes.io/not-ready", true),
+            ("True", "node.kubernetes.io/unreachable", false),
+            ("Unknown", "other", false),
+        ] {
+            let node = json!({
+                "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            });
+            assert_eq!(is_live(&Node::from_value(node).unwrap()), expected, "{ready} {taint}");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! A node's part: it asks about its own pods, and confirms for those of all nodes.
+
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use k8s_openapi::api::{
+    core::v1::{Pod, Service},
+    discovery::v1::EndpointSlice,
+};
+use kontiki_api::Object;
+use kontiki_base::{
+    backoff::Backoff,
+    tunnel::{Channel, ChannelError},
+};
+use kontiki_client::Store;
+use parking_lot::Mutex;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+};
+
+use crate::{
+    endpoints,
+    wire::{
+        Ask, ENDPOINTS_MAX, IDS_MAX, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, Removal, ToAgent,
+        ToServer,
+    },
+};
+
+/// How often open checks are looked at. An event for each ended request would slow Ingress down.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(80);
+/// When one more server is asked. The former may be gone, or lack the tunnel of a node.
+const NEXT_SERVER_AFTER: Duration = Duration::from_millis(300);
+
+type IsFree = dyn Fn(u64, &[SocketAddr]) -> bool + Send + Sync;
+/// Takes questions for one server, each with the place for its confirmation.
+type Link = mpsc::Sender<(Ask, mpsc::Sender<()>)>;
+
+/// The confirmations of one node.
+pub struct Agent {
+    services: Store<Service>,
+    slices: Store<EndpointSlice>,
+    is_free: Box<IsFree>,
+    links: Mutex<Vec<Link>>,
+    next_id: AtomicU64,
+}
+
+impl Agent {
+    /// `is_free` tells whether this node follows EndpointSlices up to a revision, and uses none of
+    /// some endpoints. It must be quick.
+    pub fn new(
+        services: Store<Service>,
+        slices: Store<EndpointSlice>,
+        is_free: impl Fn(u64, &[SocketAddr]) -> bool + Send + Sync + 'static,
+    ) -> Arc<Agent> {
+        let (links, next_id) = (Mutex::default(), AtomicU64::new(0));
+        Arc::new(Agent { services, slices, is_free: Box::new(is_free), links, next_id })
+    }
+
+    /// The endpoints of an ending pod once no live node uses them, which may be never. `None` if
+    /// the pod is behind no Service.
+    pub fn withdrawn(
+        self: &Arc<Self>,
+        pod: &Arc<Pod>,
+    ) -> Option<BoxFuture<'static, Vec<SocketAddr>>> {
+        let is_synced = self.services.revision() > 0;
+        let services = self.services.namespace(pod.namespace());
+        if is_synced && !services.iter().any(|service| endpoints::leaves(pod, service)) {
+            return None;
+        }
+        Some(self.clone().withdraw(pod.clone()).boxed())
+    }
+
+    async fn withdraw(self: Arc<Self>, pod: Arc<Pod>) -> Vec<SocketAddr> {
+        self.services.synced().await;
+        let namespace = pod.namespace();
+        let removal = until(|| {
+            let services = self.services.namespace(namespace);
+            endpoints::removal(&pod, &services, &self.slices.namespace(namespace))
+        });
+        let removal = removal.await;
+        if removal.endpoints.len() > ENDPOINTS_MAX {
+            return std::future::pending().await;
+        }
+        if !removal.endpoints.is_empty() {
+            // This node first. When all pods of a Service end, they stay in the rules everywhere,
+            // and no message is sent about any of them.
+            until(|| self.is_free_of(&removal).then_some(())).await;
+            let (id, namespace) = (self.next_id.fetch_add(1, Relaxed), namespace.to_owned());
+            let pod = pod.name().to_owned();
+            self.ask(&Ask { id, namespace, pod, removal: removal.clone() }).await;
+        }
+        removal.endpoints
+    }
+
+    fn is_free_of(&self, removal: &Removal) -> bool {
+        (self.is_free)(removal.revision, &removal.endpoints)
+    }
+
+    /// Asks one server after the other, until any of them confirms.
+    async fn ask(&self, ask: &Ask) {
+        let (reply, mut confirmed) = mpsc::channel(1);
+        let mut asked: Vec<Link> = Vec::new();
+        loop {
+            let mut links = self.links.lock().clone();
+            links.retain(|link| !asked.iter().any(|known| known.same_channel(link)));
+            let mut latest_first = links.into_iter().rev();
+            let taken =
+                latest_first.find(|link| link.try_send((ask.clone(), reply.clone())).is_ok());
+            asked.extend(taken);
+            if timeout(NEXT_SERVER_AFTER, confirmed.recv()).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Serves the channel of one server until it ends.
+    pub async fn serve(self: Arc<Self>, mut channel: Channel) {
+        if let Err(error) = self.exchange(&mut channel).await {
+            tracing::debug!(server = channel.peer, "confirmations have ended: {error}");
+        }
+    }
+
+    async fn exchange(&self, channel: &mut Channel) -> Result<(), ChannelError> {
+        let (link, mut questions) = mpsc::channel(PER_NODE_MAX);
+        self.links.lock().retain(|link| !link.is_closed());
+        self.links.lock().push(link);
+        let mut waiting: HashMap<u64, mpsc::Sender<()>> = HashMap::new();
+        let mut checks: Vec<OpenCheck> = Vec::new();
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! { biased;
+                Some((ask, reply)) = questions.recv() => {
+                    waiting.retain(|_, reply| !reply.is_closed());
+                    waiting.insert(ask.id, reply);
+                    channel.sender.send(&ToServer::Ask(ask)).await?;
+                }
+                message = channel.receiver.receive::<ToAgent>() => match message? {
+                    ToAgent::Check(new) => {
+                        let expires = Instant::now() + LIFETIME;
+                        let new = new.into_iter().take(QUESTIONS_MAX - checks.len());
+                        checks.extend(new.map(|(id, removal)| OpenCheck { id, removal, expires }));
+                    }
+                    ToAgent::Confirmed(id) => {
+                        if let Some(reply) = waiting.remove(&id) {
+                            let _ = reply.try_send(());
+                        }
+                    }
+                },
+                _ = polls.tick(), if !checks.is_empty() => {
+                    for ids in self.take_free(&mut checks).chunks(IDS_MAX) {
+                        channel.sender.send(&ToServer::Free(ids.to_vec())).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    fn take_free(&self, checks: &mut Vec<OpenCheck>) -> Vec<u64> {
+        let now = Instant::now();
+        checks.retain(|check| check.expires > now);
+        let free = checks.extract_if(.., |check| self.is_free_of(&check.removal));
+        free.map(|check| check.id).collect()
+    }
+}
+
+struct OpenCheck {
+    id: u64,
+    removal: Removal,
+    expires: Instant,
+}
+
+async fn until<T>(look: impl Fn() -> Option<T>) -> T {
+    let mut pauses = Backoff::new(POLL_INTERVAL, POLL_MAX);
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        sleep(pauses.next_exact_delay()).await;
+    }
+}

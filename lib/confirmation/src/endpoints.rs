@@ -1,0 +1,66 @@
+//! Which endpoints a pod leaves, by the Services and EndpointSlices of its namespace. Pure.
+
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+
+use k8s_openapi::api::{
+    core::v1::{Pod, Service},
+    discovery::v1::{Endpoint, EndpointSlice},
+};
+use kontiki_api::{Object, selector::labels};
+
+use crate::wire::Removal;
+
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+
+/// Whether the pod is an endpoint of a Service that gives it up when it ends. This goes by the
+/// selector, because the node's EndpointSlices may not have a young pod yet.
+pub(crate) fn leaves(pod: &Pod, service: &Service) -> bool {
+    let Some(spec) = &service.spec else { return false };
+    let selector = spec.selector.as_ref().filter(|pairs| !pairs.is_empty());
+    selector.is_some_and(|pairs| labels::contain(&pod.metadata.labels, pairs))
+        && pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some())
+        && spec.type_.as_deref() != Some("ExternalName")
+        && spec.publish_not_ready_addresses != Some(true)
+        && !service.is_deleting()
+}
+
+/// `None` until the slices of all its Services show that the pod ends.
+pub(crate) fn removal(
+    pod: &Pod,
+    services: &[Arc<Service>],
+    slices: &[Arc<EndpointSlice>],
+) -> Option<Removal> {
+    let (mut revision, mut endpoints) = (0_u64, BTreeSet::new());
+    for service in services.iter().filter(|service| leaves(pod, service)) {
+        let own = slices.iter().filter(|slice| service_of(slice) == Some(service.name()));
+        let entries: Vec<_> = own.filter_map(|slice| Some((slice, entry(pod, slice)?))).collect();
+        if entries.is_empty() || !entries.iter().all(|(_, entry)| shows_end(pod, entry)) {
+            return None;
+        }
+        for (slice, entry) in entries {
+            revision = revision.max(slice.metadata.resource_version.as_ref()?.parse().ok()?);
+            let address = entry.addresses.first()?.parse().ok()?;
+            let ports = slice.ports.iter().flatten();
+            let ports = ports.filter_map(|port| u16::try_from(port.port?).ok());
+            endpoints.extend(ports.map(|port| SocketAddr::new(address, port)));
+        }
+    }
+    Some(Removal { revision, endpoints: endpoints.into_iter().collect() })
+}
+
+fn service_of(slice: &EndpointSlice) -> Option<&str> {
+    slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL).map(String::as_str)
+}
+
+fn entry<'a>(pod: &Pod, slice: &'a EndpointSlice) -> Option<&'a Endpoint> {
+    slice.endpoints.iter().flatten().find(|entry| {
+        entry.target_ref.as_ref().is_some_and(|target| target.uid.as_deref() == Some(pod.uid()))
+    })
+}
+
+/// An entry that is merely not ready may be from before the pod became ready.
+fn shows_end(pod: &Pod, entry: &Endpoint) -> bool {
+    entry.conditions.as_ref().is_some_and(|all| {
+        all.ready == Some(false) && (all.terminating == Some(true) || !pod.is_deleting())
+    })
+}

@@ -1,0 +1,23 @@
+//! Confirmations that no node sends requests to a pod any more, so that it can get its stop signal.
+//!
+//! ```text
+//! the pod's agent -- Ask --> a server -- Check --> all live agents
+//!                 <- Confirmed --     <-- Free --
+//! ```
+//!
+//! Messages travel on a channel of the tunnels, and all state is in memory. There is no negative
+//! answer: whatever goes wrong, the kubelet's time limit ends the wait.
+
+mod agent;
+mod endpoints;
+mod server;
+mod wire;
+
+pub use self::{
+    agent::Agent,
+    server::{Cluster, Server},
+    wire::CHANNEL,
+};
+
+#[cfg(test)]
+mod tests;

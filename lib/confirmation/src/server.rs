@@ -1,0 +1,136 @@
+//! A server's part: it passes the question of one node on to all, and collects their answers.
+
+mod questions;
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use kontiki_base::tunnel::{Channel, ChannelError};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, sleep},
+};
+
+use self::questions::Questions;
+use crate::wire::{Ask, ENDPOINTS_MAX, PER_NODE_MAX, TO_SERVER_BYTES_MAX, ToAgent, ToServer};
+
+/// The pause between two rounds of checks to a node, for each connected node. Checks gather
+/// meanwhile, so the server's rate of messages does not grow with the cluster.
+const PAUSE_PER_NODE: Duration = Duration::from_micros(100);
+/// After so many messages of a node its channel is not read for a moment.
+const BURST: usize = 32;
+const BURST_PAUSE: Duration = Duration::from_millis(20);
+
+/// What a server knows of the cluster.
+pub trait Cluster: Send + Sync + 'static {
+    /// The addresses of a pod; `None` unless it is bound to `node`.
+    fn pod_addresses(&self, node: &str, namespace: &str, name: &str) -> Option<Vec<IpAddr>>;
+
+    /// The nodes that may send requests to pods, connected or not, sorted by name.
+    fn live_nodes(&self) -> Arc<[String]>;
+}
+
+/// Why a question is not passed on.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("there are too many questions")]
+    TooMany,
+    #[error("the pod is not on this node")]
+    ForeignPod,
+    #[error("the endpoints are too many, or not the pod's")]
+    Endpoints,
+}
+
+/// The confirmations of one server.
+pub struct Server {
+    cluster: Box<dyn Cluster>,
+    questions: Mutex<Questions>,
+    added: watch::Sender<()>,
+}
+
+impl Server {
+    pub fn new(cluster: impl Cluster) -> Arc<Server> {
+        let (questions, added) = (Mutex::default(), watch::Sender::new(()));
+        Arc::new(Server { cluster: Box::new(cluster), questions, added })
+    }
+
+    /// Serves the channel of one node until it ends.
+    pub async fn serve(self: Arc<Self>, channel: Channel) {
+        let Channel { peer: node, mut sender, mut receiver, .. } = channel;
+        receiver.limit(TO_SERVER_BYTES_MAX);
+        let (outbox, mut outgoing) = mpsc::channel::<ToAgent>(1);
+        let (reply, mut confirmed) = mpsc::channel::<u64>(PER_NODE_MAX);
+        let read = async {
+            loop {
+                for _ in 0..BURST {
+                    match receiver.receive::<ToServer>().await {
+                        Ok(message) => self.handle(&node, message, &reply),
+                        Err(error) => return error,
+                    }
+                }
+                sleep(BURST_PAUSE).await;
+            }
+        };
+        let write = async {
+            loop {
+                let message = tokio::select! { biased;
+                    Some(id) = confirmed.recv() => ToAgent::Confirmed(id),
+                    Some(checks) = outgoing.recv() => checks,
+                };
+                if let Err(error) = sender.send(&message).await {
+                    return error;
+                }
+            }
+        };
+        let error = tokio::select! { biased;
+            error = read => error,
+            () = self.pass_on(&node, &outbox) => ChannelError::Closed,
+            error = write => error,
+        };
+        tracing::debug!(node, "confirmations have ended: {error}");
+    }
+
+    /// Gives a node the checks that it has to answer, also those from before it connected.
+    async fn pass_on(&self, node: &str, outbox: &mpsc::Sender<ToAgent>) {
+        let (mut added, mut next_id) = (self.added.subscribe(), 0);
+        added.mark_changed();
+        while added.changed().await.is_ok() {
+            let end = self.questions.lock().next_id();
+            while next_id < end {
+                let checks = self.questions.lock().checks(node, &mut next_id, Instant::now());
+                if !checks.is_empty() && outbox.send(ToAgent::Check(checks)).await.is_err() {
+                    return;
+                }
+            }
+            let nodes = u32::try_from(self.added.receiver_count()).unwrap_or(u32::MAX);
+            sleep(PAUSE_PER_NODE * nodes).await;
+        }
+    }
+
+    fn handle(&self, node: &str, message: ToServer, reply: &mpsc::Sender<u64>) {
+        match message {
+            ToServer::Free(ids) => self.questions.lock().confirm(node, &ids),
+            ToServer::Ask(ask) => match self.admit(node, &ask) {
+                Ok(()) => {
+                    let nodes = self.cluster.live_nodes();
+                    self.questions.lock().add(ask, nodes, reply.clone(), Instant::now());
+                    self.added.send_replace(());
+                }
+                Err(refusal) => tracing::debug!(node, pod = ask.pod, "no confirmation: {refusal}"),
+            },
+        }
+    }
+
+    fn admit(&self, node: &str, ask: &Ask) -> Result<(), Refusal> {
+        // First, so that refused questions count too.
+        if !self.questions.lock().count(node, Instant::now()) {
+            return Err(Refusal::TooMany);
+        }
+        let own = self.cluster.pod_addresses(node, &ask.namespace, &ask.pod);
+        let (own, endpoints) = (own.ok_or(Refusal::ForeignPod)?, &ask.removal.endpoints);
+        if endpoints.len() > ENDPOINTS_MAX || !endpoints.iter().all(|one| own.contains(&one.ip())) {
+            return Err(Refusal::Endpoints);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! The open questions of a server, and which nodes have not answered them.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use tokio::{sync::mpsc, time::Instant};
+
+use crate::wire::{Ask, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, Removal};
+
+/// A message is full with so many endpoints, where a check itself counts as two. Each has less
+/// than 64 bytes, so one more check still fits the channel's limit.
+const MESSAGE_WEIGHT: usize = 800;
+
+#[derive(Default)]
+pub(super) struct Questions {
+    /// By the server's ids, so the oldest is first.
+    open: BTreeMap<u64, Question>,
+    next_id: u64,
+    /// How often each node has asked in the current period.
+    asked: HashMap<String, usize>,
+    period_ends: Option<Instant>,
+}
+
+struct Question {
+    ask: Ask,
+    reply: mpsc::Sender<u64>,
+    expires: Instant,
+    nodes: Arc<[String]>,
+    /// In the order of `nodes`.
+    has_answered: Vec<bool>,
+    missing: usize,
+}
+
+impl Question {
+    /// The place of a node whose answer is missing.
+    fn waits_for(&self, node: &str) -> Option<usize> {
+        let place = self.nodes.binary_search_by(|name| name.as_str().cmp(node)).ok()?;
+        (!self.has_answered[place]).then_some(place)
+    }
+}
+
+impl Questions {
+    /// Counts a question of a node. Returns whether there is room for it.
+    pub(super) fn count(&mut self, node: &str, now: Instant) -> bool {
+        self.expire(now);
+        if self.period_ends.is_none_or(|end| end <= now) {
+            self.asked.clear();
+            self.period_ends = Some(now + LIFETIME);
+        }
+        let asked = self.asked.entry(node.to_owned()).or_default();
+        *asked += 1;
+        *asked <= PER_NODE_MAX && self.open.len() < QUESTIONS_MAX
+    }
+
+    /// `reply` gets the id of `ask` when all `nodes` have confirmed.
+    pub(super) fn add(
+        &mut self,
+        ask: Ask,
+        nodes: Arc<[String]>,
+        reply: mpsc::Sender<u64>,
+        now: Instant,
+    ) {
+        let (has_answered, missing) = (vec![false; nodes.len()], nodes.len());
+        let question =
+            Question { ask, reply, expires: now + LIFETIME, nodes, has_answered, missing };
+        self.open.insert(self.next_id, question);
+        self.next_id += 1;
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.next_id
+    }
+
+    /// One message of checks for a node. It begins at the id `from`, which is moved past it.
+    pub(super) fn checks(
+        &mut self,
+        node: &str,
+        from: &mut u64,
+        now: Instant,
+    ) -> Vec<(u64, Removal)> {
+        self.expire(now);
+        let (mut checks, mut weight) = (Vec::new(), 0);
+        let first = std::mem::replace(from, self.next_id);
+        for (id, question) in self.open.range(first..) {
+            if weight >= MESSAGE_WEIGHT {
+                *from = *id;
+                break;
+            }
+            if question.waits_for(node).is_some() {
+                weight += 2 + question.ask.removal.endpoints.len();
+                checks.push((*id, question.ask.removal.clone()));
+            }
+        }
+        checks
+    }
+
+    /// Records the answers of a node.
+    pub(super) fn confirm(&mut self, node: &str, ids: &[u64]) {
+        for id in ids {
+            let Some(question) = self.open.get_mut(id) else { continue };
+            let Some(place) = question.waits_for(node) else { continue };
+            question.has_answered[place] = true;
+            question.missing -= 1;
+            if question.missing == 0 {
+                let _ = question.reply.try_send(question.ask.id);
+                self.open.remove(id);
+            }
+        }
+    }
+
+    fn expire(&mut self, now: Instant) {
+        while self.open.first_key_value().is_some_and(|(_, oldest)| oldest.expires <= now) {
+            self.open.pop_first();
+        }
+    }
+}

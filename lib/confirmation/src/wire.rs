@@ -1,0 +1,56 @@
+//! The messages of the channel, and their limits.
+
+use std::{net::SocketAddr, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+/// The name of the channel on tunnels.
+pub const CHANNEL: &str = "confirmations";
+
+/// How long a question is kept. No kubelet waits longer.
+pub(crate) const LIFETIME: Duration = Duration::from_secs(2);
+/// Open questions of a server.
+pub(crate) const QUESTIONS_MAX: usize = 4_096;
+/// Questions of one node within [`LIFETIME`].
+pub(crate) const PER_NODE_MAX: usize = 256;
+/// Endpoints of one pod.
+pub(crate) const ENDPOINTS_MAX: usize = 128;
+/// Ids in one message.
+pub(crate) const IDS_MAX: usize = 256;
+/// Size of a message to a server. The limits above keep below it.
+pub(crate) const TO_SERVER_BYTES_MAX: usize = 8 << 10;
+
+/// The endpoints that a pod leaves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    /// From this revision on, EndpointSlices show it. A node that is behind may lack the endpoints
+    /// only because it has not added them yet.
+    pub(crate) revision: u64,
+    pub(crate) endpoints: Vec<SocketAddr>,
+}
+
+/// An agent's question about one of its pods.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Ask {
+    pub(crate) id: u64,
+    pub(crate) namespace: String,
+    pub(crate) pod: String,
+    pub(crate) removal: Removal,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ToServer {
+    Ask(Ask),
+    /// This node does not use the endpoints of these checks.
+    Free(Vec<u64>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ToAgent {
+    /// Removals to confirm, by the server's ids.
+    Check(Vec<(u64, Removal)>),
+    /// All live nodes have confirmed the question with this id of the agent.
+    Confirmed(u64),
+}
