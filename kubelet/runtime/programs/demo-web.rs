@@ -8,7 +8,8 @@
 //! demo-web cat FILE | touch FILE | exit CODE | sleep SECONDS | hog MEBIBYTES | env
 //! ```
 //!
-//! `GET /busy/20` uses a core for 20 ms. Settings come from the environment: `POD_NAME` (else `HOSTNAME`), `VERSION`, `READY=never`,
+//! `GET /busy/20` uses a core for 20 ms, and `GET /wait/20` takes as long without one.
+//! Settings come from the environment: `POD_NAME` (else `HOSTNAME`), `VERSION`, `READY=never`,
 //! `DRAIN_SECONDS` (how long it goes on serving after SIGTERM, 5), `CONFIG_FILE`, `SECRET_WORD`.
 
 use std::{
@@ -169,6 +170,10 @@ impl Answer for Web {
             },
             _ => match path.rsplit_once('/').map(|(verb, value)| (verb, value.parse())) {
                 Some(("/exit", Ok(code))) => exit(code),
+                Some(("/wait", Ok(milliseconds @ 0..=BUSY_MILLISECONDS_MAX))) => {
+                    thread::sleep(Duration::from_millis(milliseconds.unsigned_abs().into()));
+                    (200, format!("{} {}\n", self.pod, self.version))
+                }
                 Some(("/busy", Ok(milliseconds @ 0..=BUSY_MILLISECONDS_MAX))) => {
                     let end = Instant::now() + Duration::from_millis(milliseconds.unsigned_abs().into());
                     while Instant::now() < end {
