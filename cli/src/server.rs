@@ -8,7 +8,7 @@
 //!
 //! The [`foundation`] is the store with its ports and certificates. The API server runs on it, or
 //! with `--store-only` a few endpoints ([`store_only`]). The store's port serves etcd's API
-//! ([`clients`]).
+//! ([`clients`]). A [`witness`] has little more than the store.
 //!
 //! Scheduler, controllers and agent use the API like external clients: each with its own user, over an
 //! in-process transport.
@@ -18,10 +18,12 @@ mod clients;
 mod components;
 mod confirmations;
 mod controller_history;
+mod damage;
 mod foundation;
 mod services;
 mod store_only;
 mod vip;
+mod witness;
 
 use std::net::SocketAddr;
 
@@ -71,19 +73,37 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     else {
         return Ok(());
     };
-    if config.cluster.store_only {
-        return store_only::run(&config, &directory, &prepared, &tasks, &mut signals).await;
+    let outcome = if config.cluster.store_only {
+        Box::pin(store_only::run(&config, &directory, &prepared, &tasks, &mut signals)).await
+    } else if config.is_witness {
+        Box::pin(witness::run(&config, &directory, &prepared, &tasks, &mut signals)).await
+    } else {
+        Box::pin(run_kubernetes(&config, &directory, &prepared, &tasks, &mut signals)).await
+    };
+    match outcome {
+        Ok(()) => Ok(()),
+        Err(error) => Box::pin(damage::rejoin_after(error, &prepared.rejoin, &mut signals)).await,
     }
-    let server = Running::start(&config, &directory, &prepared, &tasks).await?;
-    let live = signals.unless_stopped(&tasks, server.go_live(&config, &directory, &prepared)).await;
+}
+
+async fn run_kubernetes(
+    config: &Server,
+    directory: &DataDirectory,
+    prepared: &Prepared,
+    tasks: &Tasks,
+    signals: &mut Signals,
+) -> Result<()> {
+    let server = Running::start(config, directory, prepared, tasks).await?;
+    let live = signals.unless_stopped(tasks, server.go_live(config, directory, prepared)).await;
     let outcome = match live {
         Ok(Some(())) => {
             tracing::info!("ready: https://{}", server.base.api_address);
-            signals.stopped(&tasks).await
+            signals.stopped(tasks).await
         }
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
+    let outcome = damage::explain(outcome, &server.base.store);
     server.stop().await;
     outcome
 }

@@ -1,4 +1,4 @@
-//! Settings of jemalloc for the threads of an agent.
+//! Settings of jemalloc for the threads of an agent or a witness.
 //!
 //! By default each thread has an arena and a cache of its own, which keep what it has freed. Starting many
 //! pods leaves megabytes in each, and an agent allocates too little for a shared arena to be contended.
@@ -13,6 +13,16 @@ pub(crate) fn share_arena() {
     let shared = set(c"thread.arena", 0_u32);
     if let Err(error) = shared.and_then(|()| set(c"thread.tcache.max", CACHED_BYTES_MAX)) {
         tracing::debug!("cannot configure the allocator: {error}");
+    }
+}
+
+/// Returns freed memory to the system at once, instead of within ten seconds. Called before threads
+/// are started.
+pub(crate) fn keep_nothing_freed() {
+    for name in [c"arenas.dirty_decay_ms", c"arena.0.dirty_decay_ms"] {
+        if let Err(error) = set(name, 0_isize) {
+            tracing::debug!("cannot configure the allocator: {error}");
+        }
     }
 }
 

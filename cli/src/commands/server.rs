@@ -8,7 +8,10 @@ use futures::FutureExt;
 use kontiki_config::{ServerSettings, start_logging};
 use kontiki_upgrade::Process;
 
-use crate::{agent::programs, server};
+use crate::{
+    agent::{allocator, programs},
+    server,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
@@ -30,5 +33,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     {
         return process.end(Err(error));
     }
-    super::daemon(server::run(config).map(|outcome| process.end(outcome)), || ())
+    let mut on_thread_start: fn() = || ();
+    if config.is_witness {
+        kontiki_raft::use_small_buffers();
+        allocator::keep_nothing_freed();
+        on_thread_start = allocator::share_arena;
+    }
+    super::daemon(server::run(config).map(|outcome| process.end(outcome)), on_thread_start)
 }

@@ -13,7 +13,8 @@ use tokio::net::TcpListener;
 /// For `. FILE; etcdctl ...`.
 const ENVIRONMENT: &str = "etcdctl.env";
 
-/// The port, bound at the start and served once the store is ready. Earlier connections wait.
+/// The port, bound at the start and served once the store is ready. Earlier connections wait. A
+/// witness has none.
 pub(super) struct Clients {
     listener: Mutex<Option<TcpListener>>,
     read_only: Option<String>,
@@ -22,10 +23,13 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn listen(config: &Server, directory: &Path) -> Result<Clients> {
-        let listener = super::foundation::open_port(config.store_listen(), "--store-port")?;
-        write_environment(config, directory)?;
+        let mut listener = None;
+        if !config.is_witness {
+            listener = Some(super::foundation::open_port(config.store_listen(), "--store-port")?);
+            write_environment(config, directory)?;
+        }
         Ok(Clients {
-            listener: Mutex::new(Some(listener)),
+            listener: Mutex::new(listener),
             read_only: None,
             progress_notify_interval: config.watch_progress_notify_interval,
         })

@@ -10,26 +10,36 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use kontiki_api::cluster_version::Feature;
-use kontiki_base::{errors::error_chain, listen, tasks::Tasks};
+use kontiki_base::{
+    backoff::Backoff,
+    errors::error_chain,
+    listen,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Server, second_address};
 use kontiki_kubelet::options::RESERVED_SPACE_FILE;
 use kontiki_membership::{
-    join::state::{DataDirectory, Origin, State},
+    join::state::{DataDirectory, State},
     server::{
-        bootstrap::Prepared, certificates::Certificates, membership, operations::Operations,
+        bootstrap::Prepared,
+        certificates::Certificates,
+        membership,
+        operations::{self, Operations},
         rotation::ServerKeys,
     },
 };
 use kontiki_netproxy::plan::Family;
 use kontiki_pki::ServerIdentities;
-use kontiki_raft::{PeerTls, Start, Store, Timing, Tuning};
+use kontiki_raft::{Member, PeerTls, Start, Store, Timing, Tuning};
 use tokio::{net::TcpListener, time::timeout};
 
-use super::clients::Clients;
+use super::{clients::Clients, damage};
 
 /// Timeout of a shutdown: slightly longer than that of each port.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
+/// How often a server without an API looks at the members.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An open store with its ports. Each group of tasks is stopped separately.
 pub(super) struct BaseServer {
@@ -68,9 +78,8 @@ impl BaseServer {
         let (store_tasks, api_tasks) = (tasks.child(), tasks.child());
         certificates.clone().renew_before_expiry(&api_tasks)?;
         let options = store_options(config, directory, prepared, &identities, advertised);
-        let store = Store::open(options, &store_tasks)
-            .await
-            .map_err(|error| anyhow!(error_chain(&error)))?;
+        let store = Store::open(options, &store_tasks).await?;
+        damage::rejoin_if_corrupt(&store, &prepared.rejoin, &api_tasks);
         let keys = ServerKeys::new(store.clone(), certificates.clone(), directory.path.clone());
         let base = BaseServer {
             store,
@@ -118,13 +127,16 @@ impl BaseServer {
 
     /// Joins the store's members and serves the store once it is ready.
     pub(super) async fn go_live(&self, config: &Server, prepared: &Prepared) -> Result<()> {
-        let (state, secrets) = (&prepared.state, &prepared.secrets);
-        if state.origin == Origin::Server {
+        let (rejoin, secrets) = (&prepared.rejoin, &prepared.secrets);
+        if rejoin.start == Start::Join {
             let this = membership::this(&self.store, config, self.api_address.ip());
-            let admin = self.identities.admin.identity();
-            membership::ensure(&self.store, this, state, secrets, &admin).await?;
+            membership::ensure(&self.store, this, rejoin).await?;
         }
         self.store.ready().await.context("the store did not become ready")?;
+        rejoin.record_member(self.store.id());
+        if config.is_witness {
+            return Ok(());
+        }
         let roots = secrets.store.roots();
         self.clients.serve(&self.store, &self.identities, &roots, &self.api_tasks)
     }
@@ -140,6 +152,34 @@ impl BaseServer {
             certificates: self.certificates.clone(),
             state: prepared.state.clone(),
         }
+    }
+
+    /// Without an API: keeps that list current, and calls `changed` with each new one.
+    pub(super) fn follow_members(
+        &self,
+        directory: &DataDirectory,
+        prepared: &Prepared,
+        changed: impl Fn(Vec<String>) + Send + 'static,
+    ) {
+        let (mut saved, store) = (self.server_list(directory, prepared), self.store.clone());
+        let shutdown = self.api_tasks.shutdown();
+        self.api_tasks.spawn_infallible(TaskKind::logged("server list"), async move {
+            let mut backoff = Backoff::new(MEMBERS_INTERVAL, Duration::from_secs(30));
+            loop {
+                let servers = operations::servers(&store.members());
+                let mut pause = tokio::time::sleep(MEMBERS_INTERVAL);
+                if servers != saved.state.servers {
+                    tracing::info!("servers are {}", servers.join(", "));
+                    changed(servers.clone());
+                    if let Err(error) = saved.update(servers) {
+                        pause = backoff.failed("save the list of servers", format!("{error:#}"));
+                    }
+                }
+                if shutdown.run_until_cancelled(pause).await.is_none() {
+                    return;
+                }
+            }
+        });
     }
 
     /// Requests first, then the store, which hands leadership over.
@@ -194,10 +234,6 @@ pub(super) struct SavedServers {
 }
 
 impl SavedServers {
-    pub(super) fn servers(&self) -> &[String] {
-        &self.state.servers
-    }
-
     /// Saves another list.
     pub(super) fn update(&mut self, servers: Vec<String>) -> Result<()> {
         let state = State { servers, ..self.state.clone() };
@@ -229,23 +265,26 @@ fn store_options(
     identities: &ServerIdentities,
     advertised: IpAddr,
 ) -> kontiki_raft::Options {
+    let at = |port| SocketAddr::new(advertised, port).to_string();
+    let (api_address, client_address) = if config.is_witness {
+        (String::new(), Member::client_address_of_witness(&at(config.api_port)))
+    } else {
+        (at(config.api_port), at(config.store_port))
+    };
     kontiki_raft::Options {
         data_dir: directory.path.join("store"),
         name: config.common.node_name.clone(),
         listen: config.peer_listen(),
-        peer_address: SocketAddr::new(advertised, config.peer_port).to_string(),
-        api_address: SocketAddr::new(advertised, config.api_port).to_string(),
-        client_address: SocketAddr::new(advertised, config.store_port).to_string(),
+        peer_address: at(config.peer_port),
+        api_address,
+        client_address,
         tls: PeerTls { identity: identities.peer.clone(), roots: prepared.secrets.store.roots() },
         timing: Timing {
             heartbeat: config.heartbeat_interval,
             election_min: config.election_timeout,
             election_max: config.election_timeout * 3 / 2,
         },
-        start: match prepared.state.origin {
-            Origin::Founder => Start::Bootstrap,
-            Origin::Server | Origin::Agent => Start::Join,
-        },
+        start: prepared.rejoin.start,
         tuning: Tuning {
             peers: config.peer_hints(),
             snapshot_rate: config.snapshot_rate,

@@ -6,22 +6,16 @@
 mod endpoint;
 mod token;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_base::tasks::Tasks;
 use kontiki_config::Server;
-use kontiki_membership::{
-    join::state::DataDirectory,
-    server::{bootstrap::Prepared, operations},
-};
+use kontiki_membership::{join::state::DataDirectory, server::bootstrap::Prepared};
 use kontiki_upgrade::signals::Signals;
 
 use self::endpoint::Endpoint;
-use super::foundation::BaseServer;
-
-/// How often the list of servers is updated.
-const UPDATE_INTERVAL: Duration = Duration::from_secs(30);
+use super::{damage, foundation::BaseServer};
 
 /// Runs a member of a store until it is stopped.
 pub(super) async fn run(
@@ -34,13 +28,14 @@ pub(super) async fn run(
     let base = start(config, directory, prepared, tasks).await?;
     let outcome = match signals.unless_stopped(tasks, base.go_live(config, prepared)).await {
         Ok(Some(())) => {
-            follow_servers(&base, directory, prepared);
+            base.follow_members(directory, prepared, drop);
             tracing::info!("ready: etcd's API on https://{}", config.store_listen());
             signals.stopped(tasks).await
         }
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
+    let outcome = damage::explain(outcome, &base.store);
     base.stop().await;
     outcome
 }
@@ -63,25 +58,4 @@ async fn start(
     let roots = prepared.secrets.cluster.roots();
     endpoint.serve(listener, &base.identities.api, &roots, &base.api_tasks)?;
     Ok(base)
-}
-
-/// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
-fn follow_servers(base: &BaseServer, directory: &DataDirectory, prepared: &Prepared) {
-    let (mut server_list, store) = (base.server_list(directory, prepared), base.store.clone());
-    let shutdown = base.api_tasks.shutdown();
-    base.api_tasks.spawn_infallible(TaskKind::logged("server list"), async move {
-        loop {
-            let servers = operations::servers(&store.members());
-            if servers != server_list.servers() {
-                tracing::info!("servers are {}", servers.join(", "));
-                if let Err(error) = server_list.update(servers) {
-                    tracing::error!("cannot save the list of servers: {error:#}");
-                }
-            }
-            tokio::select! { biased;
-                () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(UPDATE_INTERVAL) => {}
-            }
-        }
-    });
 }

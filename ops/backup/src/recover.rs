@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use kontiki_command::{output::Output, render::columns};
 use kontiki_files::DATA_DIR;
-use kontiki_membership::join::state::{DataDirectory, State};
+use kontiki_membership::join::state::{DataDirectory, Origin, State};
 use kontiki_raft::{backup, backup::Survivor};
 
 #[derive(Args, Debug)]
@@ -124,8 +124,12 @@ fn report(survivors: &[Survivor], chosen: &Survivor) -> Result<()> {
     Ok(())
 }
 
-/// Removes the former servers from the state, because they are not members any more.
+/// Removes the former servers from the state, because they are not members any more. A witness
+/// becomes a server.
 fn clear_servers(state: &mut State, directory: &DataDirectory) -> Result<()> {
     state.servers.clear();
+    if state.origin == Origin::Witness {
+        state.origin = Origin::Server;
+    }
     directory.save_state(state)
 }

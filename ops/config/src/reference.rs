@@ -12,7 +12,10 @@ const BEGIN: &str =
 
 /// The headings of the page, and how the names of their flags begin. The first that fits counts.
 const TOPICS: &[(&str, &str)] = &[
-    ("Joining", "join peers token= node-name node-labels register-with-taints no-agent store-only"),
+    (
+        "Joining",
+        "join peers token= node-name node-labels register-with-taints no-agent store-only witness",
+    ),
     ("Data and logs", "data-dir log metrics-bind-address"),
     (
         "Addresses and ports",

@@ -71,6 +71,8 @@ settings! {
         no_agent: bool;
         /// Run the replicated store alone, with etcd's API, for other software
         store_only: bool;
+        /// Only vote and answer heartbeats, as the third machine of two servers
+        witness: bool;
         /// With --store-only: keep history for so long
         retention_period: Duration, "TIME", prose "until a client compacts it";
         /// With --store-only: keep so many revisions
@@ -129,6 +131,7 @@ pub struct Server {
     pub retention: Retention,
     pub watch_progress_notify_interval: Duration,
     pub with_agent: bool,
+    pub is_witness: bool,
     pub cluster: ClusterSettings,
     /// `--pod-network`, if it is given.
     pub pod_network: Option<PodNetworkMode>,
@@ -167,6 +170,7 @@ impl Server {
             "--watch-progress-notify-interval must be positive"
         );
         check_values(&settings)?;
+        let is_witness = settings.witness.unwrap_or(false);
         Ok(Server {
             bind_address: settings.bind_address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
             advertise_address: settings.advertise_address,
@@ -183,7 +187,8 @@ impl Server {
             vip: settings.load_balancer.vip(&cluster)?,
             backups: Backups::from_settings(&settings.backups)?,
             load_balancer_pool: settings.load_balancer.pool(&cluster)?,
-            with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only,
+            with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only && !is_witness,
+            is_witness,
             cluster,
             pod_network: settings.pod_network,
             signing_duration: settings.cluster_signing_duration(),
@@ -287,6 +292,10 @@ fn check_values(settings: &ServerSettings) -> Result<()> {
     ensure!(
         settings.snapshot_rate != Some(0),
         "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
+    );
+    ensure!(
+        settings.witness != Some(true) || settings.store_only != Some(true),
+        "--witness and --store-only exclude each other; give a store a third ordinary member"
     );
     let needed = Feature::PodNetworkModes.since();
     ensure!(
@@ -410,6 +419,7 @@ mod tests {
                 "disable: [proxy]\nload-balancer-pool: [192.0.2.0/28]",
                 "--load-balancer-pool needs the built-in proxy",
             ),
+            ("witness: true\nstore-only: true", "--witness and --store-only exclude each other"),
             ("disable: [kubelet]", "--disable \"kubelet\" is unknown"),
             ("election-timeout: 60ms", "--election-timeout 60ms must be at least twice"),
         ];

@@ -5,5 +5,6 @@ pub mod certificates;
 pub mod membership;
 mod node_names;
 pub mod operations;
+pub mod rejoin;
 pub mod rotation;
 pub mod tokens;

@@ -100,6 +100,12 @@ impl Process {
         self.restart.cancelled().await;
     }
 
+    /// Stops, to start as its service manager would start it.
+    pub fn start_again(&self) {
+        self.state.lock().successor.get_or_insert_with(|| self.binaries.installed.clone());
+        self.restart.cancel();
+    }
+
     /// It has to stop for good.
     pub(crate) fn cancel_restart(&self) {
         self.state.lock().successor = None;

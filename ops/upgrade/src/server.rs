@@ -46,16 +46,27 @@ pub fn start(
         if tasks.shutdown().run_until_cancelled(is_ready).await != Some(true) {
             return;
         }
-        let key = wire::secret();
-        let only = format!("metadata.name={}", key.name);
-        let options = ListOptions::namespace(&key.namespace).fields(&only);
-        let secrets = Informer::start::<Secret>(server.client.clone(), options, &tasks);
-        let (sender, receiver) = watch::channel(None);
-        secrets.on_change(move |change| {
-            orders::publish(&sender, change.new.as_deref().and_then(Order::from_secret));
-        });
-        orders::follow(server, receiver, &tasks);
+        follow(server, &tasks);
     });
+}
+
+/// Follows the orders for a witness whose store is ready. `client` is an administrator of the other
+/// servers.
+pub fn start_witness(name: &str, store: &Store, client: &Client, tasks: &Tasks) {
+    let client = client.with_usual_bookmarks();
+    follow(Server { name: name.to_owned(), store: store.clone(), worker: None, client }, tasks);
+}
+
+fn follow(server: Server, tasks: &Tasks) {
+    let key = wire::secret();
+    let only = format!("metadata.name={}", key.name);
+    let options = ListOptions::namespace(&key.namespace).fields(&only);
+    let secrets = Informer::start::<Secret>(server.client.clone(), options, tasks);
+    let (sender, receiver) = watch::channel(None);
+    secrets.on_change(move |change| {
+        orders::publish(&sender, change.new.as_deref().and_then(Order::from_secret));
+    });
+    orders::follow(server, receiver, tasks);
 }
 
 struct Server {

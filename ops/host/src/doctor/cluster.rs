@@ -196,12 +196,13 @@ impl Cluster<'_> {
         let reachable =
             statuses.members.iter().filter(|status| status.reachable).map(|status| &status.member);
         let all = reachable.map(|member| {
-            examine(&member.name, &member.api_address).map(|findings| {
-                findings.unwrap_or_else(|error| {
-                    let message = format!("server {} was not checked: {error:#}", member.name);
-                    vec![Finding::warning(message, "run `kontiki doctor` on it")]
+            examine(&member.name, member.witness_address.as_ref().unwrap_or(&member.api_address))
+                .map(|findings| {
+                    findings.unwrap_or_else(|error| {
+                        let message = format!("server {} was not checked: {error:#}", member.name);
+                        vec![Finding::warning(message, "run `kontiki doctor` on it")]
+                    })
                 })
-            })
         });
         Ok(join_all(all).await.concat())
     }

@@ -164,6 +164,8 @@ fn ports(host: &Installation) -> Outcome {
             (server.store_port, "--store-port"),
             (server.peer_port, "--peer-port"),
         ];
+        let ports =
+            ports.into_iter().filter(|(port, _)| !server.is_witness || *port != server.store_port);
         wanted.extend(ports.map(|(port, flag)| (server.bind_address, port, Some(flag))));
     }
     if host.is_worker {

@@ -71,8 +71,7 @@ pub(super) fn alarms(server: &str, metrics: &str) -> Vec<Finding> {
         let text = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         text.and_then(|text| text.parse::<f64>().ok()).unwrap_or_default()
     };
-    let replace =
-        format!("replace it: kontiki member remove {server}, empty its store, and join it again");
+    let replace = "it joins again by itself when the others have a majority; its log says why not";
     let fsync = value("kontiki_store_fsync_p99_seconds");
     let alarms = [
         (

@@ -99,7 +99,7 @@ impl Layout {
 
 /// Whether servers or agents make an entry of the data directory.
 pub(super) fn is_ours(name: &str) -> bool {
-    const NAMES: [&str; 20] = [
+    const NAMES: &[&str] = &[
         "admin.kubeconfig",
         "agent-token",
         "cluster.json",
@@ -108,12 +108,14 @@ pub(super) fn is_ours(name: &str) -> bool {
         "kubelet",
         "lock",
         "manifests",
+        "member.json",
         "node-secret",
         "node.json",
         "pki",
         "restored-tokens",
         "server-token",
         "store",
+        "store.damaged",
         "store.recovering",
         "store.restoring",
         "store.saving",

@@ -62,7 +62,8 @@ pub(super) async fn collect(archive: &mut Archive, flags: &ConnectionArguments) 
     }
     for member in &known {
         let name = text(&member["name"]);
-        match flags.with_server(text(&member["apiAddress"])).open() {
+        let address = member["witnessAddress"].as_str().unwrap_or(text(&member["apiAddress"]));
+        match flags.with_server(address).open() {
             Ok(session) => add_server(archive, &segment(name), &session).await?,
             Err(error) => archive.add(&format!("servers/{name}"), Err(error))?,
         }

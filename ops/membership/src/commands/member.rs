@@ -105,9 +105,10 @@ impl MemberArguments {
     }
 }
 
-fn role(leads: bool, votes: bool) -> String {
-    let role = match (leads, votes) {
+fn role(leads: bool, member: &Member) -> String {
+    let role = match (leads, member.voter) {
         (true, _) => "leader",
+        (false, true) if member.witness_address.is_some() => "witness",
         (false, true) => "voter",
         (false, false) => "learner",
     };

@@ -22,6 +22,8 @@ pub enum Origin {
     Founder,
     /// A server that joined.
     Server,
+    /// A server that joined with `--witness`.
+    Witness,
     Agent,
 }
 

@@ -74,6 +74,9 @@ pub(crate) struct ServerReply {
     pub secrets: Secrets,
     pub servers: Vec<String>,
     pub cluster: ClusterSettings,
+    /// 0 from servers of release 0.2.0 and earlier.
+    #[serde(default)]
+    pub cluster_version: u32,
 }
 
 /// A member of the store.
@@ -87,6 +90,9 @@ pub struct Member {
     pub api_address: String,
     #[serde(default)]
     pub client_address: String,
+    /// Only a witness has it, and it has no address of the API or for clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness_address: Option<String>,
     #[serde(default)]
     pub voter: bool,
 }

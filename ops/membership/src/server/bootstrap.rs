@@ -1,10 +1,14 @@
 //! Prepares a server: creates a cluster, joins one, or reads the data directory of an earlier run.
 
-use anyhow::{Context, Result, bail};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use kontiki_api::cluster_version::Feature;
 use kontiki_config::Server;
 use kontiki_pki::{Directory, Secrets, fingerprints};
 use kontiki_routes::paths::JOIN_SERVER_PATH;
 
+use super::rejoin::Rejoin;
 use crate::join::{
     call,
     state::{DataDirectory, Origin, State},
@@ -19,6 +23,7 @@ pub struct Prepared {
     pub pki: Directory,
     /// Whether the settings of `state` have a second address family that is not saved yet.
     pub adds_family: bool,
+    pub rejoin: Arc<Rejoin>,
 }
 
 /// Reads or creates the data directory. After a crash in between it starts over.
@@ -49,6 +54,7 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
         }
     };
     check_kind(config.cluster.store_only, state.cluster.store_only)?;
+    check_role(config.is_witness, state.origin)?;
     if state.cluster.adopt_disabled(&config.cluster) {
         directory.save_state(&state)?;
     }
@@ -58,7 +64,20 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
     if let Some(warning) = state.cluster.ignored(&config.cluster) {
         tracing::warn!("{warning}");
     }
-    Ok(Prepared { secrets, state, pki, adds_family })
+    let rejoin = Arc::new(Rejoin::prepare(config, directory, &state)?);
+    Ok(Prepared { secrets, state, pki, adds_family, rejoin })
+}
+
+/// A witness cannot lead, so a server that became one by a flag could leave the cluster without a leader.
+fn check_role(is_witness: bool, origin: Origin) -> Result<()> {
+    match (is_witness, origin == Origin::Witness) {
+        (false, true) => bail!("this is the data folder of a witness; start it with --witness"),
+        (true, false) => bail!(
+            "this is the data folder of a server, which --witness cannot change: run `kontiki member \
+             remove` and `kontiki reset`, and let it join as a witness"
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// A cluster is either a store for other software or a Kubernetes cluster, because other clients must
@@ -72,6 +91,10 @@ fn check_kind(requested: bool, actual: bool) -> Result<()> {
 }
 
 fn create(config: &Server, saved: Option<Secrets>) -> Result<(Secrets, State)> {
+    ensure!(
+        !config.is_witness,
+        "a witness cannot be the first server; give it --join HOST and --token TOKEN"
+    );
     // Ranges of a family that this host lacks must not be saved: they are there for good.
     config.advertised(&config.cluster)?;
     let secrets = match saved {
@@ -105,9 +128,15 @@ async fn join(
         bail!("{host} has sent a CA certificate that does not match the token's hash");
     }
     check_kind(config.cluster.store_only, reply.cluster.store_only)?;
+    ensure!(
+        !config.is_witness || Feature::Witness.is_allowed_by(reply.cluster_version),
+        "a witness needs cluster version {}, which {host} does not have: upgrade all servers, and \
+         start them without a lower --cluster-version",
+        Feature::Witness.since()
+    );
     tracing::info!("joining the cluster of {host}");
     let state = State {
-        origin: Origin::Server,
+        origin: if config.is_witness { Origin::Witness } else { Origin::Server },
         node_name: config.common.node_name.clone(),
         cluster: reply.cluster,
         servers: reply.servers,

@@ -28,7 +28,8 @@ pub struct Certificates {
     pub server: ServerNames,
     pki: Directory,
     directory: PathBuf,
-    api_address: SocketAddr,
+    /// A witness has none.
+    api_address: Option<SocketAddr>,
 }
 
 impl Certificates {
@@ -47,7 +48,7 @@ impl Certificates {
             server,
             pki: prepared.pki.clone(),
             directory: directory.path.clone(),
-            api_address,
+            api_address: (!config.is_witness).then_some(api_address),
         };
         certificates.save()?;
         Ok(Arc::new(certificates))
@@ -109,11 +110,12 @@ impl Certificates {
     /// Writes the administrator's kubeconfig: this server first, then the other saved ones.
     pub fn save_kubeconfig(&self) -> Result<()> {
         let secrets = self.secrets.lock();
-        let own = self.api_address.to_string();
         let mut servers =
             State::load(&self.directory)?.map(|state| state.servers).unwrap_or_default();
-        servers.retain(|server| *server != own);
-        servers.insert(0, own);
+        if let Some(own) = self.api_address.map(|own| own.to_string()) {
+            servers.retain(|server| *server != own);
+            servers.insert(0, own);
+        }
         let admin = self.identities.admin.identity();
         let text = kontiki_kubeconfig::render(&servers, &secrets.cluster.roots(), &admin)?;
         kontiki_files::write_private(&self.directory.join("admin.kubeconfig"), &text)

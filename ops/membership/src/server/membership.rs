@@ -7,15 +7,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use http::Method;
-use kontiki_base::{backoff::Backoff, tls::Identity};
-use kontiki_client::{Client, ConnectOptions, ServerList};
+use kontiki_base::backoff::Backoff;
 use kontiki_config::Server;
-use kontiki_pki::Secrets;
 use kontiki_raft::Store;
 use kontiki_routes::paths::MEMBERS_PATH;
 use tokio::time::Instant;
 
-use crate::join::{state::State, wire::Member};
+use super::rejoin::Rejoin;
+use crate::join::wire::Member;
 
 /// How long a refusal is not final. The leader also refuses a member that is too slow to greet it.
 const REFUSED_MAX: Duration = Duration::from_secs(30);
@@ -23,37 +22,31 @@ const REFUSED_MAX: Duration = Duration::from_secs(30);
 /// This server as a new member.
 pub fn this(store: &Store, config: &Server, advertised: IpAddr) -> Member {
     let at = |port| SocketAddr::new(advertised, port).to_string();
+    let for_clients = |port| if config.is_witness { String::new() } else { at(port) };
     Member {
         id: store.id().to_string(),
         name: config.common.node_name.clone(),
         peer_address: at(config.peer_port),
-        api_address: at(config.api_port),
-        client_address: at(config.store_port),
+        api_address: for_clients(config.api_port),
+        client_address: for_clients(config.store_port),
+        witness_address: config.is_witness.then(|| at(config.api_port)),
         voter: false,
     }
 }
 
 /// Sends requests to the known servers until this server is a member. Returns at once if it is one
 /// already.
-pub async fn ensure(
-    store: &Store,
-    this: Member,
-    state: &State,
-    secrets: &Secrets,
-    admin: &Identity,
-) -> Result<()> {
+pub async fn ensure(store: &Store, this: Member, rejoin: &Rejoin) -> Result<()> {
     let is_member = || store.members().iter().any(|member| member.id == store.id());
     if is_member() {
         return Ok(());
     }
-    if state.servers.is_empty() {
+    let servers = rejoin.other_servers()?;
+    if servers.is_empty() {
         bail!("no server is known that could add this member; give --join HOST");
     }
-    let client = Client::remote(ConnectOptions {
-        servers: ServerList::new(state.servers.clone()),
-        roots: secrets.cluster.roots(),
-        identity: Some(admin.clone()),
-    })?;
+    rejoin.remove_former_members(&this.id).await?;
+    let client = rejoin.client(servers)?;
     let body = serde_json::to_vec(&this).context("cannot write the request")?;
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     let mut refused_since = None;

@@ -44,7 +44,8 @@ impl Reserved<'_> {
         // Clients compare an IPv4 address and its form in IPv6 as equal.
         let address = address.to_canonical();
         let advertises = |member: &Member| {
-            member.api_address.parse::<SocketAddr>().is_ok_and(|api| api.ip() == address)
+            let own = member.witness_address().unwrap_or(&member.api_address);
+            own.parse::<SocketAddr>().is_ok_and(|api| api.ip() == address)
         };
         if address.is_loopback() {
             None

@@ -22,7 +22,7 @@ use anyhow::{Result, anyhow};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::Client;
-use kontiki_routes::paths::ROTATION_PATH;
+use kontiki_routes::{HandlerResult, json, paths::ROTATION_PATH};
 
 pub use self::keys::ServerKeys;
 
@@ -49,6 +49,22 @@ pub async fn start(
         shutdown.run_until_cancelled(Box::pin(all)).await;
     });
     Ok(())
+}
+
+/// Like [`start`], without the work of a leader.
+pub async fn start_witness(keys: &Arc<ServerKeys>, tasks: &Tasks) -> Result<()> {
+    sync::open(keys, false).await?;
+    let (keys, shutdown) = (keys.clone(), tasks.shutdown());
+    tasks.spawn_infallible(TaskKind::logged("rotation"), async move {
+        let all = async { tokio::join!(sync::follow(&keys), sync::erase(&keys)) };
+        shutdown.run_until_cancelled(Box::pin(all)).await;
+    });
+    Ok(())
+}
+
+/// Tells another server how far this one has followed the rotations.
+pub async fn report(keys: &ServerKeys) -> HandlerResult {
+    json(&overview::report(keys).await.map_err(endpoint::failed)?)
 }
 
 /// Removes the join tokens of the last rotation from the keyring, from which servers write their files.

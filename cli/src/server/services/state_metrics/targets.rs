@@ -16,7 +16,7 @@ pub(super) struct Targets(pub(super) Store);
 impl Handler for Targets {
     async fn handle(&self, route: Route, _: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
         let groups: Value = if route == Route::ServerTargets {
-            let members = self.0.members().into_iter();
+            let members = self.0.members().into_iter().filter(|member| !member.is_witness());
             members.map(|member| json!({ "targets": [member.api_address] })).collect()
         } else {
             let nodes = server_state(request)?.caches.in_namespace("", "nodes", "");

@@ -22,9 +22,9 @@ fn table(list: &MemberList) -> Vec<Vec<String>> {
         lines.push(vec![
             member.id.clone(),
             member.name.clone(),
-            role(leads, member.voter),
+            role(leads, member),
             member.peer_address.clone(),
-            member.api_address.clone(),
+            if member.witness_address.is_some() { "-" } else { &member.api_address }.to_owned(),
         ]);
     }
     lines

@@ -24,7 +24,7 @@ fn table(list: &MemberStatusList) -> Vec<Vec<String>> {
 
 fn line(status: &MemberStatus) -> Vec<String> {
     let member = &status.member;
-    let mut line = vec![member.name.clone(), member.id.clone(), role(status.leader, member.voter)];
+    let mut line = vec![member.name.clone(), member.id.clone(), role(status.leader, member)];
     match &status.report {
         Some(report) => line.extend([
             "yes".to_owned(),

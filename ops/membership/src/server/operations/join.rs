@@ -67,6 +67,7 @@ impl Operations {
             secrets: self.keys.secrets().await,
             servers: servers(&self.store.members()),
             cluster: self.cluster.clone(),
+            cluster_version: self.store.cluster_version(),
         })
     }
 

@@ -17,12 +17,13 @@ impl Operations {
     }
 
     pub(super) async fn add_member(&self, member: wire::Member) -> Result<(), Status> {
+        let witness = member.witness_address.as_deref().map(Member::client_address_of_witness);
         let member = Member {
             id: member_id(&member.id)?,
             name: member.name,
             peer_address: member.peer_address,
             api_address: member.api_address,
-            client_address: member.client_address,
+            client_address: witness.unwrap_or(member.client_address),
             voter: false,
         };
         tracing::info!("adding member {} ({:?})", member.id, member.name);
@@ -85,12 +86,18 @@ fn status(status: MemberStatus) -> wire::MemberStatus {
 }
 
 fn to_wire(member: Member) -> wire::Member {
+    let witness_address = member.witness_address().map(str::to_owned);
     wire::Member {
         id: member.id.to_string(),
         name: member.name,
         peer_address: member.peer_address,
         api_address: member.api_address,
-        client_address: member.client_address,
+        client_address: if witness_address.is_some() {
+            String::new()
+        } else {
+            member.client_address
+        },
+        witness_address,
         voter: member.voter,
     }
 }

@@ -185,7 +185,7 @@ impl Endpoint {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn failed(error: anyhow::Error) -> Status {
+pub(super) fn failed(error: anyhow::Error) -> Status {
     Status::service_unavailable(format!("{error:#}"))
 }
 

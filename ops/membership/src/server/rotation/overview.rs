@@ -113,7 +113,9 @@ async fn ask(keys: &ServerKeys, member: &Member) -> Result<ServerReport> {
         return report(keys).await;
     }
     let client = Client::remote(ConnectOptions {
-        servers: ServerList::new(vec![member.api_address.clone()]),
+        servers: ServerList::new(vec![
+            member.witness_address().unwrap_or(&member.api_address).to_owned(),
+        ]),
         roots: keys.certificates.secrets().cluster.roots(),
         identity: Some(keys.certificates.identities.admin.identity()),
     })?;

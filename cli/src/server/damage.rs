@@ -1,0 +1,79 @@
+//! Restarts a server whose store is damaged, so that it joins again ([`Rejoin`]).
+//!
+//! The files are moved by the next start: in this process, RocksDB may still have them open.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, bail};
+use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_membership::server::rejoin::Rejoin;
+use kontiki_raft::{Error, Store};
+use kontiki_upgrade::{Process, signals::Signals};
+use tokio::time::timeout;
+
+/// How long a member whose store still opens waits for the others. They may need its vote, which
+/// they have again when its service manager has restarted it.
+const QUORUM_MAX: Duration = Duration::from_secs(10);
+
+/// Damage that a running store has found.
+#[derive(Debug)]
+struct Found(String);
+
+impl fmt::Display for Found {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the store is damaged")
+    }
+}
+
+/// Adds to the failure of a running server that its store is damaged, if it is.
+pub(super) fn explain(outcome: Result<()>, store: &Store) -> Result<()> {
+    match store.damage() {
+        Some(damage) => outcome.context(Found(damage)),
+        None => outcome,
+    }
+}
+
+/// Prepares the restart if `error` is damage of the store. Otherwise, or if this server cannot join
+/// again, returns it.
+pub(super) async fn rejoin_after(
+    error: anyhow::Error,
+    rejoin: &Rejoin,
+    signals: &mut Signals,
+) -> Result<()> {
+    let (damage, limit) = match (error.downcast_ref::<Error>(), error.downcast_ref::<Found>()) {
+        (Some(Error::Damaged { reason, .. }), _) => (reason.clone(), Duration::MAX),
+        (_, Some(Found(damage))) => (damage.clone(), QUORUM_MAX),
+        _ => return Err(error),
+    };
+    tracing::error!("{error:#}");
+    let attempt = async {
+        timeout(limit, restart(rejoin, &damage)).await.context("the others have no quorum")?
+    };
+    // The server's tasks have stopped.
+    match signals.unless_stopped(&Tasks::new(), attempt).await {
+        Ok(_) => Ok(()),
+        Err(refusal) => bail!("{error:#}. It does not join again: {refusal:#}"),
+    }
+}
+
+/// A member whose state differs from the majority's goes on to vote until the others can do without it.
+pub(super) fn rejoin_if_corrupt(store: &Store, rejoin: &Arc<Rejoin>, tasks: &Tasks) {
+    let (store, rejoin, shutdown) = (store.clone(), rejoin.clone(), tasks.shutdown());
+    let watch = Box::pin(async move {
+        let Error::CorruptMember { reason } = store.wait_not_serving().await else { return };
+        if let Err(refusal) = restart(&rejoin, &reason).await {
+            tracing::error!("this server does not join again: {refusal:#}");
+        }
+    });
+    tasks.spawn_infallible(TaskKind::logged("rejoin"), async move {
+        shutdown.run_until_cancelled(watch).await;
+    });
+}
+
+async fn restart(rejoin: &Rejoin, damage: &str) -> Result<()> {
+    let process = Process::current().filter(|process| !process.is_on_trial());
+    let process = process.context("this binary is on trial, and may be what is faulty")?;
+    rejoin.give_up_store(damage).await?;
+    process.start_again();
+    Ok(())
+}

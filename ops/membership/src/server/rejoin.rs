@@ -1,0 +1,190 @@
+//! A server whose store is damaged or lost joins its cluster again, as a new member.
+//!
+//! ```text
+//! damage -> the others have a quorum, and list this server -> the store is marked -> restart
+//!        -> its files are set aside -> the former member is removed -> the new one is added
+//! ```
+//!
+//! The former member has forgotten votes and entries, so its id is never used again. It is removed
+//! first, as with etcd: the others have done without it since the damage, and the leader then
+//! promotes the new member like any learner. After a crash the next start goes on with the same step.
+
+mod files;
+mod record;
+mod standing;
+
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use http::Method;
+use jiff::Timestamp;
+use kontiki_base::{
+    backoff::{Backoff, retry, retry_if},
+    tls::{Identity, Roots},
+};
+use kontiki_client::{Client, ConnectOptions, Error, ServerList};
+use kontiki_config::Server;
+use kontiki_pki::Directory;
+use kontiki_raft::{MemberId, Start};
+use kontiki_routes::paths::{MEMBER_STATUS_PATH, MEMBERS_PATH};
+use tokio::time::timeout;
+
+use self::{
+    record::{Phase, Record},
+    standing::Own,
+};
+use crate::{
+    join::{
+        state::{DataDirectory, Origin, State},
+        wire::MemberStatusList,
+    },
+    servers::with_join,
+};
+
+/// How long a server may take to ask all members.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+const REMOVED: &str = "this server was removed from its cluster, so it does not join again by \
+                       itself; to add it, empty its data folder and start it with --join and --token";
+
+const fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(200), Duration::from_secs(2))
+}
+
+/// What a server knows of its membership outside of its store.
+pub struct Rejoin {
+    /// What the store does if it has no member.
+    pub start: Start,
+    directory: PathBuf,
+    name: String,
+    peer_address: String,
+    api_address: String,
+    join: Option<String>,
+}
+
+impl Rejoin {
+    /// Sets the files of a marked store aside.
+    pub(super) fn prepare(
+        config: &Server,
+        directory: &DataDirectory,
+        state: &State,
+    ) -> Result<Rejoin> {
+        let directory = directory.path.clone();
+        if files::is_marked(&directory) {
+            Record::update(&directory, Record::set_aside)?;
+            files::set_aside(&directory)?;
+        }
+        let start = match Record::load(&directory)?.phase {
+            Phase::Member => Start::Resume,
+            Phase::SetAside | Phase::Adding => Start::Join,
+            Phase::New if state.origin != Origin::Founder => Start::Join,
+            Phase::New if state.servers.is_empty() => Start::Bootstrap,
+            // It has run with a release that kept no record.
+            Phase::New => Start::Resume,
+        };
+        let advertised = config.advertised(&state.cluster)?;
+        Ok(Rejoin {
+            start,
+            directory,
+            name: config.common.node_name.clone(),
+            peer_address: SocketAddr::new(advertised, config.peer_port).to_string(),
+            api_address: SocketAddr::new(advertised, config.api_port).to_string(),
+            join: config.common.join.clone(),
+        })
+    }
+
+    /// Records that this server is a member that has caught up.
+    pub fn record_member(&self, id: MemberId) {
+        let saved = Record::update(&self.directory, |record| {
+            (record.id, record.phase) = (id.to_string(), Phase::Member);
+        });
+        // A server with a full disk still serves.
+        if let Err(error) = saved {
+            tracing::warn!("cannot record the id of this member: {error:#}");
+        }
+    }
+
+    /// Waits until the other members have a quorum, and marks the store for the next start. Fails if
+    /// this server must not join again.
+    pub async fn give_up_store(&self, damage: &str) -> Result<()> {
+        ensure!(
+            !self.other_servers()?.is_empty(),
+            "no other server is known that has the data; restore a backup, name a server with \
+             --join, or begin a new cluster with an empty data folder"
+        );
+        let mut record = Record::load(&self.directory)?;
+        record.count_rejoin(Timestamp::now().as_second())?;
+        let former = self.former_members(&record, None).await;
+        ensure!(!former.is_empty() || record.phase == Phase::Adding, REMOVED);
+        record.save(&self.directory)?;
+        files::mark(&self.directory, damage)?;
+        tracing::warn!("the other members have a quorum: this server joins again as a new member");
+        Ok(())
+    }
+
+    /// Removes the members that this server was before it became `id`. It may also have lost its
+    /// whole data directory, and have joined with a token.
+    pub(super) async fn remove_former_members(&self, id: &str) -> Result<()> {
+        let record = Record::load(&self.directory)?;
+        let former = self.former_members(&record, Some(id)).await;
+        if record.phase == Phase::SetAside {
+            ensure!(!former.is_empty(), REMOVED);
+            Record::update(&self.directory, |record| record.phase = Phase::Adding)?;
+        }
+        let client = self.client(self.other_servers()?)?;
+        for member in former {
+            tracing::info!(member, "removing the member that this server was");
+            let path = format!("{MEMBERS_PATH}/{member}");
+            let remove = || client.call(Method::DELETE, &path, None);
+            // The leader refuses while it doubts that the others are live.
+            let may_pass = |error: &Error| {
+                error.is_transient() || matches!(error, Error::Api { code: 400, .. })
+            };
+            let removed = retry_if(backoff(), "remove the former member", may_pass, remove).await;
+            removed.with_context(|| format!("cannot remove the former member {member}"))?;
+        }
+        Ok(())
+    }
+
+    /// The ids that the cluster has for this server, once the others have a quorum without them.
+    async fn former_members(&self, record: &Record, new_id: Option<&str>) -> Vec<String> {
+        let own =
+            Own { name: &self.name, peer_address: &self.peer_address, id: &record.id, new_id };
+        retry(backoff(), "find a quorum of the other servers", || self.ask_all(&own)).await
+    }
+
+    /// A server that is cut off answers too, so each is asked.
+    async fn ask_all(&self, own: &Own<'_>) -> Result<Vec<String>> {
+        let mut problems = Vec::new();
+        for server in self.other_servers()? {
+            match self.ask(&server).await.and_then(|list| standing::former_members(&list, own)) {
+                Ok(former) => return Ok(former),
+                Err(error) => problems.push(format!("{server}: {error}")),
+            }
+        }
+        Err(anyhow!("{}", problems.join("; ")))
+    }
+
+    async fn ask(&self, server: &str) -> Result<MemberStatusList> {
+        let client = self.client(vec![server.to_owned()])?;
+        let answer = timeout(ANSWER_MAX, client.call(Method::GET, MEMBER_STATUS_PATH, None)).await;
+        Ok(serde_json::from_slice(&answer.context("no answer in time")??.body)?)
+    }
+
+    pub(super) fn other_servers(&self) -> Result<Vec<String>> {
+        let saved = State::load(&self.directory)?.map(|state| state.servers).unwrap_or_default();
+        let mut servers = with_join(&saved, self.join.as_deref());
+        servers.retain(|server| *server != self.api_address);
+        Ok(servers)
+    }
+
+    /// An administrator. Its files are written at each start before the store is opened.
+    pub(super) fn client(&self, servers: Vec<String>) -> Result<Client> {
+        let pki = Directory::new(&self.directory);
+        Ok(Client::remote(ConnectOptions {
+            servers: ServerList::new(servers),
+            roots: Roots::load(&pki.file("ca.crt"))?,
+            identity: Some(Identity::load(&pki.file("admin.crt"), &pki.file("admin.key"))?),
+        })?)
+    }
+}

@@ -1,0 +1,105 @@
+//! Moves the files of a damaged store to `store.damaged`, which holds those of the last damage.
+//!
+//! The store's directories may be disks of their own, so they stay and their files move. The mark
+//! moves last. It is inside the store, so that a recovered or restored store does not have it.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+};
+
+use anyhow::{Context, Result};
+use kontiki_base::fs::sync_directory;
+
+const STORE: &str = "store";
+const KEPT: &str = "store.damaged";
+/// Says what is damaged.
+const MARK: &str = "DAMAGE";
+
+pub(super) fn is_marked(data: &Path) -> bool {
+    data.join(STORE).join(MARK).exists()
+}
+
+/// Deletes the files of an earlier damage, and marks the store.
+pub(super) fn mark(data: &Path, damage: &str) -> Result<()> {
+    let kept = data.join(KEPT);
+    if kept.exists() {
+        fs::remove_dir_all(&kept).with_context(|| format!("cannot delete {}", kept.display()))?;
+    }
+    kontiki_files::create_private_directory(&data.join(STORE))?;
+    kontiki_files::write_private(&data.join(STORE).join(MARK), &format!("{damage}\n"))
+}
+
+/// Empties a marked store. It can be repeated after a crash.
+pub(super) fn set_aside(data: &Path) -> Result<()> {
+    let (store, kept) = (data.join(STORE), data.join(KEPT));
+    let all = || -> io::Result<()> {
+        for part in ["log", "state"].into_iter().filter(|part| store.join(part).is_dir()) {
+            move_contents(&store.join(part), &kept.join(part))?;
+        }
+        fs::create_dir_all(&kept)?;
+        move_file(&store.join(MARK), &kept.join(MARK))?;
+        sync_directory(&kept)?;
+        sync_directory(&store)
+    };
+    all().with_context(|| format!("cannot move the damaged store to {}", kept.display()))?;
+    tracing::warn!("the files of the damaged store are kept in {}", kept.display());
+    Ok(())
+}
+
+fn move_contents(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        if !entry.file_type()?.is_dir() {
+            move_file(&source, &target)?;
+        } else if entry.file_name() != "lost+found" {
+            move_contents(&source, &target)?;
+            fs::remove_dir(&source)?;
+        }
+    }
+    sync_directory(to)?;
+    sync_directory(from)
+}
+
+fn move_file(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            fs::copy(from, to)?;
+            File::open(to)?.sync_all()?;
+            fs::remove_file(from)
+        }
+        outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_move_is_completed_and_only_the_last_damage_is_kept() {
+        let data = tempfile::tempdir().unwrap();
+        let path = |name: &str| data.path().join(name);
+        let write = |name: &str| {
+            fs::create_dir_all(path(name).parent().unwrap()).unwrap();
+            fs::write(path(name), "x").unwrap();
+        };
+        write("store.damaged/log/earlier");
+        write("store/log/left");
+        write("store/state/000001/table");
+        mark(data.path(), "a checksum differs").unwrap();
+        write("store.damaged/log/moved");
+        assert!(is_marked(data.path()));
+        set_aside(data.path()).unwrap();
+        assert!(!is_marked(data.path()) && !path("store.damaged/log/earlier").exists());
+        for kept in ["log/left", "log/moved", "state/000001/table", MARK] {
+            assert!(path(KEPT).join(kept).exists(), "{kept}");
+        }
+        for emptied in ["store/log", "store/state"] {
+            assert_eq!(fs::read_dir(path(emptied)).unwrap().count(), 0, "{emptied}");
+        }
+    }
+}

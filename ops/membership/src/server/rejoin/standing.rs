@@ -1,0 +1,80 @@
+//! Which members a server was, and whether the others can do without them. Pure.
+
+use anyhow::{Result, ensure};
+
+use crate::join::wire::{MemberStatus, MemberStatusList};
+
+/// What a server is known by.
+pub(super) struct Own<'a> {
+    pub(super) name: &'a str,
+    pub(super) peer_address: &'a str,
+    /// From its record; empty without one.
+    pub(super) id: &'a str,
+    /// The member that it runs in place of the former ones.
+    pub(super) new_id: Option<&'a str>,
+}
+
+impl Own<'_> {
+    fn was(&self, status: &MemberStatus) -> bool {
+        let member = &status.member;
+        let matches = member.id == self.id
+            || (member.name == self.name && member.peer_address == self.peer_address);
+        // One that answers while the new member runs here is another machine with a copied configuration.
+        matches && self.new_id.is_none_or(|new| member.id != new && !status.reachable)
+    }
+}
+
+/// The ids of this server's former members. Fails unless the others have a quorum.
+pub(super) fn former_members(list: &MemberStatusList, own: &Own<'_>) -> Result<Vec<String>> {
+    let (former, others): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
+        list.members.iter().partition(|status| own.was(status));
+    let voters = list.members.iter().filter(|status| status.member.voter).count();
+    let live = others.iter().filter(|status| status.member.voter && status.reachable).count();
+    ensure!(live * 2 > voters, "only {live} of {voters} voters are left, which is no majority");
+    ensure!(
+        others.iter().any(|status| status.leader && status.reachable),
+        "none of the others leads"
+    );
+    Ok(former.into_iter().map(|status| status.member.id.clone()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    /// A member is its id, name and address, and then `L`eader, `V`oter, `D`own or `N` for a learner.
+    fn list(members: &str) -> MemberStatusList {
+        let member = |text: &str| {
+            let [id, name, address, role] = [0, 1, 2, 3].map(|at| &text[at..=at]);
+            json!({"id": id, "name": name, "peerAddress": address, "apiAddress": "",
+                "voter": role != "N", "leader": role == "L", "reachable": role != "D"})
+        };
+        let members: Vec<_> = members.split(' ').map(member).collect();
+        kontiki_json::from_value(json!({"clusterVersion": 5, "members": members})).unwrap()
+    }
+
+    #[test]
+    fn only_own_members_are_given_up_and_only_with_a_quorum_of_the_others() {
+        for (case, members, new_id, expected) in [
+            ("damaged", "1axD 2byL 3czV", None, Some("1")),
+            ("differs, and still runs", "1axV 2byL 3czV", None, Some("1")),
+            ("has another address", "1awD 2byL 3czV", None, Some("1")),
+            ("has lost its record", "7axD 2byL 3czV", Some("9"), Some("7")),
+            ("a learner", "1axN 2byL", None, Some("1")),
+            ("removed", "2byL 3czV", None, Some("")),
+            ("another machine has its name", "7awD 2byL 3czV", None, Some("")),
+            ("a copy of a running server", "1axV 2byL 3czV", Some("9"), Some("")),
+            ("added before a crash", "9axD 2byL 3czV", Some("9"), Some("")),
+            ("another one is down", "1axV 2byL 3czD", None, None),
+            ("two voters", "1axD 2byL", None, None),
+            ("learners do not count", "1axD 2byL 3czN", None, None),
+            ("still leads", "1axL 2byV 3czV", None, None),
+        ] {
+            let own = Own { name: "a", peer_address: "x", id: "1", new_id };
+            let found = former_members(&list(members), &own).ok().map(|ids| ids.join(" "));
+            assert_eq!(found.as_deref(), expected, "{case}");
+        }
+    }
+}
