@@ -25,7 +25,7 @@ mod store_only;
 mod vip;
 mod witness;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result};
 use kontiki_api::user::UserInfo;
@@ -208,10 +208,13 @@ impl Running {
         let mut server_list = self.base.server_list(directory, prepared);
         let own = self.base.api_address.to_string();
         let (others, followed) = watch::channel(Vec::new());
-        let (all, all_followed) = watch::channel(Vec::new());
+        // Behind NAT a machine may not reach its own advertised address.
+        let local =
+            SocketAddr::from((Ipv4Addr::LOCALHOST, self.base.api_address.port())).to_string();
+        let (all, all_followed) = watch::channel(vec![local.clone()]);
         servers::follow(client, &self.component_tasks, move |found| {
-            all.send_replace(found.clone());
             others.send_replace(found.iter().filter(|server| **server != own).cloned().collect());
+            all.send_replace(others.borrow().iter().chain([&local]).cloned().collect());
             server_list.update(found)
         });
         ServerLists { all: all_followed, others: followed }

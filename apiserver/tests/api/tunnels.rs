@@ -1,6 +1,10 @@
 //! Connections to pods and kubelets through the tunnels of agents, over real TLS.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use http::{Method, Response};
 use http_body_util::{BodyExt, Full};
@@ -10,12 +14,16 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{Identity, Roots},
     tunnel::{
-        self, Destinations,
+        self, Channels, Destinations,
         agent::{Options, Service},
     },
 };
 use kontiki_json::json;
-use tokio::sync::watch;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+    sync::{mpsc, watch},
+};
 
 use crate::{
     proxies::{ask, own_address, web},
@@ -40,6 +48,15 @@ fn certificate(cluster: &Cluster, node: &str) -> Identity {
 impl Agent {
     /// Starts it; it connects to pods at this machine's address.
     fn start(cluster: &Cluster, node: &str, server: SocketAddr) -> Agent {
+        Agent::with_channels(cluster, node, server, Channels::default())
+    }
+
+    fn with_channels(
+        cluster: &Cluster,
+        node: &str,
+        server: SocketAddr,
+        channels: Channels,
+    ) -> Agent {
         let options = Options {
             roots: Roots { pem: cluster.authority.certificate_pem.clone() },
             credentials: certificate(cluster, node).into(),
@@ -47,7 +64,7 @@ impl Agent {
         };
         let (servers, list) = watch::channel(vec![server.to_string()]);
         let tasks = Tasks::new();
-        let service = Service::new(options).unwrap();
+        let service = Service::new(options).unwrap().with_channels(channels);
         tasks.spawn_infallible(TaskKind::logged("test agent"), service.run(list, tasks.clone()));
         Agent { servers, tasks }
     }
@@ -56,7 +73,7 @@ impl Agent {
 async fn wait_for_tunnels(cluster: &Cluster, number: usize) {
     let mut tunnels = cluster.server.tunnels();
     let waiting = tunnels.wait_for(|open| *open == number);
-    let limit = std::time::Duration::from_secs(20);
+    let limit = Duration::from_secs(20);
     tokio::time::timeout(limit, waiting).await.expect("the tunnels in time").unwrap();
 }
 
@@ -165,5 +182,36 @@ async fn only_a_node_certificate_opens_a_tunnel() {
     assert_eq!(ask(Some(&admin)).await, (403, refused.to_owned()));
     let plain = "the request must upgrade to kontiki-tunnel/1";
     assert_eq!(ask(Some(&certificate(&cluster, "n1"))).await, (400, plain.to_owned()));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_outlives_the_replacement_of_its_tunnel() {
+    let cluster = Cluster::start().await;
+    let (opened, mut watchdogs) = mpsc::channel(2);
+    let mut channels = Channels::default();
+    channels.register("test", move |channel| {
+        opened.try_send(channel.watchdog).unwrap();
+        async {}
+    });
+    let agent = Agent::with_channels(&cluster, "n1", cluster.listen().await, channels);
+    wait_for_tunnels(&cluster, 1).await;
+    let agents = cluster.server.agents();
+    agents.serve("test", |_| std::future::pending());
+    let pod = TcpListener::bind((own_address(), 0)).await.unwrap();
+    let old = agents.for_node("n1").unwrap();
+    let mut near = old.connect(pod.local_addr().unwrap()).await.unwrap();
+    let (mut far, _) = pod.accept().await.unwrap();
+
+    watchdogs.recv().await.unwrap().feed(Duration::ZERO);
+    watchdogs.recv().await.unwrap().feed(Duration::from_secs(3600));
+    assert!(!Arc::ptr_eq(&old, &agents.for_node("n1").unwrap()));
+    near.write_u8(1).await.unwrap();
+    assert_eq!(far.read_u8().await.unwrap(), 1);
+    far.write_u8(2).await.unwrap();
+    assert_eq!(near.read_u8().await.unwrap(), 2);
+    drop((near, far));
+    wait_for_tunnels(&cluster, 1).await;
+    agent.tasks.stop().await;
     cluster.stop().await;
 }

@@ -35,7 +35,7 @@ impl Liveness {
         let observation = Arc::new(Observation::new(store.clone()));
         let (serving, reporting) = (observation.clone(), observation.clone());
         agents.serve(CHANNEL, move |channel| serving.clone().serve(channel));
-        store.answer(verdicts::TOPIC, move |_, _| ready(reporting.report()));
+        store.answer(verdicts::TOPIC, move |_, question| ready(reporting.report(&question)));
         spawn(tasks, "probes of machines", observation.clone().probe());
         let verdicts = watch::Sender::new(Verdicts::default());
         let judging = verdicts::run(store.clone(), observation.clone(), verdicts.clone());

@@ -15,12 +15,12 @@ use kontiki_heartbeat::{
 use kontiki_raft::{MemberId, Store, mutations::Mutation};
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{sleep, timeout, timeout_at},
 };
 
 use crate::{metrics, observation::Observation};
 
-/// The question is empty, and the answer a [`Report`] as JSON.
+/// The question has the names of the leader's suspects, and the answer is a [`Report`].
 pub(crate) const TOPIC: &str = "heartbeats";
 /// How long a round waits for its reports. Later ones count in the next round.
 const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ async fn lead(store: &Store, own: &Observation, verdicts: &watch::Sender<Verdict
         let members = store.members();
         let voters: BTreeSet<u64> =
             members.iter().filter(|member| member.voter).map(|voter| voter.id.0).collect();
-        reports.ask(store, &voters);
+        reports.ask(store, &voters, &own.question());
         let _ = timeout(ROUND_WAIT_MAX, reports.receive()).await;
         let is_majority =
             |some: &BTreeSet<u64>| some.intersection(&voters).count() > voters.len() / 2;
@@ -62,7 +62,7 @@ async fn lead(store: &Store, own: &Observation, verdicts: &watch::Sender<Verdict
         let current = judge(&reports.latest, &is_majority, &previous, Instant::now());
         log_changes(&previous, &current);
         publish(verdicts, current);
-        let _ = tokio::time::timeout_at(next_round.deadline(), reports.receive()).await;
+        let _ = timeout_at(next_round.deadline(), reports.receive()).await;
         next_round.await;
     }
 }
@@ -76,11 +76,12 @@ struct Reports {
 }
 
 impl Reports {
-    fn ask(&mut self, store: &Store, voters: &BTreeSet<u64>) {
+    fn ask(&mut self, store: &Store, voters: &BTreeSet<u64>, question: &Bytes) {
         self.latest.retain(|received| voters.contains(&received.member));
         for &member in voters {
             if self.asked.insert(member) {
-                let answer = fetch(store.clone(), member).map(move |received| (member, received));
+                let answer = fetch(store.clone(), member, question.clone())
+                    .map(move |received| (member, received));
                 self.answers.push(answer.boxed());
             }
         }
@@ -99,9 +100,9 @@ impl Reports {
 }
 
 /// Failures are not logged: the store logs a lost member, and earlier releases have no reports.
-async fn fetch(store: Store, member: u64) -> Option<Received> {
+async fn fetch(store: Store, member: u64, question: Bytes) -> Option<Received> {
     let asked = Instant::now();
-    let answer = timeout(ASK_MAX, store.ask(MemberId(member), TOPIC, Bytes::new())).await;
+    let answer = timeout(ASK_MAX, store.ask(MemberId(member), TOPIC, question)).await;
     let mut report: Report = serde_json::from_slice(&answer.ok()?.ok()?).ok()?;
     if Mutation::IgnoreProbes.is_on() {
         for suspect in report.suspects.values_mut() {

@@ -215,6 +215,15 @@ impl Observer {
         Report { suspects: late.map(|(name, node)| (name.clone(), self.suspect(node))).collect() }
     }
 
+    /// The report, with those of the leader's suspects that this server has never heard of. Left
+    /// out, they would count as alive.
+    pub fn report_on(&self, suspects: Vec<String>) -> Report {
+        let (mut report, unheard) = (self.report(), self.suspect(&Node::new(self.watching_since)));
+        let unknown = suspects.into_iter().filter(|name| !self.nodes.contains_key(name));
+        report.suspects.extend(unknown.map(|name| (name, unheard)));
+        report
+    }
+
     fn suspect(&self, node: &Node) -> Suspect {
         let (now, limit) = (self.ticked, self.limit());
         let mut last_sign = node.heard.max(self.watching_since);
