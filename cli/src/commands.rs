@@ -14,7 +14,7 @@ use kontiki_command::{
     block_on, error_line,
     output::{Closed, Output},
 };
-use kontiki_ctl::{apply, delete, describe, get, logs, rollout, scale, version};
+use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, uncordon, version};
 use kontiki_explain::{plan, why};
 use kontiki_host::{doctor, reset, support, tools};
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
@@ -79,6 +79,10 @@ enum Verb {
     Rollout(rollout::Verb),
     /// Change the number of replicas
     Scale(scale::Arguments),
+    /// Move the pods off a node, starting their replacements first
+    Drain(drain::Arguments),
+    /// Let a drained node get pods again
+    Uncordon(uncordon::Arguments),
     /// Run kubectl; on a server it needs no kubeconfig
     Kubectl(tools::Arguments),
     /// Run ctr with this node's containerd
@@ -140,6 +144,8 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Logs(arguments) => done(block_on(logs::run(arguments))),
         Verb::Rollout(verb) => block_on(rollout::run(verb)),
         Verb::Scale(arguments) => done(block_on(scale::run(arguments))),
+        Verb::Drain(arguments) => done(block_on(drain::run(arguments))),
+        Verb::Uncordon(arguments) => done(block_on(uncordon::run(arguments))),
         Verb::Kubectl(arguments) => tools::kubectl(&arguments),
         Verb::Ctr(arguments) => tools::ctr(&arguments),
         Verb::Crictl(arguments) => tools::crictl(&arguments),

@@ -2,8 +2,10 @@
 //!
 //! A pod that is terminal or being deleted does not count, so pods on a failed node are replaced.
 //! Matching pods without a controller are adopted. Pods that no longer match are released.
+//! During a [`drain`] a pod is replaced earlier or later than that.
 
 mod claim;
+mod drain;
 mod rank;
 mod replicated;
 mod replicationcontroller;
@@ -14,7 +16,7 @@ use k8s_openapi::{
     api::{apps::v1::ReplicaSet, core::v1},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
-use kontiki_api::{Object, selector::labels};
+use kontiki_api::{Object, drain::Order, selector::labels};
 
 pub(crate) use self::replicationcontroller::ReplicationManager;
 use self::{claim::Claimed, replicated::Replicated};
@@ -117,9 +119,14 @@ fn scale<T: Replicated>(
     now: Timestamp,
     plan: &mut Plan,
 ) {
-    let (desired, active) = (replicas(rs), &claimed.active);
+    let active = &claimed.active;
+    // Without the limit, a template with such a request would make pods without end.
+    let surge = drain::count(active, Order::BeforeEviction, now, plan).min(replicas(rs));
+    let exiting = drain::count(&claimed.terminating, Order::AfterExit, now, plan);
+    let desired = replicas(rs) + surge;
     if active.len() < desired {
-        let missing = desired.saturating_sub(active.len() + claimed.unreadable).min(BURST_REPLICAS);
+        let existing = active.len() + claimed.unreadable + exiting;
+        let missing = desired.saturating_sub(existing).min(BURST_REPLICAS);
         let pod = new_pod(rs);
         let actions = (0..missing).map(|_| {
             Action::create(&pod)

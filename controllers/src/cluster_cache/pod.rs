@@ -12,6 +12,7 @@ use k8s_openapi::{
 };
 use kontiki_api::{
     Object,
+    drain::{self, Replacement},
     slim::{self, ContainerResults, PodStatus},
     typed::{self, DecodeError},
 };
@@ -31,6 +32,8 @@ pub struct CachedPod {
     pub metadata: ObjectMeta,
     /// The annotation `controller.kubernetes.io/pod-deletion-cost`; 0 if it is not set.
     pub deletion_cost: i32,
+    /// What `kontiki drain` asks of its controller.
+    pub replacement: Option<Replacement>,
     /// `spec.nodeName`.
     pub node_name: Option<String>,
     /// While it has no node: the only one that its required node affinity names.
@@ -122,6 +125,8 @@ impl From<&slim::Pod> for CachedPod {
                 ..pod.metadata.clone()
             },
             deletion_cost: cost.unwrap_or(0),
+            replacement: annotations
+                .and_then(|all| Replacement::parse(all.get(drain::ANNOTATION)?)),
             named_ports: named_ports(spec),
             claims: claims(pod.name(), spec),
             ephemeral_volumes: Vec::new(),

@@ -13,8 +13,8 @@ pub(super) struct Claimed<'a> {
     pub active: Vec<&'a CachedPod>,
     /// The number of its pods that cannot be decoded.
     pub unreadable: usize,
-    /// The number of its pods that are being deleted.
-    pub terminating: usize,
+    /// Its pods that are being deleted.
+    pub terminating: Vec<&'a CachedPod>,
     /// Adoptions and releases.
     pub actions: Vec<Action>,
 }
@@ -22,7 +22,7 @@ pub(super) struct Claimed<'a> {
 /// Finds the pods of a ReplicaSet or ReplicationController.
 pub(super) fn plan<'a, T: Replicated>(cache: &'a ClusterCache, rs: &'a T) -> Claimed<'a> {
     let mut claimed =
-        Claimed { active: Vec::new(), unreadable: 0, terminating: 0, actions: Vec::new() };
+        Claimed { active: Vec::new(), unreadable: 0, terminating: Vec::new(), actions: Vec::new() };
     let owned = cache.graph.dependents(rs.uid());
     let unreadable = owned.filter(|entry| cache.unreadable.contains(entry.kind, &entry.key));
     claimed.unreadable = unreadable.filter(|entry| entry.kind == Kind::Pod).count();
@@ -34,7 +34,7 @@ pub(super) fn plan<'a, T: Replicated>(cache: &'a ClusterCache, rs: &'a T) -> Cla
             if pods::is_active(pod) {
                 claimed.active.push(pod);
             } else if !pods::is_terminal(pod) {
-                claimed.terminating += 1;
+                claimed.terminating.push(pod);
             }
         } else if !rs.is_deleting() && pods::is_active(pod) {
             claimed.actions.extend(release(rs, pod));

@@ -37,7 +37,7 @@ pub(super) fn plan<T: Replicated>(
         Some(count(claimed.active.iter().filter(|pod| pods::is_ready(pod)).count()));
     status.available_replicas =
         Some(count(availability.iter().filter(|one| **one == Availability::Available).count()));
-    status.terminating_replicas = T::COUNTS_TERMINATING.then(|| count(claimed.terminating));
+    status.terminating_replicas = T::COUNTS_TERMINATING.then(|| count(claimed.terminating.len()));
     status.observed_generation = rs.metadata().generation;
     failure_condition(rs, claimed, context, status.conditions.get_or_insert_default());
     if status.conditions.as_ref().is_some_and(Vec::is_empty) {

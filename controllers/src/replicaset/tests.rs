@@ -50,6 +50,33 @@ fn terminal_and_deleted_pods_are_replaced() {
 }
 
 #[test]
+fn drained_pods_are_replaced_as_requested_until_that_expires() {
+    for (replicas, pods, created, deleted, recheck) in [
+        (1, "before-eviction=20", 1, 0, Some(20)),
+        (1, "before-eviction=20, phase=Pending", 0, 0, Some(20)),
+        (1, "before-eviction=0, phase=Pending", 0, 1, None),
+        (1, "before-eviction=20 deleting, ready", 0, 0, None),
+        (1, "before-eviction=20, before-eviction=10", 0, 0, Some(10)),
+        (0, "before-eviction=20", 0, 1, Some(20)),
+        (1, "after-exit=20", 0, 0, None),
+        (1, "after-exit=20 deleting", 0, 0, Some(20)),
+        (2, "after-exit=20 deleting", 1, 0, Some(20)),
+        (1, "after-exit=20 deleting, ready", 0, 0, Some(20)),
+        (1, "after-exit=0 deleting", 1, 0, None),
+        (1, "after-exit=20 deleting phase=Succeeded", 1, 0, None),
+    ] {
+        let mut text = format!("replicaset web-a replicas={replicas}");
+        for (index, words) in pods.split(", ").enumerate() {
+            text.push_str(&format!("\npod web-a-{index} owner=web-a node=n1 {words}"));
+        }
+        let plan = plan(&testing::cache(&text), &key("web-a"), context());
+        let count = |action: &str| testing::render(&plan).matches(action).count();
+        assert_eq!((count("create Pod"), count("delete Pod")), (created, deleted), "{text}");
+        assert_eq!(plan.recheck_after.map(|after| after.as_secs()), recheck, "{text}");
+    }
+}
+
+#[test]
 fn surplus_pods_are_deleted_by_assignment_phase_readiness_and_node() {
     check(
         "

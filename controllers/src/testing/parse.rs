@@ -288,6 +288,12 @@ fn pod(name: &str, attributes: &Attributes<'_>) -> Value {
         object["metadata"]["annotations"] =
             json!({"controller.kubernetes.io/pod-deletion-cost": cost});
     }
+    for order in ["before-eviction", "after-exit"] {
+        if let Some(seconds) = attributes.number(order) {
+            let request = format!("{order} {}", age(-seconds).as_str().expect("a time"));
+            object["metadata"]["annotations"] = json!({"kontiki.dev/replace": request});
+        }
+    }
     let hash = attributes.text("owner").and_then(|owner| owner.rsplit_once('-'));
     object["metadata"]["labels"] = match hash {
         Some((app, hash)) => json!({"app": app, "pod-template-hash": hash}),

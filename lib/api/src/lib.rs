@@ -28,6 +28,7 @@ pub mod age;
 pub mod catalogue;
 pub mod cluster_version;
 pub mod cron;
+pub mod drain;
 pub mod duration;
 pub mod fencing;
 pub mod field;

@@ -4,8 +4,10 @@
 pub mod apply;
 pub mod delete;
 pub mod describe;
+pub mod drain;
 pub mod get;
 pub mod logs;
 pub mod rollout;
 pub mod scale;
+pub mod uncordon;
 pub mod version;

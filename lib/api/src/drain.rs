@@ -1,0 +1,59 @@
+//! How `kontiki drain` asks a ReplicaSet or ReplicationController to replace one of its pods.
+//!
+//! The request is an annotation of the pod, so `spec.replicas` stays with its owner, be that an
+//! autoscaler or a Git repository. It expires, so that a command that is killed leaves no effect.
+
+use std::fmt;
+
+use jiff::Timestamp;
+
+use crate::meta;
+
+/// Its value is a [`Replacement`], as in `before-eviction 2026-01-02T03:04:05Z`.
+pub const ANNOTATION: &str = "kontiki.dev/replace";
+
+/// When the replacement of a pod is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// While the pod still runs.
+    BeforeEviction,
+    /// Not while the pod is terminating.
+    AfterExit,
+}
+
+impl Order {
+    fn name(self) -> &'static str {
+        match self {
+            Order::BeforeEviction => "before-eviction",
+            Order::AfterExit => "after-exit",
+        }
+    }
+}
+
+/// A request to the controller of a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replacement {
+    pub order: Order,
+    /// By the clock of the servers.
+    pub expires: Timestamp,
+}
+
+impl Replacement {
+    pub fn parse(text: &str) -> Option<Replacement> {
+        let (name, time) = text.split_once(' ')?;
+        let mut orders = [Order::BeforeEviction, Order::AfterExit].into_iter();
+        let order = orders.find(|order| order.name() == name)?;
+        Some(Replacement { order, expires: meta::parse_time(time)? })
+    }
+
+    /// Whether it asks for this order and has not expired.
+    pub fn asks(self, order: Order, now: Timestamp) -> bool {
+        self.order == order && now < self.expires
+    }
+}
+
+impl fmt::Display for Replacement {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} {}", self.order.name(), meta::time(self.expires))
+    }
+}

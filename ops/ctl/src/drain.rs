@@ -1,0 +1,200 @@
+//! `kontiki drain`: cordons a node and evicts its pods, each once its replacement is available.
+//!
+//! [`filter`] chooses the pods. Each round then reads them again, [`plan`] gives the next step of each,
+//! and [`requests`] carries it out. All state is in the API, so a second run goes on where one ended.
+
+mod filter;
+mod plan;
+mod requests;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Result, bail};
+use clap::Args;
+use jiff::Timestamp;
+use kontiki_api::{drain::Order, meta};
+use kontiki_client::Error;
+use kontiki_command::{
+    parse_duration,
+    session::{Accept, ConnectionArguments},
+};
+use kontiki_json::Value;
+use tokio::time::{sleep, timeout};
+
+use self::{
+    filter::Filter,
+    plan::Step,
+    requests::{Api, EvictionOptions, Owners},
+};
+use crate::uncordon::{node_name, node_uri, set_unschedulable};
+
+const ROUND: Duration = Duration::from_secs(1);
+/// A reason to wait is printed once it has lasted for so many rounds.
+const QUIET_ROUNDS: u32 = 3;
+
+#[derive(Args, Debug)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// Name of the node
+    #[arg(value_parser = node_name)]
+    node: String,
+    /// Only pods with these labels, as in app=web,tier!=cache
+    #[arg(long, value_name = "LABELS")]
+    pod_selector: Option<String>,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    eviction: EvictionOptions,
+    /// Evict pods without starting their replacements first
+    #[arg(long)]
+    no_surge: bool,
+    /// Give up after this time; 0 waits without a limit
+    #[arg(long, value_name = "TIME", default_value = "0", value_parser = parse_duration)]
+    timeout: Duration,
+    /// Only print what would happen to each pod
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub async fn run(arguments: Arguments) -> Result<()> {
+    let session = arguments.connection.open()?;
+    let node = &arguments.node;
+    session.get(&node_uri(node), Accept::Json).await?;
+    let mut drain = Drain { api: Api(&session), arguments: &arguments, left: BTreeMap::new() };
+    let chosen = drain.choose().await?;
+    if arguments.dry_run {
+        return drain.preview(&chosen).await;
+    }
+    set_unschedulable(&session, node, true).await?;
+    session.output.line(&format!("node/{node} cordoned"))?;
+    // The node may have got more pods until now.
+    for pod in drain.choose().await? {
+        let reason = "it has not been evicted yet".to_owned();
+        let progress = Progress { name: filter::name(&pod), reason, rounds: 0 };
+        drain.left.insert(meta::uid(&pod).to_owned(), progress);
+    }
+    let limit = if arguments.timeout.is_zero() { Duration::MAX } else { arguments.timeout };
+    let Ok(outcome) = timeout(limit, Box::pin(drain.finish())).await else {
+        let left = drain.left.values().map(|pod| format!("pod {}: {}", pod.name, pod.reason));
+        let left = left.collect::<Vec<_>>().join("; ");
+        bail!("node {node} is not drained after {limit:?}, and stays cordoned: {left}");
+    };
+    outcome?;
+    session.output.line(&format!("node/{node} drained"))
+}
+
+struct Drain<'a> {
+    api: Api<'a>,
+    arguments: &'a Arguments,
+    /// The chosen pods that still exist, by uid.
+    left: BTreeMap<String, Progress>,
+}
+
+/// What a pod waits for, and for how many rounds.
+struct Progress {
+    name: String,
+    reason: String,
+    rounds: u32,
+}
+
+impl Drain<'_> {
+    /// The pods that have to leave the node, and the time of the servers.
+    async fn pods(&self) -> Result<(Vec<Value>, Timestamp), Error> {
+        let Arguments { node, pod_selector, filter, .. } = self.arguments;
+        let mut pods = self.api.pods_of_node(node, pod_selector.as_deref()).await?;
+        let now = self.api.now().await?;
+        pods.retain(|pod| !filter.skips(pod, now));
+        Ok((pods, now))
+    }
+
+    async fn choose(&self) -> Result<Vec<Value>> {
+        let (pods, _) = self.pods().await?;
+        self.arguments.filter.check(&pods)?;
+        Ok(pods)
+    }
+
+    async fn preview(&self, pods: &[Value]) -> Result<()> {
+        let mut owners = Owners::new();
+        for pod in pods {
+            let owner = self.api.owner(pod, &mut owners).await?;
+            let how = match plan::order(pod, owner, !self.arguments.no_surge) {
+                Some(Order::BeforeEviction) => " once its replacement is available",
+                Some(Order::AfterExit) => ", and replaced once it has exited",
+                None => "",
+            };
+            self.api.0.output.line(&format!("pod {} would be evicted{how}", filter::name(pod)))?;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<()> {
+        let output = self.api.0.output;
+        loop {
+            match self.pods().await {
+                Ok((pods, now)) => {
+                    self.round(&pods, now).await?;
+                    if self.left.is_empty() {
+                        for name in pods.iter().map(filter::name) {
+                            output.note(&format!(
+                                "Warning: pod {name} came to the node in spite of the cordon, and stays"
+                            ));
+                        }
+                        return Ok(());
+                    }
+                }
+                Err(error) if error.is_transient() => output.note(&format!("retrying: {error}")),
+                Err(error) => return Err(error.into()),
+            }
+            sleep(ROUND).await;
+        }
+    }
+
+    async fn round(&mut self, pods: &[Value], now: Timestamp) -> Result<()> {
+        let (output, mut owners) = (self.api.0.output, Owners::new());
+        for uid in self.left.keys().cloned().collect::<Vec<_>>() {
+            let Some(pod) = pods.iter().find(|pod| meta::uid(pod) == uid) else {
+                if let Some(gone) = self.left.remove(&uid) {
+                    output.line(&format!("pod {} evicted", gone.name))?;
+                }
+                continue;
+            };
+            let reason = match self.advance(pod, &mut owners, now).await {
+                Ok(None) => continue,
+                Ok(Some(reason)) => reason,
+                Err(error) => match requests::reason_to_retry(&error) {
+                    Some(reason) => reason,
+                    None => bail!("cannot evict pod {}: {error}", filter::name(pod)),
+                },
+            };
+            let Some(progress) = self.left.get_mut(&uid) else { continue };
+            progress.rounds = if progress.reason == reason { progress.rounds + 1 } else { 1 };
+            progress.reason = reason;
+            if progress.rounds == QUIET_ROUNDS {
+                output.note(&format!("waiting for pod {}: {}", progress.name, progress.reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the next step for a pod. Returns what it waits for, if that is known.
+    async fn advance(
+        &self,
+        pod: &Value,
+        owners: &mut Owners,
+        now: Timestamp,
+    ) -> Result<Option<String>, Error> {
+        let owner = self.api.owner(pod, owners).await?;
+        match plan::step(pod, owner, !self.arguments.no_surge, now) {
+            Step::Request(replacement) => self.api.request(pod, replacement).await.map(|()| None),
+            Step::Evict => {
+                self.api.evict(pod, &self.arguments.eviction).await?;
+                Ok(Some(plan::TERMINATING.to_owned()))
+            }
+            Step::Wait(reason) => Ok(Some(reason)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
