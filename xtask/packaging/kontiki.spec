@@ -41,6 +41,11 @@ fi
 %postun
 if [ "$1" = 0 ]; then
     rm -f /usr/bin/kontiki.next /usr/bin/kontiki.previous
+    # The node has raised logind's limit for delays of a shutdown.
+    if rm /run/systemd/logind.conf.d/zz-kontiki.conf 2>/dev/null; then
+        rmdir /run/systemd/logind.conf.d 2>/dev/null || :
+        systemctl kill --signal=HUP systemd-logind.service || :
+    fi
 fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || :

@@ -71,18 +71,29 @@ pub async fn follow(context: Arc<Context>) {
     }
     let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
     loop {
-        let Err(error) = Box::pin(delay_shutdowns(&context, &mut backoff)).await;
-        tracing::warn!("cannot delay the shutdown of the machine with systemd-logind: {error}");
-        backoff.wait().await;
+        match Box::pin(Logind::connect(context.options.shutdown.bus.as_deref())).await {
+            Ok(logind) => {
+                let Err(error) = Box::pin(delay_shutdowns(&context, logind, &mut backoff)).await;
+                let action = "delay the shutdown of the machine with systemd-logind";
+                backoff.failed(action, error).await;
+            }
+            // Many hosts have none, and on others it may start later.
+            Err(error) => {
+                if backoff.failures() == 0 {
+                    tracing::info!("no graceful node shutdown without systemd-logind: {error}");
+                }
+                backoff.wait().await;
+            }
+        }
     }
 }
 
 async fn delay_shutdowns(
     context: &Context,
+    mut logind: Logind,
     backoff: &mut Backoff,
 ) -> zbus::Result<std::convert::Infallible> {
     let options = &context.options.shutdown;
-    let mut logind = Logind::connect(options.bus.as_deref()).await?;
     logind.allow_delay(options.periods.total() + REPORT_MAX, &options.logind_config_dir).await?;
     loop {
         // logind refuses this during a shutdown.
@@ -107,7 +118,7 @@ async fn delay_shutdowns(
     }
 }
 
-/// A pod as its worker plans with it. Controllers delete all pods of a node seconds after it is not
+/// A pod as its worker plans with it. Controllers may delete the pods of a node that is not
 /// ready, so during a shutdown a deletion waits for the turn of the pod's priority.
 pub fn with_deletion_deferred(context: &Context, pod: &Arc<Pod>, state: &WorkerState) -> Arc<Pod> {
     let waits = state.evicted.is_none() && state.stopping_since.is_none();

@@ -49,10 +49,11 @@ settings! {
         seccomp_default: bool;
         /// Give containers SELinux labels
         selinux: bool;
-        /// How long a shutdown of the machine is delayed to terminate pods
-        shutdown_grace_period: Duration, "TIME", default "0s", prose "not at all";
+        /// How long a shutdown of the machine is delayed to terminate pods; 0 disables that
+        shutdown_grace_period: Duration, "TIME", default "30s";
         /// The last part of --shutdown-grace-period, for critical pods
-        shutdown_grace_period_critical_pods: Duration, "TIME", default "0s";
+        shutdown_grace_period_critical_pods: Duration, "TIME", default "10s",
+            prose "or 0s if --shutdown-grace-period is set";
         /// In place of --shutdown-grace-period: the time for pods from each priority on
         shutdown_grace_period_by_pod_priority: Vec<String>, "PRIORITY=TIME",
             with allow_hyphen_values;
@@ -103,11 +104,7 @@ impl Worker {
             images: images(settings)?,
             containerd,
             seccomp_default: settings.seccomp_default.unwrap_or(false),
-            shutdown: shutdown::periods(
-                settings.shutdown_grace_period(),
-                settings.shutdown_grace_period_critical_pods(),
-                settings.shutdown_grace_period_by_pod_priority.as_deref(),
-            )?,
+            shutdown: shutdown::periods(settings)?,
             labels: list::parse(
                 "--node-labels",
                 settings.node_labels.as_deref(),
@@ -207,6 +204,24 @@ mod tests {
     }
 
     #[test]
+    fn shutdown_is_graceful_unless_it_is_disabled() {
+        for (yaml, total, critical) in [
+            ("{}", 30, 10),
+            ("shutdown-grace-period: 0", 0, 0),
+            ("shutdown-grace-period: 0s", 0, 0),
+            ("shutdown-grace-period: 5s", 5, 0),
+            ("shutdown-grace-period-critical-pods: 5s", 30, 5),
+        ] {
+            let [total, critical] = [total, critical].map(Duration::from_secs);
+            assert_eq!(
+                worker(yaml, None).unwrap().shutdown,
+                Periods::Total { total, critical },
+                "{yaml}"
+            );
+        }
+    }
+
+    #[test]
     fn invalid_settings_are_refused() {
         for (yaml, expected) in [
             ("private-registry: /absent", "there is no file /absent"),
@@ -226,7 +241,7 @@ mod tests {
             ("register-with-taints: [a=b]", "is not KEY[=VALUE]:EFFECT"),
             ("register-with-taints: ['a:Never']", "is not KEY[=VALUE]:EFFECT"),
             ("register-with-taints: ['a=1:NoExecute', 'a=2:NoExecute']", "a:NoExecute twice"),
-            ("shutdown-grace-period-critical-pods: 5s", "is a part of --shutdown-grace-period"),
+            ("shutdown-grace-period-critical-pods: 1m", "is a part of --shutdown-grace-period"),
             ("shutdown-grace-period: 500ms", "whole seconds"),
             ("shutdown-grace-period-by-pod-priority: [high=1s]", "is not PRIORITY=TIME"),
             ("shutdown-grace-period-by-pod-priority: [0=1s, 0=2s]", "a priority twice"),

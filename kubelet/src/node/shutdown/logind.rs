@@ -23,6 +23,7 @@ pub(super) struct Logind {
 }
 
 impl Logind {
+    /// Fails unless logind answers.
     pub(super) async fn connect(bus: Option<&str>) -> Result<Logind> {
         let builder = bus.map_or_else(Builder::system, Builder::address);
         let connection = builder.method_timeout(CALL_TIMEOUT).build().await?;
@@ -34,7 +35,9 @@ impl Logind {
             .build()
             .await?;
         let signals = manager.receive_signal("PrepareForShutdown").await?;
-        Ok(Logind { manager, signals })
+        let logind = Logind { manager, signals };
+        logind.delay_max().await?;
+        Ok(logind)
     }
 
     /// Raises logind's limit for delays. If that fails, pods get the time that there is.

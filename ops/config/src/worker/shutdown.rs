@@ -6,21 +6,26 @@ use anyhow::{Result, ensure};
 use kontiki_command::duration;
 use kontiki_kubelet::node::shutdown::plan::Periods;
 
+use super::WorkerSettings;
 use crate::list;
 
 const BY_PRIORITY: &str = "--shutdown-grace-period-by-pod-priority";
 
-pub(super) fn periods(
-    total: Duration,
-    critical: Duration,
-    by_priority: Option<&[String]>,
-) -> Result<Periods> {
+pub(super) fn periods(settings: &WorkerSettings) -> Result<Periods> {
+    let by_priority = settings.shutdown_grace_period_by_pod_priority.as_deref();
+    let listed: Vec<(i32, Duration)> = list::parse(BY_PRIORITY, by_priority, range)?;
+    // The defaults belong together, and would not fit the user's periods.
+    let (total, critical) = if settings.shutdown_grace_period.is_none() && listed.is_empty() {
+        (settings.shutdown_grace_period(), settings.shutdown_grace_period_critical_pods())
+    } else {
+        let critical = settings.shutdown_grace_period_critical_pods;
+        (settings.shutdown_grace_period.unwrap_or_default(), critical.unwrap_or_default())
+    };
     ensure!(
         critical <= total,
         "--shutdown-grace-period-critical-pods {critical:?} is a part of --shutdown-grace-period \
          {total:?} and cannot be longer"
     );
-    let listed: Vec<(i32, Duration)> = list::parse(BY_PRIORITY, by_priority, range)?;
     let ranges: BTreeMap<i32, Duration> = listed.iter().copied().collect();
     ensure!(ranges.len() == listed.len(), "{BY_PRIORITY} has a priority twice");
     for period in ranges.values().chain([&total, &critical]) {
