@@ -74,10 +74,11 @@ pub(crate) fn start(
     if let Some(disabled) = identity.cluster.disabled.as_ref().filter(|all| !all.is_empty()) {
         tracing::info!(?disabled, "the cluster has disabled components of its nodes");
     }
+    let options = config.ingress.options(&identity.name);
     if !identity.cluster.runs(Component::Ingress) {
+        options.handover.retain(&[]);
         return channels;
     }
-    let options = config.ingress.options(&identity.name);
     let objects = kontiki_ingress::Objects { services, slices, nodes };
     let ingress = kontiki_ingress::Service::new(options, client.clone(), objects).recording(usage);
     let ingress_tasks = tasks.clone();

@@ -24,6 +24,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     start_logging(&settings.common)?;
     let mut config = kontiki_config::agent(settings)?;
     let process = Process::begin(&config.data_dir, None);
+    config.ingress.inherit_sockets(&config.data_dir);
     if let Err(error) = agent::programs::prepare(&mut config, process) {
         return process.end(Err(error));
     }

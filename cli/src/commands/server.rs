@@ -28,6 +28,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let mut config = kontiki_config::Server::from_settings(settings)?;
     let process = Process::begin(&config.common.data_dir, config.cluster_version);
     config.cluster_version = process.cluster_version_limit();
+    if config.with_agent {
+        config.common.ingress.inherit_sockets(&config.common.data_dir);
+    }
     if config.with_agent
         && let Err(error) = programs::prepare(&mut config.common, process)
     {

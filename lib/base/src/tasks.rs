@@ -189,6 +189,22 @@ impl Tasks {
     }
 }
 
+/// Runs `work` to its end, but for no longer than `grace` after `shutdown` is cancelled.
+pub async fn run_with_grace<T>(
+    shutdown: &CancellationToken,
+    grace: std::time::Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let expired = async {
+        shutdown.cancelled().await;
+        tokio::time::sleep(grace).await;
+    };
+    tokio::select! { biased;
+        done = work => Some(done),
+        () = expired => None,
+    }
+}
+
 /// The message of a caught panic.
 pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     if let Some(text) = panic.downcast_ref::<&str>() {

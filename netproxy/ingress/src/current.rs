@@ -18,6 +18,7 @@ use crate::{
     backend::Backend,
     certificates::{self, Certificates},
     endpoints,
+    handover::Handover,
     live_target::LiveTarget,
     metrics::{self, Labels, Requests},
     observed::{Changes, Objects, Pending},
@@ -54,6 +55,7 @@ pub(crate) struct Current {
     /// The ports of the options, and those of them that are served.
     pub(crate) ports: Vec<u16>,
     pub(crate) open: watch::Sender<Vec<u16>>,
+    pub(crate) handover: Handover,
 }
 
 impl Current {
@@ -123,6 +125,7 @@ impl Current {
         }
         self.proxy.routes.store(Arc::new(routes));
         self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);
+        self.handover.retain(&free);
         // Clients that come before the certificates would get a self-signed one.
         if !self.open.borrow().is_empty() || self.secrets.are_answered() {
             self.open.send_if_modified(|known| std::mem::replace(known, free.clone()) != free);

@@ -23,6 +23,7 @@ mod error_response;
 mod escaping;
 mod failure;
 mod forwarded;
+pub mod handover;
 mod http1;
 mod http2;
 mod linger;

@@ -4,11 +4,12 @@
 //! long a client may take to read.
 
 use std::{
-    future::Future,
+    future::{Future, poll_fn},
     io,
     net::{Ipv6Addr, SocketAddr},
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
+    task::Poll,
     time::Duration,
 };
 
@@ -23,7 +24,7 @@ use kontiki_base::{
     CancellationToken,
     https::{self, Limits},
     listen, open_files,
-    tasks::{TaskKind, Tasks},
+    tasks::{TaskKind, Tasks, run_with_grace},
 };
 use socket2::SockRef;
 use tokio::{
@@ -55,6 +56,8 @@ const HEADERS_MAX: usize = 250;
 const STREAMS_MAX: u32 = 250;
 /// How long requests may go on once the port is closed: less than the process waits when it stops.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
+/// How long a connection stays open for a request that may be on its way when the port is closed.
+const ARRIVAL_MAX: Duration = Duration::from_millis(400);
 /// Pause after a failed accept: the process may have too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -87,6 +90,7 @@ impl Port {
     pub(crate) async fn run(self, listener: TcpListener, tasks: &Tasks) {
         let Some(tls) = &self.tls else { return self.run_http(listener, tasks).await };
         let limits = Limits::new(TaskKind::logged("ingress connection"), connections_max());
+        let limits = Limits { handshake_grace: ARRIVAL_MAX, ..limits };
         let tls = rustls::ServerConfig::clone(tls);
         https::Listener::new(listener, tls, limits).run(self, tasks).await;
     }
@@ -111,7 +115,7 @@ impl Port {
                 // Clients that know that we speak HTTP/2 begin with its preface.
                 let mut start = [0; 4];
                 let peeked = timeout(IDLE_MAX, stream.peek(&mut start));
-                if let Some(Ok(Ok(1..))) = closing.run_until_cancelled(peeked).await {
+                if let Some(Ok(Ok(1..))) = run_with_grace(&closing, ARRIVAL_MAX, peeked).await {
                     let connection = port.connection(peer);
                     let stream = Plain::new(stream, connection.clone(), permit);
                     port.serve(stream, &start == b"PRI ", connection, closing).await;
@@ -139,7 +143,7 @@ impl Port {
             exchange.begin(&mut request);
             self.proxy.clone().handle(request, connection.clone())
         });
-        let closing = shutdown.run_until_cancelled(idle(&connection));
+        let closing = when_woken(shutdown.run_until_cancelled(idle(&connection)));
         if speaks_http2 {
             let served = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
@@ -160,6 +164,14 @@ impl Port {
                 .half_close(self.tls.is_none())
                 .serve_connection(TokioIo::new(Escaping::new(stream, exchange.clone())), service)
                 .with_upgrades();
+            // HTTP/1 can announce its end only in a response. This task reads the requests, so it is
+            // awake when one begins.
+            let begun =
+                poll_fn(|_| if connection.has_request() { Poll::Ready(()) } else { Poll::Pending });
+            let closing = async {
+                closing.await;
+                timeout(ARRIVAL_MAX, begun).await
+            };
             serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
         }
     }
@@ -173,7 +185,7 @@ async fn serve_until<C: Future>(
 ) {
     tokio::select! { biased;
         _ = served.as_mut() => return,
-        _ = when_woken(closing) => close(served.as_mut()),
+        _ = closing => close(served.as_mut()),
     }
     let _ = timeout(DRAIN_MAX, served).await;
 }

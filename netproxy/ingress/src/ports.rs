@@ -2,13 +2,14 @@
 
 pub(crate) mod holders;
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{future::Future, os::fd::AsFd, sync::Arc, time::Duration};
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 
 use crate::{
     certificates::{self, Certificates},
+    handover::Handover,
     listener::{self, Port},
     proxy::Proxy,
     threads::Threads,
@@ -30,6 +31,7 @@ pub(crate) fn serve(
     proxy: &Arc<Proxy>,
     certificates: &Arc<Certificates>,
     open: &watch::Receiver<Vec<u16>>,
+    handover: &Handover,
     tasks: &Tasks,
 ) -> Result<(), rustls::Error> {
     let tls = Arc::new(certificates::server_config(certificates.clone())?);
@@ -40,7 +42,7 @@ pub(crate) fn serve(
         port(numbers.http, "--ingress-http-port", None),
         port(numbers.https, "--ingress-https-port", Some(tls)),
     ];
-    let (mut open, group) = (open.clone(), tasks.child());
+    let (mut open, handover, group) = (open.clone(), handover.clone(), tasks.child());
     tasks.spawn(TaskKind::logged("ingress ports"), async move {
         // A node that never serves an Ingress has no threads for it.
         if !opened(&mut open, |_| true, &group).await {
@@ -49,9 +51,9 @@ pub(crate) fn serve(
         let threads = Threads::start()?;
         for (port, flag) in ports.into_iter().flatten() {
             let _entered = threads.enter();
-            let (open, tasks) = (open.clone(), group.clone());
+            let (open, handover, tasks) = (open.clone(), handover.clone(), group.clone());
             group.spawn_infallible(TaskKind::logged("ingress port"), async move {
-                keep_open(port, flag, open, &tasks).await;
+                keep_open(port, flag, open, &handover, &tasks).await;
             });
         }
         group.shutdown().cancelled().await;
@@ -72,17 +74,34 @@ async fn opened(
     tasks.shutdown().run_until_cancelled(opened).await == Some(true)
 }
 
-async fn keep_open(port: Port, flag: &str, mut open: watch::Receiver<Vec<u16>>, tasks: &Tasks) {
+async fn keep_open(
+    port: Port,
+    flag: &str,
+    mut open: watch::Receiver<Vec<u16>>,
+    handover: &Handover,
+    tasks: &Tasks,
+) {
     let (shutdown, number) = (tasks.shutdown(), port.number);
     while opened(&mut open, |one| *one == number, tasks).await {
-        let Some(listener) = shutdown.run_until_cancelled(bind(number, flag)).await else { return };
+        let Some(listener) = shutdown.run_until_cancelled(bind(number, flag, handover)).await
+        else {
+            return;
+        };
+        let mut keeper = handover.keep(number, listener.as_fd());
         tracing::info!("serving Ingress on port {number}");
         let group = tasks.child();
         let closing = async {
-            let _ = open.wait_for(|open| !open.contains(&number)).await;
+            // Without a sender the tasks are stopping, and the next process may want the port.
+            let is_unwanted = open.wait_for(|open| !open.contains(&number)).await.is_ok();
+            if let Some(keeper) = keeper.take_if(|_| is_unwanted) {
+                keeper.kill().await;
+            }
             group.shutdown().cancel();
         };
         join_first(port.clone().run(listener, &group), closing).await;
+        if let Some(keeper) = keeper {
+            keeper.detach();
+        }
     }
 }
 
@@ -96,10 +115,10 @@ async fn join_first(first: impl Future<Output = ()>, second: impl Future<Output 
     first.await;
 }
 
-async fn bind(number: u16, flag: &str) -> TcpListener {
+async fn bind(number: u16, flag: &str, handover: &Handover) -> TcpListener {
     let mut reported = false;
     loop {
-        match listener::bind(number) {
+        match handover.take(number).map_or_else(|| listener::bind(number), TcpListener::from_std) {
             Ok(listener) => return listener,
             Err(error) if !reported => {
                 reported = true;

@@ -25,6 +25,7 @@ use crate::{
     access_log::AccessLog,
     certificates::Certificates,
     current::Current,
+    handover::Handover,
     observed::{Changes, Objects},
     ports::{self, PortNumbers},
     proxy::Proxy,
@@ -50,6 +51,8 @@ pub struct Options {
     pub access_log: Option<Destination>,
     /// Proxies in front whose `X-Forwarded` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// Keeps the ports open while the node restarts.
+    pub handover: Handover,
 }
 
 /// The Ingress of a node.
@@ -93,7 +96,14 @@ impl Service {
         });
         let open = watch::Sender::new(Vec::new());
         let numbers = PortNumbers { http: http_port, https: https_port };
-        ports::serve(numbers, &proxy, &certificates, &open.subscribe(), tasks)?;
+        ports::serve(
+            numbers,
+            &proxy,
+            &certificates,
+            &open.subscribe(),
+            &self.options.handover,
+            tasks,
+        )?;
         let follow = self.follow(proxy, certificates, open, tasks);
         tasks.shutdown().run_until_cancelled(follow).await;
         Ok(())
@@ -140,6 +150,7 @@ impl Service {
             certificates,
             ports,
             open,
+            handover: self.options.handover,
         };
         changes.plan();
         let mut idle_check = interval(IDLE_CHECK);

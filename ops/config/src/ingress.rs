@@ -1,10 +1,13 @@
 //! How a node serves Ingress.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use ipnet::IpNet;
-use kontiki_ingress::Destination;
+use kontiki_ingress::{
+    Destination,
+    handover::{self, Handover},
+};
 
 use crate::table::settings;
 
@@ -27,6 +30,7 @@ pub struct Ingress {
     https_port: Option<u16>,
     access_log: Option<Destination>,
     trusted_proxies: Vec<IpNet>,
+    handover: Handover,
 }
 
 impl Ingress {
@@ -49,7 +53,14 @@ impl Ingress {
                 },
             ),
             trusted_proxies: trusted.iter().map(|text| range(text)).collect::<Result<_>>()?,
+            handover: Handover::default(),
         })
+    }
+
+    /// Takes over the sockets of the node's previous process, which wait for a few seconds only.
+    pub fn inherit_sockets(&mut self, data_dir: &Path) {
+        let ports = self.http_port.into_iter().chain(self.https_port);
+        self.handover = Handover::begin(handover::directory(data_dir), ports);
     }
 
     pub fn options(&self, node_name: &str) -> kontiki_ingress::Options {
@@ -59,6 +70,7 @@ impl Ingress {
             https_port: self.https_port,
             access_log: self.access_log.clone(),
             trusted_proxies: self.trusted_proxies.clone(),
+            handover: self.handover.clone(),
         }
     }
 }

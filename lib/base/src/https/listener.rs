@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::Stream;
 use crate::{
     splice,
-    tasks::{TaskKind, Tasks},
+    tasks::{TaskKind, Tasks, run_with_grace},
 };
 
 /// Pause after `accept` has failed: most likely the process has too many open files, and other tasks
@@ -34,6 +34,8 @@ pub struct Limits {
     pub handshakes_max: usize,
     /// Timeout of a TLS handshake.
     pub handshake_max: Duration,
+    /// How long a handshake may go on after the listener has stopped.
+    pub handshake_grace: Duration,
     /// Size of the read buffer of a connection. Zero leaves reading to the TLS library and saves the
     /// memory.
     pub read_bytes: usize,
@@ -47,6 +49,7 @@ impl Limits {
             connections_max,
             handshakes_max: 1_024,
             handshake_max: Duration::from_secs(10),
+            handshake_grace: Duration::ZERO,
             read_bytes: 0,
         }
     }
@@ -161,8 +164,8 @@ async fn connect<H: Handler>(
     // Without it a dead peer is noticed later, so a failure does not matter.
     let _ = splice::keep_alive(&stream);
     let stream = BufReader::with_capacity(limits.read_bytes.max(1), stream);
-    let secured = timeout(limits.handshake_max, tls.accept(stream));
-    let stream = match shutdown.run_until_cancelled(secured).await {
+    let secured = Box::pin(timeout(limits.handshake_max, tls.accept(stream)));
+    let stream = match run_with_grace(&shutdown, limits.handshake_grace, secured).await {
         Some(Ok(Ok(stream))) => Stream::new(stream, permit),
         Some(Ok(Err(error))) => return handler.refused(peer, &error),
         Some(Err(_)) => return handler.refused(peer, &"timeout"),

@@ -67,6 +67,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         https_port,
         access_log: None,
         trusted_proxies: Vec::new(),
+        handover: kontiki_ingress::handover::Handover::default(),
     };
     let tasks = Tasks::new();
     let client = Client::new(tower::service_fn(api));

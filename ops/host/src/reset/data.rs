@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use kontiki_ingress::handover;
 use kontiki_kubelet::volumes::filesystem::{mounts_below, unmount_and_remove_empty};
 use kontiki_netproxy::command;
 
@@ -36,6 +37,9 @@ const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
 
 /// Returns notes about what is kept.
 pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
+    let keepers = handover::directory(&layout.data_dir);
+    handover::kill_keepers(&keepers);
+    remove_runtime_state(&keepers)?;
     remove_runtime_state(&layout.containerd_state())?;
     // The table of mounts has paths without links.
     let Ok(directory) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };
@@ -49,13 +53,25 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     }
     if layout.is_worker() {
         remove_logs(layout)?;
-        kontiki_files::remove_if_exists(Path::new(LOGIND_SETTINGS))?;
+        restore_logind().await?;
     }
     if fs::read_link(KUBELET_LINK).is_ok_and(|target| target == layout.kubelet()) {
         kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
     }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
     empty_data_directory(&directory, &mounts(&directory)?)
+}
+
+/// Gives logind its own limit for delays of a shutdown again.
+async fn restore_logind() -> Result<()> {
+    let settings = Path::new(LOGIND_SETTINGS);
+    let Some(directory) = settings.parent().filter(|_| settings.exists()) else { return Ok(()) };
+    kontiki_files::remove_if_exists(settings)?;
+    // Other programs may have files there, and logind may not run.
+    let _ = fs::remove_dir(directory);
+    let reload = ["kill", "--signal=HUP", "systemd-logind.service"];
+    let _ = command::run("systemctl", &reload, "").await;
+    Ok(())
 }
 
 /// Mount points below a directory, outer ones first.

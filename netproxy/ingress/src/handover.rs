@@ -1,0 +1,210 @@
+//! Passes listening sockets to the node's next process, so that clients wait during a restart and are
+//! not refused.
+//!
+//! Each socket is also open in a keeper: a child that exits a few seconds after this process has ended
+//! or has executed another binary. The next process copies the socket from it.
+//!
+//! systemd's store of descriptors would keep the ports for ever from an older release, and not every
+//! node has systemd. The keeper is a shell because this binary needs far more memory, and its file could
+//! not be overwritten while it runs.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder},
+    io::{self, PipeWriter},
+    net::TcpListener,
+    os::{
+        fd::{BorrowedFd, OwnedFd},
+        unix::fs::DirBuilderExt,
+    },
+    path::{Component, Path, PathBuf},
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rustix::{
+    fs::fstat,
+    process::{
+        Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal,
+    },
+};
+use tokio::process::{Child, Command};
+
+/// Its input is a pipe from this process and its output is the socket. The time covers `RestartSec`,
+/// and is short because a stop for good looks the same.
+const KEEPER: &str = "read -r _; exec sleep 5";
+/// The number of the socket in a keeper.
+const STANDARD_OUTPUT: i32 = 1;
+/// How long clients wait for a node that cannot read the Ingresses. Once its ports are closed, load
+/// balancers choose another node.
+const UNSERVED_MAX: Duration = Duration::from_secs(30);
+
+/// The sockets of the previous process, and the way to the next one. The default has neither.
+#[derive(Clone, Debug, Default)]
+pub struct Handover {
+    /// Has a file for each port, with the process id of the keeper and the inode of the socket.
+    directory: Option<PathBuf>,
+    inherited: Arc<Mutex<BTreeMap<u16, TcpListener>>>,
+}
+
+/// Where the node with this data directory records its keepers.
+pub fn directory(data_dir: &Path) -> PathBuf {
+    let names = data_dir.components().filter(|part| matches!(part, Component::Normal(_)));
+    Path::new("/run/kontiki").join(names.collect::<PathBuf>()).join("ingress")
+}
+
+/// Frees the ports of a stopped node at once.
+pub fn kill_keepers(directory: &Path) {
+    for record in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if let Ok((keeper, _)) = find(&record.path()) {
+            // It may just have exited.
+            let _ = pidfd_send_signal(keeper, Signal::KILL);
+        }
+    }
+}
+
+impl Handover {
+    /// Takes the sockets of these ports that still exist. A process does this before all slow work.
+    pub fn begin(directory: PathBuf, ports: impl IntoIterator<Item = u16>) -> Handover {
+        let inherit = |port: u16| Some((port, find(&directory.join(port.to_string())).ok()?.1));
+        let found: BTreeMap<u16, TcpListener> = ports.into_iter().filter_map(inherit).collect();
+        let has_sockets = !found.is_empty();
+        let inherited = Arc::new(Mutex::new(found));
+        if has_sockets {
+            let unserved = inherited.clone();
+            // There is no runtime yet.
+            std::thread::spawn(move || {
+                std::thread::sleep(UNSERVED_MAX);
+                unserved.lock().clear();
+            });
+        }
+        Handover { directory: Some(directory), inherited }
+    }
+
+    /// Closes the inherited sockets of all other ports.
+    pub fn retain(&self, ports: &[u16]) {
+        self.inherited.lock().retain(|port, _| ports.contains(port));
+    }
+
+    /// The inherited socket of a port, with the clients that wait there.
+    pub(crate) fn take(&self, port: u16) -> Option<TcpListener> {
+        self.inherited.lock().remove(&port)
+    }
+
+    /// Starts the keeper of a socket.
+    pub(crate) fn keep(&self, port: u16, socket: BorrowedFd<'_>) -> Option<Keeper> {
+        let started = Keeper::start(self.directory.as_ref()?, port, socket);
+        let warn = |error: &io::Error| {
+            tracing::warn!(
+                "Ingress port {port} will refuse clients while this node restarts: {error}. Keeping \
+                 it open needs /bin/sh, a writable /run and the system call pidfd_getfd"
+            );
+        };
+        started.inspect_err(warn).ok()
+    }
+}
+
+/// The keeper that a file names, and a copy of its socket.
+fn find(record: &Path) -> io::Result<(OwnedFd, TcpListener)> {
+    let text = fs::read_to_string(record)?;
+    let (pid, inode) = text.split_once(' ').ok_or(io::ErrorKind::InvalidData)?;
+    let pid = pid.parse::<i32>().ok().filter(|pid| *pid > 0).and_then(Pid::from_raw);
+    let keeper = pidfd_open(pid.ok_or(io::ErrorKind::InvalidData)?, PidfdFlags::empty())?;
+    let socket = pidfd_getfd(&keeper, STANDARD_OUTPUT, PidfdGetfdFlags::empty())?;
+    // Another process may have the id by now.
+    if fstat(&socket)?.st_ino.to_string() != inode {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    Ok((keeper, socket.into()))
+}
+
+/// A running keeper, for its parent.
+pub(crate) struct Keeper {
+    process: Child,
+    pipe: PipeWriter,
+}
+
+impl Keeper {
+    fn start(directory: &Path, port: u16, socket: BorrowedFd<'_>) -> io::Result<Keeper> {
+        // Pods with user namespaces have to pass through the directories above.
+        DirBuilder::new().recursive(true).mode(0o711).create(directory)?;
+        let inode = fstat(socket)?.st_ino;
+        let (input, pipe) = io::pipe()?;
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", KEEPER]).arg(format!("ingress-port-{port}")).current_dir("/");
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.stdin(input).stdout(socket.try_clone_to_owned()?).stderr(Stdio::null());
+        let mut process = command.spawn()?;
+        let record = directory.join(port.to_string());
+        let text = format!("{} {inode}", process.id().unwrap_or_default());
+        // A keeper whose socket cannot be copied would only keep the port from the next process.
+        let recorded = kontiki_base::fs::write_atomic(&record, text, 0o600);
+        if let Err(error) = recorded.and_then(|()| find(&record)) {
+            let _ = process.start_kill();
+            return Err(error);
+        }
+        Ok(Keeper { process, pipe })
+    }
+
+    /// Closes its socket, for a port that is not served any more.
+    pub(crate) async fn kill(mut self) {
+        let _ = self.process.kill().await;
+    }
+
+    /// Lets its time begin only when this process ends, which takes a server several seconds.
+    pub(crate) fn detach(self) {
+        std::mem::forget(self.pipe);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{net::TcpStream, os::fd::AsFd};
+
+    use super::*;
+
+    /// A port that only its keeper has open.
+    fn kept(directory: &Path) -> (u16, Keeper) {
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = socket.local_addr().unwrap().port();
+        (port, Keeper::start(directory, port, socket.as_fd()).unwrap())
+    }
+
+    #[tokio::test]
+    async fn next_process_accepts_the_clients_that_have_waited() {
+        let directory = tempfile::tempdir().unwrap();
+        let (port, keeper) = kept(directory.path());
+        let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let next = Handover::begin(directory.path().to_owned(), [port]);
+        keeper.kill().await;
+        next.retain(&[port]);
+        assert_eq!(next.take(port).unwrap().accept().unwrap().1, client.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn port_that_is_not_served_is_freed() {
+        let directory = tempfile::tempdir().unwrap();
+        let (port, mut keeper) = kept(directory.path());
+        let next = Handover::begin(directory.path().to_owned(), [port]);
+        kill_keepers(directory.path());
+        keeper.process.wait().await.unwrap();
+        TcpListener::bind(("127.0.0.1", port)).unwrap_err();
+        next.retain(&[]);
+        TcpListener::bind(("127.0.0.1", port)).unwrap();
+    }
+
+    #[tokio::test]
+    async fn stale_and_damaged_records_are_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let (port, keeper) = kept(directory.path());
+        let other_socket = format!("{} 1", keeper.process.id().unwrap());
+        for text in [other_socket.as_str(), "", "0 1", "-1 1", "a b"] {
+            fs::write(directory.path().join(port.to_string()), text).unwrap();
+            let next = Handover::begin(directory.path().to_owned(), [port]);
+            assert!(next.take(port).is_none(), "{text}");
+        }
+        keeper.kill().await;
+    }
+}
