@@ -8,6 +8,7 @@ mod install_script;
 mod kubectl;
 mod lab;
 mod machine;
+mod maintenance;
 mod package;
 mod pod_network;
 mod prometheus;

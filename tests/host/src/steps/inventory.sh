@@ -16,3 +16,4 @@ tool ip -4 route show table all
 tool ip rule
 tool ip -6 rule
 tool nft list tables
+busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager InhibitDelayMaxUSec

@@ -35,8 +35,12 @@ fn with_pods_running(cluster: &Cluster, change: impl FnOnce() -> Result<()>) -> 
 
 pub(super) fn restart(cluster: &Cluster) -> Result<()> {
     with_pods_running(cluster, || {
-        guest::running()
-            .try_for_each(|guest| guest.run(&format!("systemctl restart {}", guest.unit)).map(drop))
+        guest::running().try_for_each(|guest| {
+            // The new process does not serve yet, so only a socket that was kept takes the request.
+            let request = "curl -fsS --max-time 120 http://127.0.0.1/";
+            let body = guest.run(&format!("systemctl restart {} && {request}", guest.unit))?;
+            application::answered_by("web-", &body)
+        })
     })
 }
 
@@ -47,6 +51,8 @@ pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
     let journal = SERVER.run("journalctl --boot=-1 --lines=300 --output=cat _PID=1")?;
     ensure!(journal.contains("Removed slice kubepods.slice"), "pods were not stopped:\n{journal}");
     ensure!(!journal.contains("timed out"), "the shutdown had to wait:\n{journal}");
+    let log = SERVER.run("journalctl --boot=-1 --lines=300 --output=cat --unit=kontiki")?;
+    ensure!(log.contains("terminated the pods"), "the shutdown was not graceful:\n{log}");
     Ok(())
 }
 
