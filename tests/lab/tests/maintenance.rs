@@ -134,7 +134,7 @@ fn ingress_refuses_no_client_until_its_node_is_stopped_for_good() -> Result<()> 
         cluster.apply(AROUND_WEB)?;
         for host in ["w1", "s1"] {
             // So some requests are always in flight.
-            under_requests(cluster, &[(host, 80)], "/slow/200", async |prober| {
+            under_requests(cluster, &[(host, 80)], "/wait/200", async |prober| {
                 prober.ended(Instant::now(), 2).await;
                 cluster.stop_service(host, STEP_MAX).await?;
                 cluster.start_again(host)
