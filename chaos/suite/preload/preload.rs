@@ -1,6 +1,7 @@
-//! Preloaded into servers: shifts the wall clock of that process, and delays or fails its fsyncs.
+//! Preloaded into servers and agents: shifts the wall clock of that process, delays or fails its
+//! fsyncs, and delays its transactions of nftables.
 //!
-//! The settings are three numbers in the file `$CHAOS_SETTINGS`, which the suite changes while the
+//! The settings are four numbers in the file `$CHAOS_SETTINGS`, which the suite changes while the
 //! server runs. Nothing here allocates: the allocator reads the clock while it starts.
 
 use std::{
@@ -23,6 +24,7 @@ unsafe extern "C" {
 const CLOCK_REALTIME: c_int = 0;
 const EIO: c_int = 5;
 const MAP_SHARED: c_int = 1;
+const NFNL_MSG_BATCH_BEGIN: u16 = 16;
 const PROT_READ: c_int = 1;
 const RTLD_NEXT: isize = -1;
 
@@ -31,6 +33,7 @@ struct Settings {
     clock_offset_milliseconds: AtomicI64,
     fsync_delay_milliseconds: AtomicI64,
     fsync_fails: AtomicI64,
+    rules_delay_milliseconds: AtomicI64,
 }
 
 static SETTINGS: AtomicPtr<Settings> = AtomicPtr::new(null_mut());
@@ -77,6 +80,22 @@ unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut [i64; 2]) -> c_int {
         unsafe { *time = [seconds, nanoseconds % 1_000_000_000] };
     }
     result
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn send(fd: c_int, data: *const u8, length: usize, flags: c_int) -> isize {
+    static CACHE: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
+    if let (20.., Some(settings)) = (length, settings()) {
+        // A transaction begins with a netlink message of this length and type.
+        let head = unsafe { std::slice::from_raw_parts(data, 6) };
+        if head[..4] == 20_u32.to_ne_bytes() && head[4..] == NFNL_MSG_BATCH_BEGIN.to_ne_bytes() {
+            let delay = settings.rules_delay_milliseconds.load(Relaxed);
+            std::thread::sleep(Duration::from_millis(delay.unsigned_abs()));
+        }
+    }
+    let original: extern "C" fn(c_int, *const u8, usize, c_int) -> isize =
+        unsafe { transmute(original(c"send", &CACHE)) };
+    original(fd, data, length, flags)
 }
 
 #[unsafe(no_mangle)]

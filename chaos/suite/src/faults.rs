@@ -49,6 +49,7 @@ mod restart_loop;
 mod restore;
 mod rollback;
 mod rolling_restart;
+mod rollouts;
 mod slow_disk;
 mod slow_link;
 mod stream_starvation;
@@ -107,6 +108,8 @@ pub(crate) const ALL: &[Fault] = &[
     restore::FAULT,
     rollback::FAULT,
     rolling_restart::FAULT,
+    rollouts::FAULT,
+    rollouts::WITH_LAG,
     slow_disk::FAULT,
     slow_link::FAULT,
     stream_starvation::FAULT,
@@ -156,13 +159,20 @@ impl Fault {
         self.name == failpoint::FAULT.name
     }
 
+    /// Whether workers need the preloaded library, which their containerd inherits.
+    pub(crate) fn preloads_workers(&self) -> bool {
+        self.name == rollouts::WITH_LAG.name
+    }
+
     pub(crate) fn takes_all_cores(&self) -> bool {
         self.name == busy_cores::FAULT.name
     }
 
     /// Whether steps that are generated from a seed may have it.
     pub(crate) fn is_random(&self) -> bool {
-        ![busy_cores::FAULT.name, failpoint::FAULT.name, wait::FAULT.name].contains(&self.name)
+        let never =
+            [busy_cores::FAULT, failpoint::FAULT, rollouts::FAULT, rollouts::WITH_LAG, wait::FAULT];
+        never.iter().all(|fault| fault.name != self.name)
     }
 
     /// A fault of servers that are no nodes does not excuse what happens to pods.

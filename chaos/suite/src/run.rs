@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cleanup,
-    faults::{self, Injection, Target},
+    faults::{self, Fault, Injection, Target},
     history::{History, Injected, Workloads},
     recovery::recovered,
     scenario::{Planned, Scenario},
-    testbed::{Options, Testbed, bounded, cluster_builder},
+    testbed::{Options, Testbed, bounded, cluster_builder, preload},
     workloads,
 };
 
@@ -71,6 +71,10 @@ pub(crate) fn run(
 fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     // Until the workloads are healthy, no request has to succeed.
     testbed.history().began = f64::MAX;
+    let mut planned = plan.scenario.steps.iter().flatten();
+    if planned.any(|one| faults::find(&one.fault).is_ok_and(Fault::preloads_workers)) {
+        testbed.workers.iter().try_for_each(|worker| preload::install(testbed, worker))?;
+    }
     testbed.boot(plan.mutation.as_deref())?;
     workloads::start(testbed, plan.seed, &plan.scenario, tasks)?;
     testbed.until("the workloads to start", || recovered(&testbed.history(), 0.0))?;

@@ -49,6 +49,8 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "power-loss",
     "quorum-lost",
     "rolling-upgrade",
+    "rollouts",
+    "rollouts-with-lag",
     "server-cut-off",
     "smoke",
     "snapshot-restored",

@@ -13,5 +13,6 @@ mod package;
 mod pod_network;
 mod prometheus;
 mod release;
+mod rollouts;
 mod rotation_of_nodes;
 mod tutorial;

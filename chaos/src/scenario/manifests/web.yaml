@@ -48,6 +48,9 @@ spec:
             - name: http
               containerPort: 8080
           env:
+            # It exits at once on SIGTERM.
+            - name: DRAIN_SECONDS
+              value: "0"
             - name: POD_NAME
               valueFrom:
                 fieldRef:

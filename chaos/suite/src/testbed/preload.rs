@@ -1,4 +1,4 @@
-//! Controls the library that is preloaded into servers. It works with release builds, and changes
+//! Controls the library that is preloaded into hosts. It works with release builds, and changes
 //! nothing outside of the process: the machine's clock is never set.
 
 use std::{
@@ -19,20 +19,21 @@ pub(crate) enum Setting {
     ClockOffsetMilliseconds,
     FsyncDelayMilliseconds,
     FsyncFails,
+    RulesDelayMilliseconds,
 }
 
-pub(crate) fn install(testbed: &Testbed, server: &str) -> Result<()> {
-    let directory = testbed.lab().host(server)?.disk();
+pub(crate) fn install(testbed: &Testbed, host: &str) -> Result<()> {
+    let directory = testbed.lab().host(host)?.disk();
     let (library, settings) = (directory.join("preload.so"), directory.join(SETTINGS_FILE));
     fs::write(&library, LIBRARY)?;
-    fs::write(&settings, [0; size_of::<[i64; 3]>()])?;
+    fs::write(&settings, [0; size_of::<[i64; 4]>()])?;
     let variables = [("LD_PRELOAD", library.into()), ("CHAOS_SETTINGS", settings.into())];
-    testbed.service(server).environment.extend(variables);
+    testbed.service(host).environment.extend(variables);
     Ok(())
 }
 
-pub(crate) fn set(testbed: &Testbed, server: &str, setting: Setting, value: i64) -> Result<()> {
+pub(crate) fn set(testbed: &Testbed, host: &str, setting: Setting, value: i64) -> Result<()> {
     let file =
-        File::options().write(true).open(testbed.lab().host(server)?.disk().join(SETTINGS_FILE))?;
+        File::options().write(true).open(testbed.lab().host(host)?.disk().join(SETTINGS_FILE))?;
     Ok(file.write_all_at(&value.to_ne_bytes(), setting as u64 * 8)?)
 }

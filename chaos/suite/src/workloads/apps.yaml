@@ -11,7 +11,7 @@ spec:
       containers:
         - name: web
           image: kontiki.dev/demo-web:v1
-          env: [{name: DRAIN_SECONDS, value: "1"}]
+          env: [{name: DRAIN_SECONDS, value: "0"}]
           readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 2, timeoutSeconds: 5}
 ---
 apiVersion: v1

@@ -1,0 +1,69 @@
+//! Which pods wait for their stop signal, with real proxies and an app that exits at once.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use kontiki_lab::{
+    cluster::Cluster,
+    prober::{self, Options, Prober},
+};
+
+const STEP_MAX: Duration = Duration::from_secs(60);
+
+const SERVICE: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: web, namespace: default}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080, nodePort: 30080}]}
+";
+
+const POD: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: $NAME, namespace: default, labels: {app: $APP}}
+spec:
+  nodeName: s1
+  containers: [{name: web, image: kontiki.dev/demo-web:v1, env: [{name: DRAIN_SECONDS, value: '0'}]}]
+";
+
+/// How the waits of the pods have ended, with their numbers.
+fn waits(cluster: &Cluster) -> Result<Vec<String>> {
+    let metrics = cluster.kontiki(&["get", "--raw", "/api/v1/nodes/s1/proxy/metrics"])?;
+    let name = "kubelet_endpoint_withdrawal_duration_seconds_count{result=";
+    let counts = metrics.lines().filter_map(|line| line.strip_prefix(name));
+    Ok(counts.map(|count| count.replace(['"', '}'], "")).collect())
+}
+
+#[test]
+fn a_deleted_pod_serves_until_no_node_sends_it_requests() -> Result<()> {
+    let cluster = Cluster::builder().agents_on(&["s1"]).workers(1).start()?;
+    cluster.apply(SERVICE)?;
+    for (name, app) in [("alone", "other"), ("forced", "web"), ("first", "web"), ("last", "web")] {
+        let pod = POD.replace("$NAME", name).replace("$APP", app);
+        cluster.eventually_blocking("the pod is created", STEP_MAX, || cluster.apply(&pod))?;
+    }
+    let lan = cluster.lab().lan().network()?;
+    let target = (cluster.lab().host("w1")?.address(), 30080).into();
+    for name in ["forced", "first", "last"] {
+        cluster.eventually_blocking("each pod answers", STEP_MAX, || {
+            let answer = prober::get(&lan, target, "/", Duration::from_secs(1))?;
+            ensure!(answer.starts_with(name), "{answer}");
+            Ok(())
+        })?;
+    }
+
+    let (path, interval) = ("/wait/300".to_owned(), Duration::from_millis(10));
+    let options = Options { path, interval, timeout: STEP_MAX, targets: vec![target] };
+    let prober = Prober::start(lan, options)?;
+    cluster.kontiki(&["delete", "pod", "alone"])?;
+    cluster.kontiki(&["delete", "pod", "first"])?;
+    let summary = prober::summarise(&prober.stop());
+    ensure!(summary.failed == 0 && summary.answers.contains_key("first v1"), "{summary:?}");
+    assert_eq!(waits(&cluster)?, ["drained 1"]);
+
+    cluster.kontiki(&["delete", "pod", "forced", "--force", "--grace-period=0"])?;
+    // It stays in the rules, so only the time limit ends its wait.
+    cluster.kontiki(&["delete", "pod", "last"])?;
+    assert_eq!(waits(&cluster)?, ["drained 1", "unconfirmed 1"]);
+    Ok(())
+}
