@@ -3,6 +3,8 @@
 //! Every server has a key on a lease in the store, as upstream. The existing keys are the running
 //! servers; each server updates the objects when the keys change.
 
+mod unreachable;
+
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use kontiki_api::Status;
@@ -87,8 +89,9 @@ async fn keep(state: &ServerState) {
     let mut changed = state.caches.subscribe_servers();
     loop {
         changed.mark_unchanged();
+        let mut known = unreachable::Servers::default();
         // Errors are retried in the next round.
-        if let Err(status) = reconcile_servers(state).await {
+        if let Err(status) = reconcile_servers(state, &mut known).await {
             tracing::debug!(
                 "cannot reconcile the endpoints of the kubernetes Service: {}",
                 status.message
@@ -96,12 +99,16 @@ async fn keep(state: &ServerState) {
         }
         tokio::select! { biased;
             _ = changed.changed() => {}
+            () = known.changed(state) => {}
             () = tokio::time::sleep(RENEW_EVERY) => {}
         }
     }
 }
 
-async fn reconcile_servers(state: &ServerState) -> Result<(), Status> {
+async fn reconcile_servers(
+    state: &ServerState,
+    known: &mut unreachable::Servers,
+) -> Result<(), Status> {
     let range = KeyRange::prefix(state.storage.keys().servers());
     let found = state.storage.backend().range(RangeRequest::new(range)).await;
     let found = found?;
@@ -109,8 +116,11 @@ async fn reconcile_servers(state: &ServerState) -> Result<(), Status> {
     if !found.kvs.iter().any(|kv| kv.key == own.as_bytes()) {
         return announce(state).await;
     }
+    let (reached, lost): (Vec<_>, Vec<_>) =
+        found.kvs.iter().partition(|kv| known.add(state, &kv.key));
+    let listed = if reached.is_empty() { lost } else { reached };
     // A loopback address is no endpoint.
-    let servers = found.kvs.iter().filter_map(|kv| parse(&kv.value));
+    let servers = listed.into_iter().filter_map(|kv| parse(&kv.value));
     let mut servers: Vec<(IpAddr, u16)> = servers.filter(|(ip, _)| !ip.is_loopback()).collect();
     servers.sort_unstable();
     servers.dedup();

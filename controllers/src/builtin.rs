@@ -53,7 +53,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(serviceaccount::ServiceAccountController),
         Box::new(serviceaccount::TokensController::new(options)),
         Box::new(statefulset::StatefulSetController),
-        Box::new(nodelifecycle::TaintEvictionController),
+        Box::new(nodelifecycle::TaintEvictionController::new(options)),
         Box::new(tokencleaner::TokenCleaner),
         Box::new(ttlafterfinished::TtlAfterFinished),
         Box::new(protection::AttributesClassProtection),

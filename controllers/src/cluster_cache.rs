@@ -4,10 +4,10 @@
 //! finalizers of all kinds are in the [`Graph`]. For each kind it knows the store's revision up to
 //! which everything has been seen, which tells "does not exist" from "not seen yet".
 //!
-//! Six things in it are not API objects: when each node last reported ([`NodeHealth`]), when its
-//! taints were first seen ([`Taints`]), when schedules changed ([`Schedules`]), how often pods failed on
-//! it ([`FailedPods`]), what autoscalers did lately ([`ScalingHistory`]), and when this process became
-//! the leader.
+//! Some things in it are not API objects: which nodes are silent ([`Outages`]), when each node last
+//! reported ([`NodeHealth`]), when its taints were first seen ([`Taints`]), how often pods failed on it
+//! ([`FailedPods`]), when schedules changed ([`Schedules`]), what autoscalers did lately
+//! ([`ScalingHistory`]), and when this process became the leader.
 
 mod claim_releases;
 mod custom_kinds;
@@ -19,6 +19,7 @@ mod health;
 mod kept;
 mod kinds;
 mod observed;
+mod outages;
 mod partial_object;
 mod pod;
 mod pod_of_job;
@@ -58,7 +59,9 @@ pub use kinds::{
 };
 pub use kontiki_client::ObjectKey as Key;
 pub use observed::{Observed, PartialObjectMetadata, changes};
+pub use outages::{Outage, Outages};
 pub use partial_object::PartialObject;
+pub(crate) use pod::declines_early_eviction;
 pub use pod::{CachedPod, EphemeralVolume, NamedPort, PodClaim};
 pub(crate) use pod_of_job::{
     COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING_FINALIZER,
@@ -147,6 +150,7 @@ impl ClusterCache {
             Kind::Node => {
                 self.health.node_removed(&key.name, now.instant);
                 self.taints.forget(&key.name);
+                self.outages.forget(&key.name);
                 self.failed_pods.forget_node(&key.name);
             }
             Kind::DaemonSet => {
@@ -191,8 +195,8 @@ impl ClusterCache {
     fn observe_nodes<T: Cached>(&mut self, key: &Key, is_new: bool, now: Moment) {
         match T::CACHED_KIND {
             Kind::Lease => {
-                let renewed = self.leases.get(key).and_then(|lease| health::renew_time(lease));
-                self.health.renewed(&key.name, renewed, now.instant);
+                let spec = self.leases.get(key).and_then(|lease| lease.spec.as_ref());
+                self.health.renewed(&key.name, spec, now.instant);
             }
             Kind::Node => {
                 let node = self.nodes.get(key);

@@ -65,6 +65,9 @@ pub trait Controller: Send + Sync + 'static {
     /// Adds the keys that a change concerns. The cache already shows the change.
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys);
 
+    /// Adds the keys that a new or withdrawn verdict on a node concerns.
+    fn wake_by_verdict(&self, _cache: &ClusterCache, _node: &str, _keys: &mut Keys) {}
+
     /// Adds all keys, after a change of the leader.
     fn all(&self, cache: &ClusterCache, keys: &mut Keys);
 

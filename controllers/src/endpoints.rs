@@ -21,7 +21,8 @@ use crate::{
     cluster_cache::{Change, ClusterCache, Endpoints, Key, Kind},
     controller::{Controller, Keys},
     endpointslice::{
-        HEADLESS, address_types, endpoint, is_headless, ports, selector_of, wake_by_pod,
+        HEADLESS, address_types, endpoint, is_headless, ports, selector_of, unreachable,
+        wake_by_pod,
     },
     pods,
 };
@@ -49,6 +50,7 @@ impl Controller for EndpointsController {
     }
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
+        unreachable::wake(cache, change, keys);
         match change {
             Change::Service(delta) => keys.extend(delta.latest().map(Key::from_object)),
             // Endpoints that users create before their Service are kept.
@@ -169,13 +171,17 @@ fn subsets(
     let spec = service.spec.as_ref();
     let publish_not_ready = spec.and_then(|spec| spec.publish_not_ready_addresses).unwrap_or(false);
     let family = address_types(service)[0];
+    let excluded = unreachable::excluded(cache, service, pairs, family);
     for pod in cache.pods.in_namespace(service.namespace()) {
         let selected = labels::contain(&pod.metadata.labels, pairs);
         let counts = !pods::is_terminal(pod) && (publish_not_ready || !pod.is_deleting());
         if !selected || !counts {
             continue;
         }
-        let Some(endpoint) = endpoint::from_pod(cache, service, pod, family) else { continue };
+        let serving = pods::is_ready(pod) && !excluded.contains(pod.name());
+        let Some(endpoint) = endpoint::from_pod(cache, service, pod, family, serving) else {
+            continue;
+        };
         let ip = endpoint.addresses[0].clone();
         let address = (ip.clone(), pod.uid().to_owned());
         let mut value = json!({
@@ -190,7 +196,7 @@ fn subsets(
         if let Some(hostname) = endpoint.hostname {
             value["hostname"] = hostname.into();
         }
-        let ready = publish_not_ready || pods::is_ready(pod);
+        let ready = publish_not_ready || serving;
         for port in ports_of(service, ports::resolve(service, pod)) {
             let known = by_port.entry(port).or_default().entry(address.clone()).or_default();
             *known |= ready;

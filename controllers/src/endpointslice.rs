@@ -7,6 +7,7 @@ pub(crate) mod endpoint;
 mod hints;
 pub(crate) mod pack;
 pub(crate) mod ports;
+pub(crate) mod unreachable;
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,7 @@ impl Controller for EndpointSliceController {
     }
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
+        unreachable::wake(cache, change, keys);
         match change {
             Change::Service(delta) => keys.extend(delta.sides().map(Key::from_object)),
             Change::EndpointSlice(delta) => {
@@ -191,13 +193,19 @@ fn groups(
 ) -> Vec<(Group, Vec<Endpoint>)> {
     let mut groups: Vec<(Group, Vec<Endpoint>)> = Vec::new();
     let families = address_types(service);
+    let excluded: Vec<_> = families
+        .iter()
+        .map(|family| unreachable::excluded(cache, service, pairs, family))
+        .collect();
     for pod in cache.pods.in_namespace(service.namespace()) {
         let selected = labels::contain(&pod.metadata.labels, pairs);
         if !selected || pods::is_terminal(pod) {
             continue;
         }
-        for address_type in &families {
-            let Some(endpoint) = endpoint::from_pod(cache, service, pod, address_type) else {
+        for (address_type, excluded) in families.iter().zip(&excluded) {
+            let serving = pods::is_ready(pod) && !excluded.contains(pod.name());
+            let Some(endpoint) = endpoint::from_pod(cache, service, pod, address_type, serving)
+            else {
                 continue;
             };
             let group = Group { address_type, ports: ports::resolve(service, pod) };

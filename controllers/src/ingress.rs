@@ -120,7 +120,7 @@ fn services(ingress: &Ingress) -> impl Iterator<Item = &str> {
 fn place(node: &Node) -> (bool, bool, Vec<String>) {
     let labels = node.metadata.labels.as_ref();
     let is_chosen = labels.is_some_and(|labels| labels.contains_key(ingress::NODE_LABEL));
-    (is_chosen, nodes::is_ready(node), addresses_of(node))
+    (is_chosen, nodes::takes_traffic(node), addresses_of(node))
 }
 
 /// Its external addresses, or the internal ones if it has none.
@@ -139,7 +139,7 @@ fn addresses(cache: &ClusterCache) -> BTreeSet<String> {
     let nodes: Vec<&Node> = cache.nodes.iter().map(|node| &**node).collect();
     let serving = ingress::serving_nodes(nodes.iter().copied());
     let usable = nodes.into_iter().filter(|node| {
-        serving.contains(node.name()) && nodes::is_ready(node) && !node.is_deleting()
+        serving.contains(node.name()) && nodes::takes_traffic(node) && !node.is_deleting()
     });
     usable.flat_map(addresses_of).take(ADDRESSES_MAX).collect()
 }

@@ -62,6 +62,6 @@ mod tokencleaner;
 mod ttlafterfinished;
 mod volumeexpansion;
 
-pub use options::{AddressRange, AutoscalerOptions, ClusterKeys, Options};
+pub use options::{AddressRange, AutoscalerOptions, ClusterKeys, EarlyEviction, Options};
 pub use runtime::history::{AttemptReport, History, HistoryFilter, Outcome};
 pub use service::Service;

@@ -6,19 +6,25 @@
 //! ([`eviction`]) deletes pods when their tolerations expire.
 //!
 //! The grace period is measured by the monotonic clock of this process. It begins no earlier than
-//! the leadership, because without a leader no reports were accepted.
+//! the leadership, the end of a stall of this process, or the end of a loss of all nodes.
+//!
+//! A machine that the servers and its peers cannot reach gets the NoSchedule taint at once
+//! ([`reachability`]), and may lose its pods [`early`].
 
 mod conditions;
+mod early;
 mod eviction;
+mod reachability;
 mod taints;
 mod zone;
 
 use std::time::Duration;
 
 use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::Time};
-use kontiki_api::Object;
+use kontiki_api::{Object, taints::is_unreachable};
 
 pub(crate) use self::eviction::TaintEvictionController;
+use self::taints::Eviction;
 use crate::{
     Options,
     action::{Action, Concurrency, Context, EventNote, Plan},
@@ -54,18 +60,28 @@ impl Controller for NodeLifecycleController {
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
             Change::Node(delta) => keys.extend(delta.sides().map(Key::from_object)),
+            Change::Lease(delta) => {
+                let key = delta.new.map(|lease| Key::new("", lease.name()));
+                keys.extend(
+                    key.filter(|key| cache.nodes.get(key).is_some_and(|node| is_unreachable(node))),
+                );
+            }
             // A pod that became ready on an unreachable node.
             Change::Pod(delta) => {
                 let ready = delta.new.filter(|pod| pods::is_ready(pod));
                 let key = ready.and_then(CachedPod::bound_node).map(|name| Key::new("", name));
-                let is_unreachable = |key: &Key| {
+                let is_unknown = |key: &Key| {
                     let node = cache.nodes.get(key);
                     node.is_some_and(|node| conditions::readiness(node) == Some("Unknown"))
                 };
-                keys.extend(key.filter(is_unreachable));
+                keys.extend(key.filter(is_unknown));
             }
             _ => {}
         }
+    }
+
+    fn wake_by_verdict(&self, _: &ClusterCache, node: &str, keys: &mut Keys) {
+        keys.insert(Key::new("", node));
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
@@ -80,7 +96,7 @@ impl Controller for NodeLifecycleController {
 /// Whether a node reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NodeLiveness {
-    /// Reported within the grace period, of which this time remains.
+    /// Reported within the grace period, of which at least this time remains.
     Alive(Duration),
     /// Did not report within the grace period.
     Unreachable,
@@ -97,10 +113,17 @@ fn liveness(
     } else {
         options.node_monitor_grace_period
     };
-    let since = cache.health.last_seen(node.name()).max(cache.leading_since);
+    let name = node.name();
+    let reported = cache.health.last_seen(name).max(cache.watching_since(context.instant));
+    let (since, limit) = match cache.outages.verdict(name) {
+        _ if !cache.health.has_slow_lease(name) => (reported, grace),
+        // Its heartbeats have stood in for renewals until then.
+        Some(verdict) => (reported.max(Some(verdict.since().into())), grace),
+        None => (reported, grace.max(cache.health.lease_duration(name))),
+    };
     let elapsed = since.map_or(Duration::ZERO, |at| context.instant.saturating_duration_since(at));
-    match grace.checked_sub(elapsed) {
-        Some(remaining) if !remaining.is_zero() => NodeLiveness::Alive(remaining),
+    match limit.checked_sub(elapsed) {
+        Some(remaining) if !remaining.is_zero() => NodeLiveness::Alive(remaining.min(grace)),
         _ => NodeLiveness::Unreachable,
     }
 }
@@ -138,10 +161,32 @@ pub(crate) fn plan(
     if conditions::readiness(node) == Some("Unknown") {
         mark_pods_not_ready(options, cache, node, context, &mut plan);
     }
-    let eviction = || rate_limiter(options, cache, context).eviction(options, node);
-    let taints = taints::plan(node, eviction, zone::zone_key(node), context, &mut plan);
+    let is_lost = reachability::is_lost(cache, node, context.instant, &mut plan);
+    let eviction = || eviction_time(options, cache, node, context);
+    let taints = taints::plan(node, is_lost, eviction, zone::zone_key(node), context, &mut plan);
     plan.then(taints);
     plan
+}
+
+/// When a node that is not ready gets the NoExecute taint.
+fn eviction_time(
+    options: &Options,
+    cache: &ClusterCache,
+    node: &Node,
+    context: Context<'_>,
+) -> Eviction {
+    if conditions::readiness(node) == Some("Unknown") && taints::evicting(node).next().is_none() {
+        // Leases of nodes that were lost together run out one after the other.
+        if cache.outages.is_total() {
+            return Eviction::Halted;
+        }
+        let since = cache.watching_since(context.instant);
+        let end = since.map(|since| since + options.node_monitor_grace_period);
+        if let Some(end) = end.filter(|end| *end > context.instant) {
+            return Eviction::AfterGrace(end - context.instant);
+        }
+    }
+    rate_limiter(options, cache, context).eviction(options, node)
 }
 
 fn rate_limiter(

@@ -16,3 +16,8 @@ pub(crate) fn is_ready(node: &Node) -> bool {
     let mut conditions = conditions.into_iter().flatten();
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
+
+/// Whether traffic may be sent to it.
+pub(crate) fn takes_traffic(node: &Node) -> bool {
+    is_ready(node) && !kontiki_api::taints::is_unreachable(node)
+}

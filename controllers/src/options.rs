@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use kontiki_base::pki::LEAF_LIFETIME;
+use kontiki_heartbeat::Verdicts;
 use tokio::sync::watch;
 
 pub use self::{address_range::AddressRange, autoscaler::AutoscalerOptions, keys::ClusterKeys};
@@ -24,6 +25,10 @@ pub struct Options {
     pub node_monitor_grace_period: Duration,
     /// `--node-startup-grace-period`: how long a new node may not report.
     pub node_startup_grace_period: Duration,
+    /// The nodes whose heartbeats are missing, while this member leads.
+    pub verdicts: watch::Receiver<Verdicts>,
+    /// `None` if pods stay on an unreachable machine until their tolerations expire.
+    pub early_eviction: Option<EarlyEviction>,
     /// `--node-eviction-rate`: unhealthy nodes per second and zone whose pods are evicted.
     pub node_eviction_rate: f64,
     /// `--secondary-node-eviction-rate`: the same if most of a large zone is unhealthy.
@@ -56,14 +61,25 @@ pub struct Options {
     pub orphaned_pod_quarantine: Duration,
 }
 
+/// How pods leave an unreachable machine before their default toleration expires.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EarlyEviction {
+    /// `--node-monitor-grace-period`, if the operator has set it.
+    pub grace_period: Option<Duration>,
+    /// A deliberate bug that the chaos suite has to find.
+    pub ignores_mass_loss: bool,
+}
+
 impl Default for Options {
     fn default() -> Options {
         Options {
             controllers: vec!["*".to_owned()],
             autoscaler: AutoscalerOptions::default(),
             node_monitor_period: Duration::from_secs(5),
-            node_monitor_grace_period: Duration::from_secs(40),
+            node_monitor_grace_period: Duration::from_secs(50),
             node_startup_grace_period: Duration::from_secs(60),
+            verdicts: watch::channel(Verdicts::default()).1,
+            early_eviction: Some(EarlyEviction::default()),
             node_eviction_rate: 0.1,
             secondary_node_eviction_rate: 0.01,
             unhealthy_zone_threshold: 0.55,

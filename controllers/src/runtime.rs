@@ -8,6 +8,7 @@ pub(crate) mod informers;
 pub(crate) mod metrics;
 mod query;
 pub(crate) mod queue;
+pub(crate) mod verdicts;
 pub(crate) mod volume_counts;
 mod volume_metrics;
 pub(crate) mod worker;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, EventRecorder, FenceReceiver, Leadership, Term, store::Progress};
-use kontiki_heartbeat::fencing::Examine;
+use kontiki_heartbeat::{Verdicts, fencing::Examine};
 use parking_lot::RwLock;
 use tokio::{sync::watch, time::Instant};
 
@@ -17,7 +17,7 @@ use crate::{
         findings,
         history::History,
         informers::{Informers, Stores},
-        metrics, volume_counts,
+        metrics, verdicts, volume_counts,
         worker::{self, ControllerLoop, Shared},
     },
 };
@@ -95,7 +95,8 @@ impl Service {
             metrics::set_leading(true);
             volume_counts::count(Some(&shared.cache));
             let fencing = findings::follow(self.examine.as_ref(), &term, &loops, &shared);
-            tokio::join!(lead(&term, &loops, &shared, &tasks), fencing);
+            let verdicts = self.options.verdicts.clone();
+            tokio::join!(lead(&term, &loops, &shared, verdicts, &tasks), fencing);
             volume_counts::count(None);
             metrics::set_leading(false);
         }
@@ -118,9 +119,16 @@ async fn follow_keys(
 }
 
 /// Runs the workers until this member no longer leads.
-async fn lead(term: &Term, loops: &[Arc<ControllerLoop>], shared: &Arc<Shared>, tasks: &Tasks) {
+async fn lead(
+    term: &Term,
+    loops: &[Arc<ControllerLoop>],
+    shared: &Arc<Shared>,
+    mut receiver: watch::Receiver<Verdicts>,
+    tasks: &Tasks,
+) {
     tracing::info!("controllers started, leading under {}", term.fence);
     shared.cache.write().leading_since = Some(Instant::now());
+    verdicts::observe(&mut receiver, &shared.cache);
     let workers = tasks.child();
     {
         let cache = shared.cache.read();
@@ -143,7 +151,7 @@ async fn lead(term: &Term, loops: &[Arc<ControllerLoop>], shared: &Arc<Shared>, 
             });
         }
     }
-    term.over.cancelled().await;
+    term.over.run_until_cancelled(verdicts::follow(receiver, loops, &shared.cache)).await;
     for one in loops {
         one.queue.close();
     }

@@ -287,10 +287,11 @@ pub fn zone_of(node: &Node) -> Option<&str> {
     node.metadata.labels.as_ref()?.get(ZONE_LABEL).map(String::as_str)
 }
 
-/// Whether a node reports that it is ready.
+/// Whether a node reports that it is ready, and can be reached.
 pub fn is_ready(node: &Node) -> bool {
     let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+        && !kontiki_api::taints::is_unreachable(node)
 }
 
 fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {

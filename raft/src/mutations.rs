@@ -20,6 +20,8 @@ pub enum Mutation {
     IgnoreHeartbeats,
     /// Missing heartbeats alone make a node unreachable.
     IgnoreProbes,
+    /// Pods are evicted early although several nodes were lost together.
+    IgnoreMassLoss,
     /// The renewal of a lease is acknowledged and has no effect.
     IgnoreRenewal,
     /// A member drops the last entries of its log when it starts.
@@ -66,6 +68,7 @@ impl Mutation {
             Mutation::IgnoreFinalizers => "ignore-finalizers",
             Mutation::IgnoreHeartbeats => "ignore-heartbeats",
             Mutation::IgnoreProbes => "ignore-probes",
+            Mutation::IgnoreMassLoss => "ignore-mass-loss",
             Mutation::IgnoreRenewal => "ignore-renewal",
             Mutation::LoseLogTail => "lose-log-tail",
             Mutation::ReorderEvents => "reorder-events",

@@ -9,7 +9,7 @@
 //! creation with `path`, `request` and `code`, and the `message`, `causes`, `warnings` or `object`
 //! of the answer. [`another_server_answers_the_same`] lists every difference.
 
-use std::{collections::BTreeMap, fmt::Write, time::Duration};
+use std::{collections::BTreeMap, fmt::Write};
 
 use http::Request;
 use http_body_util::{BodyExt, Full};
@@ -57,13 +57,7 @@ struct CreateResponse {
 }
 
 async fn start() -> (Cluster, Caller) {
-    // Upstream's default; ours is shorter.
-    let period = Duration::from_secs(300);
-    let cluster = Cluster::start_with(|options| {
-        options.default_not_ready_toleration = period;
-        options.default_unreachable_toleration = period;
-    })
-    .await;
+    let cluster = Cluster::start().await;
     let admin = cluster.admin();
     admin.create("/api/v1/namespaces", &json!({"metadata": {"name": "t"}})).await.ok();
     let account = json!({"metadata": {"name": "default"}});

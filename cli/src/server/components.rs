@@ -9,7 +9,7 @@ use kontiki_base::{
 };
 use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
-use kontiki_controllers::ClusterKeys;
+use kontiki_controllers::{ClusterKeys, EarlyEviction};
 use kontiki_liveness::Liveness;
 use kontiki_membership::server::bootstrap::Prepared;
 use kontiki_raft::{Store, mutations::Mutation};
@@ -72,6 +72,10 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
         controllers: config.controllers.clone(),
         node_monitor_period: config.node_monitor_period,
         node_monitor_grace_period: config.node_monitor_grace_period,
+        early_eviction: config.early_eviction.map(|early| EarlyEviction {
+            ignores_mass_loss: Mutation::IgnoreMassLoss.is_on(),
+            ..early
+        }),
         cluster_cidrs: cluster.cluster_cidr.clone(),
         service_cluster_ip_ranges: cluster.service_cidr.clone(),
         load_balancer_pool: config.load_balancer_pool.clone(),

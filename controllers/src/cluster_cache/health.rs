@@ -3,11 +3,16 @@
 //! Clocks of nodes are not trusted. What counts is when a *change* of a node's Lease or heartbeat
 //! arrived, by this process's monotonic clock.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::{coordination::v1::Lease, core::v1::Node};
+use k8s_openapi::api::{coordination::v1::LeaseSpec, core::v1::Node};
 use tokio::time::Instant;
+
+/// The duration of a kubelet's Lease in Kubernetes.
+const LEASE_DURATION: Duration = Duration::from_secs(40);
+/// A node writes its own Lease, and must not exempt itself from the grace period for good.
+const LEASE_DURATION_MAX: Duration = Duration::from_secs(20 * 60);
 
 /// Last reports by node name.
 #[derive(Default)]
@@ -19,12 +24,13 @@ pub struct NodeHealth {
 struct LastReport {
     renewed: Option<Timestamp>,
     heartbeat: Option<Timestamp>,
+    lease_duration: Option<Duration>,
     at: Instant,
 }
 
 impl LastReport {
     fn at(now: Instant) -> LastReport {
-        LastReport { renewed: None, heartbeat: None, at: now }
+        LastReport { renewed: None, heartbeat: None, lease_duration: None, at: now }
     }
 }
 
@@ -34,13 +40,27 @@ impl NodeHealth {
         self.reports.get(node).map(|report| report.at)
     }
 
+    /// The duration that a node's Lease states.
+    pub fn lease_duration(&self, node: &str) -> Duration {
+        let stated = self.reports.get(node).and_then(|report| report.lease_duration);
+        stated.unwrap_or(LEASE_DURATION).min(LEASE_DURATION_MAX)
+    }
+
+    /// Whether a node renews its Lease less often, because it sends heartbeats to the servers.
+    pub fn has_slow_lease(&self, node: &str) -> bool {
+        self.lease_duration(node) > LEASE_DURATION
+    }
+
     /// When a node that pods are bound to was first found not to exist.
     pub fn missing_since(&self, node: &str) -> Option<Instant> {
         self.missing.get(node).copied()
     }
 
-    pub(super) fn renewed(&mut self, node: &str, renewed: Option<Timestamp>, now: Instant) {
+    pub(super) fn renewed(&mut self, node: &str, lease: Option<&LeaseSpec>, now: Instant) {
         let report = self.reports.entry(node.to_owned()).or_insert_with(|| LastReport::at(now));
+        let seconds = lease.and_then(|lease| u64::try_from(lease.lease_duration_seconds?).ok());
+        report.lease_duration = seconds.map(Duration::from_secs);
+        let renewed = lease.and_then(|lease| lease.renew_time.as_ref()).map(|time| time.0);
         if renewed.is_some() && report.renewed != renewed {
             report.renewed = renewed;
             report.at = now;
@@ -64,11 +84,6 @@ impl NodeHealth {
     pub(super) fn node_missing(&mut self, node: &str, now: Instant) {
         self.missing.entry(node.to_owned()).or_insert(now);
     }
-}
-
-/// `spec.renewTime` of a Lease.
-pub(super) fn renew_time(lease: &Lease) -> Option<Timestamp> {
-    lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)
 }
 
 /// The heartbeat in a node's Ready condition.

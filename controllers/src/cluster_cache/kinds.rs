@@ -25,9 +25,9 @@ use kontiki_api::Object;
 use tokio::time::Instant;
 
 use super::{
-    CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, NodeHealth, PartialObject, Resource,
-    ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table, Taints, Unreadable,
-    VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
+    CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, NodeHealth, Outages, PartialObject,
+    Resource, ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table, Taints,
+    Unreadable, VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
 };
 
 /// A kind whose objects are kept in a table of the cache.
@@ -167,6 +167,8 @@ pub graph: Graph,
 pub custom_kinds: CustomKinds,
 /// When each node last reported.
 pub health: NodeHealth,
+/// Which nodes are silent, and which of them were lost together.
+pub outages: Outages,
 /// When each node's taints were first seen.
 pub taints: Taints,
 /// What HorizontalPodAutoscalers did lately.

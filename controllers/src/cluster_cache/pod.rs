@@ -22,6 +22,7 @@ use kontiki_json::{Value, json};
 use super::{PodOfJob, PodRequests};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+const EARLY_EVICTION: &str = "kontiki.dev/early-eviction";
 
 static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
 
@@ -34,6 +35,8 @@ pub struct CachedPod {
     pub deletion_cost: i32,
     /// What `kontiki drain` asks of its controller.
     pub replacement: Option<Replacement>,
+    /// Whether it has no claim, no `hostPath`, and no annotation against a quick replacement.
+    pub is_movable: bool,
     /// `spec.nodeName`.
     pub node_name: Option<String>,
     /// While it has no node: the only one that its required node affinity names.
@@ -127,6 +130,7 @@ impl From<&slim::Pod> for CachedPod {
             deletion_cost: cost.unwrap_or(0),
             replacement: annotations
                 .and_then(|all| Replacement::parse(all.get(drain::ANNOTATION)?)),
+            is_movable: is_movable(&pod.metadata, spec),
             named_ports: named_ports(spec),
             claims: claims(pod.name(), spec),
             ephemeral_volumes: Vec::new(),
@@ -141,6 +145,25 @@ impl From<&slim::Pod> for CachedPod {
             job: None,
         }
     }
+}
+
+/// Whether a pod, or one of its owners, asks not to be replaced within seconds of a loss.
+pub(crate) fn declines_early_eviction(metadata: &ObjectMeta) -> bool {
+    let value = metadata.annotations.as_ref().and_then(|all| all.get(EARLY_EVICTION));
+    // A misspelt "false" must not cost a pod.
+    value.is_some_and(|value| value != "true")
+}
+
+fn is_movable(metadata: &ObjectMeta, spec: &slim::PodSpec) -> bool {
+    let has_state = spec.volumes.iter().flatten().any(|volume| {
+        volume.persistent_volume_claim.is_some()
+            || volume.ephemeral.is_some()
+            || volume.host_path.is_some()
+    });
+    !has_state
+        && spec.resource_claims.as_ref().is_none_or(Vec::is_empty)
+        && !declines_early_eviction(metadata)
+        && !kontiki_api::fencing::is_requested(metadata)
 }
 
 fn affinity_node(spec: &slim::PodSpec) -> Option<String> {

@@ -29,10 +29,10 @@ pub(crate) fn from_pod(
     service: &Service,
     pod: &CachedPod,
     address_type: &str,
+    serving: bool,
 ) -> Option<Endpoint> {
-    let address = addresses(pod).find(|address| family(address) == Some(address_type))?;
+    let address = address(pod, address_type)?;
     let spec = service.spec.as_ref()?;
-    let serving = pods::is_ready(pod);
     let terminating = pod.is_deleting();
     let publish_not_ready = spec.publish_not_ready_addresses.unwrap_or(false);
     let node_name = pod.bound_node().map(str::to_owned);
@@ -64,6 +64,11 @@ fn hostname(service: &Service, pod: &CachedPod) -> Option<String> {
     let subdomain = pod.subdomain.as_deref()?;
     let is_selected = subdomain == service.name() && pod.namespace() == service.namespace();
     pod.hostname.clone().filter(|hostname| is_selected && !hostname.is_empty())
+}
+
+/// The pod's address of a family.
+pub(super) fn address<'a>(pod: &'a CachedPod, address_type: &str) -> Option<&'a str> {
+    addresses(pod).find(|address| family(address) == Some(address_type))
 }
 
 fn addresses(pod: &CachedPod) -> impl Iterator<Item = &str> {

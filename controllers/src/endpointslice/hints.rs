@@ -102,7 +102,7 @@ fn near(distribution: &str, endpoint: &Endpoint) -> Option<EndpointHints> {
 pub(super) fn capacity(node: &Node) -> Option<(Option<&str>, i64)> {
     let labels = node.metadata.labels.as_ref();
     let is_excluded = EXCLUDED.iter().any(|name| labels.is_some_and(|all| all.contains_key(*name)));
-    if is_excluded || !nodes::is_ready(node) {
+    if is_excluded || !nodes::takes_traffic(node) {
         return None;
     }
     let cpu = node.status.as_ref().and_then(|status| status.allocatable.as_ref()?.get("cpu"));

@@ -54,7 +54,7 @@ fn annotation(node: &Node) -> &str {
 fn is_usable(node: &Node) -> bool {
     let label = node.metadata.labels.as_ref().and_then(|labels| labels.get(EXCLUDED));
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
-    nodes::is_ready(node)
+    nodes::takes_traffic(node)
         && !node.is_deleting()
         && label.is_none_or(|value| matches!(value.as_str(), "false" | "False" | "FALSE" | "0"))
         && !taints.into_iter().flatten().any(|taint| taint.key == TO_BE_DELETED)

@@ -1,7 +1,8 @@
 //! Deletes pods from nodes whose NoExecute taints they do not tolerate, or no longer.
 //!
 //! The time of a toleration counts from the taint, or from the binding of the pod if that is later.
-//! So it does not start again after a change of the leader.
+//! So it does not start again after a change of the leader. Pods of an unreachable machine may go
+//! [`early`].
 
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use kontiki_api::{Object, taints, time::elapsed};
 
+use super::early::{self, Decision};
 use crate::{
+    EarlyEviction, Options,
     action::{Action, Context, Count, EventNote, Plan, Target},
     cluster_cache::{CachedPod, Change, ClusterCache, Key},
     controller::{Controller, Keys},
@@ -17,7 +20,15 @@ use crate::{
 };
 
 /// The controller that evicts pods from tainted nodes.
-pub(crate) struct TaintEvictionController;
+pub(crate) struct TaintEvictionController {
+    early: Option<EarlyEviction>,
+}
+
+impl TaintEvictionController {
+    pub(crate) fn new(options: &Options) -> TaintEvictionController {
+        TaintEvictionController { early: options.early_eviction }
+    }
+}
 
 impl Controller for TaintEvictionController {
     fn name(&self) -> &'static str {
@@ -37,12 +48,17 @@ impl Controller for TaintEvictionController {
             Change::Pod(delta) => {
                 let on_tainted = delta.new.filter(|pod| {
                     let node = node_of(cache, pod);
-                    node.is_some_and(|node| no_execute(node).next().is_some())
+                    node.is_some_and(may_evict)
                 });
                 keys.extend(on_tainted.map(Key::from_object));
             }
             Change::Node(delta) => {
-                let taints = |node: &Node| no_execute(node).cloned().collect::<Vec<Taint>>();
+                let taints = |node: &Node| {
+                    no_execute(node)
+                        .chain(taints::unreachable(node))
+                        .cloned()
+                        .collect::<Vec<Taint>>()
+                };
                 let (old, new) = (delta.old.map(taints), delta.new.map(taints));
                 if old.unwrap_or_default() != new.unwrap_or_default()
                     && let Some(node) = delta.new
@@ -54,14 +70,20 @@ impl Controller for TaintEvictionController {
         }
     }
 
+    fn wake_by_verdict(&self, cache: &ClusterCache, node: &str, keys: &mut Keys) {
+        if cache.outages.verdict(node).is_some_and(|verdict| verdict.is_unreachable()) {
+            keys.extend(on_node(cache, node).map(Key::from_object));
+        }
+    }
+
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
-        for node in cache.nodes.iter().filter(|node| no_execute(node).next().is_some()) {
+        for node in cache.nodes.iter().filter(|node| may_evict(node)) {
             keys.extend(on_node(cache, node.name()).map(Key::from_object));
         }
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
-        plan(cache, key, context)
+        plan(self.early, cache, key, context)
     }
 }
 
@@ -73,27 +95,52 @@ fn node_of<'a>(cache: &'a ClusterCache, pod: &CachedPod) -> Option<&'a Node> {
     cache.nodes.get(&Key::new("", pod.bound_node()?)).map(|node| &**node)
 }
 
+fn may_evict(node: &Node) -> bool {
+    no_execute(node).next().is_some() || taints::is_unreachable(node)
+}
+
 fn no_execute(node: &Node) -> impl Iterator<Item = &Taint> {
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
     taints.iter().filter(|taint| taint.effect == "NoExecute")
 }
 
-/// Deletes a pod whose tolerations have expired.
-pub(super) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
+/// Deletes a pod whose tolerations have expired, or that may go early.
+pub(super) fn plan(
+    early: Option<EarlyEviction>,
+    cache: &ClusterCache,
+    key: &Key,
+    context: Context<'_>,
+) -> Plan {
     let Some(pod) = cache.pods.get(key) else { return Plan::nothing("it does not exist") };
     if pod.is_deleting() {
         return Plan::nothing("it is being deleted");
     }
     let Some(node) = node_of(cache, pod) else { return Plan::nothing("it has no node") };
-    match remaining_toleration(cache, pod, node, context) {
+    let mut plan = match remaining_toleration(cache, pod, node, context) {
         None => Plan::nothing("it tolerates its node's taints"),
         Some(remaining) if !remaining.is_zero() => {
             let mut plan = Plan::nothing("its toleration has not expired");
             plan.recheck(remaining);
             plan
         }
-        Some(_) => evict(pod, context),
+        Some(_) => {
+            let message = format!("Marking for deletion Pod {key}");
+            let note = EventNote::normal(&**pod, "TaintManagerEviction", message);
+            return evict(pod, "Taint manager: deleting due to NoExecute taint", note, context);
+        }
+    };
+    let Some(options) = early.filter(|_| taints::is_unreachable(node)) else { return plan };
+    let bound = bound_for(pod, context);
+    match early::decide(options, cache, pod, node, bound, context.instant) {
+        Decision::Never(reason) => plan.because(reason),
+        Decision::In(remaining) => plan.recheck(remaining),
+        Decision::Now => {
+            let message = format!("Deleting the pod because node {} is unreachable", node.name());
+            let note = EventNote::warning(&**pod, "EarlyEviction", message.as_str());
+            return evict(pod, &message, note, context);
+        }
     }
+    plan
 }
 
 /// How long the pod may stay; `None` if it tolerates all taints without a limit.
@@ -103,9 +150,7 @@ fn remaining_toleration(
     node: &Node,
     context: Context<'_>,
 ) -> Option<Duration> {
-    // A binding time in the future was written before the clock was set back.
-    let bound = bound_at(pod).filter(|at| *at <= context.now);
-    let bound = bound.map(|at| elapsed(at, context.now));
+    let bound = bound_for(pod, context);
     let remaining = |taint: &Taint| {
         let tainted = cache.taints.age(node.name(), taint, context.instant);
         let exposed = tainted.into_iter().chain(bound).min().unwrap_or_default();
@@ -123,6 +168,11 @@ fn tolerated(taint: &Taint, tolerations: &[Toleration]) -> Option<Duration> {
     Some(Duration::from_secs(u64::try_from(seconds).unwrap_or_default()))
 }
 
+fn bound_for(pod: &CachedPod, context: Context<'_>) -> Option<Duration> {
+    // A binding time in the future was written before the clock was set back.
+    bound_at(pod).filter(|at| *at <= context.now).map(|at| elapsed(at, context.now))
+}
+
 fn bound_at(pod: &CachedPod) -> Option<Timestamp> {
     let scheduled = pods::condition(pod, "PodScheduled")
         .filter(|condition| condition.status == "True")
@@ -131,13 +181,10 @@ fn bound_at(pod: &CachedPod) -> Option<Timestamp> {
     scheduled.or(created).map(|time| time.0)
 }
 
-fn evict(pod: &CachedPod, context: Context<'_>) -> Plan {
+fn evict(pod: &CachedPod, message: &str, note: EventNote, context: Context<'_>) -> Plan {
     let mut plan = Plan::default();
-    let message = "Taint manager: deleting due to NoExecute taint";
     let marked = pods::disrupted(pod, "DeletionByTaintManager", message, context.now);
     plan.then(Action::update_status(pod, &marked));
-    let message = format!("Marking for deletion Pod {}", Key::from_object(pod));
-    let note = EventNote::normal(pod, "TaintManagerEviction", message);
     let delete = Action::delete(Target::from_object(pod).any_version());
     plan.then([delete.note(note).counted(Count::TaintEviction)]);
     plan

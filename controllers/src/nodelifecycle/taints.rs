@@ -7,12 +7,11 @@ use k8s_openapi::{
     api::core::v1::{Node, Taint},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use kontiki_api::taints::{NOT_READY, UNREACHABLE, is_unreachable};
 
-use super::conditions;
+use super::{conditions, reachability};
 use crate::action::{Action, Context, Count, Plan};
 
-const NOT_READY: &str = "node.kubernetes.io/not-ready";
-const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// NoSchedule taints, with the condition and the status that cause them.
 const PRESSURES: &[(&str, &str, &str)] = &[
@@ -41,24 +40,34 @@ pub(super) enum Eviction {
     Now,
     /// After this time, because of the eviction rate.
     In(Duration),
+    /// After this time, in which the node can show that it is back.
+    AfterGrace(Duration),
     /// Not while so many nodes are unhealthy.
     Halted,
 }
 
-/// Updates a node's taints to match its conditions.
+/// Updates a node's taints to match its conditions, and whether its machine is lost.
 pub(super) fn plan(
     node: &Node,
+    is_lost: bool,
     eviction: impl FnOnce() -> Eviction,
     zone: String,
     context: Context<'_>,
     plan: &mut Plan,
 ) -> Option<Action> {
     let mut desired: Vec<(&str, &str)> = no_schedule(node);
+    if is_lost && !desired.contains(&(UNREACHABLE, NO_SCHEDULE)) {
+        desired.push((UNREACHABLE, NO_SCHEDULE));
+    }
     if let Some(key) = no_execute(node) {
         match eviction() {
             Eviction::Now => desired.push((key, NO_EXECUTE)),
             Eviction::In(remaining) => {
                 plan.because("other nodes of the zone are being evicted");
+                plan.recheck(remaining);
+            }
+            Eviction::AfterGrace(remaining) => {
+                plan.because("a new grace period has begun for all nodes");
                 plan.recheck(remaining);
             }
             Eviction::Halted => plan.because("too many nodes are unhealthy to evict pods"),
@@ -68,7 +77,8 @@ pub(super) fn plan(
     let mut updated = node.clone();
     updated.spec.get_or_insert_default().taints = Some(taints).filter(|all| !all.is_empty());
     let begins = evicting(node).next().is_none() && evicting(&updated).next().is_some();
-    let action = Action::update(node, &updated)?;
+    let on_success = reachability::event(node, is_lost, is_unreachable(&updated));
+    let action = Action { on_success, ..Action::update(node, &updated)? };
     Some(if begins { action.counted(Count::NodeEviction { zone }) } else { action })
 }
 

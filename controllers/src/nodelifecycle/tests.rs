@@ -1,5 +1,8 @@
 //! Plans for nodes that stop reporting, and for their pods.
 
+mod timeline;
+mod verdicts;
+
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
@@ -25,7 +28,7 @@ fn reporting_node_is_not_changed() {
         node n1 ready
         lease n1 renewed=10
         ",
-        &expect!["recheck after 30 s"],
+        &expect!["recheck after 40 s"],
     );
 }
 
@@ -34,7 +37,7 @@ fn unreachable_node_becomes_unknown_and_its_pods_not_ready() {
     check(
         "
         node n1 ready
-        lease n1 renewed=41
+        lease n1 renewed=51
         node n2 ready
         lease n2 renewed=5
         pod web-1 node=n1 ready
@@ -58,7 +61,7 @@ fn new_leader_waits_for_a_full_grace_period() {
     );
     cache.leading_since = Some(context().instant);
     let plan = plan(&Options::default(), &cache, &Key::new("", "n1"), context());
-    testing::check(&plan, &expect!["recheck after 40 s"]);
+    testing::check(&plan, &expect!["recheck after 50 s"]);
 }
 
 #[test]
@@ -82,7 +85,7 @@ fn unknown_node_is_tainted_and_ready_node_is_not() {
     check(
         "
         node n1 ready=Unknown
-        lease n1 renewed=41
+        lease n1 renewed=51
         node n2 ready
         lease n2 renewed=5
         ",
@@ -97,7 +100,8 @@ fn unknown_node_is_tainted_and_ready_node_is_not() {
         ",
         &expect![[r#"
             patch Node n1 {spec:{taints:[{effect:NoSchedule key:mine timeAdded:2033-05-18T03:33:11Z}]}}
-            recheck after 39 s"#]],
+              NodeReachable: Node n1 answers again
+            recheck after 49 s"#]],
     );
 }
 
@@ -126,7 +130,7 @@ fn cordoned_node_is_tainted_unschedulable() {
         ",
         &expect![[r#"
             patch Node n1 {spec:{taints:[{effect:NoSchedule key:node.kubernetes.io/unschedulable timeAdded:2033-05-18T03:33:20Z}]}}
-            recheck after 39 s"#]],
+            recheck after 49 s"#]],
     );
 }
 
@@ -135,9 +139,9 @@ fn no_eviction_if_all_nodes_are_unreachable() {
     check(
         "
         node n1 ready
-        lease n1 renewed=41
+        lease n1 renewed=51
         node n2 ready
-        lease n2 renewed=45
+        lease n2 renewed=55
         pod web-1 node=n1 ready
         ",
         &expect![[r#"
@@ -148,9 +152,9 @@ fn no_eviction_if_all_nodes_are_unreachable() {
     check(
         "
         node n1 ready=Unknown
-        lease n1 renewed=41
+        lease n1 renewed=51
         node n2 ready=Unknown
-        lease n2 renewed=45
+        lease n2 renewed=55
         pod web-1 node=n1 ready
         ",
         &expect![[r#"
@@ -208,7 +212,7 @@ fn pods_are_deleted_when_their_toleration_expires() {
             pod web node=n1 {attributes}
             "
         ));
-        testing::check(&eviction::plan(&cache, &key("web"), context()), expected);
+        testing::check(&eviction::plan(None, &cache, &key("web"), context()), expected);
     };
     check(
         "",
@@ -256,7 +260,7 @@ fn taint_without_time_added_counts_from_when_it_was_seen() {
     node["spec"]["taints"] = kontiki_json::json!([{"key": "mine", "effect": "NoExecute"}]);
     fake.put(Kind::Node, node);
     testing::check(
-        &eviction::plan(&fake.cache, &key("web"), context()),
+        &eviction::plan(None, &fake.cache, &key("web"), context()),
         &expect![[r#"
         because its toleration has not expired
         recheck after 5 s"#]],
@@ -283,7 +287,11 @@ fn unreachable_node_is_evicted_and_recovers() {
             fake.apply(plan, |_| {});
         }
         for name in ["web-1", "web-2"] {
-            let plan = TaintEvictionController.plan(&fake.cache, &key(name), context());
+            let plan = TaintEvictionController::new(&Options::default()).plan(
+                &fake.cache,
+                &key(name),
+                context(),
+            );
             fake.apply(plan, |_| {});
         }
     }
@@ -370,7 +378,7 @@ fn run_until_stable(fake: &mut Fake, count: usize) {
 #[test]
 fn clock_step_does_not_change_node_liveness() {
     for hours in [-3, 3] {
-        for (seconds, unreachable) in [(10, false), (41, true)] {
+        for (seconds, unreachable) in [(10, false), (51, true)] {
             let mut fake = Fake::new(&format!("node n1 ready\nlease n1 renewed={seconds}"));
             fake.cache.leading_since = Some(fake.moment().instant - Duration::from_secs(900));
             fake.clock_step = jiff::SignedDuration::from_hours(hours);
@@ -393,7 +401,8 @@ fn clock_step_does_not_change_evictions() {
                 "
             ));
             fake.clock_step = jiff::SignedDuration::from_hours(hours);
-            let plan = eviction::plan(&fake.cache, &key("web"), testing::context_at(fake.moment()));
+            let plan =
+                eviction::plan(None, &fake.cache, &key("web"), testing::context_at(fake.moment()));
             assert_eq!(plan.is_idle(), stays, "a step of {hours} h: {plan:?}");
         }
     }

@@ -1,6 +1,7 @@
 //! All controllers with real informers, queues and writes, against an API server in memory.
 
 mod custom_resources;
+mod verdicts;
 mod volumes;
 
 use std::{sync::Arc, time::Duration};

@@ -90,14 +90,17 @@ slim! {
     ResourceRequirements {
         requests: Option<BTreeMap<String, Quantity>>,
     }
-    /// A volume, with the sources that use a PersistentVolumeClaim.
+    /// A volume, with the sources that use a PersistentVolumeClaim or files of the node.
     Volume {
         ephemeral: Option<EphemeralVolumeSource>,
+        host_path: Option<HostPathVolumeSource>,
         name: String,
         persistent_volume_claim: Option<PersistentVolumeClaimVolumeSource>,
     }
     /// Marks a generic ephemeral volume.
     EphemeralVolumeSource {}
+    /// Marks a `hostPath` volume.
+    HostPathVolumeSource {}
     /// The observed state of a pod.
     PodStatus {
         allocated_resources: Option<AllocatedResources>,

@@ -1,6 +1,20 @@
-//! Which taints of nodes a pod tolerates.
+//! Taints of nodes, and which of them a pod tolerates.
 
-use k8s_openapi::api::core::v1::{Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
+
+pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
+pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+
+/// The taint of a node whose machine does not answer, or whose Lease has run out.
+pub fn unreachable(node: &Node) -> Option<&Taint> {
+    let taints = node.spec.as_ref()?.taints.as_ref()?;
+    taints.iter().find(|taint| taint.key == UNREACHABLE && taint.effect == "NoSchedule")
+}
+
+/// Whether traffic has to avoid a node. Its Ready condition may still be true.
+pub fn is_unreachable(node: &Node) -> bool {
+    unreachable(node).is_some()
+}
 
 use crate::fencing;
 

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Result, bail, ensure};
 use ipnet::IpNet;
 use kontiki_api::cluster_version::Feature;
-use kontiki_controllers::{AddressRange, AutoscalerOptions};
+use kontiki_controllers::{AddressRange, AutoscalerOptions, EarlyEviction};
 use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_netproxy::{plan::Family, pod_network::Mode as PodNetworkMode};
 use kontiki_raft::Retention;
@@ -93,14 +93,15 @@ settings! {
             prose "by routes where they work, by VXLAN elsewhere";
         /// How long certificates are valid that are requested through the API, at most
         cluster_signing_duration: Duration, "TIME", default "365d";
-        /// How long a node may miss heartbeats before it is marked not ready
-        node_monitor_grace_period: Duration, "TIME", default "40s";
+        /// How long a node may not renew its Lease before it is marked not ready; if you set it,
+        /// early eviction waits for it too
+        node_monitor_grace_period: Duration, "TIME", default "50s";
         /// How often the status of nodes is checked
         node_monitor_period: Duration, "TIME", default "5s";
         /// Seconds that pods tolerate a node that is not ready
-        default_not_ready_toleration_seconds: u32, "SECONDS", default "5";
-        /// Seconds that pods tolerate a node that is unreachable
-        default_unreachable_toleration_seconds: u32, "SECONDS", default "5";
+        default_not_ready_toleration_seconds: u32, "SECONDS", default "300";
+        /// Seconds that pods tolerate a node that is unreachable; setting it turns early eviction off
+        default_unreachable_toleration_seconds: u32, "SECONDS", default "300";
         /// Time between the store's heartbeats
         heartbeat_interval: Duration, "TIME", default "100ms";
         /// Shortest time without a heartbeat of the leader after which an election starts
@@ -138,6 +139,7 @@ pub struct Server {
     pub signing_duration: Duration,
     pub node_monitor_grace_period: Duration,
     pub node_monitor_period: Duration,
+    pub early_eviction: Option<EarlyEviction>,
     pub not_ready_toleration: Duration,
     pub unreachable_toleration: Duration,
     pub heartbeat_interval: Duration,
@@ -194,6 +196,7 @@ impl Server {
             signing_duration: settings.cluster_signing_duration(),
             node_monitor_grace_period: settings.node_monitor_grace_period(),
             node_monitor_period: settings.node_monitor_period(),
+            early_eviction: early_eviction(&settings),
             not_ready_toleration: seconds(settings.default_not_ready_toleration_seconds()),
             unreachable_toleration: seconds(settings.default_unreachable_toleration_seconds()),
             heartbeat_interval,
@@ -342,6 +345,13 @@ fn controllers(controllers: Vec<String>) -> Result<Vec<String>> {
     Ok(options.controllers)
 }
 
+/// Times that the operator has set hold for unreachable machines too, even if they equal the defaults.
+fn early_eviction(settings: &ServerSettings) -> Option<EarlyEviction> {
+    let grace_period = settings.node_monitor_grace_period;
+    let is_on = settings.default_unreachable_toleration_seconds.is_none();
+    is_on.then_some(EarlyEviction { grace_period, ignores_mass_loss: false })
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
@@ -358,8 +368,19 @@ mod tests {
         let server = server("node-name: a").unwrap();
         assert_eq!(server.api_listen().to_string(), "[::]:6443");
         assert_eq!(server.cluster.cluster_dns, ["10.43.0.10".parse::<IpAddr>().unwrap()]);
-        assert_eq!(server.node_monitor_grace_period, Duration::from_secs(40));
+        assert_eq!(server.node_monitor_grace_period, Duration::from_secs(50));
         assert!(server.with_agent);
+    }
+
+    #[test]
+    fn times_that_are_set_limit_early_eviction() {
+        let early = |line: &str| {
+            let server = server(&format!("node-name: a\n{line}")).unwrap();
+            server.early_eviction.map(|early| early.grace_period)
+        };
+        assert_eq!(early(""), Some(None));
+        assert_eq!(early("node-monitor-grace-period: 50s"), Some(Some(Duration::from_secs(50))));
+        assert_eq!(early("default-unreachable-toleration-seconds: 300"), None);
     }
 
     #[test]

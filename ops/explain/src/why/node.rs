@@ -1,6 +1,6 @@
 //! Why a node is not ready, or gets no pods.
 
-use kontiki_api::meta;
+use kontiki_api::{meta, taints::UNREACHABLE};
 use kontiki_command::object::{condition, is_true, items, text};
 use kontiki_json::Value;
 
@@ -35,6 +35,7 @@ pub(super) fn explain(facts: &Facts, node: &Value) -> Explanation {
         causes.push(Cause::new(format!("it has the taint {taint}"), remedy));
     }
     let state = match (is_true(node, "Ready"), causes.is_empty()) {
+        (true, _) if is_unreachable(node) => "is unreachable",
         (true, true) => "is ready",
         (true, false) => "is ready, but not for all pods",
         (false, _) => "is not ready",
@@ -54,10 +55,18 @@ pub(super) fn outage(facts: &Facts, node: &str) -> Vec<Cause> {
     }
 }
 
+fn is_unreachable(node: &Value) -> bool {
+    items(&node["spec"]["taints"]).iter().any(|taint| taint["key"] == UNREACHABLE)
+}
+
 fn not_ready(facts: &Facts, node: &Value) -> Option<Cause> {
     let name = meta::name(node);
     let ready = condition(node, "Ready").unwrap_or(&Value::Null);
     match text(&ready["status"]) {
+        "True" if is_unreachable(node) => Some(Cause::new(
+            format!("node {name} answers neither the servers nor other nodes"),
+            format!("check the power and the network of {name}"),
+        )),
         "True" => None,
         "False" => Some(Cause::new(
             format!("the kubelet of node {name} reports {}", reason_and_message(ready)),

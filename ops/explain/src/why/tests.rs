@@ -78,6 +78,8 @@ fn check(rows: &[(&[&str], &str)]) {
 }
 
 const NODE: &str = "is: Node/a, status: {conditions: [{type: Ready, status: 'True'}]}";
+const UNREACHABLE_NODE: &str = "is: Node/a, status: {conditions: [{type: Ready, status: 'True'}]}, \
+    spec: {taints: [{key: node.kubernetes.io/unreachable, effect: NoSchedule}]}";
 const LOST_NODE: &str = "is: Node/a, status: {conditions: [{type: Ready, status: Unknown}]}";
 const LEASE: &str = "is: Lease/a, spec: {renewTime: '2026-01-01T00:07:00Z'}";
 const GATED: &str = "spec: {schedulingGates: [{name: g}]}";
@@ -137,6 +139,10 @@ fn containers_are_explained_by_their_state_and_events() {
             " | container c has run for 5m, and does not pass its readiness probe: Readiness probe failed: 503",
         ),
         (&[&running, LOST_NODE, LEASE], " | node/a: node a has sent no heartbeat for 3m"),
+        (
+            &[&running, UNREACHABLE_NODE],
+            " | node/a: node a answers neither the servers nor other nodes",
+        ),
         (
             &[
                 "is: Pod/web, spec: {nodeName: a, readinessGates: [{conditionType: lb}]}, status: {containerStatuses: [{ready: true}]}",

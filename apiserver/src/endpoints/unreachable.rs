@@ -1,0 +1,64 @@
+//! Servers whose machines are unreachable leave the endpoints before their keys expire.
+
+use kontiki_api::taints::UNREACHABLE;
+use kontiki_json::Value;
+
+use crate::server_state::ServerState;
+
+/// The servers with a key, by name, and whether each was found unreachable.
+#[derive(Default)]
+pub(super) struct Servers(Vec<(String, bool)>);
+
+impl Servers {
+    /// Adds the server with this key; returns whether it can be reached.
+    pub(super) fn add(&mut self, state: &ServerState, key: &[u8]) -> bool {
+        let key = String::from_utf8_lossy(key);
+        let name = key.rsplit('/').next().unwrap_or_default();
+        let is_lost = is_lost(state, name);
+        self.0.push((name.to_owned(), is_lost));
+        !is_lost
+    }
+
+    /// Waits until one of them is lost, or has returned.
+    pub(super) async fn changed(&self, state: &ServerState) {
+        let mut nodes = state.caches.builtin("", "nodes").cache.subscribe();
+        while self.0.iter().all(|(name, was_lost)| is_lost(state, name) == *was_lost) {
+            if nodes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+}
+
+fn is_lost(state: &ServerState, name: &str) -> bool {
+    let node = state.caches.get("", "nodes", "", name);
+    node.is_some_and(|node| has_verdict(&node.value()))
+}
+
+/// An expired Lease causes the same taint, but says nothing of the server: it may run without an agent now.
+fn has_verdict(node: &Value) -> bool {
+    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    taints.any(|taint| taint["key"] == UNREACHABLE)
+        && conditions.any(|one| one["type"] == "Ready" && one["status"] != "Unknown")
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_expired_lease_is_no_verdict() {
+        let rows =
+            [(UNREACHABLE, "True", true), (UNREACHABLE, "Unknown", false), ("a", "True", false)];
+        for (key, ready, expected) in rows {
+            let node = json!({
+                "spec": {"taints": [{"key": key, "effect": "NoSchedule"}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            });
+            assert_eq!(has_verdict(&node), expected, "{node}");
+        }
+    }
+}

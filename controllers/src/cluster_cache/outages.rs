@@ -1,0 +1,180 @@
+//! Which nodes are silent, and which of them were lost together, as the leader saw it.
+//!
+//! Nodes that fall silent together more likely share a switch than a defect. That is remembered until
+//! each of them is back, because the last one to return looks like a single lost machine.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use k8s_openapi::api::core::v1::Node;
+use kontiki_api::{Object, taints};
+use kontiki_heartbeat::{Verdict, Verdicts};
+use tokio::time::Instant;
+
+use super::ClusterCache;
+use crate::nodes;
+
+/// Outages that overlap and begin within this time count as one.
+const TOGETHER: Duration = Duration::from_secs(30);
+/// A shorter silence of a machine that still answers is forgotten.
+const SILENCE_MIN: Duration = Duration::from_secs(3);
+/// A renewal may arrive this long after the last heartbeat of a node that then failed.
+const IN_FLIGHT: Duration = Duration::from_millis(1500);
+/// A longer pause between two observations means that this process was stalled.
+const STALL: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub struct Outages {
+    verdicts: Verdicts,
+    /// When the last verdict on each node was withdrawn.
+    withdrawn: BTreeMap<String, Instant>,
+    /// The latest one of each node.
+    outages: BTreeMap<String, Outage>,
+    observed: Option<Instant>,
+    /// The end of the last stall, or of the last loss of all nodes.
+    resumed: Option<Instant>,
+    is_total: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Outage {
+    pub began: Instant,
+    /// Other nodes were lost with this one, or no healthy one was left.
+    pub is_shared: bool,
+    /// Another node has just fallen silent, and may turn out to be lost too.
+    pub may_be_shared: bool,
+    /// When the node was last found silent.
+    observed: Instant,
+}
+
+/// A node that is silent now.
+struct Silent {
+    name: String,
+    outage: Outage,
+    is_confirmed: bool,
+}
+
+impl Outages {
+    pub fn verdict(&self, node: &str) -> Option<Verdict> {
+        self.verdicts.get(node).copied()
+    }
+
+    /// When the last verdict on a node was withdrawn.
+    pub fn withdrawn(&self, node: &str) -> Option<Instant> {
+        self.withdrawn.get(node).copied()
+    }
+
+    /// The latest outage of a node.
+    pub fn latest(&self, node: &str) -> Option<Outage> {
+        self.outages.get(node).copied()
+    }
+
+    /// Whether nodes are silent, and no other is ready.
+    pub fn is_total(&self) -> bool {
+        self.is_total
+    }
+
+    pub(super) fn forget(&mut self, node: &str) {
+        self.withdrawn.remove(node);
+        self.outages.remove(node);
+    }
+}
+
+impl ClusterCache {
+    /// Takes the current verdicts; returns the nodes for which they have changed. The leader calls
+    /// this at least every second.
+    pub fn observe_verdicts(&mut self, verdicts: Verdicts, now: Instant) -> Vec<String> {
+        self.outages.resumed = self.resumed(now);
+        self.outages.observed = Some(now);
+        let before = std::mem::replace(&mut self.outages.verdicts, verdicts);
+        let (mut changed, mut silent, mut has_healthy) = (Vec::new(), Vec::new(), false);
+        for node in self.nodes.iter() {
+            let (name, verdict) = (node.name(), self.outages.verdict(node.name()));
+            if before.get(name).copied() != verdict {
+                changed.push(name.to_owned());
+                if verdict.is_none() {
+                    self.outages.withdrawn.insert(name.to_owned(), now);
+                }
+            }
+            let found = self.silence(node, now);
+            has_healthy |= nodes::is_ready(node) && found.as_ref().is_none_or(|s| !s.is_confirmed);
+            silent.extend(found);
+        }
+        let is_total = !has_healthy && silent.iter().any(|one| one.is_confirmed);
+        if std::mem::replace(&mut self.outages.is_total, is_total) && !is_total {
+            self.outages.resumed = Some(now);
+        }
+        mark_shared(&mut silent, is_total);
+        self.outages.outages.extend(silent.into_iter().map(|one| (one.name, one.outage)));
+        changed
+    }
+
+    /// The end of this leader's last stall, or of the last loss of all nodes.
+    pub fn resumed(&self, now: Instant) -> Option<Instant> {
+        // After a stall, plans may run before the next observation does.
+        let observed = self.outages.observed.map(|at| self.leading_since.unwrap_or(at).max(at));
+        if observed.is_some_and(|at| now - at > STALL) { Some(now) } else { self.outages.resumed }
+    }
+
+    /// Since when a healthy node could have reported to this leader.
+    pub fn watching_since(&self, now: Instant) -> Option<Instant> {
+        self.leading_since.max(self.resumed(now))
+    }
+
+    /// Since when no sign of a node's machine was seen, if the verdict is that clear.
+    pub fn unreachable_since(&self, node: &str) -> Option<Instant> {
+        let verdict = self.uncontradicted(node).filter(|verdict| verdict.is_unreachable());
+        verdict.map(|verdict| verdict.since().into())
+    }
+
+    /// When a node was tainted unreachable.
+    pub fn tainted_at(&self, node: &Node, now: Instant) -> Option<Instant> {
+        now.checked_sub(self.taints.age(node.name(), taints::unreachable(node)?, now)?)
+    }
+
+    /// The verdict on a node that has not reported through the API since.
+    fn uncontradicted(&self, node: &str) -> Option<Verdict> {
+        let verdict = self.outages.verdict(node)?;
+        // A new leader also commits what was sent to the former one.
+        let since = Some(Instant::from(verdict.since())).max(self.leading_since)?;
+        self.health.last_seen(node).is_none_or(|at| at <= since + IN_FLIGHT).then_some(verdict)
+    }
+
+    fn silence(&self, node: &Node, now: Instant) -> Option<Silent> {
+        let name = node.name();
+        let verdict = self.outages.verdict(name);
+        let (reported, unreachable) = (self.health.last_seen(name)?, self.unreachable_since(name));
+        let overdue = verdict.map(|verdict| Instant::from(verdict.since()));
+        let overdue = overdue.filter(|since| reported <= *since + IN_FLIGHT);
+        // Kubelets renew four times in the duration of a Lease.
+        let is_late = now - reported > self.health.lease_duration(name) / 2
+            && (verdict.is_some() || !self.health.has_slow_lease(name));
+        let since = unreachable.or(overdue).or(is_late.then_some(reported))?;
+        // The taint outlasts restarts of servers, after which every silence seems new.
+        let began = self.tainted_at(node, now).map_or(since, |at| at.min(since));
+        let known = self.outages.latest(name).filter(|known| began <= known.observed);
+        let outage = Outage {
+            began: known.map_or(began, |known| known.began),
+            is_shared: known.is_some_and(|known| known.is_shared),
+            may_be_shared: false,
+            observed: now,
+        };
+        let is_confirmed = unreachable.is_some() || now - began >= SILENCE_MIN;
+        Some(Silent { name: name.to_owned(), outage, is_confirmed })
+    }
+}
+
+fn mark_shared(silent: &mut [Silent], is_total: bool) {
+    silent.sort_by_key(|one| one.outage.began);
+    let all: Vec<Instant> = silent.iter().map(|one| one.outage.began).collect();
+    let confirmed: Vec<Instant> =
+        silent.iter().filter(|one| one.is_confirmed).map(|one| one.outage.began).collect();
+    for Silent { outage, .. } in silent.iter_mut().filter(|one| one.is_confirmed) {
+        let began = outage.began;
+        let near = |sorted: &[Instant]| {
+            sorted.partition_point(|at| *at <= began + TOGETHER)
+                - sorted.partition_point(|at| *at + TOGETHER < began)
+        };
+        outage.is_shared |= is_total || near(&confirmed) > 1;
+        outage.may_be_shared = near(&all) > 1;
+    }
+}

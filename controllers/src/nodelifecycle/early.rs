@@ -1,0 +1,181 @@
+//! Which pods leave an unreachable machine before their default toleration expires, and when.
+
+use std::time::Duration;
+
+use k8s_openapi::{
+    api::{
+        apps::v1::{Deployment, ReplicaSet, StatefulSet},
+        batch::v1::Job,
+        core::v1::{Node, PodSpec, ReplicationController, Taint, Toleration},
+    },
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
+use kontiki_api::{
+    Object,
+    taints::{NOT_READY, UNREACHABLE, tolerates},
+};
+use tokio::time::Instant;
+
+use crate::{
+    EarlyEviction,
+    cluster_cache::{Cached, CachedPod, ClusterCache, Key, declines_early_eviction},
+    pods,
+};
+
+/// For pods that lose nothing but a restart. An outage of five seconds costs none of them.
+const STATELESS: Duration = Duration::from_secs(7);
+/// Release 0.2.0 deleted pods between these times after a loss, depending on the age of the Lease.
+const FORMER_MIN: Duration = Duration::from_secs(35);
+const FORMER_MAX: Duration = Duration::from_secs(45);
+/// The toleration that release 0.2.0 gave to pods, and the one that they get now.
+const FORMER_TOLERATION: Duration = Duration::from_secs(5);
+const DEFAULT_TOLERATION: Duration = Duration::from_secs(300);
+/// A leader has to have watched for this long.
+const LEADERSHIP_MIN: Duration = Duration::from_secs(6);
+/// A loss this shortly before a leadership may be that of the former leader's machine.
+const ELECTION: Duration = Duration::from_secs(5);
+/// When to look again whether another silent node has returned.
+const RETRY: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Now,
+    In(Duration),
+    /// Its tolerations decide, for this reason.
+    Never(&'static str),
+}
+
+/// When a pod is deleted. `bound` is the time since its binding.
+pub(super) fn decide(
+    options: EarlyEviction,
+    cache: &ClusterCache,
+    pod: &CachedPod,
+    node: &Node,
+    bound: Option<Duration>,
+    now: Instant,
+) -> Decision {
+    let name = node.name();
+    let Some((since, outage)) = cache.unreachable_since(name).zip(cache.outages.latest(name))
+    else {
+        return Decision::Never("its node's machine may still run");
+    };
+    if outage.is_shared && !options.ignores_mass_loss {
+        return Decision::Never("its node was lost together with others, or was the last one");
+    }
+    let mut due = match delay(options, cache, pod) {
+        Ok(delay) => since + delay,
+        Err(reason) => return Decision::Never(reason),
+    };
+    // Other nodes may have been lost too, and have returned while this leader did not watch.
+    let unwatched = after_grace(options, FORMER_MAX).max(LEADERSHIP_MIN);
+    if let Some(leading) = cache.leading_since {
+        let is_inherited = outage.began + ELECTION < leading;
+        due = due.max(leading + if is_inherited { unwatched } else { LEADERSHIP_MIN });
+    }
+    if let Some(resumed) = cache.resumed(now).filter(|resumed| outage.began < *resumed) {
+        due = due.max(resumed + unwatched);
+    }
+    // A replacement may be bound to the same node, and must not be deleted in a tight loop.
+    let young = bound.map(|bound| FORMER_TOLERATION.saturating_sub(bound)).unwrap_or_default();
+    match (due - now).max(young) {
+        remaining if !remaining.is_zero() => Decision::In(remaining),
+        _ if outage.may_be_shared && !options.ignores_mass_loss => Decision::In(RETRY),
+        _ => Decision::Now,
+    }
+}
+
+/// The time from the loss to the deletion, or why there is none.
+fn delay(
+    options: EarlyEviction,
+    cache: &ClusterCache,
+    pod: &CachedPod,
+) -> Result<Duration, &'static str> {
+    // The Node controls the mirrors of static pods.
+    let owner = pods::controller_of(&pod.metadata).filter(|owner| owner.kind != "Node");
+    if owner.is_none() || pod.is_terminal() {
+        return Err("no controller would replace it");
+    }
+    let Some(toleration) = default_toleration(cache, pod) else {
+        return Err("it has a toleration of its own");
+    };
+    Ok(if toleration == FORMER_TOLERATION {
+        after_grace(options, FORMER_MAX)
+    } else if is_stateless(cache, pod) {
+        options.grace_period.unwrap_or_default().max(STATELESS)
+    } else {
+        after_grace(options, FORMER_MIN)
+    })
+}
+
+/// A few seconds after the grace period if the operator has set one, and `default` otherwise.
+fn after_grace(options: EarlyEviction, default: Duration) -> Duration {
+    options.grace_period.map_or(default, |grace| grace + FORMER_TOLERATION)
+}
+
+/// The toleration that admission gave to a pod; `None` if its author chose one.
+///
+/// Pods have no mark for this, as in Kubernetes. The owner's template tells. For other owners the
+/// form does: admission adds exactly this entry, after the one for nodes that are not ready.
+fn default_toleration(cache: &ClusterCache, pod: &CachedPod) -> Option<Duration> {
+    let taint =
+        Taint { key: UNREACHABLE.to_owned(), effect: "NoExecute".to_owned(), ..Taint::default() };
+    let own = template(cache, pod).and_then(|spec| spec.tolerations.as_deref());
+    if own.unwrap_or_default().iter().any(|one| tolerates(one, &taint)) {
+        return None;
+    }
+    let mut rest = pod.tolerations.iter().skip_while(|one| !tolerates(one, &taint));
+    // The admission plugin may be off.
+    let Some(first) = rest.next() else { return Some(DEFAULT_TOLERATION) };
+    if rest.any(|one| one.key.as_deref() == Some(NOT_READY) || tolerates(one, &taint)) {
+        return None;
+    }
+    let admitted = |period: &Duration| Toleration {
+        key: Some(taint.key.clone()),
+        operator: Some("Exists".to_owned()),
+        effect: Some(taint.effect.clone()),
+        toleration_seconds: i64::try_from(period.as_secs()).ok(),
+        value: None,
+    };
+    [DEFAULT_TOLERATION, FORMER_TOLERATION].into_iter().find(|period| admitted(period) == *first)
+}
+
+/// Whether a pod can run elsewhere at once, while it may still run where it is.
+fn is_stateless(cache: &ClusterCache, pod: &CachedPod) -> bool {
+    let Some(set) = controller::<ReplicaSet>(cache, &pod.metadata) else { return false };
+    let named = template(cache, pod).and_then(|spec| spec.node_name.as_ref());
+    let is_pinned = named.is_some_and(|name| !name.is_empty());
+    if !pod.is_movable || is_pinned {
+        return false;
+    }
+    if pods::controller_of(&set.metadata).is_none_or(|owner| owner.kind != "Deployment") {
+        return !declines_early_eviction(&set.metadata);
+    }
+    controller::<Deployment>(cache, &set.metadata).is_some_and(|deployment| {
+        let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
+        strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate")
+            && !declines_early_eviction(&deployment.metadata)
+    })
+}
+
+/// The template of the pod's controller, if that is of a built-in kind.
+fn template<'a>(cache: &'a ClusterCache, pod: &CachedPod) -> Option<&'a PodSpec> {
+    let of = &pod.metadata;
+    let template = match pods::controller_of(of)?.kind.as_str() {
+        "ReplicaSet" => controller::<ReplicaSet>(cache, of)?.spec.as_ref()?.template.as_ref()?,
+        "ReplicationController" => {
+            controller::<ReplicationController>(cache, of)?.spec.as_ref()?.template.as_ref()?
+        }
+        "StatefulSet" => &controller::<StatefulSet>(cache, of)?.spec.as_ref()?.template,
+        "Job" => &controller::<Job>(cache, of)?.spec.as_ref()?.template,
+        _ => return None,
+    };
+    template.spec.as_ref()
+}
+
+/// The controller of an object, if it is of this kind.
+fn controller<'a, T: Cached>(cache: &'a ClusterCache, of: &ObjectMeta) -> Option<&'a T> {
+    let owner = pods::controller_of(of)?;
+    let found: &T =
+        T::table(cache).get(&Key::new(of.namespace.as_deref()?, owner.name.as_str()))?;
+    (found.uid() == owner.uid).then_some(found)
+}

@@ -1,0 +1,57 @@
+//! Whether a node has the taint `unreachable:NoSchedule` although its Lease has not run out.
+//!
+//! The taint is all that is stored of a verdict. The scheduler, endpoints and addresses follow it.
+//! Kubelets do not write taints, a new leader finds it, and a leader of an older release removes it.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use kontiki_api::{Object, taints};
+use tokio::time::Instant;
+
+use crate::{
+    action::{EventNote, Plan},
+    cluster_cache::ClusterCache,
+};
+
+/// Time in which a new leader or a restarted server finds that a node's heartbeats are missing.
+const DETECTION: Duration = Duration::from_secs(3);
+
+/// Whether a node's machine is unreachable, or was so and its agent has not returned.
+///
+/// A verdict is also withdrawn for lack of evidence, and a machine that boots answers probes before
+/// it runs pods. So only a report or heartbeats end the taint.
+pub(super) fn is_lost(cache: &ClusterCache, node: &Node, now: Instant, plan: &mut Plan) -> bool {
+    let name = node.name();
+    if cache.unreachable_since(name).is_some() {
+        return true;
+    }
+    let Some(tainted) = cache.tainted_at(node, now) else { return false };
+    if cache.health.last_seen(name) >= cache.leading_since.max(Some(tainted)) {
+        return false;
+    }
+    if cache.outages.verdict(name).is_some() {
+        return true;
+    }
+    let withdrawn = cache.outages.withdrawn(name).max(cache.leading_since);
+    let Some(end) = withdrawn.map(|at| at + DETECTION).filter(|end| *end > now) else {
+        return false;
+    };
+    plan.recheck(end - now);
+    true
+}
+
+/// The Event for a write that leaves the node with or without the taint.
+pub(super) fn event(node: &Node, is_lost: bool, is_tainted: bool) -> Option<EventNote> {
+    let name = node.name();
+    match (taints::is_unreachable(node), is_tainted) {
+        (false, true) if is_lost => {
+            let message = format!("Node {name} answers neither the servers nor other nodes");
+            Some(EventNote::warning(node, "NodeUnreachable", message))
+        }
+        (true, false) => {
+            Some(EventNote::normal(node, "NodeReachable", format!("Node {name} answers again")))
+        }
+        _ => None,
+    }
+}

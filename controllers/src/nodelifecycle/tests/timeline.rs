@@ -1,0 +1,142 @@
+//! Three nodes, their verdicts and both controllers, second by second.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use kontiki_api::{Object, taints};
+use kontiki_heartbeat::Verdict;
+use kontiki_json::{Value, json};
+
+use crate::{
+    Options,
+    cluster_cache::{Key, Kind},
+    nodelifecycle::{conditions, eviction, plan, taints::evicting},
+    testing::{self, Fake, key},
+};
+
+pub(super) struct Timeline {
+    pub(super) fake: Fake,
+    pub(super) options: Options,
+    pub(super) verdicts: BTreeMap<String, Verdict>,
+    /// Numbers of the nodes that do not renew their Leases.
+    pub(super) silent: Vec<usize>,
+    state: String,
+    changes: Vec<String>,
+}
+
+/// A toleration in the form that admission writes.
+pub(super) fn toleration(key: &str, seconds: u32) -> Value {
+    json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds})
+}
+
+impl Timeline {
+    /// Node n0 has the pod `p` of a Deployment. The lines may replace these objects.
+    pub(super) fn new(lines: &str) -> Timeline {
+        let mut fake = Fake::new(&format!(
+            "node n0 ready\nlease n0\nnode n1 ready\nlease n1\nnode n2 ready\nlease n2
+            deployment web\nreplicaset web-a owner=web\npod p node=n0 ready owner=web-a\n{lines}"
+        ));
+        let mut pod = fake.get(Kind::Pod, &key("p")).unwrap().clone();
+        if pod["spec"]["tolerations"] == json!([]) {
+            let admitted = [taints::NOT_READY, taints::UNREACHABLE].map(|key| toleration(key, 300));
+            pod["spec"]["tolerations"] = Value::Array(admitted.into());
+            fake.put(Kind::Pod, pod);
+        }
+        fake.cache.leading_since = Some(fake.moment().instant - Duration::from_secs(900));
+        Timeline {
+            fake,
+            options: Options::default(),
+            verdicts: BTreeMap::new(),
+            silent: Vec::new(),
+            state: "healthy".to_owned(),
+            changes: Vec::new(),
+        }
+    }
+
+    /// Nodes stop sending anything. Two seconds pass until they are overdue.
+    pub(super) fn stop_agents(&mut self, nodes: &[usize]) -> &mut Timeline {
+        self.lose(nodes, Verdict::Overdue { since: self.fake.moment().instant.into() })
+    }
+
+    /// The same, and they are unreachable.
+    pub(super) fn power_off(&mut self, nodes: &[usize]) -> &mut Timeline {
+        self.lose(nodes, Verdict::Unreachable { since: self.fake.moment().instant.into() })
+    }
+
+    fn lose(&mut self, nodes: &[usize], verdict: Verdict) -> &mut Timeline {
+        self.silent.extend(nodes);
+        self.pass(1);
+        self.verdicts.extend(nodes.iter().map(|number| (format!("n{number}"), verdict)));
+        self.pass(1)
+    }
+
+    pub(super) fn heal(&mut self, number: usize) -> &mut Timeline {
+        self.silent.retain(|one| *one != number);
+        self.verdicts.remove(&format!("n{number}"));
+        super::speak(&mut self.fake, number);
+        self
+    }
+
+    /// Another server leads, and needs a second for its first verdicts.
+    pub(super) fn elect(&mut self) -> &mut Timeline {
+        self.fake.cache.outages = Default::default();
+        self.fake.cache.leading_since = Some(self.fake.moment().instant);
+        let verdicts = std::mem::take(&mut self.verdicts);
+        self.pass(1).verdicts = verdicts;
+        self
+    }
+
+    pub(super) fn stall(&mut self, seconds: u64) -> &mut Timeline {
+        self.fake.now += Duration::from_secs(seconds);
+        self.act();
+        self
+    }
+
+    pub(super) fn pass(&mut self, seconds: u64) -> &mut Timeline {
+        for _ in 0..seconds {
+            self.fake.now += Duration::from_secs(1);
+            if self.second() % 10 == 0 {
+                for number in (0..3).filter(|number| !self.silent.contains(number)) {
+                    super::speak(&mut self.fake, number);
+                }
+            }
+            let now = self.fake.moment().instant;
+            self.fake.cache.observe_verdicts(Arc::new(self.verdicts.clone()), now);
+            self.act();
+        }
+        self
+    }
+
+    /// When the states of n0 and its pod changed, until well after Kubernetes would have deleted it.
+    pub(super) fn outcome(&mut self) -> String {
+        while self.state != "deleted" && self.second() < 450 {
+            self.pass(1);
+        }
+        self.changes.join(", ")
+    }
+
+    fn second(&self) -> i64 {
+        self.fake.now.duration_since(testing::now()).as_secs()
+    }
+
+    fn act(&mut self) {
+        let (fake, options) = (&mut self.fake, &self.options);
+        let context = testing::context_at(fake.moment());
+        for name in ["n0", "n0", "n1", "n2"] {
+            fake.apply(plan(options, &fake.cache, &Key::new("", name), context), |_| {});
+        }
+        fake.apply(eviction::plan(options.early_eviction, &fake.cache, &key("p"), context), |_| {});
+        let node = fake.cache.nodes.get(&Key::new("", "n0")).unwrap();
+        let states = [
+            ("deleted", fake.cache.pods.get(&key("p")).is_none_or(|pod| pod.is_deleting())),
+            ("NoExecute", evicting(node).next().is_some()),
+            ("Unknown", conditions::readiness(node) == Some("Unknown")),
+            ("tainted", taints::is_unreachable(node)),
+        ];
+        let state =
+            states.into_iter().find(|(_, holds)| *holds).map_or("healthy", |(name, _)| name);
+        if state != self.state {
+            self.state = state.to_owned();
+            self.changes.push(format!("{state} {}", self.second()));
+        }
+    }
+}

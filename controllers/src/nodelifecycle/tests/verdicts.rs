@@ -1,0 +1,152 @@
+//! In which second after a loss a node is tainted, and its pod deleted.
+
+use std::time::Duration;
+
+use kontiki_api::taints::{NOT_READY, UNREACHABLE};
+use kontiki_heartbeat::Verdict;
+use kontiki_json::{Value, json};
+
+use super::timeline::{Timeline, toleration};
+use crate::EarlyEviction;
+
+const QUICK: &str = "tainted 2, deleted 7";
+const LATER: &str = "tainted 2, deleted 35";
+const UPSTREAM: &str = "tainted 2, NoExecute 50, deleted 350";
+const BY_LEASE: &str = "NoExecute 50, deleted 350";
+
+fn cluster() -> Timeline {
+    Timeline::new("")
+}
+
+fn pod(owner: &str, fields: &Value) -> String {
+    format!("pod p node=n0 ready owner={owner} {fields}")
+}
+
+fn check(rows: &[(String, &str)]) {
+    for (lines, expected) in rows {
+        assert_eq!(Timeline::new(lines).power_off(&[0]).outcome(), *expected, "{lines}");
+    }
+}
+
+#[test]
+fn pods_go_by_what_their_deletion_costs() {
+    let volume = |volume: Value| pod("web-a", &json!({"spec": {"volumes": [volume]}}));
+    let declined = json!({"metadata": {"annotations": {"kontiki.dev/early-eviction": "false"}}});
+    let fenced = json!({"metadata": {"annotations": {"kontiki.dev/fencing": "true"}}});
+    let pinned = json!({"spec": {"template": {"spec": {"nodeName": "n0"}}}});
+    check(&[
+        (String::new(), QUICK),
+        ("replicaset web-a".to_owned(), QUICK),
+        (volume(json!({"name": "a", "emptyDir": {}})), QUICK),
+        (volume(json!({"name": "a", "hostPath": {"path": "/a"}})), LATER),
+        (volume(json!({"name": "a", "persistentVolumeClaim": {"claimName": "a"}})), LATER),
+        (volume(json!({"name": "a", "ephemeral": {}})), LATER),
+        (pod("web-a", &json!({"spec": {"resourceClaims": [{"name": "a"}]}})), LATER),
+        (pod("web-a", &declined), LATER),
+        (pod("web-a", &fenced), LATER),
+        (format!("deployment web {declined}"), LATER),
+        (format!("replicaset web-a {pinned}"), LATER),
+        ("deployment web strategy=Recreate".to_owned(), LATER),
+        (pod("Job/a", &json!({})), LATER),
+        (pod("Widget/a", &json!({})), LATER),
+        (pod("Node/n0", &json!({})), UPSTREAM),
+        ("pod p node=n0 ready".to_owned(), UPSTREAM),
+    ]);
+}
+
+#[test]
+fn explicit_tolerations_are_honoured() {
+    let spec = |seconds| json!({"spec": {"tolerations": [toleration(UNREACHABLE, seconds)]}});
+    let template = json!({"spec": {"template": spec(300)}});
+    let (own, admitted) = (toleration(UNREACHABLE, 300), toleration(NOT_READY, 300));
+    let always = json!({"spec": {"tolerations": [{"operator": "Exists"}]}});
+    check(&[
+        (format!("replicaset web-a owner=web {template}"), UPSTREAM),
+        (pod("Widget/a", &json!({"spec": {"tolerations": [own, admitted]}})), UPSTREAM),
+        (pod("web-a", &spec(20)), "tainted 2, NoExecute 50, deleted 70"),
+        (pod("web-a", &always), "tainted 2, NoExecute 50"),
+        // As release 0.2.0 admitted them.
+        (pod("web-a", &spec(5)), "tainted 2, deleted 45"),
+        (format!("pod p node=n0 {}", spec(5)), "tainted 2, NoExecute 50, deleted 55"),
+    ]);
+}
+
+#[test]
+fn flags_are_honoured() {
+    let mut off = cluster();
+    off.options.early_eviction = None;
+    assert_eq!(off.power_off(&[0]).outcome(), UPSTREAM);
+    let (mut patient, grace) = (cluster(), Duration::from_secs(120));
+    patient.options.node_monitor_grace_period = grace;
+    patient.options.early_eviction =
+        Some(EarlyEviction { grace_period: Some(grace), ..EarlyEviction::default() });
+    assert_eq!(patient.power_off(&[0]).outcome(), "tainted 2, deleted 120");
+}
+
+#[test]
+fn the_lease_decides_while_the_machine_answers() {
+    assert_eq!(cluster().stop_agents(&[0]).outcome(), BY_LEASE);
+    assert_eq!(cluster().stop_agents(&[0]).pass(43).heal(0).outcome(), "");
+}
+
+#[test]
+fn only_a_sign_of_the_agent_ends_the_taint() {
+    assert_eq!(cluster().power_off(&[0]).pass(3).heal(0).outcome(), "tainted 2, healthy 6");
+    let mut heartbeats = cluster();
+    heartbeats.power_off(&[0]).verdicts.clear();
+    assert_eq!(heartbeats.pass(20).heal(0).outcome(), "tainted 2, healthy 6");
+    assert_eq!(cluster().power_off(&[0]).stop_agents(&[0]).outcome(), UPSTREAM);
+    let mut inherited = cluster();
+    inherited.power_off(&[0]).verdicts.clear();
+    assert_eq!(inherited.elect().pass(20).heal(0).outcome(), "tainted 2, healthy 5");
+}
+
+#[test]
+fn nodes_that_were_lost_together_keep_their_pods() {
+    assert_eq!(cluster().power_off(&[0, 1]).outcome(), UPSTREAM);
+    assert_eq!(cluster().power_off(&[0, 1]).pass(3).heal(1).outcome(), UPSTREAM);
+    assert_eq!(cluster().power_off(&[0]).pass(2).stop_agents(&[1]).outcome(), UPSTREAM);
+    assert_eq!(cluster().power_off(&[0, 1, 2]).outcome(), "tainted 2, Unknown 50");
+}
+
+#[test]
+fn other_outages_do_not_stop_early_eviction() {
+    let long_dead = cluster().power_off(&[1]).pass(58).power_off(&[0]).outcome();
+    assert_eq!(long_dead, "tainted 62, deleted 67");
+    let returned = cluster().power_off(&[1]).heal(1).pass(2).power_off(&[0]).outcome();
+    assert_eq!(returned, "tainted 6, deleted 11");
+    assert_eq!(cluster().power_off(&[0]).stop_agents(&[1]).heal(1).outcome(), QUICK);
+    let mut older = cluster();
+    let since = (older.fake.moment().instant - Duration::from_secs(10)).into();
+    older.verdicts.insert("n1".to_owned(), Verdict::Overdue { since });
+    assert_eq!(older.power_off(&[0]).outcome(), QUICK);
+}
+
+#[test]
+fn a_leader_that_did_not_watch_waits_again() {
+    assert_eq!(cluster().power_off(&[0]).elect().outcome(), "tainted 2, deleted 8");
+    assert_eq!(cluster().power_off(&[0]).pass(4).elect().outcome(), "tainted 2, deleted 51");
+    assert_eq!(cluster().power_off(&[0]).stall(10).outcome(), "tainted 2, deleted 58");
+    assert_eq!(cluster().pass(1).stall(100).outcome(), "");
+}
+
+#[test]
+fn the_end_of_a_total_loss_begins_a_grace_period() {
+    let outcome =
+        cluster().stop_agents(&[0]).pass(8).stop_agents(&[1, 2]).pass(57).heal(1).outcome();
+    assert_eq!(outcome, "Unknown 50, NoExecute 120, deleted 420");
+}
+
+#[test]
+fn heartbeats_stand_in_for_renewals_of_a_slow_lease() {
+    let slow = |seconds: u32| {
+        let fields = json!({"spec": {"leaseDurationSeconds": seconds}});
+        let mut timeline = Timeline::new(&format!("lease n0 {fields}"));
+        timeline.silent.push(0);
+        timeline
+    };
+    assert_eq!(slow(40).outcome(), BY_LEASE);
+    assert_eq!(slow(240).outcome(), "NoExecute 240");
+    assert_eq!(slow(240).pass(55).stop_agents(&[0]).outcome(), "NoExecute 105, deleted 405");
+    assert_eq!(slow(2_000_000_000).pass(1200).outcome(), "NoExecute 1200");
+}

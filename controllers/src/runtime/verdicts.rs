@@ -1,0 +1,48 @@
+//! Brings the verdicts on nodes into the cache while this member leads.
+
+use std::{sync::Arc, time::Duration};
+
+use kontiki_heartbeat::Verdicts;
+use parking_lot::RwLock;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use super::worker::ControllerLoop;
+use crate::{cluster_cache::ClusterCache, controller::Keys};
+
+/// Nodes also fall silent without a verdict, and a missed turn shows that this process was stalled.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stores the current verdicts; returns the nodes for which they have changed.
+pub(crate) fn observe(
+    receiver: &mut watch::Receiver<Verdicts>,
+    cache: &RwLock<ClusterCache>,
+) -> Vec<String> {
+    let verdicts = receiver.borrow_and_update().clone();
+    cache.write().observe_verdicts(verdicts, Instant::now())
+}
+
+/// Runs until it is cancelled.
+pub(crate) async fn follow(
+    mut receiver: watch::Receiver<Verdicts>,
+    loops: &[Arc<ControllerLoop>],
+    cache: &RwLock<ClusterCache>,
+) {
+    loop {
+        tokio::select! { biased;
+            Ok(()) = receiver.changed() => {}
+            () = sleep(INTERVAL) => {}
+        }
+        for node in observe(&mut receiver, cache) {
+            for one in loops {
+                let mut keys = Keys::new();
+                one.controller.wake_by_verdict(&cache.read(), &node, &mut keys);
+                if !keys.is_empty() {
+                    one.queue.add(keys);
+                }
+            }
+        }
+    }
+}
