@@ -14,23 +14,28 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster of three servers.
     pub async fn start() -> Result<Cluster> {
-        Cluster::start_with(&[]).await
+        Cluster::start_with(&[], &[]).await
     }
 
     /// Starts a cluster of three servers with `--store-only`.
     pub async fn start_store() -> Result<Cluster> {
-        Cluster::start_with(&["--store-only"]).await
+        Cluster::start_with(&["--store-only"], &[]).await
     }
 
-    async fn start_with(flags: &[&str]) -> Result<Cluster> {
+    /// Starts two servers and, as the third, a witness.
+    pub async fn start_with_witness() -> Result<Cluster> {
+        Cluster::start_with(&[], &["--witness"]).await
+    }
+
+    async fn start_with(flags: &[&str], of_third: &[&str]) -> Result<Cluster> {
         let mut first = Server::new("one")?.with(flags);
         first.start_ready().await?;
         let token = first.token("server").await?;
         let mut servers = vec![first];
-        for name in ["two", "three"] {
+        for (name, own) in [("two", &[][..]), ("three", of_third)] {
             let join = servers[0].address();
             let joining = ["--join", &join, "--token", &token];
-            let mut server = Server::new(name)?.with(flags).with(&joining);
+            let mut server = Server::new(name)?.with(flags).with(own).with(&joining);
             server.start_ready().await?;
             servers.push(server);
         }
@@ -51,10 +56,10 @@ impl Cluster {
         self.servers.iter().map(Server::address).collect()
     }
 
-    /// Index of the leader, according to the running server `witness`.
-    pub async fn leader(&self, witness: usize) -> Result<usize> {
+    /// Index of the leader, according to the running server `asked`.
+    pub async fn leader(&self, asked: usize) -> Result<usize> {
         eventually("a leader", || async {
-            let list: Value = self.servers[witness].get("/kontiki/v1/members").await?;
+            let list: Value = self.servers[asked].get("/kontiki/v1/members").await?;
             let members = list["members"].as_array().context("no members")?;
             let leader = members
                 .iter()

@@ -1,16 +1,19 @@
 //! Damages a file of a member's store.
 //!
-//! The member may stop or go on, but must not serve wrong data. Then it is replaced.
+//! The server must not serve wrong data, and has to join again by itself as a new member.
 
 use std::fs;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use kontiki_lab::Signal;
 use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
 use walkdir::WalkDir;
 
 use super::{Fault, Injection, ONE_SERVER, Scope, replace_member};
-use crate::{history::Effect, testbed::DATA_DIR};
+use crate::{
+    history::Effect,
+    testbed::{DATA_DIR, Testbed},
+};
 
 pub(super) const FAULT: Fault = Fault {
     name: "bit-rot",
@@ -35,9 +38,14 @@ pub(super) fn damage(
     change: fn(&mut Vec<u8>, &mut StdRng),
 ) -> Result<()> {
     let (testbed, host) = (fault.testbed, &fault.hosts[0]);
+    let other = fault.other_server()?;
+    let former = testbed.until("the member's id", || voter_id(testbed, host, &other))?;
     // A shutdown writes the state to tables.
     testbed.stop(host, Signal::Terminate);
-    let (since, store) = (testbed.now(), testbed.path(host, DATA_DIR)?.join("store"));
+    let data = testbed.path(host, DATA_DIR)?;
+    // It counts the damages, and a long run causes more of them than a server accepts in a day.
+    let _ = fs::remove_file(data.join("member.json"));
+    let store = data.join("store");
     let files = WalkDir::new(&store).sort_by_file_name().into_iter().flatten().filter(|file| {
         let extension = file.path().extension().and_then(|extension| extension.to_str());
         extensions.contains(&extension.unwrap_or_default())
@@ -49,8 +57,31 @@ pub(super) fn damage(
     fs::write(&path, bytes)?;
     testbed.start(host)?;
     fault.hold()?;
-    let reaction = if testbed.has_exited(host, since) { "stopped" } else { "kept running" };
-    fault.details.push(format!("{}: the server {reaction}", path.strip_prefix(store)?.display()));
-    testbed.erase(host)?;
-    replace_member::rejoin(fault)
+    if testbed.options.upgrade_from.is_some() {
+        // It may run a release that waits for an operator.
+        testbed.erase(host)?;
+        return replace_member::rejoin(fault);
+    }
+    testbed.until_ready(host)?;
+    let is_unread = testbed.until("the member's id", || voter_id(testbed, host, &other))? == former;
+    let reaction = if is_unread { "kept running" } else { "joined again" };
+    fault.details.push(format!("{}: the server {reaction}", path.strip_prefix(&store)?.display()));
+    if is_unread {
+        // It could find the damage during a later fault, so it loses its store now.
+        testbed.stop(host, Signal::Kill);
+        fs::remove_dir_all(&store)?;
+        testbed.start(host)?;
+    }
+    testbed.until("the server to vote as a new member", || {
+        ensure!(voter_id(testbed, host, &other)? != former, "it is still member {former}");
+        Ok(())
+    })
+}
+
+/// The id with which `host` votes, as `server` knows it.
+fn voter_id(testbed: &Testbed, host: &str, server: &str) -> Result<String> {
+    let list = testbed.runtime.block_on(testbed.get_json(server, "/kontiki/v1/members"))?;
+    let mut members = list["members"].as_array().into_iter().flatten();
+    let member = members.find(|member| member["name"] == host && member["voter"] == true);
+    Ok(member.with_context(|| format!("{host} does not vote: {list}"))?["id"].to_string())
 }

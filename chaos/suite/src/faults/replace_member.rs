@@ -1,6 +1,6 @@
 //! Replaces a member with an empty one.
 //!
-//! The procedure of the manual for a damaged disk.
+//! What an operator does who sets a server up again.
 
 use anyhow::Result;
 

@@ -150,6 +150,10 @@ impl Rejoin {
     async fn former_members(&self, record: &Record, new_id: Option<&str>) -> Vec<String> {
         let own =
             Own { name: &self.name, peer_address: &self.peer_address, id: &record.id, new_id };
+        match self.ask_all(&own).await {
+            Ok(former) => return former,
+            Err(error) => tracing::info!("waiting for a quorum of the other servers: {error}"),
+        }
         retry(backoff(), "find a quorum of the other servers", || self.ask_all(&own)).await
     }
 

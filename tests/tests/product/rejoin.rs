@@ -1,0 +1,97 @@
+//! A server whose store is damaged or lost joins again by itself.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_tests::{cluster::Cluster, eventually, server::Server};
+
+/// The id of a server, once it is one of three members that all vote.
+async fn voter_id(server: &Server) -> Result<String> {
+    let list = server.get("/kontiki/v1/members").await?;
+    let members = list["members"].as_array().context("no members")?;
+    ensure!(members.len() == 3 && members.iter().all(|one| one["voter"] == true), "{list}");
+    let own = members.iter().find(|one| one["name"] == server.name());
+    Ok(own.context("it is no member")?["id"].to_string())
+}
+
+/// Waits until a server has saved what it needs to join again, and returns its id.
+async fn settled(server: &Server) -> Result<String> {
+    eventually("the record of the member", || async {
+        let id = voter_id(server).await?;
+        ensure!(fs::read_to_string(server.data_dir().join("member.json"))?.contains(&id));
+        let state = fs::read_to_string(server.data_dir().join("cluster.json"))?;
+        ensure!(state.matches("127.0.0.1").count() == 3, "{state}");
+        Ok(id)
+    })
+    .await
+}
+
+async fn logged(server: &Server, text: &str) -> Result<()> {
+    eventually(text, || async {
+        ensure!(server.log().contains(text), "{}", server.log());
+        Ok(())
+    })
+    .await
+}
+
+fn damage(data: &Path) -> std::io::Result<()> {
+    fs::write(data.join("store/state/CURRENT"), "noise")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_comes_back_as_a_new_member_whatever_it_has_lost() -> Result<()> {
+    type Loss = fn(&Path) -> std::io::Result<()>;
+    let losses: [(usize, Loss); 4] = [
+        (0, |data| fs::remove_dir_all(data.join("store"))),
+        (0, damage),
+        (1, |data| fs::remove_dir_all(data.join("store/log"))),
+        (2, |data| fs::remove_dir_all(data)),
+    ];
+    let mut cluster = Cluster::start_store().await?;
+    for (index, lose) in losses {
+        let server = &mut cluster.servers[index];
+        let before = settled(server).await?;
+        server.kill()?;
+        lose(&server.data_dir())?;
+        server.start_ready().await?;
+        assert_ne!(settled(server).await?, before);
+    }
+    let kept = cluster.servers[0].data_dir().join("store.damaged/state/CURRENT");
+    assert_eq!(fs::read_to_string(kept)?, "noise");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_waits_for_a_quorum_and_stays_out_once_it_is_removed() -> Result<()> {
+    let mut cluster = Cluster::start_store().await?;
+    let [one, two, three] = &mut cluster.servers[..] else { unreachable!("there are three") };
+    let before = settled(three).await?;
+    two.kill()?;
+    three.kill()?;
+    damage(&three.data_dir())?;
+    three.start()?;
+    logged(three, "only 1 of 3 voters are left").await?;
+    assert!(!three.data_dir().join("store.damaged").exists());
+    two.start_ready().await?;
+    three.ready().await?;
+    assert_ne!(settled(three).await?, before);
+
+    three.kill()?;
+    one.kontiki(&["member", "remove", "three"])?.success()?;
+    damage(&three.data_dir())?;
+    three.start()?;
+    assert!(!three.ended().await?.success());
+    logged(three, "this server was removed from its cluster").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_server_does_not_found_a_second_cluster() -> Result<()> {
+    let mut server = Server::new("one")?.with(&["--store-only"]);
+    server.start()?;
+    logged(&server, "ready:").await?;
+    server.kill()?;
+    fs::remove_dir_all(server.data_dir().join("store"))?;
+    server.start()?;
+    assert!(!server.ended().await?.success());
+    logged(&server, "no other server is known that has the data").await
+}
