@@ -11,11 +11,12 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{Identity, Roots},
     tunnel::{
-        Destinations,
+        Channel, ChannelError, Channels, Destinations,
         agent::{Options, Service},
     },
 };
 use kontiki_client::Client;
+use kontiki_heartbeat::wire::{Answer, CHANNEL, Heartbeat};
 use kontiki_json::{Value, json};
 use kontiki_testkit::Wait;
 use tokio::sync::watch;
@@ -43,6 +44,9 @@ pub struct TunnelArgs {
     /// How long their tunnels are idle
     #[arg(long, default_value = "60", value_parser = seconds)]
     pub idle: Duration,
+    /// Send heartbeats on the tunnels
+    #[arg(long)]
+    pub heartbeats: bool,
     /// The server's process, NAME=PID
     #[arg(long = "pid", value_name = "NAME=PID", required = true)]
     pub pids: Vec<Process>,
@@ -62,8 +66,14 @@ pub async fn run(target: &Target, args: &TunnelArgs, run: &str, tasks: &Tasks) -
 
     let (servers, list) = watch::channel(vec![target.server(0).to_owned()]);
     let agents = tasks.child();
+    let mut channels = Channels::default();
+    if args.heartbeats {
+        channels.register(CHANNEL, |channel| async move { drop(beat(channel).await) });
+    }
     for options in joined {
-        let service = Service::new(options)?.run(list.clone(), agents.clone());
+        let service = Service::new(options)?
+            .with_channels(channels.clone())
+            .run(list.clone(), agents.clone());
         agents.spawn_infallible(AGENT, service);
     }
     let wait = Wait::new("all agents have a tunnel", CONNECT_MAX).every(Duration::from_millis(100));
@@ -83,6 +93,17 @@ pub async fn run(target: &Target, args: &TunnelArgs, run: &str, tasks: &Tasks) -
     let per_second = cpu / args.idle.as_secs_f64() / f64::from(args.agents);
     report.add("cpu_each", per_second * 1e6, "us/s");
     Ok(report)
+}
+
+/// Sends heartbeats at the server's interval. The address keeps its probes on its own machine.
+async fn beat(mut channel: Channel) -> Result<(), ChannelError> {
+    let heartbeat =
+        Heartbeat { address: [127, 0, 0, 1].into(), is_server: false, echoes: Vec::new() };
+    loop {
+        channel.sender.send(&heartbeat).await?;
+        let answer: Answer = channel.receiver.receive().await?;
+        tokio::time::sleep(Duration::from_millis(answer.interval_ms.into())).await;
+    }
 }
 
 /// Has the certificates of a node signed.

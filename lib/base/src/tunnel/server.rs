@@ -146,11 +146,6 @@ impl Agents {
         self.count.subscribe()
     }
 
-    /// The nodes that have a tunnel, by name. A lost one is listed until its pings fail.
-    pub fn nodes(&self) -> Vec<String> {
-        self.state.read().by_node.keys().cloned().collect()
-    }
-
     /// The latest tunnel of a node, preferably one that answers.
     pub fn for_node(&self, node: &str) -> Option<Arc<Tunnel>> {
         let state = self.state.read();
@@ -274,6 +269,5 @@ mod tests {
         assert!(agents.reserve("n1").is_some());
         let ended: Vec<bool> = held.iter().map(|slot| slot.ended.is_cancelled()).collect();
         assert_eq!(ended, [true, false, false, false]);
-        assert_eq!(agents.nodes(), ["n1"]);
     }
 }
