@@ -13,6 +13,10 @@ mod clock;
 mod leader;
 mod node;
 mod server;
+#[cfg(test)]
+mod sim;
+#[cfg(test)]
+mod tests;
 mod voters;
 
 use std::time::Duration;
