@@ -53,6 +53,7 @@ pub(super) fn start(
             fence,
         );
         let service = service.following(api.used_definitions());
+        let service = service.fencing(kontiki_liveness::examiner(store.clone()));
         let history = ControllerHistory { store: store.clone(), history: service.history() };
         kontiki_routes::mount(api, CONTROLLERS_PATH, history);
         tasks.spawn_infallible(CONTROLLERS, service.run(tasks.clone()));

@@ -6,6 +6,7 @@
 //!
 //! The decisions are in `kontiki_heartbeat`; this crate connects them to tunnels and to the store.
 
+mod fencing;
 mod metrics;
 mod observation;
 mod verdicts;
@@ -20,6 +21,7 @@ use kontiki_heartbeat::{Verdicts, wire::CHANNEL};
 use kontiki_raft::Store;
 use tokio::sync::watch;
 
+pub use self::fencing::examiner;
 use self::observation::Observation;
 
 /// The part of one server or witness. It runs until its tasks are stopped, also if this is dropped.

@@ -17,7 +17,7 @@ use kontiki_raft::{Member, Store};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::metrics;
+use crate::{fencing::Fencing, metrics};
 
 /// A node that sends this many times as often as it should is held back by flow control.
 const RATE_FACTOR_MAX: u32 = 10;
@@ -26,12 +26,14 @@ const LIST_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Observation {
     store: Store,
+    fencing: Arc<Fencing>,
     observer: Mutex<Observer>,
 }
 
 impl Observation {
     pub(crate) fn new(store: Store) -> Observation {
-        Observation { store, observer: Mutex::new(Observer::new(Instant::now())) }
+        let fencing = Fencing::start(&store);
+        Observation { store, fencing, observer: Mutex::new(Observer::new(Instant::now())) }
     }
 
     /// Answers a node until its channel ends or it sends something invalid.
@@ -72,7 +74,7 @@ impl Observation {
                 .filter_map(Member::witness_address)
                 .map(str::to_owned)
                 .collect(),
-            promise: None,
+            promise: self.fencing.promise(node),
         }
     }
 

@@ -1,0 +1,96 @@
+//! A member's promises to nodes, and the leader's questions about them.
+
+use std::{collections::BTreeSet, future::ready, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use kontiki_api::cluster_version::Feature;
+use kontiki_heartbeat::fencing::{
+    BootTime, Examine, Findings, Promise, Promises, Report, Voters, is_conclusive, judge,
+};
+use kontiki_raft::{MemberId, Store, mutations::Mutation};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+/// The question has the names of nodes, the answer a [`Report`], both in JSON.
+const TOPIC: &str = "fencing";
+
+/// It is waited for only while the voters that have answered disagree.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// The promises of this member. There must be only one for a store.
+pub(crate) struct Fencing {
+    store: Store,
+    promises: Mutex<Promises>,
+}
+
+impl Fencing {
+    /// Answers the leader's questions from now on.
+    pub(crate) fn start(store: &Store) -> Arc<Fencing> {
+        let promises = Mutex::new(Promises::new(store.id().0));
+        let fencing = Arc::new(Fencing { store: store.clone(), promises });
+        let asked = fencing.clone();
+        store.answer(TOPIC, move |_, question| ready(asked.report(&question).unwrap_or_default()));
+        fencing
+    }
+
+    /// None while a server may still go back to a release that makes no promises.
+    pub(crate) fn promise(&self, node: &str) -> Option<Promise> {
+        if !Feature::Fencing.is_allowed_by(self.store.cluster_version()) {
+            return None;
+        }
+        // Voters and clock are read under the lock, so that neither goes back.
+        let mut promises = self.promises.lock();
+        Some(promises.promise(node, self.voters(), BootTime::now()))
+    }
+
+    fn report(&self, question: &[u8]) -> serde_json::Result<Bytes> {
+        let nodes: BTreeSet<String> = serde_json::from_slice(question)?;
+        let report = self.promises.lock().report(&nodes, self.voters(), BootTime::now());
+        serde_json::to_vec(&report).map(Bytes::from)
+    }
+
+    fn voters(&self) -> Voters {
+        let (index, sets) = self.store.voter_sets();
+        Voters { index, sets }
+    }
+}
+
+/// How the controllers of this server ask the voters which nodes have stopped their fenced pods.
+pub fn examiner(store: Store) -> Examine {
+    Arc::new(move |nodes| examine(store.clone(), nodes).boxed())
+}
+
+async fn examine(store: Store, nodes: BTreeSet<String>) -> Findings {
+    if Mutation::IgnoreHeartbeats.is_on() {
+        return Findings::new();
+    }
+    let voters: BTreeSet<u64> = store.voter_sets().1.into_iter().flatten().collect();
+    let before = gather(&store, voters, &nodes).await;
+    let revision = store.revision().0;
+    let silent: BTreeSet<u64> =
+        before.iter().filter(|one| !one.silent.is_empty()).map(|one| one.member).collect();
+    let after = gather(&store, silent, &nodes).await;
+    judge(&before, revision, &after)
+}
+
+/// The reports of as many members as are needed, so that a lost one delays nothing.
+async fn gather(store: &Store, members: BTreeSet<u64>, nodes: &BTreeSet<String>) -> Vec<Report> {
+    let question = Bytes::from(serde_json::to_vec(nodes).expect("names can be encoded"));
+    let mut answers = FuturesUnordered::new();
+    for member in members {
+        answers.push(ask(store, MemberId(member), question.clone()));
+    }
+    let mut reports: Vec<Report> = Vec::new();
+    while !is_conclusive(&reports, nodes) {
+        let Some(report) = answers.next().await else { break };
+        reports.extend(report);
+    }
+    reports
+}
+
+/// A member that does not answer counts as having promised.
+async fn ask(store: &Store, member: MemberId, question: Bytes) -> Option<Report> {
+    let answer = timeout(ANSWER_MAX, store.ask(member, TOPIC, question)).await.ok()?.ok()?;
+    serde_json::from_slice(&answer).ok()
+}
