@@ -195,7 +195,7 @@ impl Running {
             let initial = prepared.state.cluster.pod_network;
             pod_network::check_flag(own_client(&self.api), initial, given, tasks);
         }
-        let servers = self.follow_servers(directory, prepared);
+        let servers = self.follow_servers(config, directory, prepared);
         if config.with_agent {
             self.start_node(config, prepared, servers)?;
         }
@@ -203,14 +203,22 @@ impl Running {
     }
 
     /// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
-    fn follow_servers(&self, directory: &DataDirectory, prepared: &Prepared) -> ServerLists {
+    fn follow_servers(
+        &self,
+        config: &Server,
+        directory: &DataDirectory,
+        prepared: &Prepared,
+    ) -> ServerLists {
         let client = own_client(&self.api);
         let mut server_list = self.base.server_list(directory, prepared);
         let own = self.base.api_address.to_string();
         let (others, followed) = watch::channel(Vec::new());
         // Behind NAT a machine may not reach its own advertised address.
-        let local =
-            SocketAddr::from((Ipv4Addr::LOCALHOST, self.base.api_address.port())).to_string();
+        let local = if config.bind_address.is_unspecified() {
+            SocketAddr::from((Ipv4Addr::LOCALHOST, config.api_port)).to_string()
+        } else {
+            own.clone()
+        };
         let (all, all_followed) = watch::channel(vec![local.clone()]);
         servers::follow(client, &self.component_tasks, move |found| {
             others.send_replace(found.iter().filter(|server| **server != own).cloned().collect());
