@@ -65,6 +65,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "verdict-server-paused",
     "verdict-several-lost",
     "verdict-slow-link",
+    "verdict-switch",
     "watch-after-partition",
     "worker-cut-off",
     "worker-lost",
@@ -231,7 +232,7 @@ impl Scenario {
     }
 
     fn validate_step(&self, step: &[Planned]) -> Result<()> {
-        let mut taken = Vec::new();
+        let mut taken: Vec<((&Scope, bool), &Vec<String>)> = Vec::new();
         for Planned { fault: name, target, hosts, expect, .. } in step {
             let Fault { targets, scope, .. } = faults::find(name)?;
             ensure!(
@@ -248,11 +249,18 @@ impl Scenario {
                 "expect needs `workloads: requests` or `workloads: fenced`"
             );
             let slot = (scope, *scope == Scope::Host && target.is_worker());
+            let is_apart = |others: &[String]| {
+                *scope == Scope::Host
+                    && !hosts.is_empty()
+                    && !others.is_empty()
+                    && !hosts.iter().any(|host| others.contains(host))
+            };
             ensure!(
-                *scope == Scope::Request || !taken.contains(&slot),
+                *scope == Scope::Request
+                    || taken.iter().all(|(other, hosts)| *other != slot || is_apart(hosts)),
                 "{name}: a step has at most one fault each of servers, workers and the network"
             );
-            taken.push(slot);
+            taken.push((slot, hosts));
         }
         Ok(())
     }
