@@ -115,10 +115,10 @@ impl Drain<'_> {
     }
 
     async fn preview(&self, pods: &[Value]) -> Result<()> {
-        let mut owners = Owners::new();
+        let (mut owners, now) = (Owners::new(), self.api.now().await?);
         for pod in pods {
             let owner = self.api.owner(pod, &mut owners).await?;
-            let how = match plan::order(pod, owner, !self.arguments.no_surge) {
+            let how = match plan::order(pod, owner, !self.arguments.no_surge, now) {
                 Some(Order::BeforeEviction) => " once its replacement is available",
                 Some(Order::AfterExit) => ", and replaced once it has exited",
                 None => "",

@@ -35,7 +35,12 @@ pub(super) enum Step {
 }
 
 /// When a pod is to be replaced; `None` leaves that to its controller.
-pub(super) fn order(pod: &Value, owner: Option<&Owner>, may_surge: bool) -> Option<Order> {
+pub(super) fn order(
+    pod: &Value,
+    owner: Option<&Owner>,
+    may_surge: bool,
+    now: Timestamp,
+) -> Option<Order> {
     let owner = owner.filter(|_| !has_ended(pod))?;
     let is_exclusive = owner.recreates
         || has_volume(pod, "persistentVolumeClaim")
@@ -45,8 +50,9 @@ pub(super) fn order(pod: &Value, owner: Option<&Owner>, may_surge: bool) -> Opti
     if is_exclusive {
         return Some(Order::AfterExit);
     }
-    let serves = is_true(pod, "Ready") && !meta::is_deleting(pod);
-    (may_surge && serves).then_some(Order::BeforeEviction)
+    // One failed probe does not end the wait for a replacement.
+    let serves = is_true(pod, "Ready") || asks(pod, Order::BeforeEviction, now);
+    (may_surge && serves && !meta::is_deleting(pod)).then_some(Order::BeforeEviction)
 }
 
 pub(super) fn step(pod: &Value, owner: Option<&Owner>, may_surge: bool, now: Timestamp) -> Step {
@@ -54,7 +60,7 @@ pub(super) fn step(pod: &Value, owner: Option<&Owner>, may_surge: bool, now: Tim
     if grace_period_end(pod).is_some_and(|end| end < now) {
         return Step::Wait(why_overdue(pod));
     }
-    let order = order(pod, owner, may_surge);
+    let order = order(pod, owner, may_surge, now);
     if let Some(order) = order.filter(|order| !asks(pod, *order, now + REQUEST_LIFETIME / 2)) {
         return Step::Request(Replacement { order, expires: now + REQUEST_LIFETIME });
     }
@@ -107,7 +113,7 @@ impl Owner {
     }
 
     fn why_short(&self, now: Timestamp) -> String {
-        const REMEDY: &str = "(--no-surge evicts without a replacement)";
+        const REMEDY: &str = "(--no-surge does not wait for that)";
         let is_awaited =
             |pod: &&Value| !self.is_available(pod, now) && !asks(pod, Order::BeforeEviction, now);
         let Some(pod) = self.active().find(is_awaited) else {
@@ -122,11 +128,11 @@ impl Owner {
         let waiting = containers.find_map(|one| one["state"]["waiting"]["reason"].as_str());
         let unscheduled = condition(pod, "PodScheduled").filter(|one| one["status"] == "False");
         let state = match (unscheduled, waiting) {
-            (Some(one), _) => format!("cannot be scheduled: {} {REMEDY}", text(&one["message"])),
+            (Some(one), _) => format!("cannot be scheduled: {}", text(&one["message"])),
             (None, Some(reason)) => format!("is not ready: {reason}"),
             _ if is_true(pod, "Ready") => "has not been ready for minReadySeconds".to_owned(),
             _ => "is not ready".to_owned(),
         };
-        format!("its replacement {} {state}", meta::name(pod))
+        format!("the replica {} {state} {REMEDY}", meta::name(pod))
     }
 }
