@@ -114,6 +114,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("endpointslice", "endpointslice-controller"),
     ("endpointslicemirroring", "endpointslice-mirroring-controller"),
     ("ephemeral-volume", "ephemeral-volume-controller"),
+    ("fencing", "fencing-controller"),
     ("garbagecollector", "garbage-collector-controller"),
     ("horizontalpodautoscaling", "horizontal-pod-autoscaler-controller"),
     ("ingress", "ingress-controller"),
