@@ -47,7 +47,8 @@ impl Endpoint {
         let optional = ClientCertificates::Optional;
         let config = tls::server_config(identity, roots, optional, &[b"h2", b"http/1.1"])?;
         let limits = Limits::new(TaskKind::logged("witness connection"), CONNECTIONS_MAX);
-        let server = https::Service::new(https::Options::new(limits), self);
+        let server = https::Service::new(https::Options::new(limits), self)
+            .closing_untrusted(identity.trust(roots)?);
         let kind = TaskKind::vital("witness listener");
         tasks.spawn_infallible(kind, server.run(listener, config, tasks.clone()));
         Ok(())

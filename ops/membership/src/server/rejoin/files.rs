@@ -67,8 +67,13 @@ fn move_contents(from: &Path, to: &Path) -> io::Result<()> {
 fn move_file(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-            fs::copy(from, to)?;
-            File::open(to)?.sync_all()?;
+            // An unreadable block or a small disk must not keep the server out for good.
+            if let Err(error) = fs::copy(from, to).and_then(|_| File::open(to)?.sync_all()) {
+                tracing::warn!("cannot keep all of {}: {error}", from.display());
+                if error.kind() == io::ErrorKind::StorageFull {
+                    let _ = fs::remove_file(to);
+                }
+            }
             fs::remove_file(from)
         }
         outcome => outcome,
