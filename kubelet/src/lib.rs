@@ -3,7 +3,7 @@
 //! Pods come from the API or from manifest files. Each pod has a worker, which plans with a pure
 //! function ([`pod::lifecycle::plan`]) and reports the status that another one computes
 //! ([`pod::status`]). Other modules do the I/O: probes, the Node object, and the HTTPS server.
-//! containerd ([`runtime`]), [`volumes`], [`images`] and devices are crates of their own.
+//! containerd ([`runtime`]), [`volumes`], [`images`], [`fencing`] and devices are crates of their own.
 //!
 //! Invariants: pods keep running without an API server. A kubelet that stops, crashes or is
 //! replaced does not affect containers. Changes are detected by events, not by polling, with a slow
@@ -23,6 +23,7 @@ pub mod sources;
 mod stats;
 
 pub use kontiki_kubelet_core::resources;
+pub use kontiki_kubelet_fencing as fencing;
 pub use kontiki_kubelet_images as images;
 pub use kontiki_kubelet_runtime as runtime;
 pub use kontiki_kubelet_volumes as volumes;

@@ -68,6 +68,8 @@ pub struct Options {
     pub pod_network: PodNetwork,
     /// MTU of the interfaces of new pods, once it is known; 0, or `None` here, leaves it to the kernel.
     pub pod_mtu: Option<watch::Receiver<Option<u32>>>,
+    /// Until when the servers let fenced pods run; `None` on a node without heartbeats.
+    pub fencing_deadlines: Option<crate::fencing::Deadlines>,
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     /// Parent of all pods' cgroups, absolute from the root of the hierarchy.
@@ -162,6 +164,7 @@ impl Options {
             cni: Default::default(),
             pod_network: PodNetwork::default(),
             pod_mtu: None,
+            fencing_deadlines: None,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             cgroup_root: crate::resources::hierarchy::DEFAULT_ROOT.to_owned(),

@@ -74,6 +74,8 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
         tasks.spawn_infallible(TaskKind::logged(name), run_until_shutdown(shutdown.clone(), work));
     };
     run("node lease", Box::pin(lease::renew_periodically(context.clone(), nodes.clone())));
+    run("fencing deadline", Box::pin(context.fencing.clone().follow_deadlines()));
+    run("fenced pods", Box::pin(context.fencing.clone().sync_periodically()));
     run("local volumes", Box::pin(context.volumes.clone().sync_local_volumes()));
     let status = registration::sync_periodically(context.clone(), nodes.clone());
     run("device plugins", Box::pin(context.devices.clone().serve_registration()));
@@ -92,6 +94,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
         startup.await;
         context.state.set_runtime_ready();
     }
+    context.fencing.set_cgroups(context.cgroups());
     // Static pods have to be known before orphaned pods are removed.
     let manifests = StaticPods::open(context).await;
     sources::api::follow(context);

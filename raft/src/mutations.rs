@@ -40,6 +40,8 @@ pub enum Mutation {
     SkipFence,
     /// Writes are acknowledged without an fsync of the log.
     SkipFsync,
+    /// The guard of fenced pods stops nothing.
+    SkipGuard,
     /// A leader serves reads without confirming its leadership.
     StaleRead,
     /// A witness takes the leadership after a change of the leader, and keeps it.
@@ -78,6 +80,7 @@ impl Mutation {
             Mutation::SkipEvent => "skip-event",
             Mutation::SkipFence => "skip-fence",
             Mutation::SkipFsync => "skip-fsync",
+            Mutation::SkipGuard => "skip-guard",
             Mutation::StaleRead => "stale-read",
             Mutation::WitnessLeads => "witness-leads",
         };

@@ -16,7 +16,11 @@ use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Common, Component};
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::node_record::NodeRecord;
-use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
+use kontiki_kubelet::{
+    PodNetwork,
+    fencing::{BootTime, Deadlines},
+    runtime::cni_options::CniOptions,
+};
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
 use super::{confirmations, host_ports};
@@ -99,6 +103,14 @@ fn record(config: &Common, options: &kontiki_kubelet::Options) {
     }
 }
 
+fn fencing_deadlines(identity: &NodeIdentity) -> Deadlines {
+    if kontiki_raft::mutations::Mutation::SkipGuard.is_on() {
+        let never = BootTime(std::time::Duration::from_secs(u32::MAX.into()));
+        return tokio::sync::watch::channel(Some(never)).1;
+    }
+    identity.heartbeats.deadlines()
+}
+
 fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet::Options {
     let cluster = &identity.cluster;
     let interval = config.node_status_update_frequency;
@@ -115,7 +127,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
     config.resources.apply(&mut defaults);
     defaults.store_dir.clone_from(&identity.store_dir);
     kontiki_kubelet::Options {
-        fencing_deadlines: Some(identity.heartbeats.deadlines()),
+        fencing_deadlines: Some(fencing_deadlines(identity)),
         manifest_dir: Some(config.data_dir.join("manifests")),
         well_known_dir: Some("/var/lib/kubelet".into()),
         containerd_endpoint: config

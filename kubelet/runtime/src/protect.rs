@@ -21,27 +21,27 @@ pub fn lower_own_oom_score() -> bool {
     lowered.is_ok()
 }
 
-/// Moves containerd into the runtime's cgroup, unless it is there. Its shims inherit that.
-pub async fn move_containerd(pid: i32, hierarchy: &Hierarchy) {
+/// Moves containerd or the guard into the runtime's cgroup, unless it is there. Children inherit that.
+pub async fn move_process(name: &str, pid: i32, hierarchy: &Hierarchy) {
     let (cgroup, pods) = (hierarchy.runtime(), hierarchy.all_pods());
     if hierarchy.driver == Driver::Cgroupfs {
-        return move_to_cgroup(pid, &cgroup);
+        return move_to_cgroup(name, pid, &cgroup);
     }
     // The scope of an earlier containerd lasts as long as its shims, and may end at any moment.
-    let scope = format!("kontiki-containerd-{pid}.scope");
+    let scope = format!("kontiki-{name}-{pid}.scope");
     if fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(&scope)) {
         return;
     }
     let systemd = Systemd::system();
     let started = systemd.start_scope(&scope, pid.unsigned_abs(), unit(&cgroup), unit(&pods));
     if let Err(error) = Box::pin(started).await {
-        tracing::warn!("containerd stays in the cgroup of this process: {}", error_chain(&error));
+        tracing::warn!("{name} stays in the cgroup of this process: {}", error_chain(&error));
     }
 }
 
 /// Moves a process into a cgroup, which is created if it is missing, in every hierarchy of systemd.
 /// When a unit stops, systemd kills all processes in the unit's cgroup.
-fn move_to_cgroup(pid: i32, cgroup: &str) {
+fn move_to_cgroup(name: &str, pid: i32, cgroup: &str) {
     let root = Path::new("/sys/fs/cgroup");
     for hierarchy in SYSTEMD_HIERARCHIES {
         let root = root.join(hierarchy);
@@ -50,7 +50,7 @@ fn move_to_cgroup(pid: i32, cgroup: &str) {
         }
         if let Err(error) = join(&root.join(cgroup.trim_start_matches('/')), pid) {
             tracing::info!(
-                "containerd stays in the cgroup of this process: {} cannot be used: {error}; under \
+                "{name} stays in the cgroup of this process: {} cannot be used: {error}; under \
                  systemd the unit needs KillMode=process, or containers end with it",
                 root.display()
             );

@@ -112,7 +112,7 @@ impl Systemd {
         outlives: &str,
     ) -> Result<(), Error> {
         let all = vec![
-            ("Description", Variant::from("Kontiki's containerd and its shims")),
+            ("Description", Variant::from("Kontiki's runtime of pods")),
             ("Slice", Variant::from(slice)),
             ("PIDs", Variant::from(vec![pid])),
             ("Before", Variant::from(vec![outlives])),

@@ -14,6 +14,7 @@ use kontiki_kubelet_core::{
 use kontiki_kubelet_devices::{DeviceManager, dra::ClaimManager};
 
 use crate::{
+    fencing::{self, Fencing},
     images::{GcPolicy, ImageManager},
     node::{
         allocation::WaitingPods, containers::Containers, host_ports::HostPorts, machine::Machine,
@@ -41,6 +42,7 @@ pub struct Context {
     pub(crate) host_ports: HostPorts,
     pub(crate) images: Arc<ImageManager>,
     pub(crate) volumes: Arc<VolumeManager>,
+    pub(crate) fencing: Arc<Fencing>,
     pub(crate) devices: Arc<DeviceManager>,
     pub(crate) claims: Arc<ClaimManager>,
     pub(crate) pinning: Pinning,
@@ -129,12 +131,16 @@ impl Context {
             cache.references.clone(),
             cache.tokens.clone(),
         );
+        let volumes = Arc::new(volumes);
+        let guard = fencing::state_directory(&options.run_dir, data_dir);
+        let deadlines = options.fencing_deadlines.clone();
         Context {
             state: NodeState::new(node.status.clone(), !paths.pods().exists()),
             containers: Containers::default(),
             host_ports: HostPorts::default(),
             images: Arc::new(images),
-            volumes: Arc::new(volumes),
+            fencing: Arc::new(Fencing::open(guard, deadlines, node.clone(), volumes.clone())),
+            volumes,
             devices: Arc::new(devices),
             claims: Arc::new(ClaimManager::open(paths.resource_claims(), node.clone())),
             pinning: Pinning::open(&options),

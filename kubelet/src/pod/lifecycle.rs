@@ -189,6 +189,10 @@ pub fn plan(input: PlanInput<'_>) -> PodPlan {
 }
 
 fn prepare_volumes(input: PlanInput<'_>, plan: &mut PodPlan) {
+    // A start from before the guard stopped the pod must not find its cgroup open again.
+    if !input.state.in_flight.is_empty() {
+        return;
+    }
     if let Volumes::Failed(failure) = &input.state.volumes
         && plan.is_backing_off(failure, input.now)
     {

@@ -125,7 +125,7 @@ pub async fn execute(
 pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, OperationResult) {
     let OperationContext { context, pod, mounted, cancellable, .. } = &pod_context;
     let outcome = match context.volumes.prepare(pod, &mounted.volumes, cancellable).await {
-        Ok(mounted) => OperationResult::Volumes(mounted),
+        Ok(mounted) => arm(context, pod, mounted).await,
         Err(errors) => failed_volumes(&errors),
     };
     (Operation::RefreshVolumes, outcome)
@@ -182,8 +182,9 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
     let mut references = PodReferences::for_volumes(pod);
     references.extend(PodReferences::for_containers(pod));
     context.cache.references.watch(pod, &references, &context.workers.on_reference_change());
+    context.fencing.before_mount(pod, &pod_context.cancellable).await;
     match context.volumes.prepare(pod, &BTreeMap::new(), &pod_context.cancellable).await {
-        Ok(mounted) => OperationResult::Volumes(mounted),
+        Ok(mounted) => arm(context, pod, mounted).await,
         Err(errors) => {
             for error in &errors {
                 context.node.warning(pod, None, error.event, &error.message);
@@ -196,6 +197,16 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
             failed_volumes(&errors)
         }
     }
+}
+
+/// The volumes of a fenced pod are ready when the guard knows them.
+async fn arm(context: &Context, pod: &Pod, mounted: MountedVolumes) -> OperationResult {
+    let Err(error) = context.fencing.after_mount(pod).await else {
+        return OperationResult::Volumes(mounted);
+    };
+    let (reason, message) = ("FencingBlocked", error_chain(&error));
+    context.node.warning(pod, None, reason, &message);
+    OperationResult::Failed { reason, message }
 }
 
 fn failed_volumes(errors: &[volumes::MountError]) -> OperationResult {
@@ -223,6 +234,9 @@ async fn unprepare_claims(pod_context: &OperationContext) -> OperationResult {
 async fn release_volumes(pod_context: &OperationContext) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
     context.devices.release(|uid| uid == pod.uid()).await;
+    if let Err(error) = context.fencing.release(pod.uid()).await {
+        return OperationResult::Failed { reason: "FailedUnmount", message: error_chain(&error) };
+    }
     // Only the volumes: the pod's directory also contains termination messages.
     match context.volumes.release(pod.uid()).await {
         Ok(()) => OperationResult::Done,

@@ -6,6 +6,7 @@
 //! operations are dropped: containers keep running, and the next kubelet observes them.
 
 mod admission;
+mod fencing;
 mod resize;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -191,6 +192,9 @@ impl Worker {
             runtime.resized = self.state.resize.restarted();
             let has_ended = |name: &str| runtime.latest(name).is_some_and(|last| last.is_exited());
             self.state.resize.applied.retain(|name, _| !has_ended(name));
+        }
+        if !self.follow_guard() {
+            return NextSync::At(Instant::now() + EXIT_POLL_MAX);
         }
         if !self.admit(&runtime) {
             return NextSync::At(Instant::now() + RESYNC_INTERVAL);

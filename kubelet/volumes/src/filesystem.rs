@@ -141,6 +141,12 @@ pub struct Mount {
     pub path: PathBuf,
     /// The type of its file system.
     pub kind: String,
+    /// `MAJOR:MINOR`, which the mounts of one superblock share.
+    pub device: String,
+    /// Whether it has the root of its file system.
+    pub is_whole: bool,
+    /// The options of its superblock.
+    pub options: String,
 }
 
 impl Mount {
@@ -165,9 +171,12 @@ pub fn mounts_below(path: &Path) -> io::Result<Vec<Mount>> {
 /// `ID PARENT DEVICE ROOT PATH OPTIONS [TAG...] - TYPE SOURCE OPTIONS`.
 fn parse_mount(line: &[u8]) -> Option<Mount> {
     let mut fields = line.split(|byte| *byte == b' ');
-    let path = unescape(fields.nth(4)?);
-    let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
-    Some(Mount { path, kind: String::from_utf8_lossy(kind).into_owned() })
+    let text = |field: &[u8]| String::from_utf8_lossy(field).into_owned();
+    let (device, is_whole) = (text(fields.nth(2)?), fields.next()? == b"/");
+    let path = unescape(fields.next()?);
+    let mut rest = fields.skip_while(|field| *field != b"-");
+    let (kind, options) = (text(rest.nth(1)?), text(rest.nth(1).unwrap_or_default()));
+    Some(Mount { path, kind, device, is_whole, options })
 }
 
 /// `\040` is a space in the kernel's tables.

@@ -33,6 +33,7 @@ mod program;
 mod storage;
 pub mod sub_path;
 mod usage;
+mod writable;
 
 use std::{
     collections::BTreeMap,
@@ -63,6 +64,7 @@ pub use mount_error::MountError;
 use payload::Tokens;
 pub use storage::Usage;
 use storage::{StoragePlugin, in_use::VolumesInUse};
+pub use writable::{Backing, WritableVolume};
 
 pub struct Options {
     pub paths: Paths,

@@ -40,10 +40,10 @@ impl StoragePlugin for Nfs {
         &self,
         manager: &VolumeManager,
         volume: &StorageVolume,
-        _pod: &Pod,
+        pod: &Pod,
     ) -> Result<Ready, Error> {
         let path = volume.path(&manager.options.paths, self);
-        let arguments = mount_arguments(volume, &path).ok_or(Error::NoServer)?;
+        let arguments = mount_arguments(volume, pod, &path).ok_or(Error::NoServer)?;
         let (target, mounted) = (path.clone(), path.clone());
         if !in_background(move || filesystem::is_mount_point(&mounted)).await? {
             in_background(move || fs::create_dir_all(target)).await?;
@@ -59,7 +59,12 @@ impl StoragePlugin for Nfs {
     }
 }
 
-fn mount_arguments(volume: &StorageVolume, target: &Path) -> Option<Vec<OsString>> {
+/// The option that gives a fenced pod a superblock of its own, which can be shut down alone.
+pub(crate) fn fencing_option(pod: &Pod) -> Option<String> {
+    kontiki_api::fencing::is_requested(&pod.metadata).then(|| "nosharecache".to_owned())
+}
+
+fn mount_arguments(volume: &StorageVolume, pod: &Pod, target: &Path) -> Option<Vec<OsString>> {
     let (server, path) = export(&volume.source)?;
     let server = match server.parse::<Ipv6Addr>() {
         Ok(_) => format!("[{server}]"),
@@ -69,6 +74,7 @@ fn mount_arguments(volume: &StorageVolume, target: &Path) -> Option<Vec<OsString
     let spec = volume.persistent_volume().and_then(|found| found.spec.as_ref());
     let mut options = spec.and_then(|spec| spec.mount_options.clone()).unwrap_or_default();
     options.extend(volume.read_only.then(|| "ro".to_owned()));
+    options.extend(fencing_option(pod));
     if !options.iter().any(|option| option.starts_with("retry=")) {
         // The kubelet tries again itself, and reports why.
         options.push("retry=0".to_owned());
@@ -107,7 +113,7 @@ mod tests {
             ),
         ] {
             let volume = StorageVolume::new(&pod, "share", source, read_only);
-            let arguments = mount_arguments(&volume, Path::new("/v")).unwrap();
+            let arguments = mount_arguments(&volume, &pod, Path::new("/v")).unwrap();
             let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
             assert_eq!(words.join("|"), expected);
         }

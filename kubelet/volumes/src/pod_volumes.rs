@@ -39,7 +39,7 @@ impl VolumeManager {
         let sub_paths = paths.sub_paths(uid);
         // They are mounted from the volumes.
         in_background(move || sub_path::remove_all(&sub_paths)).await?;
-        storage::tear_down::tear_down_all(self, uid).await?;
+        storage::tear_down::tear_down_all(self, self.storage.for_pod(uid)).await?;
         image::release(self, uid).await?;
         self.prepared.remove(uid);
         let volumes = paths.pod(uid).join("volumes");

@@ -35,6 +35,7 @@ bootstrap --variant=apt --skip=cleanup/apt/lists \
 layer tools iproute2 nftables busybox-static
 layer firewalld firewalld
 layer containerd containerd runc
+layer nfs nfs-kernel-server
 
 # The kernel is only unpacked: Debian's initrd takes minutes to make, and more to run.
 kernel=$(chroot root apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: linux-image-//p')

@@ -43,6 +43,8 @@ pub(crate) enum Error {
     #[error(transparent)]
     Claims(#[from] dra::Error),
     #[error(transparent)]
+    Fencing(#[from] crate::fencing::Error),
+    #[error(transparent)]
     Volumes(#[from] volumes::Error),
     #[error(transparent)]
     Aborted(#[from] tokio::task::JoinError),

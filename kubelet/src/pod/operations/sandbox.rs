@@ -163,5 +163,6 @@ pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error
     context.cache.references.release(uid);
     context.cache.tokens.forget(uid);
     context.containers.remove_pod(uid);
+    context.fencing.release(uid).await?;
     Ok(context.volumes.tear_down(uid).await?)
 }

@@ -119,6 +119,10 @@ async fn try_start(
     host_ports::open(context, pod).await.map_err(|error| {
         Failure::network(format!("cannot open the pod's host ports: {}", error_chain(&error)))
     })?;
+    if context.fencing.has_tripped(pod.uid()) {
+        let message = "the node has lost the servers".to_owned();
+        return Err(Failure { reason: "FencingBlocked", event: None, message });
+    }
     context.runtime.start_container(&id).await.map_err(|error| Failure {
         reason: "RunContainerError",
         event: Some("Failed"),

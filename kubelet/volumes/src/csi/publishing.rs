@@ -44,7 +44,7 @@ pub(super) async fn publish(one: &PodVolume<'_>, pod: &Pod) -> Result<Ready, Err
     let driver_changes_group = has(NodeCapability::VolumeMountGroup);
     let capability = volume.capability(
         has(NodeCapability::SingleNodeMultiWriter),
-        mount_options(volume, selinux.as_deref()),
+        mount_options(volume, pod, selinux.as_deref()),
         group(pod).filter(|_| driver_changes_group),
     );
     let is_staged =
@@ -205,7 +205,9 @@ fn changes_group(volume: &CsiVolume, policy: &Policy) -> bool {
 }
 
 /// The mount options, with the SELinux context if the driver mounts with it.
-pub(super) fn mount_options(volume: &CsiVolume, selinux: Option<&str>) -> Vec<String> {
+pub(super) fn mount_options(volume: &CsiVolume, pod: &Pod, selinux: Option<&str>) -> Vec<String> {
     let context = selinux.map(|label| format!("context=\"{label}\""));
-    volume.mount_options.iter().cloned().chain(context).collect()
+    let is_nfs = volume.driver == "nfs.csi.k8s.io" || volume.fs_type.starts_with("nfs");
+    let unshared = crate::nfs::fencing_option(pod).filter(|_| is_nfs);
+    volume.mount_options.iter().cloned().chain(context).chain(unshared).collect()
 }

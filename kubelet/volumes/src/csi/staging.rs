@@ -52,7 +52,7 @@ pub(super) async fn stage(one: &PodVolume<'_>, pod: &Pod) -> Result<(), Error> {
     })
     .await?;
     let group = group(pod).filter(|_| has(NodeCapability::VolumeMountGroup));
-    let options = mount_options(volume, selinux.as_deref());
+    let options = mount_options(volume, pod, selinux.as_deref());
     let knows_single_writers = has(NodeCapability::SingleNodeMultiWriter);
     let request = NodeStageVolumeRequest {
         volume_id: volume.handle.clone(),

@@ -3,11 +3,10 @@
 use super::{in_use::Use, records};
 use crate::{Error, VolumeManager, filesystem, in_background, metrics::observe_storage_operation};
 
-/// Tears down all volumes of a pod, also those that an earlier kubelet has set up. Containers must
+/// Tears down volumes of a pod, also those that an earlier kubelet has set up. Containers must
 /// have exited, and subPath mounts must be gone. All are tried; the first error is returned.
-pub(crate) async fn tear_down_all(manager: &VolumeManager, pod_uid: &str) -> Result<(), Error> {
+pub(crate) async fn tear_down_all(manager: &VolumeManager, volumes: Vec<Use>) -> Result<(), Error> {
     let mut outcome = Ok(());
-    let volumes = manager.storage.for_pod(pod_uid);
     volumes.iter().for_each(|one| one.unneeded.cancel());
     for one in volumes {
         let _lock = one.call.lock().await;

@@ -40,6 +40,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     let keepers = handover::directory(&layout.data_dir);
     handover::kill_keepers(&keepers);
     remove_runtime_state(&keepers)?;
+    remove_runtime_state(&layout.guard_state())?;
     remove_runtime_state(&layout.containerd_state())?;
     // The table of mounts has paths without links.
     let Ok(directory) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };

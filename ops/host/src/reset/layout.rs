@@ -89,6 +89,11 @@ impl Layout {
         Path::new("/run/kontiki").join(self.containerd().components().skip(1).collect::<PathBuf>())
     }
 
+    /// The state of the guard of fenced pods.
+    pub(super) fn guard_state(&self) -> PathBuf {
+        kontiki_kubelet::fencing::state_directory(Path::new("/run/kontiki"), &self.kubelet())
+    }
+
     /// The images of local volumes.
     pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
         let directory = self.kubelet().join("local-volumes");

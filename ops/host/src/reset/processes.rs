@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use kontiki_kubelet::resources::hierarchy::{Driver, Hierarchy, pods_in_path};
+use kontiki_kubelet::{
+    fencing::guard,
+    resources::hierarchy::{Driver, Hierarchy, pods_in_path},
+};
 
 use super::layout::{Layout, names};
 
@@ -20,7 +23,7 @@ pub(super) struct Process {
 pub(super) fn all() -> Vec<Process> {
     let pids = names(Path::new("/proc")).into_iter().filter_map(|name| name.parse().ok());
     let others = pids.filter(|pid: &i32| pid.unsigned_abs() != std::process::id()).filter_map(read);
-    others.filter(|one| !one.program().starts_with("containerd") || one.shares_network()).collect()
+    others.filter(|one| !one.is_daemon() || one.shares_network()).collect()
 }
 
 fn read(pid: i32) -> Option<Process> {
@@ -65,10 +68,13 @@ impl Process {
         network(&self.pid.to_string()) == network("self")
     }
 
-    /// Whether it is the worker's own containerd, or one of its shims.
+    fn is_daemon(&self) -> bool {
+        self.program().starts_with("containerd") || self.program() == guard::NAME
+    }
+
+    /// Whether it is a containerd, a shim or a guard with this directory.
     fn is_runtime(&self, directory: &Path) -> bool {
-        self.program().starts_with("containerd")
-            && self.words.iter().any(|word| Path::new(word).starts_with(directory))
+        self.is_daemon() && self.words.iter().any(|word| Path::new(word).starts_with(directory))
     }
 
     fn is_in_pod(&self, layout: &Layout) -> bool {
@@ -81,11 +87,13 @@ impl Process {
     }
 }
 
-/// The worker's own containerd, its shims, the processes of its pods, and all their descendants. Pure.
+/// The worker's own containerd, its shims, guard and pods, and all their descendants. Pure.
 pub(super) fn worker_processes(all: &[Process], layout: &Layout) -> BTreeSet<i32> {
-    let directory = layout.containerd();
-    let known =
-        all.iter().filter(|process| process.is_runtime(&directory) || process.is_in_pod(layout));
+    let directories = [layout.containerd(), layout.guard_state()];
+    let known = all.iter().filter(|process| {
+        directories.iter().any(|directory| process.is_runtime(directory))
+            || process.is_in_pod(layout)
+    });
     let mut found: BTreeSet<i32> = known.map(|process| process.pid).collect();
     loop {
         let children = all.iter().filter(|process| found.contains(&process.parent));
@@ -116,6 +124,8 @@ mod tests {
             (false, 1, "foreign", "/kubepods.slice/kubepods-podu2.slice/cri-containerd-c1.scope"),
             (false, 1, "foreign", "/other/podu1/c1"),
             (false, 1, "containerd", "/"),
+            (true, 1, "kontiki-guard /run/kontiki/data/kubelet/guard", "/"),
+            (false, 1, "kontiki-guard /run/kontiki/other/kubelet/guard", "/"),
             (false, 1, "containerd --config /data/kubelet/containerd2/config.toml", "/"),
             (false, 1, "less /data/kubelet/containerd/containerd.log", "/"),
         ];

@@ -1,0 +1,11 @@
+//! `kontiki-guard DIRECTORY`. Its code is a module of the library too, where it is linted and tested.
+
+#[path = "../src"]
+#[expect(dead_code, reason = "the kubelet uses the rest")]
+mod library {
+    pub mod guard;
+}
+
+fn main() -> std::io::Result<()> {
+    library::guard::main()
+}

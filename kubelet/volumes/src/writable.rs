@@ -1,0 +1,68 @@
+//! The volumes by which a pod changes data that outlives it, as fencing has to know them.
+
+use std::path::PathBuf;
+
+use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::Object;
+use kontiki_kubelet_core::spec::PodExt;
+
+use crate::{Error, VolumeManager, in_background, storage::tear_down, sub_path};
+
+#[derive(Clone, Debug)]
+pub struct WritableVolume {
+    /// Its name in the pod.
+    pub name: String,
+    pub path: PathBuf,
+    pub backing: Backing,
+    pub is_device: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backing {
+    /// A path or a disk of the host.
+    Node,
+    /// Storage that a controller attaches to nodes, and detaches from them.
+    Attached,
+    /// Storage that any node can mount.
+    Unattached,
+}
+
+impl VolumeManager {
+    /// Those of a pod whose volumes are set up.
+    pub fn writable(&self, pod: &Pod) -> Vec<WritableVolume> {
+        let volumes = pod.pod_spec().volumes.iter().flatten();
+        let writable = volumes.filter_map(|volume| {
+            let name = volume.name.clone();
+            if let Some(host) = &volume.host_path {
+                let path = PathBuf::from(&host.path);
+                return Some(WritableVolume {
+                    name,
+                    path,
+                    backing: Backing::Node,
+                    is_device: false,
+                });
+            }
+            let record = self.storage.get(pod.uid(), &name)?.record;
+            let backing = match record.volume.plugin()?.name() {
+                "host-path" | "local-volume" => Backing::Node,
+                _ if record.is_attachable => Backing::Attached,
+                _ => Backing::Unattached,
+            };
+            let (path, is_device) = (record.ready?.path, record.volume.is_block());
+            (!record.volume.read_only).then_some(WritableVolume { name, path, backing, is_device })
+        });
+        writable.collect()
+    }
+
+    /// Tears down some volumes of a pod without processes, so that they are mounted again.
+    pub async fn unmount(&self, uid: &str, names: &[String]) -> Result<(), Error> {
+        let sub_paths = self.options.paths.sub_paths(uid);
+        in_background(move || sub_path::remove_all(&sub_paths)).await?;
+        let mut volumes = self.storage.for_pod(uid);
+        // A pod may name the same claim twice.
+        let named = volumes.iter().filter(|one| names.contains(&one.record.volume.name));
+        let shared: Vec<String> = named.map(|one| one.unique_name.clone()).collect();
+        volumes.retain(|one| shared.contains(&one.unique_name));
+        tear_down::tear_down_all(self, volumes).await
+    }
+}
