@@ -8,6 +8,7 @@ mod csi;
 mod devices;
 mod extensions;
 mod fake_api;
+mod fencing;
 mod harness;
 mod images;
 mod isolation;

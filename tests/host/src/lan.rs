@@ -41,6 +41,13 @@ pub(crate) fn add_port(name: &str) -> Result<()> {
     .map(drop)
 }
 
+/// While isolated, the guests reach this machine but not each other.
+pub(crate) fn set_isolated(is_isolated: bool) -> Result<()> {
+    let state = if is_isolated { "on" } else { "off" };
+    shell(&format!("for port in one two; do bridge link set dev $port isolated {state}; done"))
+        .map(drop)
+}
+
 /// From now on, the bridge passes no packet of a pod unless it is encrypted.
 pub(crate) fn drop_plain_pod_traffic() -> Result<()> {
     let rules = "table bridge lan {

@@ -1,7 +1,8 @@
-//! The steps, in their order. All need `install`, and most need `application`.
+//! The steps, in their order. All but the last need `install`, and most need `application`.
 
 mod application;
 mod containerd;
+mod fencing;
 mod installation;
 mod isolation;
 mod network;
@@ -28,6 +29,8 @@ pub(crate) const STEPS: &[Step] = &[
     ("upgrade", restarts::upgrade),
     ("containerd", containerd::outside),
     ("removal", installation::remove),
+    // Last, because NFS leaves traces in the guests.
+    ("fencing", fencing::check),
 ];
 
 /// Runs the chosen steps, or all, until one fails.

@@ -30,12 +30,26 @@ pub(super) fn install(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn join(cluster: &Cluster) -> Result<()> {
+    install_worker(cluster)?;
+    application::check(cluster)
+}
+
+/// Installs the nodes that are missing, without an application.
+pub(super) fn ensure_both(cluster: &Cluster) -> Result<()> {
+    let has_node =
+        |guest: Guest| guest.is_running() && guest.run("test -e /var/lib/kontiki/kubelet").is_ok();
+    if !has_node(SERVER) {
+        install(cluster)?;
+    }
+    if has_node(WORKER) { Ok(()) } else { install_worker(cluster) }
+}
+
+fn install_worker(cluster: &Cluster) -> Result<()> {
     start_bare(cluster, WORKER)?;
     let token = SERVER.run("cat /var/lib/kontiki/agent-token")?;
     let flags = format!("--agent --join {} --token '{token}'", SERVER.address);
     run_script(cluster, WORKER, release::TESTED, &flags)?;
-    wait_for_node(cluster, WORKER, "containerd://2.")?;
-    application::check(cluster)
+    wait_for_node(cluster, WORKER, "containerd://2.")
 }
 
 fn start_bare(cluster: &Cluster, guest: Guest) -> Result<()> {
@@ -71,12 +85,16 @@ pub(super) fn wait_for_node(cluster: &Cluster, guest: Guest, runtime: &str) -> R
     })
 }
 
+pub(super) fn uninstall(cluster: &Cluster, guest: Guest) -> Result<()> {
+    let flags = "--uninstall --yes --force --delete-local-volumes";
+    run_script(cluster, guest, release::TESTED, flags).map(drop)
+}
+
 /// With pods running.
 pub(super) fn remove(cluster: &Cluster) -> Result<()> {
     let mut traces = Vec::new();
     for guest in [WORKER, SERVER].into_iter().filter(|guest| guest.is_running()) {
-        let flags = "--uninstall --yes --force --delete-local-volumes";
-        run_script(cluster, guest, release::TESTED, flags)?;
+        uninstall(cluster, guest)?;
         if guest.run("command -v containerd").is_ok() {
             guest.expect("ctr -n k8s.io containers list --quiet", "")?;
             guest.remove_layer("containerd")?;

@@ -17,7 +17,7 @@ const CONTAINERS: &str = "grep -r . /sys/fs/cgroup/kubepods.slice --include=cgro
 /// Prints the program of the running containerd.
 const CONTAINERD: &str = "readlink /proc/$(pidof containerd)/exe";
 /// The command runs on this machine, whose clock is much faster than that of a busy guest.
-const UPGRADE: &str = "upgrade --timeout 10m";
+pub(super) const UPGRADE: &str = "upgrade --timeout 10m";
 
 fn on_all(script: &str) -> Result<Vec<String>> {
     guest::running().map(|guest| guest.run(script)).collect()
