@@ -1,4 +1,4 @@
-//! `kontiki-guard DIRECTORY`. Its code is a module of the library too, where it is linted and tested.
+//! `fencing-guard DIRECTORY`. Its code is a module of the library too, where it is linted and tested.
 
 #[path = "../src"]
 #[expect(dead_code, reason = "the kubelet uses the rest")]

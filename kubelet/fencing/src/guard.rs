@@ -22,7 +22,8 @@ use std::{
 
 use self::state::{Directory, Stage, Targets};
 
-pub const NAME: &str = "kontiki-guard";
+/// Unlike the agent's, so that `pkill kontiki` leaves the guard.
+pub const NAME: &str = "fencing-guard";
 pub const TICK: Duration = Duration::from_millis(100);
 /// Killed processes get so long to close their files, which frees their locks on a server that can
 /// still be reached. It is a part of the margin after the deadline.

@@ -96,6 +96,7 @@ async fn the_guard_outlives_kills_and_keeps_the_cgroup_empty() {
     let node = Node::new();
     let mut container = node.shell(&format!("{ENTER}; exec sleep 100")).spawn().unwrap();
     node.arm(Vec::new()).await;
+    node.run(&format!("kill -TERM {}", node.guards(2, "").join(" ")));
     for pid in node.guards(2, "") {
         node.run(&format!("kill -KILL {pid}"));
         node.guards(2, &pid);

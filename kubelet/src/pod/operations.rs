@@ -205,7 +205,9 @@ async fn arm(context: &Context, pod: &Pod, mounted: MountedVolumes) -> Operation
         return OperationResult::Volumes(mounted);
     };
     let (reason, message) = ("FencingBlocked", error_chain(&error));
-    context.node.warning(pod, None, reason, &message);
+    if !matches!(error, crate::fencing::Error::Deleted) {
+        context.node.warning(pod, None, reason, &message);
+    }
     OperationResult::Failed { reason, message }
 }
 

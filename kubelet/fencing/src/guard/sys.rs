@@ -18,6 +18,9 @@ const MCL_ONFAULT: i32 = 4;
 const NETLINK_SOCK_DIAG: i32 = 4;
 const PRIO_PROCESS: u32 = 0;
 const SIGKILL: i32 = 9;
+/// SIGHUP, SIGINT, SIGQUIT and SIGTERM.
+const SIGNALS_TO_END: [i32; 4] = [1, 2, 3, 15];
+const SIG_IGN: usize = 1;
 const SOCK_CLOEXEC: i32 = 0o2_000_000;
 const SOCK_DGRAM: i32 = 2;
 
@@ -33,6 +36,7 @@ unsafe extern "C" {
     safe fn mlockall(flags: i32) -> i32;
     safe fn setpriority(which: u32, who: u32, priority: i32) -> i32;
     safe fn socket(domain: i32, kind: i32, protocol: i32) -> i32;
+    fn signal(number: i32, handler: usize) -> usize;
     fn ioctl(descriptor: i32, request: u64, ...) -> i32;
 }
 
@@ -48,8 +52,12 @@ pub(super) fn boot_time() -> Duration {
     })
 }
 
-/// Protects this process from a lack of memory and of CPU time, as far as it is allowed to.
+/// Protects this process from signals and from a lack of memory or CPU time, as far as it may.
 pub(super) fn protect() {
+    for number in SIGNALS_TO_END {
+        // SAFETY: no handler is installed.
+        unsafe { signal(number, SIG_IGN) };
+    }
     let _ = fs::write("/proc/self/oom_score_adj", "-1000");
     setpriority(PRIO_PROCESS, 0, -20);
     if mlockall(MCL_CURRENT) == 0 {

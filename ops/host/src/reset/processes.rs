@@ -124,8 +124,8 @@ mod tests {
             (false, 1, "foreign", "/kubepods.slice/kubepods-podu2.slice/cri-containerd-c1.scope"),
             (false, 1, "foreign", "/other/podu1/c1"),
             (false, 1, "containerd", "/"),
-            (true, 1, "kontiki-guard /run/kontiki/data/kubelet/guard", "/"),
-            (false, 1, "kontiki-guard /run/kontiki/other/kubelet/guard", "/"),
+            (true, 1, "fencing-guard /run/kontiki/data/kubelet/guard", "/"),
+            (false, 1, "fencing-guard /run/kontiki/other/kubelet/guard", "/"),
             (false, 1, "containerd --config /data/kubelet/containerd2/config.toml", "/"),
             (false, 1, "less /data/kubelet/containerd/containerd.log", "/"),
         ];

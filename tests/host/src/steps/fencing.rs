@@ -36,7 +36,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     upgrade(cluster)?;
     stop_service(cluster)?;
     installation::uninstall(cluster, SERVER)?;
-    SERVER.expect(&format!("pidof kontiki-guard || [ ! -e {GUARD} ]"), "")
+    SERVER.expect(&format!("pidof fencing-guard || [ ! -e {GUARD} ]"), "")
 }
 
 fn partition(cluster: &Cluster) -> Result<()> {
@@ -50,7 +50,7 @@ fn partition(cluster: &Cluster) -> Result<()> {
     wait_for_lines(cluster, "fenced", SERVER)?;
     wait_for_lines(cluster, "plain", WORKER)?;
     cluster.wait("the worker has only the other pod's mount, and no guard", || {
-        WORKER.expect("pidof kontiki-guard || grep -c ^v4 /proc/fs/nfsfs/volumes", "1")
+        WORKER.expect("pidof fencing-guard || grep -c ^v4 /proc/fs/nfsfs/volumes", "1")
     })?;
     WORKER.run("sync")?;
     SERVER.expect(WRITTEN, &written).context("the worker has written after it was fenced")?;
@@ -62,7 +62,7 @@ fn partition(cluster: &Cluster) -> Result<()> {
 
 /// On the server, because only there the guard's clock is that of the server which restarts.
 fn upgrade(cluster: &Cluster) -> Result<()> {
-    let identity = format!("stat -c '%n %y' {GUARD}/pods/*/armed; pidof kontiki-guard");
+    let identity = format!("stat -c '%n %y' {GUARD}/pods/*/armed; pidof fencing-guard");
     let before = SERVER.run(&identity)?;
     release::offer_other()?;
     for guest in GUESTS {
