@@ -6,6 +6,7 @@ mod host_ports;
 pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod programs;
+mod renewals;
 pub(crate) mod tunnels;
 
 use std::time::Duration;

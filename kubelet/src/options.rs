@@ -137,6 +137,8 @@ pub struct Options {
 }
 
 impl Options {
+    pub const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
+
     /// The defaults of Kubernetes for a node of this name and data directory.
     pub fn new(
         node_name: &str,
@@ -172,7 +174,7 @@ impl Options {
             serving: serving.into(),
             client_roots,
             lease_duration: Duration::from_secs(40),
-            lease_renew_interval: Duration::from_secs(10),
+            lease_renew_interval: Options::LEASE_RENEW_INTERVAL,
             lease_renewals: kontiki_client::Renewals::default(),
             status_update_interval: Duration::from_secs(10),
             system_reserved: Reserved::default(),

@@ -23,7 +23,7 @@ use kontiki_kubelet::{
 };
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
-use super::{confirmations, host_ports};
+use super::{confirmations, host_ports, renewals};
 
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
@@ -59,6 +59,13 @@ pub(crate) fn start(
     let options = kontiki_kubelet::Options {
         pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),
+        lease_renewals: renewals::start(
+            config,
+            identity.heartbeats.answered(),
+            proxy.is_suspected(),
+            client,
+            tasks,
+        ),
         ..kubelet_options(config, identity)
     };
     kontiki_upgrade::node_format::record(&config.data_dir, config.may_roll_back, client, tasks);

@@ -33,11 +33,14 @@ pub fn judge(
     let fresh: Vec<&Received> =
         reports.iter().filter(|received| now - received.asked <= REPORT_AGE_MAX).collect();
     if !is_majority(&fresh.iter().map(|received| received.member).collect()) {
-        // Nothing is known, so no node has recovered and no machine is certainly lost.
-        let unclear = previous
-            .iter()
-            .map(|(name, old)| (name.clone(), Verdict::Overdue { since: old.since() }));
-        return Arc::new(unclear.collect());
+        // Too little is known: no node has recovered, and no machine is certainly lost.
+        let suspects = fresh.iter().flat_map(|received| &received.report.suspects);
+        let late = suspects.filter(|(_, suspect)| suspect.overdue_ms >= suspect.limit_ms);
+        let late = late.map(|(name, suspect)| (name, before(now, suspect.overdue_ms)));
+        let all = late.chain(previous.iter().map(|(name, old)| (name, old.since())));
+        return Arc::new(
+            all.map(|(name, since)| (name.clone(), Verdict::Overdue { since })).collect(),
+        );
     }
     let names: BTreeSet<&String> =
         fresh.iter().flat_map(|received| received.report.suspects.keys()).collect();
@@ -61,12 +64,9 @@ fn verdict(
         .filter_map(|received| Some((*received, received.report.suspects.get(name)?)))
         .filter(|(_, suspect)| suspect.overdue_ms >= suspect.limit_ms)
         .collect();
-    let began = |received: &Received, ms: u32| {
-        received.asked.checked_sub(Duration::from_millis(ms.into())).unwrap_or(received.asked)
-    };
     let mut starts: Vec<(Instant, u64)> = overdue
         .iter()
-        .map(|(received, suspect)| (began(received, suspect.overdue_ms), received.member))
+        .map(|(received, suspect)| (before(received.asked, suspect.overdue_ms), received.member))
         .collect();
     starts.sort_unstable();
     let mut members = BTreeSet::new();
@@ -82,6 +82,10 @@ fn verdict(
     if !is_unreachable {
         return Some(Verdict::Overdue { since });
     }
-    let signs = overdue.iter().map(|(received, suspect)| began(received, suspect.silent_ms));
+    let signs = overdue.iter().map(|(received, suspect)| before(received.asked, suspect.silent_ms));
     signs.max().map(|since| Verdict::Unreachable { since })
+}
+
+fn before(at: Instant, milliseconds: u32) -> Instant {
+    at.checked_sub(Duration::from_millis(milliseconds.into())).unwrap_or(at)
 }

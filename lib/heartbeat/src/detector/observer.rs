@@ -51,6 +51,8 @@ struct Node {
     heard: Instant,
     /// The first heartbeat after the last interruption.
     in_contact_since: Instant,
+    /// The last answer to any peer, also to one that probes it no longer.
+    reached: Instant,
     /// Known from the first heartbeat on.
     address: Option<IpAddr>,
     is_server: bool,
@@ -67,6 +69,7 @@ impl Node {
     fn new(now: Instant) -> Node {
         Node {
             heard: now,
+            reached: now,
             in_contact_since: now,
             address: None,
             is_server: false,
@@ -190,10 +193,11 @@ impl Observer {
             for prober in &probers {
                 targets.entry(prober.clone()).or_default().extend(node.address);
             }
-            all.push(probers);
+            all.push((probers, self.reached(node)));
         }
-        for ((name, node), probers) in self.nodes.iter_mut().zip(all) {
+        for ((name, node), (probers, reached)) in self.nodes.iter_mut().zip(all) {
             node.probers = probers;
+            node.reached = reached;
             node.targets = targets.remove(name).unwrap_or_default();
             node.targets.truncate(TARGETS_MAX);
         }
@@ -224,22 +228,30 @@ impl Observer {
         report
     }
 
+    /// What the probers of a node have found, each with its prober.
+    fn findings<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (&'a Node, &'a Probed)> {
+        node.probers.iter().filter_map(|name| {
+            let peer = self.nodes.get(name)?;
+            Some((peer, peer.findings.iter().find(|probed| Some(probed.address) == node.address)?))
+        })
+    }
+
+    fn reached(&self, node: &Node) -> Instant {
+        self.findings(node).map(|(_, probed)| probed.answered).fold(node.reached, Instant::max)
+    }
+
     fn suspect(&self, node: &Node) -> Suspect {
-        let (now, limit) = (self.ticked, self.limit());
-        let mut last_sign = node.heard.max(self.watching_since);
-        let (mut lost_by_peer, mut is_reached) = (false, false);
-        for peer in node.probers.iter().filter_map(|name| self.nodes.get(name)) {
-            // A peer that was cut off itself has not watched the machine.
-            last_sign = last_sign.max(peer.in_contact_since);
-            for probed in peer.findings.iter().filter(|probed| Some(probed.address) == node.address)
-            {
-                last_sign = last_sign.max(probed.answered);
-                lost_by_peer |= now - peer.heard < limit && node.is_lost_by(probed, MISSED_BY_PEER);
-                // The word of a peer that reached it without heartbeats holds while that peer restarts.
-                is_reached |=
-                    probed.missed < MISSED_BY_PEER && probed.answered - node.heard > limit;
-            }
-        }
+        let (now, limit, reached) = (self.ticked, self.limit(), self.reached(node));
+        // A peer that lost the machine while another one still reached it is cut off from it.
+        let lost_by_peer = self.findings(node).any(|(peer, probed)| {
+            now - peer.heard < limit
+                && reached - probed.answered < limit
+                && node.is_lost_by(probed, MISSED_BY_PEER)
+        });
+        // A peer that was out of contact itself has not watched the machine.
+        let contacts = self.findings(node).map(|(peer, _)| peer.in_contact_since);
+        let mut last_sign =
+            contacts.fold(node.heard.max(self.watching_since).max(reached), Instant::max);
         last_sign = node.by_server.map_or(last_sign, |probed| last_sign.max(probed.answered));
         Suspect {
             overdue_ms: milliseconds(now - node.heard),
@@ -248,7 +260,7 @@ impl Observer {
             lost_by_server: node
                 .by_server
                 .is_some_and(|probed| node.is_lost_by(&probed, MISSED_BY_SERVER)),
-            lost_by_peer: lost_by_peer && !is_reached,
+            lost_by_peer,
         }
     }
 }

@@ -172,7 +172,7 @@ fn unclear_evidence_makes_no_machine_unreachable() {
         ("only one worker reaches it", Faults { cut: &[0, 1, 2, 4], ..NONE }, true),
         ("only one server reaches it", Faults { cut: &[0, 1, 4, 5], ..NONE }, true),
         ("one server misses it", Faults { cut: &[0, 4, 5], ..NONE }, false),
-        ("most servers are paused", Faults { paused: &[0, 1], ..OFF }, false),
+        ("most servers are paused", Faults { paused: &[0, 1], ..OFF }, true),
         ("all servers are paused", Faults { paused: &SERVERS, ..NONE }, false),
         ("everything is paused", Faults { paused: &[0, 1, 2, 3, 4, 5], ..NONE }, false),
     ];
@@ -201,7 +201,7 @@ fn the_only_peer_that_reaches_a_node_may_restart() {
     let mut cluster = Cluster::healthy();
     let cut = Faults { cut: &[0, 1, 2, 4], ..NONE };
     cluster.run(5, cut);
-    assert_eq!(cluster.run(10, Faults { paused: &[5], ..cut }), None);
+    assert_eq!(cluster.run(45, Faults { paused: &[5], ..cut }), None);
 }
 
 #[test]
