@@ -63,7 +63,9 @@ impl Observation {
         let Heartbeat { address, is_server, echoes } = heartbeat;
         let sign = Sign { address: *address, is_server: *is_server, echoes };
         let targets = self.observer.lock().heartbeat(node, sign, Instant::now());
-        let members = self.store.members();
+        // A removed member no longer learns who the members are.
+        let members =
+            if self.store.removal_reason().is_none() { self.store.members() } else { Vec::new() };
         Answer {
             member: self.store.id().0,
             voters: members.iter().filter(|member| member.voter).map(|voter| voter.id.0).collect(),
