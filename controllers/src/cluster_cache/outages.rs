@@ -43,7 +43,7 @@ pub struct Outage {
     /// Another node has just fallen silent, and may turn out to be lost too.
     pub may_be_shared: bool,
     /// When the node was last found silent.
-    observed: Instant,
+    pub observed: Instant,
 }
 
 /// A node that is silent now.

@@ -14,8 +14,9 @@ use crate::{
     cluster_cache::ClusterCache,
 };
 
-/// Time in which a new leader or a restarted server finds that a node's heartbeats are missing.
-const DETECTION: Duration = Duration::from_secs(3);
+/// Time in which a new leader or a restarted server finds that a node's heartbeats are missing,
+/// and in which a kubelet reports the pods that a reboot has ended.
+const SETTLING: Duration = Duration::from_secs(3);
 
 /// Whether a node's machine is unreachable, or was so and its agent has not returned.
 ///
@@ -27,16 +28,13 @@ pub(super) fn is_lost(cache: &ClusterCache, node: &Node, now: Instant, plan: &mu
         return true;
     }
     let Some(tainted) = cache.tainted_at(node, now) else { return false };
-    if cache.health.last_seen(name) >= cache.leading_since.max(Some(tainted)) {
-        return false;
-    }
-    if cache.outages.verdict(name).is_some() {
+    let has_reported = cache.health.last_seen(name) >= cache.leading_since.max(Some(tainted));
+    if !has_reported && cache.outages.verdict(name).is_some() {
         return true;
     }
-    let withdrawn = cache.outages.withdrawn(name).max(cache.leading_since);
-    let Some(end) = withdrawn.map(|at| at + DETECTION).filter(|end| *end > now) else {
-        return false;
-    };
+    let silent = cache.outages.latest(name).map(|outage| outage.observed);
+    let returned = silent.max(cache.outages.withdrawn(name)).max(cache.leading_since);
+    let Some(end) = returned.map(|at| at + SETTLING).filter(|end| *end > now) else { return false };
     plan.recheck(end - now);
     true
 }

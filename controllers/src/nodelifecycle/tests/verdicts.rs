@@ -91,7 +91,7 @@ fn the_lease_decides_while_the_machine_answers() {
 
 #[test]
 fn only_a_sign_of_the_agent_ends_the_taint() {
-    assert_eq!(cluster().power_off(&[0]).pass(3).heal(0).outcome(), "tainted 2, healthy 6");
+    assert_eq!(cluster().power_off(&[0]).pass(3).heal(0).outcome(), "tainted 2, healthy 9");
     let mut heartbeats = cluster();
     heartbeats.power_off(&[0]).verdicts.clear();
     assert_eq!(heartbeats.pass(20).heal(0).outcome(), "tainted 2, healthy 6");
