@@ -13,7 +13,6 @@
 mod block_io;
 mod cgroup;
 mod collect;
-pub(crate) mod connections;
 mod disks;
 mod machine;
 mod network;

@@ -265,15 +265,19 @@ impl Service {
         pending
     }
 
-    /// Applies changes until cancelled.
-    async fn sync_loop(&self, tasks: &Tasks) {
+    fn kernel_state(&self, tasks: &Tasks) -> KernelState<'_> {
         let listeners = Listeners::new(self.client.clone(), &self.options.node_name, tasks);
         let offers = match &self.servers {
             Some(servers) => Offers::start(servers.clone(), tasks),
             None => Offers::none(),
         };
-        let mut kernel =
-            KernelState::new(&self.options, &self.policies, &self.routed, listeners, offers);
+
+        KernelState::new(&self.options, &self.policies, &self.routed, listeners, offers)
+    }
+
+    /// Applies changes until cancelled.
+    async fn sync_loop(&self, tasks: &Tasks) {
+        let mut kernel = self.kernel_state(tasks);
         let mut service_health = self.service_health(tasks);
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);

@@ -1,6 +1,8 @@
 //! What the containers of a pod behind a Service wait for before their stop signal: that no node
 //! sends it new connections, and that those which it has have ended.
 
+mod connections;
+
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{
@@ -21,7 +23,6 @@ use crate::{
     node::context::Context,
     pod::{observed::PodRuntimeStatus, worker_state::WorkerState},
     resources::hierarchy::container_cgroup,
-    stats::connections,
 };
 
 const WAIT_MAX: Duration = Duration::from_secs(2);

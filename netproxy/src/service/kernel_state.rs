@@ -166,12 +166,7 @@ impl KernelState<'_> {
         }
         let node = observed.read().node(&self.options.node_name).cloned();
         self.offers.publish(node.as_deref());
-        self.stale_flows.extend(changes.stale_flows);
-        if self.needs_full_sync {
-            let found = conntrack::find_stale(&self.table.udp_endpoints(), &self.own).await;
-            self.stale_flows.extend(found.unwrap_or_default());
-        }
-        self.delete_stale_flows().await;
+        self.sync_flows(changes.stale_flows).await;
         let took = started.elapsed().as_secs_f64();
         let duration_metric = if self.needs_full_sync {
             &METRICS.full_sync_duration
@@ -184,6 +179,15 @@ impl KernelState<'_> {
         tracing::debug!(services = pending.services.len(), took, "proxy rules synced");
         self.needs_full_sync = false;
         Ok(())
+    }
+
+    async fn sync_flows(&mut self, stale: BTreeSet<Flow>) {
+        self.stale_flows.extend(stale);
+        if self.needs_full_sync {
+            let found = conntrack::find_stale(&self.table.udp_endpoints(), &self.own).await;
+            self.stale_flows.extend(found.unwrap_or_default());
+        }
+        self.delete_stale_flows().await;
     }
 
     async fn commit(&mut self, transaction: ruleset::Transaction) -> Result<(), ruleset::Error> {

@@ -1,12 +1,11 @@
 //! The TCP connections of a pod, from `/proc/PID/net/tcp`.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{BufRead, BufReader},
     net::{IpAddr, SocketAddr},
 };
 
-use super::cgroup;
 use crate::resources::cgroup::Version;
 
 /// States in which a socket owes its peer nothing: `FIN_WAIT2`, `TIME_WAIT`, `CLOSE` and `LISTEN`.
@@ -14,9 +13,12 @@ const DONE: [&str; 4] = ["05", "06", "07", "0A"];
 
 /// Whether the network of the processes in a cgroup has a connection at one of these local
 /// addresses. Those that are not accepted yet count too.
-pub(crate) fn are_open(cgroup: &str, local: &[SocketAddr]) -> bool {
-    let processes = cgroup::processes(Version::detect(), cgroup);
-    processes.first().is_some_and(|process| are_open_in(*process, local))
+pub(super) fn are_open(cgroup: &str, local: &[SocketAddr]) -> bool {
+    Version::detect().directories(cgroup, &["memory".to_owned()]).iter().any(|directory| {
+        let processes = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+        let first = processes.lines().find_map(|line| line.parse::<u32>().ok());
+        first.is_some_and(|process| are_open_in(process, local))
+    })
 }
 
 fn are_open_in(process: u32, local: &[SocketAddr]) -> bool {
