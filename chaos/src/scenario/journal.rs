@@ -86,7 +86,7 @@ pub(super) async fn verify(stage: &mut Stage, after: &str) -> anyhow::Result<()>
     // After a short power loss, a pod has its earlier status until its kubelet reports again.
     let ask =
         async || all_ready(&stage.view).context("a pod is not ready").and_then(|()| written(stage));
-    let now = stage.cluster.eventually("the StatefulSet answers", super::STEP_MAX, ask).await?;
+    let now = stage.cluster.eventually("the StatefulSet answers", STEP_MAX, ask).await?;
     let lost: Vec<&String> = stage
         .records
         .iter()

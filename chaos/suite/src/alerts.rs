@@ -34,8 +34,7 @@ use self::{
 use crate::{
     report::Verdict,
     requirements,
-    scenario::Scenario,
-    testbed::{Options, Testbed, cluster_builder},
+    testbed::{Layout, Options, Testbed, cluster_builder},
 };
 
 /// The faults of a step are injected at the same time. The last steps leave hosts off.
@@ -107,15 +106,15 @@ impl Arguments {
             label: None,
             interrupted,
         };
-        let scenario = Scenario::default();
-        let cluster = cluster_builder(&scenario, &options.binary)
+        let layout = Layout { servers: 3, workers: 2, ..Layout::default() };
+        let cluster = cluster_builder(&layout, &options.binary)
             .server_flags(&SERVER_FLAGS)
             .server_flags(&NODE_MONITOR_FLAGS)
             .node_flags(&["--node-status-update-frequency=5s"])
             .build()?;
         let network = cluster.lab().lan().network()?;
         let runtime = network.runtime(2)?;
-        let testbed = Arc::new(Testbed::new(cluster, &scenario, options, runtime.handle().clone()));
+        let testbed = Arc::new(Testbed::new(cluster, &layout, options, runtime.handle().clone()));
         let mut report = Report::new(&rules, faults());
         let outcome = network.run(|| {
             let (_context, tasks) = (runtime.enter(), Tasks::new());

@@ -37,11 +37,12 @@ pub(crate) fn run(
     options: &Options,
     directory: &Path,
 ) -> Result<(History, Result<()>)> {
-    let cluster = cluster_builder(&plan.scenario, &options.binary).build()?;
+    let layout = plan.scenario.layout();
+    let cluster = cluster_builder(&layout, &options.binary).build()?;
     let network = cluster.lab().lan().network()?;
     let runtime = network.runtime(2)?;
     let testbed =
-        Arc::new(Testbed::new(cluster, &plan.scenario, options.clone(), runtime.handle().clone()));
+        Arc::new(Testbed::new(cluster, &layout, options.clone(), runtime.handle().clone()));
     let outcome = network.run(|| {
         let _context = runtime.enter();
         let tasks = Tasks::new();
@@ -69,6 +70,7 @@ pub(crate) fn run(
 }
 
 fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
+    testbed.history().workloads = plan.scenario.workloads;
     // Until the workloads are healthy, no request has to succeed.
     testbed.history().began = f64::MAX;
     let mut planned = plan.scenario.steps.iter().flatten();

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     faults::{self, Fault, Scope, Target},
     history::{Expect, Workloads},
+    testbed::Layout,
 };
 
 macro_rules! built_in {
@@ -195,10 +196,15 @@ impl Scenario {
         })
     }
 
-    /// The names of the servers that are nodes too.
-    pub(crate) fn servers_with_agent(&self) -> Vec<String> {
+    pub(crate) fn layout(&self) -> Layout {
         let count = if self.server_agents { self.servers - usize::from(self.witness) } else { 0 };
-        (1..=count).map(|number| format!("s{number}")).collect()
+        Layout {
+            servers: self.servers,
+            workers: self.workers,
+            servers_with_agent: (1..=count).map(|number| format!("s{number}")).collect(),
+            witness: self.witness,
+            keep_old: self.keep_old.clone(),
+        }
     }
 
     fn has_host(&self, name: &str, is_worker: bool) -> bool {
@@ -218,7 +224,7 @@ impl Scenario {
                 "server-agents and witness need `workloads: requests`"
             );
         } else {
-            let nodes = workers + self.servers_with_agent().len();
+            let nodes = workers + self.layout().servers_with_agent.len();
             ensure!(nodes >= 2, "these workloads need two nodes; add workers");
             ensure!(*watchers == 0, "watchers need `workloads: all`");
         }

@@ -25,13 +25,10 @@ use tokio::runtime::Handle;
 
 use self::progress::Progress;
 pub(crate) use self::{
-    boot::{NODE_PORTS, cluster_builder},
+    boot::{Layout, NODE_PORTS, cluster_builder},
     clients::bounded,
 };
-use crate::{
-    history::{History, RESTORE_INCREMENT, Seconds},
-    scenario::Scenario,
-};
+use crate::history::{History, RESTORE_INCREMENT, Seconds};
 
 /// The data directory of a server, on its own disk.
 pub(crate) const DATA_DIR: &str = "/var/lib/kontiki/data";
@@ -75,19 +72,18 @@ impl Testbed {
     /// Nothing is started yet.
     pub(crate) fn new(
         cluster: Cluster,
-        scenario: &Scenario,
+        layout: &Layout,
         options: Options,
         runtime: Handle,
     ) -> Testbed {
         let (mut servers, workers) = (cluster.servers().to_vec(), cluster.workers().to_vec());
-        let witness = servers.pop_if(|_| scenario.witness);
-        let nodes = [scenario.servers_with_agent(), workers.clone()].concat();
+        let witness = servers.pop_if(|_| layout.witness);
+        let nodes = [layout.servers_with_agent.clone(), workers.clone()].concat();
         let names = [cluster.servers(), cluster.workers()].concat();
         let history = History {
             servers: servers.clone(),
             workers: nodes.clone(),
-            has_witness: scenario.witness,
-            workloads: scenario.workloads,
+            has_witness: layout.witness,
             ..History::default()
         };
         Testbed {
@@ -97,7 +93,7 @@ impl Testbed {
             witness,
             workers,
             nodes,
-            keep_old: scenario.keep_old.clone(),
+            keep_old: layout.keep_old.clone(),
             runtime,
             services: names.into_iter().map(|name| (name, Mutex::default())).collect(),
             clients: clients::Clients::default(),

@@ -9,20 +9,29 @@ use kontiki_lab::{
 };
 
 use super::{DATA_DIR, Testbed, disk, preload};
-use crate::scenario::Scenario;
 
 /// Few, so that Services compete for them.
 pub(crate) const NODE_PORTS: RangeInclusive<u16> = 30080..=30085;
 
+/// The hosts of a cluster, and their roles.
+#[derive(Default)]
+pub(crate) struct Layout {
+    pub(crate) servers: usize,
+    pub(crate) workers: usize,
+    pub(crate) servers_with_agent: Vec<String>,
+    /// Whether the last server is a witness.
+    pub(crate) witness: bool,
+    pub(crate) keep_old: Vec<String>,
+}
+
 /// The hosts for [`Testbed::new`]. All times are the product's defaults.
-pub(crate) fn cluster_builder(scenario: &Scenario, binary: &Path) -> Builder {
+pub(crate) fn cluster_builder(layout: &Layout, binary: &Path) -> Builder {
     let ports = format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end());
-    let agents = scenario.servers_with_agent();
     Cluster::builder()
         .binary(binary)
-        .servers(scenario.servers)
-        .workers(scenario.workers)
-        .agents_on(&agents.iter().map(String::as_str).collect::<Vec<_>>())
+        .servers(layout.servers)
+        .workers(layout.workers)
+        .agents_on(&layout.servers_with_agent.iter().map(String::as_str).collect::<Vec<_>>())
         .server_flags(&["--service-cidr=10.43.0.0/27", &format!("--data-dir={DATA_DIR}"), &ports])
 }
 
