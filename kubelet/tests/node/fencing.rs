@@ -65,7 +65,9 @@ async fn a_fenced_pod_runs_only_under_a_promise() {
     annotate(&node, &fenced, "true");
     ready_with(&node, &fenced, "Armed", 1).await;
     node.api.delete_gracefully(&fenced, 1);
-    node.eventually("the pod to go", async || node.api.get(&fenced).is_none()).await;
+    node.api.delete_gracefully(&plain, 1);
+    let are_gone = async || node.api.get(&fenced).or(node.api.get(&plain)).is_none();
+    node.eventually("the pods to go", are_gone).await;
     assert!(guard.is_empty());
     node.stop().await;
 }

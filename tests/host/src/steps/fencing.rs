@@ -33,8 +33,9 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     wait_until_armed(cluster, WORKER)?;
     kubectl("uncordon one")?;
     partition(cluster)?;
-    upgrade(cluster)?;
+    share_mount(cluster)?;
     stop_service(cluster)?;
+    upgrade(cluster)?;
     installation::uninstall(cluster, SERVER)?;
     SERVER.expect(&format!("pidof fencing-guard || [ ! -e {GUARD} ]"), "")
 }
@@ -58,6 +59,18 @@ fn partition(cluster: &Cluster) -> Result<()> {
     let restarts = &plain["status"]["containerStatuses"][0]["restartCount"];
     ensure!(*restarts == 0, "the other pod has failed: {}", plain["status"]);
     Ok(())
+}
+
+/// A cut would end the host's mount too.
+fn share_mount(cluster: &Cluster) -> Result<()> {
+    SERVER.run("mount --bind /var/lib/kubelet/pods/*/volumes/*~nfs/data /mnt")?;
+    cluster.wait("the pod is not armed while the host shares its mount", || {
+        let events = kubectl("get events --field-selector reason=FencingUnsupported")?;
+        ensure!(events.contains("shares its file system"), "the events are {events:?}");
+        SERVER.expect(&format!("ls {GUARD}/pods"), "")
+    })?;
+    SERVER.run("umount /mnt")?;
+    wait_until_armed(cluster, SERVER)
 }
 
 /// On the server, because only there the guard's clock is that of the server which restarts.
