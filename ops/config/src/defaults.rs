@@ -61,6 +61,8 @@ fn the_kubelet_has_the_same_defaults() {
     // The kubelets of tests share a machine, so only the settings name its directories.
     assert!(applied.containerd.drop_in_dir.take().is_some());
     assert!(std::mem::take(&mut applied.containerd.standard_netns_dir));
+    // Nor may they change its logind.
+    assert!(!std::mem::take(&mut applied.shutdown.periods).total().is_zero());
     assert_eq!(format!("{applied:?}"), format!("{own:?}"));
     assert_eq!(common.kubelet_port, own.listen.port());
     assert_eq!(common.node_status_update_frequency, own.status_update_interval);
