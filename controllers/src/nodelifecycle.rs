@@ -117,8 +117,9 @@ fn liveness(
     let reported = cache.health.last_seen(name).max(cache.watching_since(context.instant));
     let (since, limit) = match cache.outages.verdict(name) {
         _ if !cache.health.has_slow_lease(name) => (reported, grace),
-        // Its heartbeats have stood in for renewals until then.
-        Some(verdict) => (reported.max(Some(verdict.since().into())), grace),
+        // Its heartbeats have stood in for renewals until the outage. The verdict's own time moves
+        // whenever any server stalls.
+        Some(_) => (reported.max(cache.outages.latest(name).map(|outage| outage.began)), grace),
         None => (reported, grace.max(cache.health.lease_duration(name))),
     };
     let elapsed = since.map_or(Duration::ZERO, |at| context.instant.saturating_duration_since(at));

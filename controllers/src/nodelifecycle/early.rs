@@ -63,7 +63,8 @@ pub(super) fn decide(
         return Decision::Never("its node was lost together with others, or was the last one");
     }
     let mut due = match delay(options, cache, pod) {
-        Ok(delay) => since + delay,
+        // A stall of any server renews the verdict, which must not start a long delay again.
+        Ok(delay) => (outage.began + delay).max(since + STATELESS),
         Err(reason) => return Decision::Never(reason),
     };
     // Other nodes may have been lost too, and have returned while this leader did not watch.

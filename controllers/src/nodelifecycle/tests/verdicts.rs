@@ -131,6 +131,15 @@ fn a_leader_that_did_not_watch_waits_again() {
 }
 
 #[test]
+fn a_renewed_verdict_does_not_start_the_times_again() {
+    let slow = json!({"spec": {"leaseDurationSeconds": 240}});
+    for (owner, expected) in [("Job/a", LATER), ("Node/n0", UPSTREAM)] {
+        let mut timeline = Timeline::new(&format!("lease n0 {slow}\n{}", pod(owner, &json!({}))));
+        assert_eq!(timeline.power_off(&[0]).pass(20).power_off(&[0]).outcome(), expected);
+    }
+}
+
+#[test]
 fn the_end_of_a_total_loss_begins_a_grace_period() {
     let outcome =
         cluster().stop_agents(&[0]).pass(8).stop_agents(&[1, 2]).pass(57).heal(1).outcome();
