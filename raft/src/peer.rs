@@ -8,6 +8,7 @@
 
 mod addresses;
 mod attempt;
+mod backpressure;
 mod campaign;
 mod client;
 mod dial;

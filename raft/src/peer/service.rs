@@ -19,7 +19,7 @@ use tonic::Status;
 use super::{
     Attempt, ExamineRequest, ExamineResponse, HelloResponse, LeaseQuery, MembershipRequest, Peers,
     attempt::Forwarded,
-    campaign, decode, encode, forward,
+    backpressure, campaign, decode, encode, forward,
     greeting::HelloRequest,
     handshake::{self, Admission, CallHeader, LocalMember},
     proto::Frame,
@@ -31,6 +31,7 @@ use crate::{
     command::{Proposal, Reply},
     failpoints::{Step, pass_between},
     identity::MemberIdentity,
+    memory,
     stall_detector::StallDetector,
     state::{AppliedState, Raft},
     types::{Leadership, LeaseStatus, MemberId},
@@ -38,6 +39,8 @@ use crate::{
 
 /// How often rejections of one peer are logged.
 const REJECTION_LOG_EVERY: Duration = Duration::from_secs(60);
+/// Bytes of entries that a small process takes before it has answered them.
+const SMALL_UNANSWERED_BYTES: usize = 1 << 20;
 
 /// The requests of peers that the store answers.
 pub(crate) trait PeerHandler: Send + Sync + 'static {
@@ -314,6 +317,11 @@ impl Service {
     fn append(&self, header: CallHeader, frames: Frames) -> Result<Frames, Status> {
         self.refuse_when_full()?;
         let (handler, stalls) = (self.handler.clone(), self.member.stall_detector.clone());
+        let answered = memory::size(None, Some(0_u64)).map(watch::Sender::new);
+        let frames = match &answered {
+            Some(count) => backpressure::limit(frames, count.subscribe(), SMALL_UNANSWERED_BYTES),
+            None => frames,
+        };
         // An invalid message ends the stream, and so does a full disk: the leader opens a new one.
         let requests = tokio_stream::StreamExt::map_while(frames, move |read| {
             pass_between(Step::PeerServe, header.last_hop()).ok()?;
@@ -327,6 +335,11 @@ impl Service {
             .member
             .raft
             .stream_append(requests)
+            .inspect(move |_| {
+                if let Some(count) = &answered {
+                    count.send_modify(|count| *count += 1);
+                }
+            })
             .map(|answer| answer.map(|answer| encode(&answer)).map_err(stopped))
             .take_until(self.shutdown.clone().cancelled_owned());
         Ok(answers.boxed())
