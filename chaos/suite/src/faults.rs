@@ -164,8 +164,9 @@ impl Fault {
         self.name == rollouts::WITH_LAG.name
     }
 
-    pub(crate) fn takes_all_cores(&self) -> bool {
-        self.name == busy_cores::FAULT.name
+    /// Whether it takes all cores, or fails requests if nodes take more than 2 s to confirm.
+    pub(crate) fn needs_whole_machine(&self) -> bool {
+        [busy_cores::FAULT.name, rollouts::FAULT.name, rollouts::WITH_LAG.name].contains(&self.name)
     }
 
     /// Whether steps that are generated from a seed may have it.

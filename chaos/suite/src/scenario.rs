@@ -192,7 +192,7 @@ impl Scenario {
     pub(crate) fn needs_whole_machine(&self) -> bool {
         self.steps.iter().flatten().any(|planned| {
             planned.expect == Some(Expect::Failover)
-                || faults::find(&planned.fault).is_ok_and(Fault::takes_all_cores)
+                || faults::find(&planned.fault).is_ok_and(Fault::needs_whole_machine)
         })
     }
 
