@@ -23,12 +23,12 @@ use crate::{
     Runtime,
     builtin::BuiltinImage,
     requests::{CALL_TIMEOUT, ignore, request},
+    snapshots::{self, LAYER_TYPE},
 };
 
 /// containerd refuses larger messages than 16 MiB; this is what its own client uses.
 const CHUNK_SIZE: usize = 1 << 20;
 const LEASE: &str = "kontiki-import";
-pub(crate) const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// The blobs of an image: layer, configuration, manifest. Pure.
@@ -114,7 +114,7 @@ pub async fn import(runtime: &Runtime, image: &BuiltinImage) -> Result<(), Statu
     let mut leases = LeasesClient::new(channel.clone());
     let lease = services::CreateRequest { id: LEASE.to_owned(), labels };
     ignore(Code::AlreadyExists, leases.create(request(lease, None)).await)?;
-    let outcome = store(channel, image.name, &blobs).await;
+    let outcome = Box::pin(store(runtime, image.name, &blobs)).await;
     let release = services::DeleteRequest { id: LEASE.to_owned(), sync: false };
     leases.delete(request(release, None)).await?;
     outcome?;
@@ -137,9 +137,15 @@ async fn has_id(runtime: &Runtime, name: &str, id: &str) -> Result<bool, Status>
     Ok(reply.map_err(|error| error.status)?.image.is_some_and(|image| image.id == id))
 }
 
-async fn store(channel: &Channel, name: &str, blobs: &Blobs) -> Result<(), Status> {
+async fn store(runtime: &Runtime, name: &str, blobs: &Blobs) -> Result<(), Status> {
+    let channel = runtime.channel();
     let layer = write(channel, &blobs.layer, HashMap::new()).await?;
-    let config = write(channel, &blobs.config, HashMap::new()).await?;
+    let snapshotter = snapshots::snapshotter(runtime).await?;
+    if let Err(status) = Box::pin(snapshots::unpack(runtime, &snapshotter, &layer, LEASE)).await {
+        tracing::warn!("cannot unpack {name} before its first use: {}", status.message());
+    }
+    let snapshot = (format!("containerd.io/gc.ref.snapshot.{snapshotter}"), layer.clone());
+    let config = write(channel, &blobs.config, HashMap::from([snapshot])).await?;
     let references = HashMap::from([
         ("containerd.io/gc.ref.content.config".to_owned(), config),
         ("containerd.io/gc.ref.content.l.0".to_owned(), layer),

@@ -1,5 +1,7 @@
 //! Read-only views of the files of images, from containerd's snapshotter.
 
+use std::{fs, io, path::Path};
+
 use containerd_client::{
     services::v1::{
         ApplyRequest, InfoRequest,
@@ -17,11 +19,11 @@ use kontiki_json::Value;
 use tonic::{Code, Status};
 
 use crate::{
-    Runtime,
-    import::LAYER_TYPE,
-    leases,
+    Runtime, leases,
     requests::{ignore, request},
 };
+
+pub(crate) const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 
 /// The mounts that show an image's files. They stay valid until the lease is deleted, also if the
 /// image is removed. `name` tells the views of one lease apart.
@@ -38,7 +40,7 @@ pub async fn view(
     let mut snapshots = SnapshotsClient::new(runtime.channel().clone());
     match snapshots.view(request(view.clone(), Some(lease))).await {
         Err(status) if status.code() == Code::NotFound => {
-            Box::pin(unpack(runtime, &view, lease)).await?;
+            Box::pin(unpack(runtime, &view.snapshotter, &view.parent, lease)).await?;
             snapshots.view(request(view.clone(), Some(lease))).await?;
         }
         outcome => ignore(Code::AlreadyExists, outcome)?,
@@ -48,7 +50,7 @@ pub async fn view(
 }
 
 /// The snapshotter of CRI, whose name ends that of its directory.
-async fn snapshotter(runtime: &Runtime) -> Result<String, Status> {
+pub(crate) async fn snapshotter(runtime: &Runtime) -> Result<String, Status> {
     let reply = runtime.image_fs_info(cri::ImageFsInfoRequest::default()).await;
     let first = reply.map_err(|error| error.status)?.image_filesystems.into_iter().next();
     let directory = first.and_then(|one| one.fs_id).unwrap_or_default().mountpoint;
@@ -66,15 +68,20 @@ async fn chain_id(runtime: &Runtime, image: &str) -> Result<String, Status> {
     id.map(str::to_owned).ok_or_else(|| Status::not_found("the image has no layers"))
 }
 
-/// Unpacks a built-in image that no container has used yet. It has one layer without compression,
-/// so the snapshot has the name of that blob.
-async fn unpack(
+/// Unpacks a built-in image. It has one layer without compression, so the snapshot has the name of
+/// that blob.
+///
+/// containerd records a snapshot on disk without syncing its files. After a power loss they would
+/// be empty for good, and with an empty pause program no pod starts.
+pub(crate) async fn unpack(
     runtime: &Runtime,
-    view: &api::ViewSnapshotRequest,
+    snapshotter: &str,
+    layer: &str,
     lease: &str,
 ) -> Result<(), Status> {
+    let key = format!("{lease}/{layer}/{}", jiff::Timestamp::now());
     let (channel, lease) = (runtime.channel(), Some(lease));
-    let (snapshotter, name) = (view.snapshotter.clone(), view.parent.clone());
+    let (snapshotter, name) = (snapshotter.to_owned(), layer.to_owned());
     let info = request(InfoRequest { digest: name.clone() }, None);
     let blob = ContentClient::new(channel.clone()).info(info).await.map_err(|_| {
         Status::not_found("the image is not unpacked: import it without --no-unpack")
@@ -85,7 +92,6 @@ async fn unpack(
         size: blob.into_inner().info.unwrap_or_default().size,
         ..Default::default()
     };
-    let key = format!("{}/{}", view.key, jiff::Timestamp::now());
     let mut snapshots = SnapshotsClient::new(channel.clone());
     let prepare = api::PrepareSnapshotRequest {
         snapshotter: snapshotter.clone(),
@@ -93,8 +99,29 @@ async fn unpack(
         ..Default::default()
     };
     let mounts = snapshots.prepare(request(prepare, lease)).await?.into_inner().mounts;
+    // The snapshotters that keep files in directories bind the first layer.
+    let directory = mounts.iter().find(|one| one.r#type == "bind").map(|one| one.source.clone());
     let apply = ApplyRequest { diff: Some(layer), mounts, ..Default::default() };
     DiffClient::new(channel.clone()).apply(request(apply, lease)).await?;
+    if let Some(directory) = directory {
+        let synced = tokio::task::spawn_blocking(move || sync_tree(Path::new(&directory))).await;
+        // The directories of another containerd may be out of this process's sight.
+        if let Ok(Err(error)) = synced
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(Status::internal(format!("cannot sync the layer {name}: {error}")));
+        }
+    }
     let commit = api::CommitSnapshotRequest { snapshotter, name, key, ..Default::default() };
     ignore(Code::AlreadyExists, snapshots.commit(request(commit, lease)).await)
+}
+
+fn sync_tree(path: &Path) -> io::Result<()> {
+    let kind = fs::symlink_metadata(path)?.file_type();
+    if kind.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| sync_tree(&entry?.path()))?;
+    } else if !kind.is_file() {
+        return Ok(());
+    }
+    fs::File::open(path)?.sync_all()
 }
