@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, Injected, Objects, Probe, Seconds};
 
+/// A slower response counts as a failure. A request to a lost pod may succeed when TCP tries again,
+/// which is after a second at the earliest.
+const PATIENCE: Seconds = 1.0;
+
 /// How the cluster has to react to a fault of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -49,7 +53,9 @@ impl Outage {
         let paths = history.probes.iter().filter(|(path, _)| !is_hit(path));
         let probes = paths.flat_map(|(_, probes)| probes);
         let probes: Vec<&Probe> = probes.filter(|p| fault.overlaps(p.began, p.began)).collect();
-        let failed = probes.iter().filter(|probe| probe.error.is_some());
+        let failed = probes
+            .iter()
+            .filter(|probe| probe.error.is_some() || probe.ended - probe.began >= PATIENCE);
 
         let none = Objects::default();
         let before = history.objects.iter().rfind(|all| all.at < fault.began).unwrap_or(&none);
@@ -86,7 +92,7 @@ impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Outage { fault, hosts, seconds, requests, failed_requests, .. } = self;
         write!(f, "{fault} of {} for {seconds:.0} s: ", hosts.join(", "))?;
-        write!(f, "{failed_requests} of {requests} requests to other hosts failed")?;
+        write!(f, "{failed_requests} of {requests} requests to other hosts failed or took 1 s")?;
         for (event, time) in [
             ("the last", self.last_failure),
             ("node marked", self.marked),
