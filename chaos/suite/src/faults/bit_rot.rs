@@ -53,6 +53,11 @@ pub(super) fn damage(
     });
     let path = files.choose(&mut fault.random).context("the store has no such file")?.into_path();
     let mut bytes = fs::read(&path)?;
+    if path.extension().is_some_and(|extension| extension == "log") {
+        // A log ends with preallocated zeros, whose damage loses nothing.
+        let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
+        bytes.truncate(used);
+    }
     change(&mut bytes, &mut fault.random);
     fs::write(&path, bytes)?;
     testbed.start(host)?;
