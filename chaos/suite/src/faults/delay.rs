@@ -27,11 +27,17 @@ static NEXT_QUEUE: AtomicU16 = AtomicU16::new(0);
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     let longest = fault.choose(&[20, 100, 400], "ms").unsigned_abs();
-    hold(fault, "INPUT -i eth0", longest, 0.0)
+    hold(fault, "INPUT -i eth0", |_| longest, 0.0)
 }
 
-/// Delays the packets of an iptables chain by up to `longest` milliseconds, and loses a share of them.
-pub(super) fn hold(fault: &mut Injection<'_>, chain: &str, longest: u64, loss: f64) -> Result<()> {
+/// Delays the packets of an iptables chain by up to the milliseconds that `longest` gives for their
+/// size, and loses a share of them.
+pub(super) fn hold(
+    fault: &mut Injection<'_>,
+    chain: &str,
+    longest: impl Fn(usize) -> u64,
+    loss: f64,
+) -> Result<()> {
     let mut queue = fault.testbed.lab().host(&fault.hosts[0])?.network()?.run(nfq::Queue::open)?;
     let number = NEXT_QUEUE.fetch_add(1, Ordering::Relaxed);
     queue.bind(number).context("the kernel needs the module nfnetlink_queue")?;
@@ -42,6 +48,7 @@ pub(super) fn hold(fault: &mut Injection<'_>, chain: &str, longest: u64, loss: f
     let mut waiting = Vec::new();
     fault.repeat(|fault| {
         while let Ok(packet) = queue.recv() {
+            let longest = longest(packet.get_payload().len());
             let delay = Duration::from_millis(fault.random.random_range(longest / 2..=longest));
             waiting.push((Instant::now() + delay, packet));
         }

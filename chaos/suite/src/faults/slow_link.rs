@@ -1,6 +1,6 @@
 //! Congests a worker's link.
 //!
-//! Its connections stall for seconds while TCP backs off, but single packets still get through.
+//! Its connections stall for seconds. Small packets get through sooner, as with fair queueing.
 
 use anyhow::Result;
 
@@ -9,7 +9,7 @@ use crate::history::Effect;
 
 pub(super) const FAULT: Fault = Fault {
     name: "slow-link",
-    description: "the host's packets are delayed by 400 to 800 ms, and 30 % are lost",
+    description: "outgoing packets wait for up to 4 s, small ones 0.8 s, and 30 % are lost",
     scope: Scope::Host,
     targets: &[Target::Worker],
     effects: &[Effect::PodsReplaced, Effect::RequestsFail],
@@ -17,5 +17,5 @@ pub(super) const FAULT: Fault = Fault {
 };
 
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
-    delay::hold(fault, "OUTPUT -o eth0", 800, 0.3)
+    delay::hold(fault, "OUTPUT -o eth0", |bytes| if bytes < 100 { 800 } else { 4000 }, 0.3)
 }
