@@ -68,7 +68,11 @@ pub(super) fn decide(
         Err(reason) => return Decision::Never(reason),
     };
     // Other nodes may have been lost too, and have returned while this leader did not watch.
-    let unwatched = after_grace(options, FORMER_MAX).max(LEADERSHIP_MIN);
+    let unwatched = if options.ignores_mass_loss {
+        LEADERSHIP_MIN
+    } else {
+        after_grace(options, FORMER_MAX).max(LEADERSHIP_MIN)
+    };
     if let Some(leading) = cache.leading_since {
         let is_inherited = outage.began + ELECTION < leading;
         due = due.max(leading + if is_inherited { unwatched } else { LEADERSHIP_MIN });
