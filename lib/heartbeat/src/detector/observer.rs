@@ -51,8 +51,8 @@ struct Node {
     heard: Instant,
     /// The first heartbeat after the last interruption.
     in_contact_since: Instant,
-    /// The last answer to any peer, also to one that probes it no longer.
-    reached: Instant,
+    /// The last answer to each peer, also to one that probes it no longer.
+    reached: BTreeMap<String, Instant>,
     /// Known from the first heartbeat on.
     address: Option<IpAddr>,
     is_server: bool,
@@ -69,7 +69,7 @@ impl Node {
     fn new(now: Instant) -> Node {
         Node {
             heard: now,
-            reached: now,
+            reached: BTreeMap::new(),
             in_contact_since: now,
             address: None,
             is_server: false,
@@ -230,18 +230,30 @@ impl Observer {
 
     /// What the probers of a node have found, each with its prober.
     fn findings<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (&'a Node, &'a Probed)> {
-        node.probers.iter().filter_map(|name| {
-            let peer = self.nodes.get(name)?;
-            Some((peer, peer.findings.iter().find(|probed| Some(probed.address) == node.address)?))
-        })
+        node.probers.iter().filter_map(|name| self.finding(name, node))
     }
 
-    fn reached(&self, node: &Node) -> Instant {
-        self.findings(node).map(|(_, probed)| probed.answered).fold(node.reached, Instant::max)
+    fn finding(&self, prober: &str, node: &Node) -> Option<(&Node, &Probed)> {
+        let peer = self.nodes.get(prober)?;
+        Some((peer, peer.findings.iter().find(|probed| Some(probed.address) == node.address)?))
+    }
+
+    /// A peer's latest finding replaces its earlier ones, because a heartbeat that was delayed on its
+    /// way makes an answer seem more recent than it was.
+    fn reached(&self, node: &Node) -> BTreeMap<String, Instant> {
+        let mut reached = node.reached.clone();
+        reached.retain(|_, answered| node.heard - *answered <= ANSWER_AGE_MAX);
+        for name in &node.probers {
+            if let Some((_, probed)) = self.finding(name, node) {
+                reached.insert(name.clone(), probed.answered);
+            }
+        }
+        reached
     }
 
     fn suspect(&self, node: &Node) -> Suspect {
-        let (now, limit, reached) = (self.ticked, self.limit(), self.reached(node));
+        let (now, limit) = (self.ticked, self.limit());
+        let reached = self.reached(node).into_values().max().unwrap_or(node.heard);
         // A peer that lost the machine while another one still reached it is cut off from it.
         let lost_by_peer = self.findings(node).any(|(peer, probed)| {
             now - peer.heard < limit

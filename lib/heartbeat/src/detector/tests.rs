@@ -237,3 +237,28 @@ fn the_return_of_a_peer_begins_the_silence_again() {
         matches!(cluster.verdict(NODE), Some(Verdict::Unreachable { since }) if since >= returned)
     );
 }
+
+#[test]
+fn a_delayed_heartbeat_of_a_peer_does_not_hide_a_loss_for_good() {
+    let start = Instant::now();
+    let mut observer = Observer::new(start);
+    let [lost, peer] = [1_u8, 2].map(|last| IpAddr::from([10, 0, 0, last]));
+    for round in 0..30_u32 {
+        let now = start + Duration::from_millis(500) * round;
+        if round <= 4 {
+            observer.heartbeat("lost", Sign { address: lost, is_server: false, echoes: &[] }, now);
+        }
+        // The heartbeat of round 5 arrives in round 15.
+        if !(5..15).contains(&round) {
+            let missed = if round <= 15 { 0 } else { round - 5 };
+            let echoes = [Echo { address: lost, silent_ms: 500 * (missed + 1), missed }];
+            observer.heartbeat(
+                "peer",
+                Sign { address: peer, is_server: false, echoes: &echoes },
+                now,
+            );
+        }
+        observer.tick(now, |_| Vec::new());
+    }
+    assert!(observer.report().suspects["lost"].lost_by_peer);
+}
