@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cleanup,
     faults::{self, Fault, Injection, Target},
-    history::{History, Injected, Workloads},
+    history::{Effect, History, Injected, Workloads},
     recovery::recovered,
     scenario::{Planned, Scenario},
     testbed::{Options, Testbed, bounded, cluster_builder, preload},
@@ -146,7 +146,11 @@ fn inject(
     let mut injection = Injection { testbed, hosts: &hosts, duration, random, details: Vec::new() };
     let outcome = (fault.inject)(&mut injection);
     let hits_node = hosts.iter().any(|host| testbed.nodes.contains(host));
-    let (details, effects) = (injection.details, fault.effects_on(*target, hits_node));
+    let (details, mut effects) = (injection.details, fault.effects_on(*target, hits_node));
+    if name == "rolling-restart" && !testbed.keep_old.is_empty() {
+        // An agent of release 0.2.0 closes the sockets of Ingress when it stops.
+        effects.push(Effect::RequestsFail);
+    }
     *record = Injected {
         fault: name.clone(),
         hosts,
