@@ -34,8 +34,8 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     kubectl("uncordon one")?;
     partition(cluster)?;
     share_mount(cluster)?;
-    stop_service(cluster)?;
     upgrade(cluster)?;
+    stop_service(cluster)?;
     installation::uninstall(cluster, SERVER)?;
     SERVER.expect(&format!("pidof fencing-guard || [ ! -e {GUARD} ]"), "")
 }

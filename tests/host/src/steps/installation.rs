@@ -46,6 +46,8 @@ pub(super) fn ensure_both(cluster: &Cluster) -> Result<()> {
 
 fn install_worker(cluster: &Cluster) -> Result<()> {
     start_bare(cluster, WORKER)?;
+    // The script does not accept a server whose clock is minutes behind.
+    SERVER.set_clock()?;
     let token = SERVER.run("cat /var/lib/kontiki/agent-token")?;
     let flags = format!("--agent --join {} --token '{token}'", SERVER.address);
     run_script(cluster, WORKER, release::TESTED, &flags)?;
