@@ -4,7 +4,7 @@
 # Without the test's own files, kubectl's cache, and those that systemd makes for itself.
 find / /run /tmp /dev/shm -xdev \( -path /srv -o -path /var/log/journal -o -path /run/log \
     -o -path /run/systemd -o -path /run/udev -o -path /run/credentials -o -path /run/mount \
-    -o -name .kube -o -path /usr/lib/modules -o -name 'systemd-private-*' \) -prune -o -printf 'file %p\n'
+    -o -path ~root/.kube -o -path /usr/lib/modules -o -name 'systemd-private-*' \) -prune -o -printf 'file %p\n'
 find /run/systemd \( -name '*kontiki*' -o -name '*kubepods*' -o -name '*cri-containerd*' \) -printf 'file %p\n'
 find /sys/fs/cgroup -type d ! -name '*.mount' -printf 'cgroup %p\n'
 find /proc/[0-9]*/exe -printf 'process %l\n' 2>/dev/null || :
