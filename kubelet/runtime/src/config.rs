@@ -97,6 +97,8 @@ impl ContainerdConfig<'_> {
         set(plugins, &[SERVER, "stream_server_port"], "0");
         // The transfer service of 2.1 does not take the credentials of registries.
         set(plugins, &[IMAGES, "use_local_image_pull"], true);
+        // containerd records a layer as unpacked at once: after a power loss its files are empty.
+        set(plugins, &[IMAGES, "image_pull_with_sync_fs"], true);
         merge(at(plugins, &[IMAGES, "registry"]), self.registries.credentials());
         let runtime = at(plugins, &[RUNTIME]);
         for (key, value) in [

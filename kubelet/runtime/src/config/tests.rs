@@ -56,6 +56,8 @@ fn each_release_gets_its_own_keys() {
              disable_hugetlb_controller = false\ncni.{key}"
         );
         assert_contains(&config, &part);
+        let images = if release < Release(2, 0) { SERVER } else { IMAGES };
+        assert_contains(&config, &format!("plugins.'{images}'.image_pull_with_sync_fs = true"));
         assert_eq!(config.to_string().contains("use_local_image_pull"), release == Release(2, 1));
     }
 }
