@@ -79,9 +79,20 @@ async fn renew(state: &ServerState) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if let Err(status) = announce(state).await {
+        if let Err(status) = prolong(state).await {
             tracing::debug!("cannot renew the key of this API server: {}", status.message);
         }
+    }
+}
+
+/// Writes nothing while the key is right, which spares the disks of an idle cluster.
+async fn prolong(state: &ServerState) -> Result<(), Status> {
+    let backend = state.storage.backend();
+    let found = backend.range(RangeRequest::new(KeyRange::key(own_key(state)))).await?;
+    let own = found.kvs.first().filter(|kv| kv.value == own_value(state).as_bytes());
+    match own {
+        Some(kv) if backend.lease_keep_alive(kv.lease).await.is_ok() => Ok(()),
+        _ => announce(state).await,
     }
 }
 
@@ -131,6 +142,10 @@ fn own_key(state: &ServerState) -> String {
     format!("{}{}", state.storage.keys().servers(), state.options.name)
 }
 
+fn own_value(state: &ServerState) -> String {
+    format!("{} {}", state.options.advertise_address, state.options.advertise_port)
+}
+
 fn parse(value: &[u8]) -> Option<(IpAddr, u16)> {
     let (address, port) = std::str::from_utf8(value).ok()?.rsplit_once(' ')?;
     Some((address.parse().ok()?, port.parse().ok()?))
@@ -139,8 +154,7 @@ fn parse(value: &[u8]) -> Option<(IpAddr, u16)> {
 async fn announce(state: &ServerState) -> Result<(), Status> {
     let backend = state.storage.backend();
     let lease = backend.lease_grant(ALIVE_FOR).await?;
-    let value = format!("{} {}", state.options.advertise_address, state.options.advertise_port);
-    let put = Put { lease: Some(lease), ..Put::new(own_key(state), value) };
+    let put = Put { lease: Some(lease), ..Put::new(own_key(state), own_value(state)) };
     backend.txn(Txn::from_ops([Op::Put(put)])).await?;
     Ok(())
 }

@@ -211,6 +211,10 @@ impl Backend for Encrypting {
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, BackendError> {
         self.store.lease_grant(ttl).await
     }
+
+    async fn lease_keep_alive(&self, lease: LeaseId) -> Result<(), BackendError> {
+        self.store.lease_keep_alive(lease).await
+    }
 }
 
 /// A watch with decrypted Secrets.

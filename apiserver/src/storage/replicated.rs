@@ -106,6 +106,10 @@ impl Backend for Store {
         let grant = LeaseGrant { id: None, ttl, single_revision: false };
         Ok(Store::lease_grant(self, grant).await.map_err(backend_error)?.id)
     }
+
+    async fn lease_keep_alive(&self, lease: LeaseId) -> Result<(), BackendError> {
+        Store::lease_keep_alive(self, lease).await.map(drop).map_err(backend_error)
+    }
 }
 
 #[async_trait]

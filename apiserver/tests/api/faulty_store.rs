@@ -91,4 +91,7 @@ impl Backend for FaultyStore {
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, BackendError> {
         Backend::lease_grant(&self.store, ttl).await
     }
+    async fn lease_keep_alive(&self, lease: LeaseId) -> Result<(), BackendError> {
+        Backend::lease_keep_alive(&self.store, lease).await
+    }
 }

@@ -35,6 +35,7 @@ mod proxies;
 mod quotas;
 mod repetition;
 mod resource_metrics;
+mod server_keys;
 mod server_side_apply;
 mod sockets;
 mod startup;

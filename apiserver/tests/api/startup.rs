@@ -48,6 +48,9 @@ impl Backend for LeaderlessStore {
     async fn lease_grant(&self, _: Duration) -> Result<LeaseId, BackendError> {
         pending().await
     }
+    async fn lease_keep_alive(&self, _: LeaseId) -> Result<(), BackendError> {
+        pending().await
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

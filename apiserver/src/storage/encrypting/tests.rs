@@ -88,6 +88,10 @@ impl Backend for Recorder {
     async fn lease_grant(&self, _: Duration) -> Result<LeaseId, BackendError> {
         Err(BackendError::no_leader())
     }
+
+    async fn lease_keep_alive(&self, _: LeaseId) -> Result<(), BackendError> {
+        Err(BackendError::no_leader())
+    }
 }
 
 #[tokio::test]
