@@ -64,15 +64,18 @@ async fn compare_states(stage: &Stage) -> anyhow::Result<bool> {
     Ok(hashes.len() == 1)
 }
 
-/// The containers of before the power cut must go: their pods are elsewhere now.
+/// The containers of the pods that are elsewhere now must go.
 async fn left_over_containers(stage: &mut Stage, worker: &str) -> anyhow::Result<()> {
     let wait = Wait::new("old containers are gone", Duration::from_secs(60));
     loop {
         let pods = stage.view.pods.list();
-        let here = pods.iter().filter(|pod| node_of(pod) == worker).count();
-        // Each pod has its sandbox and one container.
+        let pods: Vec<_> = pods.iter().filter(|pod| node_of(pod) == worker).collect();
+        let statuses = pods.iter().flat_map(|pod| &pod.status);
+        let statuses = statuses.flat_map(|status| &status.container_statuses).flatten();
+        let (here, restarted) = (pods.len(), statuses.filter(|one| one.restart_count > 0).count());
+        // Each pod has its sandbox and one container, and keeps the former ones for their log.
         let containers = stage.cluster.containers(worker)?.len();
-        let is_clean = containers == 2 * here;
+        let is_clean = containers == 2 * (here + restarted);
         if is_clean || !wait.next_try().await {
             stage
                 .expect(is_clean, &format!("{worker} has {containers} containers for {here} pods"));
