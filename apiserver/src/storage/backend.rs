@@ -35,7 +35,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Whether this member leads.
     fn is_leader(&self) -> bool;
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, BackendError>;
-    /// Starts a lease's time anew, in the leader's memory.
+    /// Renews a lease, in the leader's memory.
     async fn lease_keep_alive(&self, lease: LeaseId) -> Result<(), BackendError>;
 }
 

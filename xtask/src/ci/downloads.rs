@@ -29,11 +29,13 @@ pub(super) fn run(
 ) -> Result<()> {
     let output = release::default_output(environment);
     let make = |arch, binary: &Path| -> Result<()> {
-        let bytes =
-            release::make(environment, arch, binary, &output, Effort::Best)?.metadata()?.len();
+        let archive = release::make(environment, arch, binary, &output, Effort::Best)?;
+        let bytes = archive.metadata()?.len();
         ensure!(
             bytes < ARCHIVE_BYTES_MAX,
-            "the archive has {bytes} bytes, and {ARCHIVE_BYTES_MAX} are allowed"
+            "{} has {bytes} bytes, and {ARCHIVE_BYTES_MAX} are allowed; optimise more crates for \
+             size in Cargo.toml's profile.release.package",
+            archive.display()
         );
         Ok(())
     };
