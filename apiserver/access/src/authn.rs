@@ -148,7 +148,9 @@ impl Authenticator {
         let for_api_server =
             audiences.is_none_or(|all| all.iter().any(|one| one == self.tokens.issuer()));
         let static_user = if for_api_server { self.static_tokens.user_of(token) } else { None };
-        let mut user = if let Some(user) = static_user {
+        // The id of a bootstrap token may begin as a JWT does.
+        let known = static_user.or_else(|| bootstrap_token::user_of(token, now, objects));
+        let mut user = if let Some(user) = known {
             user
         } else if token.starts_with("ey") {
             match self.tokens.verify(token, audiences, now) {
@@ -158,7 +160,7 @@ impl Authenticator {
                 None => return None,
             }
         } else {
-            bootstrap_token::user_of(token, now, objects)?
+            return None;
         };
         user.groups.push(AUTHENTICATED.to_owned());
         Some(user)

@@ -147,21 +147,22 @@ async fn certificates_and_tokens_authenticate() {
     assert_eq!(list["items"].as_array().unwrap().len(), 4);
     let admin = cluster.admin();
     let data = |value: &str| STANDARD.encode(value);
+    // Its id begins as a JWT does.
     let secret = json!({
-        "metadata": {"name": "bootstrap-token-abcdef"},
+        "metadata": {"name": "bootstrap-token-eycdef"},
         "type": "bootstrap.kubernetes.io/token",
         "data": {
-            "token-id": data("abcdef"),
+            "token-id": data("eycdef"),
             "token-secret": data("0123456789abcdef"),
             "usage-bootstrap-authentication": data("true"),
         },
     });
     admin.create("/api/v1/namespaces/kube-system/secrets", &secret).await.ok();
     let api = "/api/v1/namespaces";
-    let (code, status) = ask(&cluster, address, None, api, Some("abcdef.0123456789abcdef")).await;
+    let (code, status) = ask(&cluster, address, None, api, Some("eycdef.0123456789abcdef")).await;
     assert_eq!(code, 403);
-    assert!(status["message"].as_str().unwrap().contains("\"system:bootstrap:abcdef\""));
-    let (code, _) = ask(&cluster, address, None, api, Some("abcdef.0123456789abcdee")).await;
+    assert!(status["message"].as_str().unwrap().contains("\"system:bootstrap:eycdef\""));
+    let (code, _) = ask(&cluster, address, None, api, Some("eycdef.0123456789abcdee")).await;
     assert_eq!(code, 401);
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
     admin.create(accounts, &json!({"metadata": {"name": "bot"}})).await.ok();
