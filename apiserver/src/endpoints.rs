@@ -3,6 +3,8 @@
 //! Every server has a key on a lease in the store, as upstream. The existing keys are the running
 //! servers; each server updates the objects when the keys change.
 
+mod unreachable;
+
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use kontiki_api::Status;
@@ -77,9 +79,20 @@ async fn renew(state: &ServerState) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if let Err(status) = announce(state).await {
+        if let Err(status) = prolong(state).await {
             tracing::debug!("cannot renew the key of this API server: {}", status.message);
         }
+    }
+}
+
+/// Writes nothing while the key is right, which spares the disks of an idle cluster.
+async fn prolong(state: &ServerState) -> Result<(), Status> {
+    let backend = state.storage.backend();
+    let found = backend.range(RangeRequest::new(KeyRange::key(own_key(state)))).await?;
+    let own = found.kvs.first().filter(|kv| kv.value == own_value(state).as_bytes());
+    match own {
+        Some(kv) if backend.lease_keep_alive(kv.lease).await.is_ok() => Ok(()),
+        _ => announce(state).await,
     }
 }
 
@@ -87,8 +100,9 @@ async fn keep(state: &ServerState) {
     let mut changed = state.caches.subscribe_servers();
     loop {
         changed.mark_unchanged();
+        let mut known = unreachable::Servers::default();
         // Errors are retried in the next round.
-        if let Err(status) = reconcile_servers(state).await {
+        if let Err(status) = reconcile_servers(state, &mut known).await {
             tracing::debug!(
                 "cannot reconcile the endpoints of the kubernetes Service: {}",
                 status.message
@@ -96,12 +110,16 @@ async fn keep(state: &ServerState) {
         }
         tokio::select! { biased;
             _ = changed.changed() => {}
+            () = known.changed(state) => {}
             () = tokio::time::sleep(RENEW_EVERY) => {}
         }
     }
 }
 
-async fn reconcile_servers(state: &ServerState) -> Result<(), Status> {
+async fn reconcile_servers(
+    state: &ServerState,
+    known: &mut unreachable::Servers,
+) -> Result<(), Status> {
     let range = KeyRange::prefix(state.storage.keys().servers());
     let found = state.storage.backend().range(RangeRequest::new(range)).await;
     let found = found?;
@@ -109,8 +127,11 @@ async fn reconcile_servers(state: &ServerState) -> Result<(), Status> {
     if !found.kvs.iter().any(|kv| kv.key == own.as_bytes()) {
         return announce(state).await;
     }
+    let (reached, lost): (Vec<_>, Vec<_>) =
+        found.kvs.iter().partition(|kv| known.add(state, &kv.key));
+    let listed = if reached.is_empty() { lost } else { reached };
     // A loopback address is no endpoint.
-    let servers = found.kvs.iter().filter_map(|kv| parse(&kv.value));
+    let servers = listed.into_iter().filter_map(|kv| parse(&kv.value));
     let mut servers: Vec<(IpAddr, u16)> = servers.filter(|(ip, _)| !ip.is_loopback()).collect();
     servers.sort_unstable();
     servers.dedup();
@@ -121,6 +142,10 @@ fn own_key(state: &ServerState) -> String {
     format!("{}{}", state.storage.keys().servers(), state.options.name)
 }
 
+fn own_value(state: &ServerState) -> String {
+    format!("{} {}", state.options.advertise_address, state.options.advertise_port)
+}
+
 fn parse(value: &[u8]) -> Option<(IpAddr, u16)> {
     let (address, port) = std::str::from_utf8(value).ok()?.rsplit_once(' ')?;
     Some((address.parse().ok()?, port.parse().ok()?))
@@ -129,8 +154,7 @@ fn parse(value: &[u8]) -> Option<(IpAddr, u16)> {
 async fn announce(state: &ServerState) -> Result<(), Status> {
     let backend = state.storage.backend();
     let lease = backend.lease_grant(ALIVE_FOR).await?;
-    let value = format!("{} {}", state.options.advertise_address, state.options.advertise_port);
-    let put = Put { lease: Some(lease), ..Put::new(own_key(state), value) };
+    let put = Put { lease: Some(lease), ..Put::new(own_key(state), own_value(state)) };
     backend.txn(Txn::from_ops([Op::Put(put)])).await?;
     Ok(())
 }

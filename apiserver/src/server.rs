@@ -200,9 +200,27 @@ impl ApiServer {
         self.state.authenticator.tokens.clone()
     }
 
+    /// The watch caches, for parts of the server that need no copy of their own.
+    pub fn caches(&self) -> Arc<Caches> {
+        self.state.caches.clone()
+    }
+
     /// Number of upgraded connections, such as `exec`.
     pub fn open_streams(&self) -> usize {
         self.state.streams.count()
+    }
+
+    /// A function that gives the names of the Nodes in the cache.
+    pub fn node_names(&self) -> impl Fn() -> BTreeSet<String> + Send + use<> {
+        let caches = self.state.caches.clone();
+        move || {
+            caches.in_namespace("", "nodes", "").iter().map(|node| node.name().to_owned()).collect()
+        }
+    }
+
+    /// The agents that have a tunnel to this server.
+    pub fn agents(&self) -> &kontiki_base::tunnel::server::Agents {
+        self.state.dialer.tunnels().agents()
     }
 
     /// Number of tunnels that agents keep open to this server.

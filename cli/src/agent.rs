@@ -1,10 +1,12 @@
 //! `kontiki agent`: the kubelet and the service proxy with the certificates of their node.
 
 pub(crate) mod allocator;
+mod confirmations;
 mod host_ports;
 pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod programs;
+mod renewals;
 pub(crate) mod tunnels;
 
 use std::time::Duration;
@@ -13,6 +15,7 @@ use anyhow::Result;
 use kontiki_base::{tasks::Tasks, tls};
 use kontiki_client::{Client, ServerList};
 use kontiki_config::Common;
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::preflight;
 use kontiki_membership::{
     agent::{enroll, enroll::Node, name, renew::Renewal},
@@ -60,6 +63,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     name::hold(&node.name, &config.data_dir, &client, &tasks);
     let identity = node::NodeIdentity {
         name: node.name,
+        heartbeats: Heartbeats::new(addresses[0], false),
         addresses,
         serving: node.serving,
         roots: node.roots,
@@ -71,8 +75,8 @@ pub(crate) async fn run(config: Common) -> Result<()> {
         others: followed.clone(),
         tls: tls::renewable_client_config(&identity.roots, &node.client, &[b"h2"])?,
     };
-    node::start(&config, &identity, &client, beats, &tasks);
-    tunnels::start(&identity, node.client, followed, &tasks)?;
+    let channels = node::start(&config, &identity, &client, beats, &tasks);
+    tunnels::start(&identity, node.client, followed, channels, &tasks)?;
     let outcome = signals.stopped(&tasks).await;
     if tokio::time::timeout(DRAIN_MAX, tasks.stop()).await.is_err() {
         let tasks = tasks.running().join(", ");

@@ -8,7 +8,7 @@
 //!
 //! The [`foundation`] is the store with its ports and certificates. The API server runs on it, or
 //! with `--store-only` a few endpoints ([`store_only`]). The store's port serves etcd's API
-//! ([`clients`]).
+//! ([`clients`]). A [`witness`] has little more than the store.
 //!
 //! Scheduler, controllers and agent use the API like external clients: each with its own user, over an
 //! in-process transport.
@@ -16,13 +16,16 @@
 mod announcements;
 mod clients;
 mod components;
+mod confirmations;
 mod controller_history;
+mod damage;
 mod foundation;
 mod services;
 mod store_only;
 mod vip;
+mod witness;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result};
 use kontiki_api::user::UserInfo;
@@ -30,7 +33,9 @@ use kontiki_apiserver::ApiServer;
 use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates};
 use kontiki_client::Client;
 use kontiki_config::Server;
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::preflight;
+use kontiki_liveness::Liveness;
 use kontiki_membership::{
     join::state::{DataDirectory, Origin},
     pod_network,
@@ -68,19 +73,37 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     else {
         return Ok(());
     };
-    if config.cluster.store_only {
-        return store_only::run(&config, &directory, &prepared, &tasks, &mut signals).await;
+    let outcome = if config.cluster.store_only {
+        Box::pin(store_only::run(&config, &directory, &prepared, &tasks, &mut signals)).await
+    } else if config.is_witness {
+        Box::pin(witness::run(&config, &directory, &prepared, &tasks, &mut signals)).await
+    } else {
+        Box::pin(run_kubernetes(&config, &directory, &prepared, &tasks, &mut signals)).await
+    };
+    match outcome {
+        Ok(()) => Ok(()),
+        Err(error) => Box::pin(damage::rejoin_after(error, &prepared.rejoin, &mut signals)).await,
     }
-    let server = Running::start(&config, &directory, &prepared, &tasks).await?;
-    let live = signals.unless_stopped(&tasks, server.go_live(&config, &directory, &prepared)).await;
+}
+
+async fn run_kubernetes(
+    config: &Server,
+    directory: &DataDirectory,
+    prepared: &Prepared,
+    tasks: &Tasks,
+    signals: &mut Signals,
+) -> Result<()> {
+    let server = Running::start(config, directory, prepared, tasks).await?;
+    let live = signals.unless_stopped(tasks, server.go_live(config, directory, prepared)).await;
     let outcome = match live {
         Ok(Some(())) => {
             tracing::info!("ready: https://{}", server.base.api_address);
-            signals.stopped(&tasks).await
+            signals.stopped(tasks).await
         }
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
+    let outcome = damage::explain(outcome, &server.base.store);
     server.stop().await;
     outcome
 }
@@ -89,8 +112,15 @@ pub(crate) async fn run(config: Server) -> Result<()> {
 struct Running {
     base: BaseServer,
     api: ApiServer,
+    liveness: Liveness,
     component_tasks: Tasks,
     has_vip: bool,
+}
+
+/// `host:port` of the servers, with and without this one.
+struct ServerLists {
+    all: watch::Receiver<Vec<String>>,
+    others: watch::Receiver<Vec<String>>,
 }
 
 impl Running {
@@ -111,6 +141,7 @@ impl Running {
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
         kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
+        confirmations::serve(&api);
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
@@ -124,11 +155,13 @@ impl Running {
         let tasks = &component_tasks;
         services::start(config, &prepared.state, &base, &api, tasks)?;
         metrics_ports::serve_components(&config.common, &api, &tls, &base.api_tasks)?;
+        let liveness = Liveness::start(&base.store, api.agents(), &base.api_tasks);
+        liveness.follow_nodes(api.node_names(), &base.api_tasks);
         api.serve(listener, tls, &base.api_tasks);
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;
         }
-        Ok(Running { base, api, component_tasks, has_vip: config.vip.is_some() })
+        Ok(Running { base, api, liveness, component_tasks, has_vip: config.vip.is_some() })
     }
 
     /// Joins the store's members, starts the components, and creates the first tokens.
@@ -143,7 +176,15 @@ impl Running {
         rotation::start(keys, own_client(&self.api), discard, &self.component_tasks).await?;
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
-        components::start(config, prepared, &self.api, store, keys.controller_keys(), tasks);
+        components::start(
+            config,
+            prepared,
+            &self.api,
+            store,
+            keys.controller_keys(),
+            &self.liveness,
+            tasks,
+        );
         tokens::delete_restored(&own_client(&self.api), keys, directory).await?;
         if prepared.state.origin == Origin::Founder {
             let fingerprint = keys.secrets().await.fingerprint()?;
@@ -154,44 +195,48 @@ impl Running {
             let initial = prepared.state.cluster.pod_network;
             pod_network::check_flag(own_client(&self.api), initial, given, tasks);
         }
-        let others = self.follow_servers(directory, prepared);
+        let servers = self.follow_servers(config, directory, prepared);
         if config.with_agent {
-            self.start_node(config, prepared, others)?;
+            self.start_node(config, prepared, servers)?;
         }
         Ok(())
     }
 
     /// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
-    /// Returns that of the other servers.
     fn follow_servers(
         &self,
+        config: &Server,
         directory: &DataDirectory,
         prepared: &Prepared,
-    ) -> watch::Receiver<Vec<String>> {
+    ) -> ServerLists {
         let client = own_client(&self.api);
         let mut server_list = self.base.server_list(directory, prepared);
         let own = self.base.api_address.to_string();
         let (others, followed) = watch::channel(Vec::new());
+        // Behind NAT a machine may not reach its own advertised address.
+        let local = if config.bind_address.is_unspecified() {
+            SocketAddr::from((Ipv4Addr::LOCALHOST, config.api_port)).to_string()
+        } else {
+            own.clone()
+        };
+        let (all, all_followed) = watch::channel(vec![local.clone()]);
         servers::follow(client, &self.component_tasks, move |found| {
             others.send_replace(found.iter().filter(|server| **server != own).cloned().collect());
+            all.send_replace(others.borrow().iter().chain([&local]).cloned().collect());
             server_list.update(found)
         });
-        followed
+        ServerLists { all: all_followed, others: followed }
     }
 
     /// Starts the worker, which uses the API of this process.
-    fn start_node(
-        &self,
-        config: &Server,
-        prepared: &Prepared,
-        others: watch::Receiver<Vec<String>>,
-    ) -> Result<()> {
+    fn start_node(&self, config: &Server, prepared: &Prepared, lists: ServerLists) -> Result<()> {
         let name = prepared.state.node_name.clone();
         let identity = node::NodeIdentity {
             serving: self.base.identities.kubelet.clone(),
             roots: prepared.secrets.cluster.roots(),
             cluster: prepared.state.cluster.clone(),
             name,
+            heartbeats: Heartbeats::new(self.base.node_addresses[0], true),
             addresses: self.base.node_addresses.clone(),
             store_dir: Some(config.common.data_dir.join("store")),
         };
@@ -199,11 +244,12 @@ impl Running {
         let credentials = self.base.identities.node.clone();
         let servers = heartbeats::Servers {
             own: Some(client.clone()),
-            others: others.clone(),
+            others: lists.others,
             tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
         };
-        node::start(&config.common, &identity, &client, servers, &self.component_tasks);
-        tunnels::start(&identity, credentials, others, &self.component_tasks)
+        let channels =
+            node::start(&config.common, &identity, &client, servers, &self.component_tasks);
+        tunnels::start(&identity, credentials, lists.all, channels, &self.component_tasks)
     }
 
     fn client(&self, user: &str, groups: &[&str]) -> Client {

@@ -4,20 +4,22 @@
 //! finalizers of all kinds are in the [`Graph`]. For each kind it knows the store's revision up to
 //! which everything has been seen, which tells "does not exist" from "not seen yet".
 //!
-//! Six things in it are not API objects: when each node last reported ([`NodeHealth`]), when its
-//! taints were first seen ([`Taints`]), when schedules changed ([`Schedules`]), how often pods failed on
-//! it ([`FailedPods`]), what autoscalers did lately ([`ScalingHistory`]), and when this process became
-//! the leader.
+//! Some things in it are not API objects: which nodes are silent ([`Outages`]), when each node last
+//! reported ([`NodeHealth`]), when its taints were first seen ([`Taints`]), how often pods failed on it
+//! ([`FailedPods`]), when schedules changed ([`Schedules`]), what autoscalers did lately
+//! ([`ScalingHistory`]), and when this process became the leader.
 
 mod claim_releases;
 mod custom_kinds;
 mod delta;
 mod failed_pods;
+mod fencing;
 mod graph;
 mod health;
 mod kept;
 mod kinds;
 mod observed;
+mod outages;
 mod partial_object;
 mod pod;
 mod pod_of_job;
@@ -44,6 +46,7 @@ pub use custom_kinds::CustomKinds;
 pub(crate) use custom_kinds::{definition_of, served};
 pub use delta::Delta;
 pub use failed_pods::FailedPods;
+pub use fencing::Fencing;
 pub use graph::{Entry, Graph};
 pub use health::NodeHealth;
 pub(crate) use kept::{ROOT_CA, is_account_token, is_bootstrap_token};
@@ -56,7 +59,9 @@ pub use kinds::{
 };
 pub use kontiki_client::ObjectKey as Key;
 pub use observed::{Observed, PartialObjectMetadata, changes};
+pub use outages::{Outage, Outages};
 pub use partial_object::PartialObject;
+pub(crate) use pod::declines_early_eviction;
 pub use pod::{CachedPod, EphemeralVolume, NamedPort, PodClaim};
 pub(crate) use pod_of_job::{
     COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING_FINALIZER,
@@ -145,6 +150,7 @@ impl ClusterCache {
             Kind::Node => {
                 self.health.node_removed(&key.name, now.instant);
                 self.taints.forget(&key.name);
+                self.outages.forget(&key.name);
                 self.failed_pods.forget_node(&key.name);
             }
             Kind::DaemonSet => {
@@ -153,6 +159,7 @@ impl ClusterCache {
             _ => {}
         }
         match T::CACHED_KIND {
+            Kind::Pod => self.fencing.forget(key),
             Kind::CronJob => self.schedules.forget(key),
             Kind::HorizontalPodAutoscaler => self.scaling.forget(key),
             _ => {}
@@ -188,8 +195,8 @@ impl ClusterCache {
     fn observe_nodes<T: Cached>(&mut self, key: &Key, is_new: bool, now: Moment) {
         match T::CACHED_KIND {
             Kind::Lease => {
-                let renewed = self.leases.get(key).and_then(|lease| health::renew_time(lease));
-                self.health.renewed(&key.name, renewed, now.instant);
+                let spec = self.leases.get(key).and_then(|lease| lease.spec.as_ref());
+                self.health.renewed(&key.name, spec, now.instant);
             }
             Kind::Node => {
                 let node = self.nodes.get(key);
@@ -200,6 +207,7 @@ impl ClusterCache {
             }
             Kind::Pod => {
                 let Some(pod) = self.pods.get(key) else { return };
+                self.fencing.observe(key, pod);
                 self.failed_pods.observe(pod, now.instant);
                 let node = pod.bound_node().filter(|_| is_new);
                 if let Some(node) = node.filter(|node| !self.nodes.contains(&Key::new("", *node))) {

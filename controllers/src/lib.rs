@@ -31,6 +31,7 @@ mod documents;
 mod endpoints;
 mod endpointslice;
 mod ephemeralvolume;
+mod fencing;
 mod garbagecollector;
 mod horizontalpodautoscaler;
 mod ingress;
@@ -61,6 +62,6 @@ mod tokencleaner;
 mod ttlafterfinished;
 mod volumeexpansion;
 
-pub use options::{AddressRange, AutoscalerOptions, ClusterKeys, Options};
+pub use options::{AddressRange, AutoscalerOptions, ClusterKeys, EarlyEviction, Options};
 pub use runtime::history::{AttemptReport, History, HistoryFilter, Outcome};
 pub use service::Service;

@@ -2,11 +2,13 @@
 
 pub(crate) mod custom_informers;
 pub(crate) mod execute;
+pub(crate) mod findings;
 pub(crate) mod history;
 pub(crate) mod informers;
 pub(crate) mod metrics;
 mod query;
 pub(crate) mod queue;
+pub(crate) mod verdicts;
 pub(crate) mod volume_counts;
 mod volume_metrics;
 pub(crate) mod worker;

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, EventRecorder, FenceReceiver, Leadership, Term, store::Progress};
+use kontiki_heartbeat::{Verdicts, fencing::Examine};
 use parking_lot::RwLock;
 use tokio::{sync::watch, time::Instant};
 
@@ -13,9 +14,10 @@ use crate::{
     controller::Keys,
     runtime::{
         custom_informers::UsedDefinitions,
+        findings,
         history::History,
         informers::{Informers, Stores},
-        metrics, volume_counts,
+        metrics, verdicts, volume_counts,
         worker::{self, ControllerLoop, Shared},
     },
 };
@@ -30,19 +32,25 @@ pub struct Service {
     leadership: FenceReceiver,
     history: Arc<History>,
     used_definitions: UsedDefinitions,
+    examine: Option<Examine>,
 }
 
 impl Service {
     /// Controllers that write through `client` while `leadership` has a fence.
     pub fn new(options: Options, client: Client, leadership: FenceReceiver) -> Service {
         let history = Arc::default();
-        Service { options, client, leadership, history, used_definitions: None }
+        Service { options, client, leadership, history, used_definitions: None, examine: None }
     }
 
     /// The same controllers, which follow the objects of a CustomResourceDefinition only once it is
     /// among these: each informer costs memory, and most definitions have no objects.
     pub fn following(self, used_definitions: watch::Receiver<BTreeSet<String>>) -> Service {
         Service { used_definitions: Some(used_definitions), ..self }
+    }
+
+    /// The same controllers, which replace fenced pods by what `examine` finds.
+    pub fn fencing(self, examine: Examine) -> Service {
+        Service { examine: Some(examine), ..self }
     }
 
     /// What the controllers did last; empty while this member does not lead.
@@ -79,13 +87,16 @@ impl Service {
             shutdown.run_until_cancelled(rotations).await;
         });
         metrics::set_leading(false);
-        let mut leadership = Leadership::new(self.client, self.leadership, LEASE, &tasks);
+        let mut leadership = Leadership::new(self.client, self.leadership, LEASE, &tasks)
+            .with_renewals(self.options.renewals);
         loop {
             let stores: Vec<&dyn Progress> = shared.stores.values().map(|store| &**store).collect();
             let Some(term) = leadership.wait_for_leadership(&stores).await else { return };
             metrics::set_leading(true);
             volume_counts::count(Some(&shared.cache));
-            lead(&term, &loops, &shared, &tasks).await;
+            let fencing = findings::follow(self.examine.as_ref(), &term, &loops, &shared);
+            let verdicts = self.options.verdicts.clone();
+            tokio::join!(lead(&term, &loops, &shared, verdicts, &tasks), fencing);
             volume_counts::count(None);
             metrics::set_leading(false);
         }
@@ -108,9 +119,16 @@ async fn follow_keys(
 }
 
 /// Runs the workers until this member no longer leads.
-async fn lead(term: &Term, loops: &[Arc<ControllerLoop>], shared: &Arc<Shared>, tasks: &Tasks) {
+async fn lead(
+    term: &Term,
+    loops: &[Arc<ControllerLoop>],
+    shared: &Arc<Shared>,
+    mut receiver: watch::Receiver<Verdicts>,
+    tasks: &Tasks,
+) {
     tracing::info!("controllers started, leading under {}", term.fence);
     shared.cache.write().leading_since = Some(Instant::now());
+    verdicts::observe(&mut receiver, &shared.cache);
     let workers = tasks.child();
     {
         let cache = shared.cache.read();
@@ -133,7 +151,7 @@ async fn lead(term: &Term, loops: &[Arc<ControllerLoop>], shared: &Arc<Shared>, 
             });
         }
     }
-    term.over.cancelled().await;
+    term.over.run_until_cancelled(verdicts::follow(receiver, loops, &shared.cache)).await;
     for one in loops {
         one.queue.close();
     }

@@ -68,6 +68,8 @@ pub struct Options {
     pub pod_network: PodNetwork,
     /// MTU of the interfaces of new pods, once it is known; 0, or `None` here, leaves it to the kernel.
     pub pod_mtu: Option<watch::Receiver<Option<u32>>>,
+    /// Until when the servers let fenced pods run; `None` on a node without heartbeats.
+    pub fencing_deadlines: Option<crate::fencing::Deadlines>,
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     /// Parent of all pods' cgroups, absolute from the root of the hierarchy.
@@ -81,6 +83,8 @@ pub struct Options {
     pub lease_duration: Duration,
     /// How often the Lease is renewed.
     pub lease_renew_interval: Duration,
+    /// When the Lease may be renewed less often than that.
+    pub lease_renewals: kontiki_client::Renewals,
     /// How often the node status is computed when nothing triggers it.
     pub status_update_interval: Duration,
     /// What the operating system needs (`systemReserved`).
@@ -133,6 +137,8 @@ pub struct Options {
 }
 
 impl Options {
+    pub const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
+
     /// The defaults of Kubernetes for a node of this name and data directory.
     pub fn new(
         node_name: &str,
@@ -160,6 +166,7 @@ impl Options {
             cni: Default::default(),
             pod_network: PodNetwork::default(),
             pod_mtu: None,
+            fencing_deadlines: None,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             cgroup_root: crate::resources::hierarchy::DEFAULT_ROOT.to_owned(),
@@ -167,7 +174,8 @@ impl Options {
             serving: serving.into(),
             client_roots,
             lease_duration: Duration::from_secs(40),
-            lease_renew_interval: Duration::from_secs(10),
+            lease_renew_interval: Options::LEASE_RENEW_INTERVAL,
+            lease_renewals: kontiki_client::Renewals::default(),
             status_update_interval: Duration::from_secs(10),
             system_reserved: Reserved::default(),
             kube_reserved: Reserved::default(),

@@ -34,7 +34,9 @@ use crate::{
     metrics::METRICS,
     nftables::TableCheck,
     observed::{Observed, PendingChanges},
-    plan, pod_network, policy, routes, ruleset,
+    plan, pod_network, policy,
+    routed::Routed,
+    routes, ruleset,
 };
 
 /// How often settings are checked that other programs may change. It is kube-proxy's sync period.
@@ -70,7 +72,9 @@ pub struct Service {
     policies: Arc<policy::Observed>,
     resolvers: settings::Shared,
     health: Arc<Health>,
+    routed: Arc<Routed>,
     pod_mtu: watch::Sender<Option<u32>>,
+    is_suspected: watch::Sender<bool>,
 }
 
 impl Service {
@@ -90,7 +94,9 @@ impl Service {
             policies,
             resolvers: settings::Shared::default(),
             health: Arc::default(),
+            routed: Arc::default(),
             pod_mtu: watch::Sender::new(None),
+            is_suspected: watch::Sender::new(false),
         }
     }
 
@@ -107,6 +113,17 @@ impl Service {
     /// The MTU that new pods need: `None` until it is known, 0 if it is left to the kernel.
     pub fn pod_mtu(&self) -> watch::Receiver<Option<u32>> {
         self.pod_mtu.subscribe()
+    }
+
+    /// Whether a path to another node's pods has lately fallen silent. The other node sees the same,
+    /// and watches this node's Lease to tell a broken path from a node that is down.
+    pub fn is_suspected(&self) -> watch::Receiver<bool> {
+        self.is_suspected.subscribe()
+    }
+
+    /// The endpoints in the kernel's rules. They are never known if another proxy writes those.
+    pub fn routed(&self) -> Arc<Routed> {
+        self.routed.clone()
     }
 
     /// The objects that it watches while it runs.
@@ -192,7 +209,8 @@ impl Service {
             may_roll_back: self.options.may_roll_back,
         };
         let (client, nodes) = (self.client.clone(), self.objects.nodes.clone());
-        let network = pod_network::Service::new(options, client, nodes, self.pod_mtu.clone());
+        let mut network = pod_network::Service::new(options, client, nodes, self.pod_mtu.clone());
+        network.is_suspected = self.is_suspected.clone();
         tasks.spawn_infallible(TaskKind::logged("pod network"), network.run(tasks.clone()));
     }
 
@@ -247,14 +265,19 @@ impl Service {
         pending
     }
 
-    /// Applies changes until cancelled.
-    async fn sync_loop(&self, tasks: &Tasks) {
+    fn kernel_state(&self, tasks: &Tasks) -> KernelState<'_> {
         let listeners = Listeners::new(self.client.clone(), &self.options.node_name, tasks);
         let offers = match &self.servers {
             Some(servers) => Offers::start(servers.clone(), tasks),
             None => Offers::none(),
         };
-        let mut kernel = KernelState::new(&self.options, &self.policies, listeners, offers);
+
+        KernelState::new(&self.options, &self.policies, &self.routed, listeners, offers)
+    }
+
+    /// Applies changes until cancelled.
+    async fn sync_loop(&self, tasks: &Tasks) {
+        let mut kernel = self.kernel_state(tasks);
         let mut service_health = self.service_health(tasks);
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
@@ -281,6 +304,8 @@ impl Service {
                 }
             }
             changed_at = changed_at.or(self.observed.take_endpoints_changed_at());
+            // Read first, so that no change up to this revision is left pending.
+            let revision = self.observed.read().slice_revision();
             let pending = self.take_pending();
             if pending.host_ports {
                 kernel.read_listeners(&self.observed);
@@ -292,7 +317,7 @@ impl Service {
             }
             service_health.sync().await;
             self.health.queued(Timestamp::now(), Instant::now());
-            match kernel.sync(&self.observed, &pending).await {
+            match kernel.sync(&self.observed, &pending, revision).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
                     if let Some(since) = changed_at.take() {

@@ -16,6 +16,12 @@ pub enum Mutation {
     IgnoreCompare,
     /// An object is removed although it has finalizers.
     IgnoreFinalizers,
+    /// The leader reaches no verdicts on nodes, so only their Leases count.
+    IgnoreHeartbeats,
+    /// Missing heartbeats alone make a node unreachable.
+    IgnoreProbes,
+    /// Pods are evicted early although several nodes were lost together.
+    IgnoreMassLoss,
     /// The renewal of a lease is acknowledged and has no effect.
     IgnoreRenewal,
     /// A member drops the last entries of its log when it starts.
@@ -26,14 +32,20 @@ pub enum Mutation {
     RepeatEvent,
     /// A lock is granted without waiting for its holder.
     ShareLock,
+    /// Containers get their stop signal without waiting for the proxies of the nodes.
+    SkipConfirmation,
     /// A watch of the etcd API resumes ten revisions late.
     SkipEvent,
     /// Scheduler and controllers of a former leader go on, and the store accepts their writes.
     SkipFence,
     /// Writes are acknowledged without an fsync of the log.
     SkipFsync,
+    /// The guard of fenced pods stops nothing.
+    SkipGuard,
     /// A leader serves reads without confirming its leadership.
     StaleRead,
+    /// A witness takes the leadership after a change of the leader, and keeps it.
+    WitnessLeads,
 }
 
 impl Mutation {
@@ -56,15 +68,21 @@ impl Mutation {
             Mutation::IgnoreBudget => "ignore-budget",
             Mutation::IgnoreCompare => "ignore-compare",
             Mutation::IgnoreFinalizers => "ignore-finalizers",
+            Mutation::IgnoreHeartbeats => "ignore-heartbeats",
+            Mutation::IgnoreProbes => "ignore-probes",
+            Mutation::IgnoreMassLoss => "ignore-mass-loss",
             Mutation::IgnoreRenewal => "ignore-renewal",
             Mutation::LoseLogTail => "lose-log-tail",
             Mutation::ReorderEvents => "reorder-events",
             Mutation::RepeatEvent => "repeat-event",
             Mutation::ShareLock => "share-lock",
+            Mutation::SkipConfirmation => "skip-confirmation",
             Mutation::SkipEvent => "skip-event",
             Mutation::SkipFence => "skip-fence",
             Mutation::SkipFsync => "skip-fsync",
+            Mutation::SkipGuard => "skip-guard",
             Mutation::StaleRead => "stale-read",
+            Mutation::WitnessLeads => "witness-leads",
         };
         CHOSEN.as_deref() == Some(name)
     }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context;
+use kontiki_api::taints::is_unreachable;
 use kontiki_lab::view::{View, is_node_ready, node_of};
 use kontiki_testkit::Wait;
 use tokio::time::Instant;
@@ -22,7 +23,12 @@ pub(super) async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     boot::until("the server is ready again", &stage.cluster, is_ready).await?;
     stage.progress.log(&format!("{server} is ready again after {:.1?}", start.elapsed()));
     let all_ready = |view: &View| {
-        let ready = view.nodes.list().iter().filter(|node| is_node_ready(node)).count();
+        let ready = view
+            .nodes
+            .list()
+            .iter()
+            .filter(|node| is_node_ready(node) && !is_unreachable(node))
+            .count();
         (ready == WORKERS.len()).then_some(())
     };
     let ((), took) = stage.until("the worker is ready again", start, all_ready).await?;
@@ -58,15 +64,18 @@ async fn compare_states(stage: &Stage) -> anyhow::Result<bool> {
     Ok(hashes.len() == 1)
 }
 
-/// The containers of before the power cut must go: their pods are elsewhere now.
+/// The containers of the pods that are elsewhere now must go.
 async fn left_over_containers(stage: &mut Stage, worker: &str) -> anyhow::Result<()> {
     let wait = Wait::new("old containers are gone", Duration::from_secs(60));
     loop {
         let pods = stage.view.pods.list();
-        let here = pods.iter().filter(|pod| node_of(pod) == worker).count();
-        // Each pod has its sandbox and one container.
+        let pods: Vec<_> = pods.iter().filter(|pod| node_of(pod) == worker).collect();
+        let statuses = pods.iter().flat_map(|pod| &pod.status);
+        let statuses = statuses.flat_map(|status| &status.container_statuses).flatten();
+        let (here, restarted) = (pods.len(), statuses.filter(|one| one.restart_count > 0).count());
+        // Each pod has its sandbox and one container, and keeps the former ones for their log.
         let containers = stage.cluster.containers(worker)?.len();
-        let is_clean = containers == 2 * here;
+        let is_clean = containers == 2 * (here + restarted);
         if is_clean || !wait.next_try().await {
             stage
                 .expect(is_clean, &format!("{worker} has {containers} containers for {here} pods"));

@@ -3,20 +3,27 @@
 use std::{
     net::{IpAddr, Ipv6Addr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
 };
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{Credentials, Roots},
+    tunnel::Channels,
 };
 use kontiki_client::Client;
 use kontiki_config::{ClusterSettings, Common, Component};
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::node_record::NodeRecord;
-use kontiki_kubelet::{PodNetwork, runtime::cni_options::CniOptions};
+use kontiki_kubelet::{
+    PodNetwork,
+    fencing::{BootTime, Deadlines},
+    runtime::cni_options::CniOptions,
+};
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
-use super::host_ports;
+use super::{confirmations, host_ports, renewals};
 
 const INGRESS: TaskKind = TaskKind::logged("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
@@ -31,28 +38,34 @@ pub(crate) struct NodeIdentity {
     pub(crate) cluster: ClusterSettings,
     /// The directory of the store, on a server.
     pub(crate) store_dir: Option<PathBuf>,
+    pub(crate) heartbeats: Heartbeats,
 }
 
-/// Starts the kubelet, the service proxy and Ingress.
+/// Starts the kubelet, the service proxy and Ingress. Returns their channels for the tunnels.
 pub(crate) fn start(
     config: &Common,
     identity: &NodeIdentity,
     client: &Client,
     servers: Servers,
     tasks: &Tasks,
-) {
+) -> Channels {
     let proxy = kontiki_netproxy::Service::new(proxy_options(config, identity), client.clone());
     let proxy = proxy.announcing(servers);
     let policies = proxy.policies();
     let prepare = move |pod: &Pod, addresses: &[IpAddr]| policies.prepare(pod, addresses);
+    let (mut channels, usage) = (Channels::default(), Arc::new(kontiki_ingress::Usage::default()));
+    let network =
+        confirmations::connect(PodNetwork::new(prepare), &proxy, usage.clone(), &mut channels);
     let options = kontiki_kubelet::Options {
-        pod_network: host_ports::start(
-            PodNetwork::new(prepare),
-            &identity.addresses,
-            &identity.cluster,
+        pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
+        pod_mtu: Some(proxy.pod_mtu()),
+        lease_renewals: renewals::start(
+            config,
+            identity.heartbeats.answered(),
+            proxy.is_suspected(),
+            client,
             tasks,
         ),
-        pod_mtu: Some(proxy.pod_mtu()),
         ..kubelet_options(config, identity)
     };
     kontiki_upgrade::node_format::record(&config.data_dir, config.may_roll_back, client, tasks);
@@ -72,14 +85,16 @@ pub(crate) fn start(
     if let Some(disabled) = identity.cluster.disabled.as_ref().filter(|all| !all.is_empty()) {
         tracing::info!(?disabled, "the cluster has disabled components of its nodes");
     }
-    if !identity.cluster.runs(Component::Ingress) {
-        return;
-    }
     let options = config.ingress.options(&identity.name);
+    if !identity.cluster.runs(Component::Ingress) {
+        options.handover.retain(&[]);
+        return channels;
+    }
     let objects = kontiki_ingress::Objects { services, slices, nodes };
-    let ingress = kontiki_ingress::Service::new(options, client.clone(), objects);
+    let ingress = kontiki_ingress::Service::new(options, client.clone(), objects).recording(usage);
     let ingress_tasks = tasks.clone();
     tasks.spawn(INGRESS, async move { ingress.run(&ingress_tasks).await });
+    channels
 }
 
 /// A worker has to start on a full disk too.
@@ -93,6 +108,14 @@ fn record(config: &Common, options: &kontiki_kubelet::Options) {
     if let Err(error) = record.save(&config.data_dir) {
         tracing::warn!("`kontiki reset` will not know the flags of this worker: {error:#}");
     }
+}
+
+fn fencing_deadlines(identity: &NodeIdentity) -> Deadlines {
+    if kontiki_raft::mutations::Mutation::SkipGuard.is_on() {
+        let never = BootTime(std::time::Duration::from_secs(u32::MAX.into()));
+        return tokio::sync::watch::channel(Some(never)).1;
+    }
+    identity.heartbeats.deadlines()
 }
 
 fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet::Options {
@@ -111,6 +134,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
     config.resources.apply(&mut defaults);
     defaults.store_dir.clone_from(&identity.store_dir);
     kontiki_kubelet::Options {
+        fencing_deadlines: Some(fencing_deadlines(identity)),
         manifest_dir: Some(config.data_dir.join("manifests")),
         well_known_dir: Some("/var/lib/kubelet".into()),
         containerd_endpoint: config

@@ -8,7 +8,10 @@ use futures::FutureExt;
 use kontiki_config::{ServerSettings, start_logging};
 use kontiki_upgrade::Process;
 
-use crate::{agent::programs, server};
+use crate::{
+    agent::{allocator, programs},
+    server,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
@@ -25,10 +28,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let mut config = kontiki_config::Server::from_settings(settings)?;
     let process = Process::begin(&config.common.data_dir, config.cluster_version);
     config.cluster_version = process.cluster_version_limit();
+    if config.with_agent {
+        config.common.ingress.inherit_sockets(&config.common.data_dir);
+    }
     if config.with_agent
         && let Err(error) = programs::prepare(&mut config.common, process)
     {
         return process.end(Err(error));
     }
-    super::daemon(server::run(config).map(|outcome| process.end(outcome)), || ())
+    let mut on_thread_start: fn() = || ();
+    if config.is_witness {
+        kontiki_raft::use_small_buffers();
+        allocator::keep_nothing_freed();
+        on_thread_start = allocator::share_arena;
+    }
+    super::daemon(server::run(config).map(|outcome| process.end(outcome)), on_thread_start)
 }

@@ -1,15 +1,16 @@
 //! Scheduler and controllers of a server. Each uses the API with its own user and is active only while
 //! this member is the leader.
 
-use kontiki_api::user::UserInfo;
+use kontiki_api::{cluster_version::Feature, user::UserInfo};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::{
     Fence,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::Client;
+use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
-use kontiki_controllers::ClusterKeys;
+use kontiki_controllers::{ClusterKeys, EarlyEviction};
+use kontiki_liveness::Liveness;
 use kontiki_membership::server::bootstrap::Prepared;
 use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::paths::CONTROLLERS_PATH;
@@ -27,13 +28,14 @@ pub(super) fn start(
     api: &ApiServer,
     store: &Store,
     keys: watch::Receiver<ClusterKeys>,
+    liveness: &Liveness,
     tasks: &Tasks,
 ) {
     let fence = fence(store, tasks);
     let client = |user: &str| Client::in_process(api.in_process(UserInfo::new(user, &[])));
     if !config.disabled.contains(&Component::Scheduler) {
         let service = kontiki_scheduler::Service::new(
-            kontiki_scheduler::Options::default(),
+            kontiki_scheduler::Options { renewals: renewals(store), ..Default::default() },
             client("system:kube-scheduler"),
             fence.clone(),
         );
@@ -41,15 +43,27 @@ pub(super) fn start(
     }
     if !config.disabled.contains(&Component::Controllers) {
         let service = kontiki_controllers::Service::new(
-            kontiki_controllers::Options { keys, ..controller_options(config, prepared) },
+            kontiki_controllers::Options {
+                keys,
+                verdicts: liveness.verdicts(),
+                renewals: renewals(store),
+                ..controller_options(config, prepared)
+            },
             client("system:kube-controller-manager"),
             fence,
         );
         let service = service.following(api.used_definitions());
+        let service = service.fencing(kontiki_liveness::examiner(store.clone()));
         let history = ControllerHistory { store: store.clone(), history: service.history() };
         kontiki_routes::mount(api, CONTROLLERS_PATH, history);
         tasks.spawn_infallible(CONTROLLERS, service.run(tasks.clone()));
     }
+}
+
+/// Among servers the fence decides who leads, so no fail-over waits for these Leases.
+fn renewals(store: &Store) -> Renewals {
+    let store = store.clone();
+    Renewals::rare_while(move || Feature::RareRenewals.is_allowed_by(store.cluster_version()))
 }
 
 fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controllers::Options {
@@ -59,6 +73,10 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
         controllers: config.controllers.clone(),
         node_monitor_period: config.node_monitor_period,
         node_monitor_grace_period: config.node_monitor_grace_period,
+        early_eviction: config.early_eviction.map(|early| EarlyEviction {
+            ignores_mass_loss: Mutation::IgnoreMassLoss.is_on(),
+            ..early
+        }),
         cluster_cidrs: cluster.cluster_cidr.clone(),
         service_cluster_ip_ranges: cluster.service_cidr.clone(),
         load_balancer_pool: config.load_balancer_pool.clone(),

@@ -25,9 +25,9 @@ use kontiki_api::Object;
 use tokio::time::Instant;
 
 use super::{
-    CachedPod, CustomKinds, Delta, FailedPods, Graph, NodeHealth, PartialObject, Resource,
-    ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table, Taints, Unreadable,
-    VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
+    CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, NodeHealth, Outages, PartialObject,
+    Resource, ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table, Taints,
+    Unreadable, VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
 };
 
 /// A kind whose objects are kept in a table of the cache.
@@ -167,6 +167,8 @@ pub graph: Graph,
 pub custom_kinds: CustomKinds,
 /// When each node last reported.
 pub health: NodeHealth,
+/// Which nodes are silent, and which of them were lost together.
+pub outages: Outages,
 /// When each node's taints were first seen.
 pub taints: Taints,
 /// What HorizontalPodAutoscalers did lately.
@@ -179,6 +181,8 @@ pub failed_pods: FailedPods,
 pub unreadable: Unreadable,
 /// Which volumes, claims, pods and attachments belong together.
 pub volume_index: VolumeIndex,
+/// Which pods are fenced, and whether their nodes have stopped them.
+pub fencing: Fencing,
 /// Which pods use which claims of devices.
 pub resource_claim_index: ResourceClaimIndex,
 /// When this process became the leader; `None` while it is not.

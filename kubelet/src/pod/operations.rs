@@ -30,6 +30,7 @@ use crate::{
         admission::{self, NodeFeatures, Rejection},
         lifecycle::{KillReason, PodAction},
         resize::Allocation,
+        withdrawal::Withdrawal,
         worker_state::Operation,
     },
     runtime::features::apparmor_is_enabled,
@@ -71,6 +72,8 @@ pub struct OperationContext {
     pub mounted: MountedVolumes,
     /// Set while the operation can be cancelled.
     pub cancellable: Cancellable,
+    /// What stop signals wait for.
+    pub withdrawal: Option<Withdrawal>,
 }
 
 /// The sandbox in which containers are created.
@@ -122,7 +125,7 @@ pub async fn execute(
 pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, OperationResult) {
     let OperationContext { context, pod, mounted, cancellable, .. } = &pod_context;
     let outcome = match context.volumes.prepare(pod, &mounted.volumes, cancellable).await {
-        Ok(mounted) => OperationResult::Volumes(mounted),
+        Ok(mounted) => arm(context, pod, mounted).await,
         Err(errors) => failed_volumes(&errors),
     };
     (Operation::RefreshVolumes, outcome)
@@ -179,8 +182,9 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
     let mut references = PodReferences::for_volumes(pod);
     references.extend(PodReferences::for_containers(pod));
     context.cache.references.watch(pod, &references, &context.workers.on_reference_change());
+    context.fencing.before_mount(pod, &pod_context.cancellable).await;
     match context.volumes.prepare(pod, &BTreeMap::new(), &pod_context.cancellable).await {
-        Ok(mounted) => OperationResult::Volumes(mounted),
+        Ok(mounted) => arm(context, pod, mounted).await,
         Err(errors) => {
             for error in &errors {
                 context.node.warning(pod, None, error.event, &error.message);
@@ -193,6 +197,18 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
             failed_volumes(&errors)
         }
     }
+}
+
+/// The volumes of a fenced pod are ready when the guard knows them.
+async fn arm(context: &Context, pod: &Pod, mounted: MountedVolumes) -> OperationResult {
+    let Err(error) = context.fencing.after_mount(pod).await else {
+        return OperationResult::Volumes(mounted);
+    };
+    let (reason, message) = ("FencingBlocked", error_chain(&error));
+    if !matches!(error, crate::fencing::Error::Deleted) {
+        context.node.warning(pod, None, reason, &message);
+    }
+    OperationResult::Failed { reason, message }
 }
 
 fn failed_volumes(errors: &[volumes::MountError]) -> OperationResult {
@@ -220,6 +236,9 @@ async fn unprepare_claims(pod_context: &OperationContext) -> OperationResult {
 async fn release_volumes(pod_context: &OperationContext) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
     context.devices.release(|uid| uid == pod.uid()).await;
+    if let Err(error) = context.fencing.release(pod.uid()).await {
+        return OperationResult::Failed { reason: "FailedUnmount", message: error_chain(&error) };
+    }
     // Only the volumes: the pod's directory also contains termination messages.
     match context.volumes.release(pod.uid()).await {
         Ok(()) => OperationResult::Done,

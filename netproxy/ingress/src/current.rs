@@ -18,6 +18,7 @@ use crate::{
     backend::Backend,
     certificates::{self, Certificates},
     endpoints,
+    handover::Handover,
     live_target::LiveTarget,
     metrics::{self, Labels, Requests},
     observed::{Changes, Objects, Pending},
@@ -25,6 +26,7 @@ use crate::{
     ports::holders,
     proxy::Proxy,
     secrets::Secrets,
+    usage::Usage,
 };
 
 /// A Secret with what was read from it.
@@ -46,12 +48,14 @@ pub(crate) struct Current {
     /// Services that rules name, whether they exist or not, and those that hold a port.
     pub(crate) named: BTreeSet<ObjectKey>,
     pub(crate) backends: HashMap<BackendKey, Arc<Backend>>,
+    pub(crate) usage: Arc<Usage>,
     pub(crate) metrics: HashMap<Labels, Arc<Requests>>,
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) certificates: Arc<Certificates>,
     /// The ports of the options, and those of them that are served.
     pub(crate) ports: Vec<u16>,
     pub(crate) open: watch::Sender<Vec<u16>>,
+    pub(crate) handover: Handover,
 }
 
 impl Current {
@@ -69,13 +73,19 @@ impl Current {
         let changed =
             self.backends.iter().filter(|(key, _)| pending.endpoints.contains(&key.service));
         for (key, backend) in changed {
-            backend.update(&endpoints::addresses(&self.changes.slices(&key.service), &key.port));
+            self.update_backend(key, backend);
         }
+    }
+
+    fn update_backend(&self, key: &BackendKey, backend: &Backend) {
+        let addresses = endpoints::addresses(&self.changes.slices(&key.service), &key.port);
+        self.usage.add(&backend.update(&addresses));
     }
 
     /// Closes connections to pods that are not needed any more.
     pub(crate) fn close_idle(&self) {
         self.backends.values().for_each(|backend| backend.close_idle());
+        self.usage.forget_unused();
     }
 
     fn update_all(&mut self) {
@@ -111,10 +121,11 @@ impl Current {
             Arc::new(LiveTarget { target, backend, metrics })
         });
         for (key, backend) in &self.backends {
-            backend.update(&endpoints::addresses(&self.changes.slices(&key.service), &key.port));
+            self.update_backend(key, backend);
         }
         self.proxy.routes.store(Arc::new(routes));
         self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);
+        self.handover.retain(&free);
         // Clients that come before the certificates would get a self-signed one.
         if !self.open.borrow().is_empty() || self.secrets.are_answered() {
             self.open.send_if_modified(|known| std::mem::replace(known, free.clone()) != free);

@@ -23,6 +23,7 @@ mod error_response;
 mod escaping;
 mod failure;
 mod forwarded;
+pub mod handover;
 mod http1;
 mod http2;
 mod linger;
@@ -41,10 +42,12 @@ pub mod service;
 mod threads;
 mod upgrade;
 mod upstream;
+mod usage;
 mod when_woken;
 
 pub use observed::Objects;
 pub use service::{Destination, Options, Service};
+pub use usage::Usage;
 
 #[cfg(test)]
 mod tests;

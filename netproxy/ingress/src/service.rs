@@ -25,10 +25,12 @@ use crate::{
     access_log::AccessLog,
     certificates::Certificates,
     current::Current,
+    handover::Handover,
     observed::{Changes, Objects},
     ports::{self, PortNumbers},
     proxy::Proxy,
     secrets::Secrets,
+    usage::Usage,
 };
 
 /// How often idle connections to pods are looked through.
@@ -49,6 +51,8 @@ pub struct Options {
     pub access_log: Option<Destination>,
     /// Proxies in front whose `X-Forwarded` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// Keeps the ports open while the node restarts.
+    pub handover: Handover,
 }
 
 /// The Ingress of a node.
@@ -56,6 +60,7 @@ pub struct Service {
     options: Options,
     client: Client,
     objects: Objects,
+    usage: Arc<Usage>,
 }
 
 fn is_labelled(node: Option<&Arc<Node>>) -> Option<bool> {
@@ -66,7 +71,12 @@ fn is_labelled(node: Option<&Arc<Node>>) -> Option<bool> {
 impl Service {
     /// The Ingress of a node, which watches through `client`.
     pub fn new(options: Options, client: Client, objects: Objects) -> Service {
-        Service { options, client, objects }
+        Service { options, client, objects, usage: Arc::default() }
+    }
+
+    /// It records in `usage` which endpoints have requests.
+    pub fn recording(self, usage: Arc<Usage>) -> Service {
+        Service { usage, ..self }
     }
 
     /// Runs until the tasks are stopped.
@@ -86,7 +96,14 @@ impl Service {
         });
         let open = watch::Sender::new(Vec::new());
         let numbers = PortNumbers { http: http_port, https: https_port };
-        ports::serve(numbers, &proxy, &certificates, &open.subscribe(), tasks)?;
+        ports::serve(
+            numbers,
+            &proxy,
+            &certificates,
+            &open.subscribe(),
+            &self.options.handover,
+            tasks,
+        )?;
         let follow = self.follow(proxy, certificates, open, tasks);
         tasks.shutdown().run_until_cancelled(follow).await;
         Ok(())
@@ -115,6 +132,7 @@ impl Service {
         let ports = self.options.http_port.into_iter().chain(self.options.https_port).collect();
         let node = self.options.node_name;
         let events = EventRecorder::start(self.client, "ingress", &node, tasks);
+        self.usage.advance(0);
         let mut current = Current {
             node,
             objects: self.objects,
@@ -126,11 +144,13 @@ impl Service {
             read: BTreeMap::new(),
             named: BTreeSet::new(),
             backends: HashMap::new(),
+            usage: self.usage,
             metrics: HashMap::new(),
             proxy,
             certificates,
             ports,
             open,
+            handover: self.options.handover,
         };
         changes.plan();
         let mut idle_check = interval(IDLE_CHECK);
@@ -140,6 +160,7 @@ impl Service {
                 () = changes.changed.notified() => {
                     let pending = std::mem::take(&mut *changes.pending.lock());
                     current.update(&pending);
+                    current.usage.advance(pending.revision);
                 }
                 _ = idle_check.tick() => {
                     current.close_idle();

@@ -2,7 +2,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
+use bytes::Bytes;
+use futures::{
+    StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::BoxStream,
+};
 use kontiki_base::{
     CancellationToken,
     tasks::{TaskKind, Tasks},
@@ -14,7 +19,7 @@ use tonic::Status;
 use super::{
     Attempt, ExamineRequest, ExamineResponse, HelloResponse, LeaseQuery, MembershipRequest, Peers,
     attempt::Forwarded,
-    campaign, decode, encode, forward,
+    backpressure, campaign, decode, encode, forward,
     greeting::HelloRequest,
     handshake::{self, Admission, CallHeader, LocalMember},
     proto::Frame,
@@ -26,6 +31,7 @@ use crate::{
     command::{Proposal, Reply},
     failpoints::{Step, pass_between},
     identity::MemberIdentity,
+    memory,
     stall_detector::StallDetector,
     state::{AppliedState, Raft},
     types::{Leadership, LeaseStatus, MemberId},
@@ -33,6 +39,8 @@ use crate::{
 
 /// How often rejections of one peer are logged.
 const REJECTION_LOG_EVERY: Duration = Duration::from_secs(60);
+/// Bytes of entries that a small process takes before it has answered them.
+const SMALL_UNANSWERED_BYTES: usize = 1 << 20;
 
 /// The requests of peers that the store answers.
 pub(crate) trait PeerHandler: Send + Sync + 'static {
@@ -63,6 +71,14 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
 
     /// Answers the leader.
     fn examine(&self, request: ExamineRequest) -> BoxFuture<'_, ExamineResponse>;
+
+    /// Answers a question; `None` if its topic has no handler.
+    fn ask(
+        &self,
+        from: MemberId,
+        topic: &str,
+        question: Bytes,
+    ) -> Option<BoxFuture<'static, Bytes>>;
 }
 
 /// The parts of this member that peers' requests reach without the store.
@@ -225,7 +241,7 @@ impl Service {
         if let Some(relay) = self.relay_for(caller, method == Method::Hello)? {
             return relay.unary(method, request).await;
         }
-        if matches!(method, Method::Administer | Method::Lease | Method::Examine) {
+        if matches!(method, Method::Administer | Method::Lease | Method::Examine | Method::Ask) {
             self.check_member(caller.header.from)?;
         }
         match method {
@@ -262,6 +278,11 @@ impl Service {
                 Ok(encode(&Forwarded::from(self.handler.administer(change).await)))
             }
             Method::Examine => Ok(encode(&self.handler.examine(decode(&request)?).await)),
+            Method::Ask => {
+                let (topic, question): (String, Bytes) = decode(&request)?;
+                let answer = self.handler.ask(caller.header.from, &topic, question);
+                Ok(encode(&OptionFuture::from(answer).await))
+            }
             Method::Lease => {
                 let query: LeaseQuery = decode(&request)?;
                 Ok(encode(&Forwarded::from(self.handler.lease(query).await)))
@@ -296,6 +317,11 @@ impl Service {
     fn append(&self, header: CallHeader, frames: Frames) -> Result<Frames, Status> {
         self.refuse_when_full()?;
         let (handler, stalls) = (self.handler.clone(), self.member.stall_detector.clone());
+        let answered = memory::size(None, Some(0_u64)).map(watch::Sender::new);
+        let frames = match &answered {
+            Some(count) => backpressure::limit(frames, count.subscribe(), SMALL_UNANSWERED_BYTES),
+            None => frames,
+        };
         // An invalid message ends the stream, and so does a full disk: the leader opens a new one.
         let requests = tokio_stream::StreamExt::map_while(frames, move |read| {
             pass_between(Step::PeerServe, header.last_hop()).ok()?;
@@ -309,6 +335,11 @@ impl Service {
             .member
             .raft
             .stream_append(requests)
+            .inspect(move |_| {
+                if let Some(count) = &answered {
+                    count.send_modify(|count| *count += 1);
+                }
+            })
             .map(|answer| answer.map(|answer| encode(&answer)).map_err(stopped))
             .take_until(self.shutdown.clone().cancelled_owned());
         Ok(answers.boxed())

@@ -89,6 +89,11 @@ impl Layout {
         Path::new("/run/kontiki").join(self.containerd().components().skip(1).collect::<PathBuf>())
     }
 
+    /// The state of the guard of fenced pods.
+    pub(super) fn guard_state(&self) -> PathBuf {
+        kontiki_kubelet::fencing::state_directory(Path::new("/run/kontiki"), &self.kubelet())
+    }
+
     /// The images of local volumes.
     pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
         let directory = self.kubelet().join("local-volumes");
@@ -99,7 +104,7 @@ impl Layout {
 
 /// Whether servers or agents make an entry of the data directory.
 pub(super) fn is_ours(name: &str) -> bool {
-    const NAMES: [&str; 20] = [
+    const NAMES: &[&str] = &[
         "admin.kubeconfig",
         "agent-token",
         "cluster.json",
@@ -108,12 +113,14 @@ pub(super) fn is_ours(name: &str) -> bool {
         "kubelet",
         "lock",
         "manifests",
+        "member.json",
         "node-secret",
         "node.json",
         "pki",
         "restored-tokens",
         "server-token",
         "store",
+        "store.damaged",
         "store.recovering",
         "store.restoring",
         "store.saving",
