@@ -45,6 +45,7 @@ features! {
     NodeFormat            5 "older nodes change to slices, new host ports and bundled programs",
     Witness               5 "a witness among the servers",
     PodNetworkModes       5 "the pod network `none`, and changes of the pod network",
+    GatewayApi            5 "Gateway API",
 }
 
 /// The version that this release announces.

@@ -1,5 +1,6 @@
 //! Clusters with IPv6 alone, and with a second address family that was added later.
 
+mod gateway;
 mod https;
 
 use std::{
@@ -242,7 +243,7 @@ fn cluster_works_with_ipv6_alone() -> Result<()> {
 
 #[test]
 fn second_address_family_can_be_added() -> Result<()> {
-    let fixture = Fixture(two_nodes().start()?);
+    let fixture = Fixture(two_nodes().server_flags(&[gateway::POOL]).start()?);
     fixture.nodes_have(1)?;
     let old = PODS.split("---").nth(3).context("the Service")?;
     let old = old.replace("name: web", "name: old").replace("30080", "30081");
@@ -262,6 +263,7 @@ fn second_address_family_can_be_added() -> Result<()> {
     fixture.pods_are_ready()?;
     fixture.check_ways(2)?;
     fixture.check_https()?;
+    fixture.check_gateway()?;
     fixture.check_policy()?;
     // The next change of a Service gives it a second address, if it prefers one.
     for families in 1..=2 {

@@ -27,22 +27,27 @@ impl Fixture {
         let authority = Authority::generate("shops")?;
         fs::write(self.0.lab().directory().join("ca.pem"), &authority.certificate_pem)?;
         self.0.apply(INGRESS)?;
-        self.issue(&authority, Duration::ZERO)?;
+        self.issue("shop", &authority, Duration::ZERO)?;
         self.curl_says(&[URL], "certificate has expired")?;
-        self.issue(&authority, Duration::from_secs(3600))?;
+        self.issue("shop", &authority, Duration::from_secs(3600))?;
         self.curl_says(&[URL], "HTTP/2 200")?;
         self.curl_says(&["--http1.1", URL], "HTTP/1.1 200")?;
         self.curl_says(&["http://shop.example/hostname"], &format!("location: {URL}"))?;
         self.curl_says(&["https://other.example/"], "self-signed certificate")
     }
 
-    fn issue(&self, authority: &Authority, lifetime: Duration) -> Result<()> {
+    pub(super) fn issue(
+        &self,
+        secret: &str,
+        authority: &Authority,
+        lifetime: Duration,
+    ) -> Result<()> {
         let names = vec!["shop.example".to_owned()];
         let request = CertificateRequest::serving("shop", names, Vec::new(), Usage::Server);
         let identity = authority.issue(&CertificateRequest { lifetime, ..request })?;
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-            "metadata": {"name": "shop", "namespace": "default"},
+            "metadata": {"name": secret, "namespace": "default"},
             "stringData": {"tls.crt": identity.chain_pem, "tls.key": identity.key_pem},
         });
         self.0.apply(&secret.to_string()).map(drop)

@@ -1,0 +1,127 @@
+//! Whether the Secrets and ConfigMaps that Gateways and policies name can be used. Each is watched by
+//! its name for as long as plans ask about it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kontiki_api::Object;
+use kontiki_base::{
+    tasks::{TaskKind, Tasks},
+    tls::{Identity, Roots},
+};
+use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// An error completes a sentence about the object. It never quotes the content, which readers of a
+/// status may not see.
+type Verdict = Result<(), &'static str>;
+
+const MISSING: Verdict = Err("does not exist");
+
+pub(crate) struct Contents<T> {
+    judge: fn(&T) -> Verdict,
+    client: Client,
+    changed: Arc<Notify>,
+    tasks: Tasks,
+    watched: Mutex<BTreeMap<ObjectKey, Watched>>,
+}
+
+struct Watched {
+    tasks: Tasks,
+    /// `None` until the object has been read.
+    verdict: Arc<Mutex<Option<Verdict>>>,
+    is_asked: bool,
+    is_guessed: bool,
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        self.tasks.shutdown().cancel();
+    }
+}
+
+impl<T: Object> Contents<T> {
+    pub(crate) fn new(
+        judge: fn(&T) -> Verdict,
+        client: &Client,
+        changed: &Arc<Notify>,
+        tasks: &Tasks,
+    ) -> Contents<T> {
+        let (client, changed, tasks) = (client.clone(), changed.clone(), tasks.clone());
+        Contents { judge, client, changed, tasks, watched: Mutex::default() }
+    }
+
+    /// An object that has not been read yet passes; see [`Contents::finish_plan`].
+    pub(crate) fn check(&self, key: &ObjectKey) -> Result<(), String> {
+        let verdict = if is_possible(key) { self.verdict(key) } else { MISSING };
+        verdict.map_err(|problem| format!("it {problem}"))
+    }
+
+    fn verdict(&self, key: &ObjectKey) -> Verdict {
+        let mut all = self.watched.lock();
+        let watched = all.entry(key.clone()).or_insert_with(|| self.watch(key));
+        let verdict = *watched.verdict.lock();
+        watched.is_asked = true;
+        watched.is_guessed |= verdict.is_none();
+        verdict.unwrap_or(Ok(()))
+    }
+
+    /// Forgets what a plan has not asked about. Returns whether all its answers were known; if not,
+    /// a change is reported when they are.
+    pub(crate) fn finish_plan(&self) -> bool {
+        let mut is_known = true;
+        self.watched.lock().retain(|_, watched| {
+            is_known &= !std::mem::take(&mut watched.is_guessed);
+            std::mem::take(&mut watched.is_asked)
+        });
+        is_known
+    }
+
+    fn watch(&self, key: &ObjectKey) -> Watched {
+        let (tasks, verdict) = (self.tasks.child(), Arc::new(Mutex::new(None)));
+        let store: Store<T> = Informer::start(self.client.clone(), only(key), &tasks);
+        let (judge, latest, changed) = (self.judge, verdict.clone(), self.changed.clone());
+        store.on_change(move |change| {
+            *latest.lock() = Some(change.new.as_deref().map_or(MISSING, judge));
+            changed.notify_one();
+        });
+        let (first, changed, shutdown) = (verdict.clone(), self.changed.clone(), tasks.shutdown());
+        tasks.spawn_infallible(TaskKind::logged("gateway certificate"), async move {
+            shutdown.run_until_cancelled(store.synced()).await;
+            let mut first = first.lock();
+            *first = first.or(Some(MISSING));
+            changed.notify_one();
+        });
+        Watched { tasks, verdict, is_asked: false, is_guessed: false }
+    }
+}
+
+/// References may hold any text. A selector made of it would select another object, or be refused
+/// for ever and hold up all plans.
+fn is_possible(key: &ObjectKey) -> bool {
+    [&key.namespace, &key.name].into_iter().all(|name| {
+        name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+    })
+}
+
+/// Selects one object.
+pub(crate) fn only(key: &ObjectKey) -> ListOptions {
+    ListOptions::namespace(&key.namespace).fields(&format!("metadata.name={}", key.name))
+}
+
+pub(crate) fn certificate(secret: &Secret) -> Verdict {
+    let text = |key: &str| {
+        let bytes = secret.data.as_ref().and_then(|data| data.get(key));
+        bytes.map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned()).unwrap_or_default()
+    };
+    let identity = Identity { chain_pem: text("tls.crt"), key_pem: text("tls.key") };
+    identity.check().map_err(|_| "needs a PEM certificate in tls.crt and its key in tls.key")
+}
+
+pub(crate) fn authorities(config_map: &ConfigMap) -> Verdict {
+    let pem = config_map.data.as_ref().and_then(|data| data.get("ca.crt"));
+    let roots = Roots { pem: pem.cloned().unwrap_or_default() };
+    roots.store().map(drop).map_err(|_| "needs PEM certificates in ca.crt")
+}

@@ -1,0 +1,157 @@
+//! Decides what to write. Each plan looks at all Gateways, but only at the routes that a change concerns.
+
+mod routes;
+mod view;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use kontiki_api::{
+    Object,
+    ingress::{GATEWAY_VERSIONS, GATEWAY_VERSIONS_NAMESPACE},
+    load_balancer::{ADDRESSES_ANNOTATION, FROM_NODES, FROM_POOL},
+};
+use kontiki_client::ObjectKey;
+use kontiki_gateway::{
+    CLASS, CONTROLLER, GROUP, Gateways, Objects, class_status, service_key,
+    types::{Gateway, GatewayClass},
+};
+use kontiki_json::{Value, json};
+
+use self::{routes::Routes, view::View};
+use crate::{
+    addresses,
+    definitions::Installed,
+    infrastructure,
+    observed::Observed,
+    writes::{Write, Writer},
+};
+
+pub(crate) struct Planner<'a> {
+    installed: &'a Installed,
+    observed: &'a Observed,
+    has_pool: bool,
+    routes: Routes,
+    /// Of the last plan.
+    gateways: Option<Gateways>,
+}
+
+impl<'a> Planner<'a> {
+    pub(crate) fn new(installed: &'a Installed, observed: &'a Observed, has_pool: bool) -> Self {
+        Planner { installed, observed, has_pool, routes: Routes::default(), gateways: None }
+    }
+
+    /// `None` while a Secret or ConfigMap is being read.
+    pub(crate) fn plan(&mut self, writer: &Writer) -> Option<Vec<Write>> {
+        let (observed, now) = (self.observed, Timestamp::now());
+        // Taken first: what changes while the objects are read is part of the next plan too.
+        let changes = observed.take_changes();
+        let objects = observed.objects();
+        // A leader without the setting leaves the addresses of one that has it.
+        let has_pool = self.has_pool || objects.gateways.iter().any(|one| self.is_from_pool(one));
+        let view =
+            View { observed, writer, has_pool, hosts: addresses::hosts(&observed.nodes.list()) };
+        let gateways = Gateways::new(&objects, &view);
+        self.routes.update(changes, self.gateways.as_ref() != Some(&gateways), &gateways, &view);
+
+        let mut writes = vec![self.publish(has_pool)];
+        writes.extend(self.create_class());
+        self.services(&objects, &gateways, &view, &mut writes);
+        let (definitions, usage) = (self.installed.summary(has_pool), &self.routes.usage);
+        for one in &objects.classes {
+            writes.extend(self.status(&**one, class_status(one, &definitions, now)));
+        }
+        for one in &objects.gateways {
+            let status = gateways.gateway_status(one, usage, now);
+            writes.extend(self.status(&**one, status));
+        }
+        for one in &objects.listener_sets {
+            let status = gateways.listener_set_status(one, usage, now);
+            writes.extend(self.status(&**one, status));
+        }
+        for one in &objects.policies {
+            let status = gateways.policy_status(one, usage, &view, now);
+            writes.extend(self.status(&**one, status));
+        }
+        self.routes.statuses(self.installed, now, &mut writes);
+        self.gateways = Some(gateways);
+        let known = [observed.certificates.finish_plan(), observed.authorities.finish_plan()];
+        (known == [true; 2]).then_some(writes)
+    }
+
+    /// Users can write the annotation, so the ConfigMap has to agree.
+    fn is_from_pool(&self, gateway: &Gateway) -> bool {
+        let says_pool = |all: &Option<BTreeMap<String, String>>, key: &str| {
+            all.as_ref().and_then(|all| all.get(key)).is_some_and(|from| from == FROM_POOL)
+        };
+        self.observed.published.list().iter().any(|one| says_pool(&one.data, "addresses"))
+            && view::own_service(self.observed, gateway).is_some_and(|service| {
+                says_pool(&service.metadata.annotations, ADDRESSES_ANNOTATION)
+            })
+    }
+
+    /// The ConfigMap by which nodes know what to watch.
+    fn publish(&self, has_pool: bool) -> Write {
+        let mut data = self.installed.versions();
+        data.insert("addresses", if has_pool { FROM_POOL } else { FROM_NODES });
+        let metadata = json!({"namespace": GATEWAY_VERSIONS_NAMESPACE, "name": GATEWAY_VERSIONS});
+        Write::apply(&self.observed.published, json!({"metadata": metadata, "data": data}))
+    }
+
+    fn create_class(&self) -> Option<Write> {
+        if self.observed.classes.get(&ObjectKey::new("", CLASS)).is_some() {
+            return None;
+        }
+        let class = json!({
+            "apiVersion": self.api_version::<GatewayClass>(),
+            "kind": GatewayClass::KIND,
+            "metadata": {"name": CLASS},
+            "spec": {"controllerName": CONTROLLER},
+        });
+        Some(Write::create(self.installed.path(GatewayClass::KIND, &ObjectKey::default())?, &class))
+    }
+
+    /// The garbage collector removes the Service of a deleted Gateway, and the slices of a Service.
+    fn services(
+        &self,
+        objects: &Objects,
+        gateways: &Gateways,
+        view: &View<'_>,
+        writes: &mut Vec<Write>,
+    ) {
+        let Observed { services, slices, classes, .. } = self.observed;
+        let accepted = gateways.accepted();
+        let ports: BTreeMap<_, _> =
+            accepted.iter().map(|it| (it.gateway.uid(), &it.ports)).collect();
+        let api_version = self.api_version::<Gateway>();
+        for gateway in objects.gateways.iter().filter(|gateway| !gateway.is_deleting()) {
+            let service = services.get(&service_key(gateway));
+            if service
+                .as_ref()
+                .is_some_and(|it| it.is_deleting() || !infrastructure::is_owned_by(it, gateway))
+            {
+                continue;
+            }
+            let class = classes.get(&ObjectKey::new("", &gateway.spec.gateway_class_name));
+            let is_foreign = class.is_some_and(|class| class.spec.controller_name != CONTROLLER);
+            if let Some(ports) = ports.get(gateway.uid()).filter(|ports| !ports.is_empty()) {
+                let wanted = infrastructure::service(gateway, &api_version, ports);
+                writes.push(Write::apply(services, wanted));
+                let wanted = service.iter().flat_map(|it| infrastructure::slices(it, &view.hosts));
+                writes.extend(wanted.map(|slice| Write::apply(slices, slice)));
+            } else if is_foreign || !view.has_pool {
+                // With a pool, a typing error in a Gateway does not take its address away.
+                writes.extend(service.as_deref().map(Write::delete));
+            }
+        }
+    }
+
+    fn status<T: Object>(&self, object: &T, new: Option<Value>) -> Option<Write> {
+        let (new, path) = (new?, self.installed.path(T::KIND, &ObjectKey::from_object(object))?);
+        Some(Write::status(&path, object.metadata(), &new))
+    }
+
+    fn api_version<T: Object>(&self) -> String {
+        format!("{GROUP}/{}", self.installed.versions().get(T::RESOURCE).unwrap_or(&T::VERSION))
+    }
+}
