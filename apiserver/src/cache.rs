@@ -361,7 +361,12 @@ impl ObjectReader for Caches {
     }
 
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Bytes> {
-        let objects = self.in_namespace(group, resource, namespace);
+        let objects = match self.custom(group, resource).first() {
+            Some(custom) if self.served(group, resource).is_none() => {
+                self.objects_of(custom, namespace)
+            }
+            _ => self.in_namespace(group, resource, namespace),
+        };
         objects.iter().map(|object| object.json()).collect()
     }
 

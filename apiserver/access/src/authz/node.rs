@@ -6,15 +6,23 @@
 //! checks request bodies.
 //!
 //! Nodes may also see and change the local volumes that they make, and read what they need to serve
-//! Ingress, which is in no ClusterRole.
+//! Ingress and Gateways, which is in no ClusterRole.
 
+mod gateway;
 mod ingress;
+#[cfg(test)]
+mod tests;
 mod volumes;
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
 use k8s_openapi::api::{core::v1::Pod, rbac::v1::PolicyRule};
-use kontiki_api::{Object, PodReferences, pod_network};
+use kontiki_api::{
+    Object, PodReferences,
+    ingress::{GATEWAY_VERSIONS, GATEWAY_VERSIONS_NAMESPACE},
+    pod_network,
+};
+use kontiki_routing::challenges;
 
 use super::{attributes::Attributes, bootstrap_policy, rbac::rule_allows};
 use crate::ObjectReader;
@@ -27,6 +35,12 @@ const DNS_SETTINGS: (&str, &str) = ("kube-system", "kube-dns");
 /// The ConfigMap with the mode of the pod network.
 const POD_NETWORK: (&str, &str) = (pod_network::NAMESPACE, pod_network::CONFIG_MAP);
 
+/// The ConfigMap with the installed versions of Gateway API.
+const GATEWAY_API: (&str, &str) = (GATEWAY_VERSIONS_NAMESPACE, GATEWAY_VERSIONS);
+
+/// The ConfigMap with the answers to ACME challenges, which are public.
+const ACME_CHALLENGES: (&str, &str) = (challenges::NAMESPACE, challenges::CONFIG_MAP);
+
 static RULES: LazyLock<Vec<PolicyRule>> =
     LazyLock::new(|| bootstrap_policy::rules_of("system:node"));
 
@@ -35,6 +49,7 @@ pub fn allows(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
     let Some(node) = attributes.user.node_name() else { return false };
     if volumes::is_of_own_local_volume(node, attributes, objects)
         || ingress::reads_rules(attributes)
+        || gateway::reads_rules(attributes)
     {
         return true;
     }
@@ -49,6 +64,12 @@ pub fn allows(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
         references(node, attributes.namespace, objects)
             .any(|references| names(&references).contains(attributes.name))
     };
+    let is_for_routes = || {
+        !attributes.namespace.is_empty()
+            && !attributes.name.is_empty()
+            && ingress::serves(node, objects)
+            && (ingress::needs(attributes, objects) || gateway::needs(attributes, objects))
+    };
     match (attributes.group, attributes.resource, attributes.subresource) {
         ("", "nodes", _) => reads || attributes.verb == "create" || attributes.name == node,
         ("coordination.k8s.io", "leases", _) => {
@@ -58,8 +79,10 @@ pub fn allows(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
                 && (matches!(attributes.verb, "create" | "get") || attributes.name == node)
         }
         ("", "configmaps", _) => {
-            [DNS_SETTINGS, POD_NETWORK].contains(&(attributes.namespace, attributes.name))
+            [DNS_SETTINGS, POD_NETWORK, GATEWAY_API, ACME_CHALLENGES]
+                .contains(&(attributes.namespace, attributes.name))
                 || pods_refer_to(|references| &references.config_maps)
+                || is_for_routes()
         }
         ("", "persistentvolumeclaims", _) => {
             pods_refer_to(|references| &references.persistent_volume_claims)
@@ -68,7 +91,7 @@ pub fn allows(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
         ("", "secrets", _) => {
             pods_refer_to(|references| &references.secrets)
                 || volumes::need_secret(node, attributes.namespace, attributes.name, objects)
-                || ingress::needs_secret(node, attributes.namespace, attributes.name, objects)
+                || is_for_routes()
         }
         ("", "serviceaccounts", _) => pods_refer_to(|references| &references.service_accounts),
         ("resource.k8s.io", "resourceclaims", _) => {
