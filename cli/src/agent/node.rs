@@ -85,9 +85,9 @@ pub(crate) fn start(
     if let Some(disabled) = identity.cluster.disabled.as_ref().filter(|all| !all.is_empty()) {
         tracing::info!(?disabled, "the cluster has disabled components of its nodes");
     }
-    let options = config.ingress.options(&identity.name);
+    let options = config.ingress.options(&identity.name, &identity.cluster.cluster_domain);
     if !identity.cluster.runs(Component::Ingress) {
-        options.handover.retain(&[]);
+        options.handover.retain(|_| false);
         return channels;
     }
     let objects = kontiki_ingress::Objects { services, slices, nodes };

@@ -1,6 +1,8 @@
 //! Scheduler and controllers of a server. Each uses the API with its own user and is active only while
 //! this member is the leader.
 
+use std::sync::Arc;
+
 use kontiki_api::{cluster_version::Feature, user::UserInfo};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::{
@@ -20,6 +22,8 @@ use super::controller_history::ControllerHistory;
 
 const SCHEDULER: TaskKind = TaskKind::vital("scheduler");
 const CONTROLLERS: TaskKind = TaskKind::vital("controllers");
+const GATEWAYS: TaskKind = TaskKind::logged("gateway controller");
+const ACME: TaskKind = TaskKind::logged("acme");
 
 /// Starts all that are not disabled.
 pub(super) fn start(
@@ -41,6 +45,16 @@ pub(super) fn start(
         );
         tasks.spawn_infallible(SCHEDULER, service.run(tasks.clone()));
     }
+    let manager = client("system:kube-controller-manager");
+    if let Some(options) = config.acme.clone() {
+        let orders = kontiki_acme::run(options, manager.clone(), fence.clone(), tasks.clone());
+        tasks.spawn_infallible(ACME, orders);
+    }
+    // No controller manager of another installation would take its place.
+    let options = gateway_options(config, prepared, store);
+    let gateways =
+        kontiki_gateway_controller::Service::new(options, manager.clone(), fence.clone());
+    tasks.spawn_infallible(GATEWAYS, gateways.run(tasks.clone()));
     if !config.disabled.contains(&Component::Controllers) {
         let service = kontiki_controllers::Service::new(
             kontiki_controllers::Options {
@@ -49,7 +63,7 @@ pub(super) fn start(
                 renewals: renewals(store),
                 ..controller_options(config, prepared)
             },
-            client("system:kube-controller-manager"),
+            manager,
             fence,
         );
         let service = service.following(api.used_definitions());
@@ -64,6 +78,20 @@ pub(super) fn start(
 fn renewals(store: &Store) -> Renewals {
     let store = store.clone();
     Renewals::rare_while(move || Feature::RareRenewals.is_allowed_by(store.cluster_version()))
+}
+
+fn gateway_options(
+    config: &Server,
+    prepared: &Prepared,
+    store: &Store,
+) -> kontiki_gateway_controller::Options {
+    let store = store.clone();
+    kontiki_gateway_controller::Options {
+        is_enabled: !config.disabled.contains(&Component::Gateway)
+            && prepared.state.cluster.runs(Component::Ingress),
+        has_pool: !config.load_balancer_pool.is_empty(),
+        is_allowed: Arc::new(move || Feature::GatewayApi.is_allowed_by(store.cluster_version())),
+    }
 }
 
 fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controllers::Options {

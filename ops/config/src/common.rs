@@ -4,6 +4,7 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_files::DATA_DIR;
+use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_kubelet::pod::admission::sysctl::Allowlist;
 
 use crate::{
@@ -107,13 +108,17 @@ impl Common {
         resources: &ResourceSettings,
         ingress: &IngressSettings,
         worker: &WorkerSettings,
+        server_ports: &[u16],
     ) -> Result<Common> {
         let node_name = node_name(settings.node_name.clone())?;
         let eviction = Eviction::from_settings(eviction)?;
+        let joined = settings.join.as_deref().map(|host| with_port(host, API_PORT));
+        let joined = joined.and_then(|server| server.rsplit_once(':')?.1.parse::<u16>().ok());
+        let own_ports = [server_ports, &[settings.kubelet_port()][..], joined.as_slice()].concat();
         Ok(Common {
             resources: Resources::from_settings(resources, &eviction.hard)?,
             eviction,
-            ingress: Ingress::from_settings(ingress)?,
+            ingress: Ingress::from_settings(ingress, own_ports)?,
             worker: Worker::from_settings(worker, settings.container_runtime_endpoint.as_deref())?,
             kubelet_port: settings.kubelet_port(),
             pod_logs_dir: settings.pod_logs_dir(),
@@ -145,6 +150,7 @@ pub fn agent(settings: AgentSettings) -> Result<Common> {
         &settings.resources,
         &settings.ingress,
         &settings.worker,
+        &[],
     )
 }
 

@@ -11,6 +11,7 @@ use crate::list;
 pub enum Component {
     Scheduler,
     Controllers,
+    Gateway,
     Proxy,
     Dns,
     Ingress,
@@ -32,13 +33,14 @@ pub(crate) fn parse(names: Option<&[String]>) -> Result<Disabled> {
         match name.as_str() {
             "scheduler" => own.push(Component::Scheduler),
             "controllers" => own.push(Component::Controllers),
+            "gateway" => own.push(Component::Gateway),
             "proxy" => of_nodes.push(Component::Proxy),
             "dns" => of_nodes.push(Component::Dns),
             "ingress" => of_nodes.push(Component::Ingress),
             "none" => has_none = true,
             _ => anyhow::bail!(
-                "--disable {name:?} is unknown; scheduler, controllers, proxy, dns and ingress can \
-                 be disabled"
+                "--disable {name:?} is unknown; scheduler, controllers, gateway, proxy, dns and \
+                 ingress can be disabled"
             ),
         }
     }
@@ -58,7 +60,7 @@ mod tests {
         let read = |text: &str| parse(Some(&Vec::from_iter(text.split(',').map(str::to_owned))));
         for (text, own, of_nodes) in [
             ("", vec![], None),
-            ("scheduler", vec![Scheduler], None),
+            ("scheduler,gateway", vec![Scheduler, Gateway], None),
             ("dns,controllers,proxy", vec![Controllers], Some(vec![Dns, Proxy])),
             ("none", vec![], Some(vec![])),
         ] {

@@ -21,6 +21,10 @@ settings! {
         ingress_access_log: String, "FILE", prose "none";
         /// Proxies in front of Ingress whose X-Forwarded headers are believed
         ingress_trusted_proxies: Vec<String>, "CIDRS", prose "none";
+        /// Load balancers in front of Ingress whose connections begin with a PROXY protocol header
+        ingress_proxy_protocol_from: Vec<String>, "CIDRS", prose "none";
+        /// Let Ingresses and routes use Services of type ExternalName as backends
+        ingress_external_names: bool;
     }
 }
 
@@ -30,11 +34,18 @@ pub struct Ingress {
     https_port: Option<u16>,
     access_log: Option<Destination>,
     trusted_proxies: Vec<IpNet>,
+    proxy_protocol_from: Vec<IpNet>,
+    external_names: bool,
+    own_ports: Vec<u16>,
     handover: Handover,
 }
 
 impl Ingress {
-    pub(super) fn from_settings(settings: &IngressSettings) -> Result<Ingress> {
+    /// `own_ports` are Kontiki's, which no address in a route may reach.
+    pub(super) fn from_settings(
+        settings: &IngressSettings,
+        own_ports: Vec<u16>,
+    ) -> Result<Ingress> {
         let port = |port: u16| (port > 0).then_some(port);
         let http_port = port(settings.ingress_http_port());
         let https_port = port(settings.ingress_https_port());
@@ -43,7 +54,9 @@ impl Ingress {
             "--ingress-http-port and --ingress-https-port {} must differ",
             https_port.unwrap_or_default()
         );
-        let trusted = settings.ingress_trusted_proxies.as_deref().unwrap_or_default();
+        let ranges = |flag: &str, texts: &Option<Vec<String>>| {
+            texts.iter().flatten().map(|text| range(flag, text)).collect::<Result<Vec<_>>>()
+        };
         Ok(Ingress {
             http_port,
             https_port,
@@ -52,7 +65,16 @@ impl Ingress {
                     if path == "-" { Destination::Stdout } else { Destination::File(path.into()) }
                 },
             ),
-            trusted_proxies: trusted.iter().map(|text| range(text)).collect::<Result<_>>()?,
+            trusted_proxies: ranges(
+                "--ingress-trusted-proxies",
+                &settings.ingress_trusted_proxies,
+            )?,
+            proxy_protocol_from: ranges(
+                "--ingress-proxy-protocol-from",
+                &settings.ingress_proxy_protocol_from,
+            )?,
+            external_names: settings.ingress_external_names.unwrap_or(false),
+            own_ports,
             handover: Handover::default(),
         })
     }
@@ -63,24 +85,29 @@ impl Ingress {
         self.handover = Handover::begin(handover::directory(data_dir), ports);
     }
 
-    pub fn options(&self, node_name: &str) -> kontiki_ingress::Options {
+    pub fn options(&self, node_name: &str, cluster_domain: &str) -> kontiki_ingress::Options {
         kontiki_ingress::Options {
             node_name: node_name.to_owned(),
             http_port: self.http_port,
             https_port: self.https_port,
             access_log: self.access_log.clone(),
             trusted_proxies: self.trusted_proxies.clone(),
+            proxy_protocol_from: self.proxy_protocol_from.clone(),
+            external_names: self.external_names,
+            cluster_domain: cluster_domain.to_owned(),
+            own_ports: self.own_ports.clone(),
             handover: self.handover.clone(),
         }
     }
 }
 
 /// A range, or one address.
-fn range(text: &str) -> Result<IpNet> {
+fn range(flag: &str, text: &str) -> Result<IpNet> {
     let address = || text.parse::<IpAddr>().ok().map(IpNet::from);
-    text.parse().ok().or_else(address).with_context(|| {
-        format!("--ingress-trusted-proxies {text:?} is no range of addresses like 10.0.0.0/8")
-    })
+    text.parse()
+        .ok()
+        .or_else(address)
+        .with_context(|| format!("{flag} {text:?} is no range of addresses like 10.0.0.0/8"))
 }
 
 #[cfg(test)]
@@ -95,7 +122,9 @@ mod tests {
                 ingress_https_port: https,
                 ..IngressSettings::default()
             };
-            Ingress::from_settings(&settings).ok().map(|it| (it.http_port, it.https_port))
+            Ingress::from_settings(&settings, Vec::new())
+                .ok()
+                .map(|it| (it.http_port, it.https_port))
         };
         assert_eq!(ports(None, None), Some((Some(80), Some(443))));
         assert_eq!(ports(Some(8080), Some(0)), Some((Some(8080), None)));
@@ -105,6 +134,7 @@ mod tests {
 
     #[test]
     fn trusted_proxies_are_ranges_or_addresses() {
+        let range = |text: &str| range("--ingress-trusted-proxies", text);
         assert_eq!(range("10.0.0.1").unwrap().to_string(), "10.0.0.1/32");
         let error = range("balancer").unwrap_err().to_string();
         assert!(error.starts_with("--ingress-trusted-proxies \"balancer\" is no"), "{error}");

@@ -8,6 +8,7 @@
 //! default, help and line in the manual come from that row; `table.rs` describes the columns.
 
 mod access;
+mod acme;
 mod autoscaler;
 pub mod backups;
 mod cluster;

@@ -29,6 +29,7 @@ const TOPICS: &[(&str, &str)] = &[
         "Users, admission and audit",
         "anonymous- authorization- oidc- token-auth- cluster-signing- audit- enable-admission- disable-admission-",
     ),
+    ("Certificates for Ingresses and Gateways", "acme"),
     ("Clouds", "cloud-provider node-external-ip provider-id"),
     ("Limits of the API", "enable-priority- max-mutating- max-requests-"),
     ("Store", "cluster-version discard- election- heartbeat- retention- snapshot- watch-"),

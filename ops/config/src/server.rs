@@ -15,6 +15,7 @@ use kontiki_raft::Retention;
 
 use crate::{
     access::{Access, AccessSettings},
+    acme::AcmeSettings,
     autoscaler::AutoscalerSettings,
     backups::{BackupSettings, Backups},
     cluster::{self, ClusterSettings},
@@ -44,6 +45,7 @@ settings! {
             autoscaler: AutoscalerSettings,
             load_balancer: LoadBalancerSettings,
             backups: BackupSettings,
+            acme: AcmeSettings,
         }
         /// Address to listen on
         bind_address: IpAddr, "IP", prose "all of the host's";
@@ -106,8 +108,8 @@ settings! {
         heartbeat_interval: Duration, "TIME", default "100ms";
         /// Shortest time without a heartbeat of the leader after which an election starts
         election_timeout: Duration, "TIME", default "200ms";
-        /// Components that another installation provides: scheduler and controllers of this server;
-        /// proxy, dns and ingress of all nodes, which none enables again
+        /// Components that another installation provides: scheduler, controllers and gateway of this
+        /// server; proxy, dns and ingress of all nodes, which none enables again
         disable: Vec<String>, "NAMES";
         /// Controllers to run: * for all, NAME for one, -NAME for all but one
         controllers: Vec<String>, "NAMES", default "*", with allow_hyphen_values;
@@ -151,6 +153,7 @@ pub struct Server {
     pub load_balancer_pool: Vec<AddressRange>,
     pub vip: Option<IpAddr>,
     pub backups: Backups,
+    pub acme: Option<kontiki_acme::Options>,
 }
 
 impl Server {
@@ -188,6 +191,7 @@ impl Server {
             watch_progress_notify_interval,
             vip: settings.load_balancer.vip(&cluster)?,
             backups: Backups::from_settings(&settings.backups)?,
+            acme: settings.acme.options(&cluster)?,
             load_balancer_pool: settings.load_balancer.pool(&cluster)?,
             with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only && !is_witness,
             is_witness,
@@ -211,6 +215,7 @@ impl Server {
                 &settings.resources,
                 &settings.ingress,
                 &settings.worker,
+                &[api_port, store_port, peer_port],
             )?,
         })
     }
@@ -441,6 +446,8 @@ mod tests {
                 "--load-balancer-pool needs the built-in proxy",
             ),
             ("witness: true\nstore-only: true", "--witness and --store-only exclude each other"),
+            ("acme-ca-file: ca.pem", "--acme-ca-file goes with --acme"),
+            ("acme: letsencrypt\ndisable: [ingress]", "--acme needs the built-in Ingress"),
             ("disable: [kubelet]", "--disable \"kubelet\" is unknown"),
             ("election-timeout: 60ms", "--election-timeout 60ms must be at least twice"),
         ];
@@ -453,6 +460,14 @@ mod tests {
             let error = server(&yaml).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{yaml}: {error}");
         }
+    }
+
+    #[test]
+    fn ingress_knows_the_ports_that_routes_must_not_reach() {
+        let server =
+            server("node-name: a\napi-port: 1\nkubelet-port: 2\njoin: '[fd00::1]:3'").unwrap();
+        let options = server.common.ingress.options("a", "cluster.local");
+        assert_eq!(options.own_ports, [1, 2379, 2380, 2, 3]);
     }
 
     #[test]
