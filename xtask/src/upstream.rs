@@ -10,14 +10,14 @@ use crate::{
     packages, setup,
 };
 
-/// `cargo xtask upstream ARGUMENTS`. The e2e suite gets the optimised product, unless `KONTIKI_BIN` names
+/// `cargo xtask upstream ARGUMENTS`. The suites get the optimised product, unless `KONTIKI_BIN` names
 /// another.
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
-    let is_e2e = arguments.first().is_some_and(|first| first == "e2e");
-    setup::for_builds(environment, if is_e2e { &[packages::NODE] } else { &[] })?;
+    let is_suite = arguments.first().is_some_and(|first| first == "e2e" || first == "gateway");
+    setup::for_builds(environment, if is_suite { &[packages::NODE] } else { &[] })?;
     Profile::Dev.build(environment, &["kontiki-upstream"])?;
     let mut command = Command::new(Profile::Dev.binary(environment, "kontiki-upstream"));
-    if is_e2e && std::env::var_os("KONTIKI_BIN").is_none() {
+    if is_suite && std::env::var_os("KONTIKI_BIN").is_none() {
         Profile::Release.build(environment, &["kontiki-cli"])?;
         command.env("KONTIKI_BIN", Profile::Release.binary(environment, "kontiki"));
     }

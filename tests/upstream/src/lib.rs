@@ -1,11 +1,13 @@
 //! Lets Kubernetes itself judge Kontiki: its API server by [`sequences`] of requests and by a table of
-//! [`rights`], and its own tests by [`e2e`]. What they have found is [`kept`].
+//! [`rights`], and its own tests by [`e2e`] and [`gateway`]. What they have found is [`kept`].
 
 pub mod e2e;
+pub mod gateway;
 pub mod kept;
 pub mod rights;
 pub mod sequences;
 pub mod server;
+mod suite;
 
 use std::io::Write;
 

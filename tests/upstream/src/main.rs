@@ -5,7 +5,7 @@ use std::{io::Write, path::PathBuf, process::ExitCode};
 use anyhow::Result;
 use clap::{Args, Parser};
 use kontiki_upstream::{
-    e2e, kept, rights, say, sequences,
+    e2e, gateway, kept, rights, say, sequences,
     server::{Pair, Server},
 };
 
@@ -28,6 +28,8 @@ enum Command {
     },
     /// Run the e2e suite of Kubernetes on three servers and two workers in the lab
     E2e(e2e::Options),
+    /// Run the conformance suite of Gateway API on one server and two workers in the lab
+    Gateway(gateway::Options),
 }
 
 #[derive(Args)]
@@ -76,5 +78,6 @@ fn run(command: Command) -> Result<bool> {
             Ok(surprises.is_empty())
         }),
         Command::E2e(options) => e2e::run(&options),
+        Command::Gateway(options) => gateway::run(&options),
     }
 }
