@@ -1,0 +1,96 @@
+//! What callers tell about the cluster, and the Service through which a Gateway is reached.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use kontiki_api::Object;
+use kontiki_base::digest;
+use kontiki_client::ObjectKey;
+
+use crate::types::{BackendTlsPolicy, Gateway, GatewayClass, ListenerSet, ReferenceGrant};
+
+/// The label that names the Gateway for which an object was created.
+pub const GATEWAY_NAME_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
+
+/// All objects of Gateway API but routes, in any order and of any controller.
+#[derive(Clone, Debug, Default)]
+pub struct Objects {
+    pub classes: Vec<Arc<GatewayClass>>,
+    pub gateways: Vec<Arc<Gateway>>,
+    pub listener_sets: Vec<Arc<ListenerSet>>,
+    pub grants: Vec<Arc<ReferenceGrant>>,
+    pub policies: Vec<Arc<BackendTlsPolicy>>,
+}
+
+/// Where clients reach a Gateway. Nodes may leave the lists empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Addresses {
+    /// The cluster has no pool, so all Gateways have the addresses of the nodes.
+    Shared(Vec<IpAddr>),
+    /// From the pool.
+    Own(Vec<IpAddr>),
+    /// Why the pool has given it none.
+    NotAssigned(String),
+    /// Why the pool cannot give it those that it asks for.
+    NotUsable(String),
+}
+
+/// The objects that those of Gateway API refer to.
+///
+/// Only the leader has to implement the checks. Their errors change conditions and nothing else,
+/// so that nodes and API servers come to the same listeners without them.
+pub trait Cluster {
+    fn namespace_labels(&self, name: &str) -> Option<BTreeMap<String, String>>;
+
+    fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
+
+    fn addresses(&self, gateway: &Gateway) -> Addresses;
+
+    /// Whether a Secret has a certificate and its key.
+    fn check_certificate(&self, _secret: &ObjectKey) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Whether a ConfigMap has a certificate in `ca.crt`.
+    fn check_authorities(&self, _config_map: &ObjectKey) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Whether the Gateway's Service has got a port.
+    fn check_port(&self, _gateway: &Gateway, _port: u16, _udp: bool) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// The Service of a Gateway. The hash keeps shortened names apart, and a restored Gateway from the
+/// Service of its predecessor.
+pub fn service_key(gateway: &Gateway) -> ObjectKey {
+    let start: String = gateway.name().replace('.', "-").chars().take(46).collect();
+    let hash = digest::sha256_hex(gateway.uid());
+    ObjectKey::new(gateway.namespace(), format!("gateway-{start}-{}", &hash[..8]))
+}
+
+/// The Service of a Gateway, unless another object owns it.
+pub(crate) fn own_service(gateway: &Gateway, cluster: &dyn Cluster) -> Option<Arc<Service>> {
+    cluster.service(&service_key(gateway)).filter(|service| {
+        service.metadata.owner_references.iter().flatten().any(|owner| owner.uid == gateway.uid())
+    })
+}
+
+/// A port of a Service, which may have one number for both TCP and UDP.
+pub(crate) fn service_port(service: &Service, number: u16, udp: bool) -> Option<&ServicePort> {
+    let protocol = if udp { "UDP" } else { "TCP" };
+    service.spec.as_ref()?.ports.iter().flatten().find(|port| {
+        port.port == i32::from(number) && port.protocol.as_deref().unwrap_or("TCP") == protocol
+    })
+}
+
+/// Objects in the order in which they win conflicts: by age, then by `namespace/name`.
+pub(crate) fn oldest_first<T: Object>(objects: &[Arc<T>]) -> Vec<&Arc<T>> {
+    let mut sorted: Vec<&Arc<T>> = objects.iter().collect();
+    sorted.sort_by_cached_key(|one| {
+        let created = one.metadata().creation_timestamp.as_ref().map(|time| time.0);
+        (created, format!("{}/{}", one.namespace(), one.name()))
+    });
+    sorted
+}

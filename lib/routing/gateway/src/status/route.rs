@@ -1,0 +1,144 @@
+//! The status of a route, and what routes add to the status of other objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use kontiki_client::ObjectKey;
+use kontiki_json::Value;
+use kontiki_routing::ListenerId;
+
+use super::conditions::{Condition, Entry, PARTIALLY_INVALID, Writer};
+use crate::{
+    attachment,
+    backends::{Backends, Origination},
+    cluster::Cluster,
+    gateways::Gateways,
+    problem::{Problem, Reason},
+    rules,
+    types::{Route, Rule},
+};
+
+/// The limit of the definitions.
+const PARENTS_MAX: usize = 32;
+
+/// What became of one route.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Report {
+    parents: Vec<Entry>,
+    listeners: Vec<ListenerId>,
+    /// Each Service to which a BackendTLSPolicy would apply, with the Gateway that uses it.
+    uses: Vec<(ObjectKey, ObjectKey)>,
+}
+
+impl Report {
+    /// The new status of the route that this report was made from.
+    pub fn status(&self, route: &dyn Route, now: Timestamp) -> Option<Value> {
+        let list = ("parents", "parentRef", PARENTS_MAX);
+        Writer::new(route.meta(), now).entries(&route.status().value(), list, &self.parents)
+    }
+}
+
+impl Gateways {
+    /// Judges one route. The result depends on no other route.
+    pub fn report(&self, route: &dyn Route, cluster: &dyn Cluster) -> Report {
+        let parents = attachment::parents(self, route, cluster);
+        if parents.is_empty() {
+            return Report::default();
+        }
+        let backends = Backends::new(self, route, Origination::Anonymous, cluster);
+        let (invalid, is_all_invalid) = invalid_rules(route, &backends);
+        let named = route.spec().rules.iter().flat_map(Rule::backends);
+        let services: BTreeSet<ObjectKey> = named.flat_map(|one| backends.permitted(one)).collect();
+        let mut entries = Vec::with_capacity(parents.len());
+        let (mut listeners, mut users) = (BTreeSet::new(), BTreeSet::new());
+        for parent in parents {
+            let refusal = parent.attachments.as_ref().err();
+            let refusal = refusal.or(invalid.as_ref().filter(|_| is_all_invalid));
+            let attached = parent.attachments.iter().flatten().map(|(listener, _)| listener);
+            let origination =
+                attached.clone().map(|one| Origination::new(parent.merged, one)).max();
+            let origination = origination.unwrap_or(Origination::Anonymous);
+            let unresolved = unresolved(route, &Backends::new(self, route, origination, cluster));
+            let mut conditions = vec![
+                Condition::true_unless("Accepted", refusal.cloned()),
+                Condition::true_unless("ResolvedRefs", unresolved),
+            ];
+            if refusal.is_none() {
+                let partly = invalid.clone();
+                conditions
+                    .extend(partly.map(|one| Condition::true_because(PARTIALLY_INVALID, one)));
+                listeners.extend(attached.map(|listener| listener.id.clone()));
+                if origination != Origination::Never {
+                    users.insert(ObjectKey::from_object(&*parent.merged.gateway));
+                }
+            }
+            entries.push((parent.reference.clone(), conditions));
+        }
+        let uses = services.iter().flat_map(|to| users.iter().map(|by| (to.clone(), by.clone())));
+        Report { parents: entries, listeners: Vec::from_iter(listeners), uses: uses.collect() }
+    }
+}
+
+/// What is wrong with the rules of a route, and whether none is valid.
+fn invalid_rules(route: &dyn Route, backends: &Backends<'_>) -> (Option<Problem>, bool) {
+    let all = &route.spec().rules;
+    let (mut reason, mut messages) = (None, Vec::new());
+    for (index, rule) in all.iter().enumerate() {
+        if let (_, Some(problem)) = rules::translate(rule, route.kind(), backends) {
+            reason = reason.or(Some(problem.reason));
+            // The specification prescribes the first two words.
+            messages.push(format!("Dropped Rule {index}: {}", problem.message));
+        }
+    }
+    (reason.map(|reason| reason.with(messages.join(". "))), messages.len() == all.len())
+}
+
+/// The first reference of a route that is not valid.
+fn unresolved(route: &dyn Route, backends: &Backends<'_>) -> Option<Problem> {
+    route.spec().rules.iter().find_map(|rule| {
+        rule.backends().find_map(|backend| backends.resolve(backend).err()).or_else(|| {
+            let kind = rule.all_filters().find_map(|one| one.extension_ref.as_ref())?.full_kind();
+            Some(Reason::InvalidKind.with(format!("Kontiki has no filters of the kind {kind}")))
+        })
+    })
+}
+
+/// The sum of the reports of all routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    listeners: BTreeMap<ListenerId, usize>,
+    uses: BTreeMap<(ObjectKey, ObjectKey), usize>,
+}
+
+impl Usage {
+    pub fn add(&mut self, report: &Report) {
+        count(&mut self.listeners, &report.listeners, 1);
+        count(&mut self.uses, &report.uses, 1);
+    }
+
+    /// Takes back a report that was added.
+    pub fn remove(&mut self, report: &Report) {
+        count(&mut self.listeners, &report.listeners, -1);
+        count(&mut self.uses, &report.uses, -1);
+    }
+
+    pub(super) fn attached_routes(&self, listener: &ListenerId) -> usize {
+        self.listeners.get(listener).copied().unwrap_or_default()
+    }
+
+    /// The Gateways with a route to a Service.
+    pub(super) fn gateways(&self, service: &ObjectKey) -> Vec<&ObjectKey> {
+        let uses = self.uses.range((service.clone(), ObjectKey::default())..).map(|(key, _)| key);
+        uses.take_while(|(used, _)| used == service).map(|(_, gateway)| gateway).collect()
+    }
+}
+
+fn count<K: Clone + Ord>(counts: &mut BTreeMap<K, usize>, keys: &[K], change: isize) {
+    for key in keys {
+        let count = counts.entry(key.clone()).or_default();
+        *count = count.saturating_add_signed(change);
+        if *count == 0 {
+            counts.remove(key);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Translates one route into the model of the proxy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kontiki_routing::{Host, Kind, ListenerId, Source, listener::StreamRoute};
+
+use crate::{
+    attachment,
+    backends::{Backends, Origination},
+    cluster::Cluster,
+    gateways::Gateways,
+    rules,
+    types::{Route, RouteKind},
+};
+
+/// What nodes serve of one route. It becomes several if its listeners differ in TLS to backends.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Translated {
+    pub routes: Vec<kontiki_routing::Route>,
+    pub streams: Vec<StreamRoute>,
+}
+
+impl Gateways {
+    /// Translates one route. The result depends on no other route.
+    pub fn translate(&self, route: &dyn Route, cluster: &dyn Cluster) -> Translated {
+        let mut groups = BTreeMap::<Origination<'_>, BTreeSet<(ListenerId, Host)>>::new();
+        for parent in attachment::parents(self, route, cluster) {
+            let attachments = parent.attachments.into_iter().flatten();
+            for (listener, hosts) in attachments.filter(|(one, _)| one.socket.is_some()) {
+                let group = groups.entry(Origination::new(parent.merged, listener)).or_default();
+                group.extend(hosts.into_iter().map(|host| (listener.id.clone(), host)));
+            }
+        }
+        let kind = match route.kind() {
+            RouteKind::Http => Kind::HttpRoute,
+            RouteKind::Grpc => Kind::GrpcRoute,
+            RouteKind::Tls => Kind::TlsRoute,
+            RouteKind::Tcp => Kind::TcpRoute,
+            RouteKind::Udp => Kind::UdpRoute,
+        };
+        let created = route.meta().creation_timestamp.as_ref().map(|time| time.0);
+        let mut translated = Translated::default();
+        for (origination, hosts) in groups {
+            let backends = Backends::new(self, route, origination, cluster);
+            let (source, hosts) = (Source { kind, key: route.key() }, Vec::from_iter(hosts));
+            let written = route.spec().rules.iter();
+            if matches!(kind, Kind::HttpRoute | Kind::GrpcRoute) {
+                let rules = written.map(|one| rules::translate(one, route.kind(), &backends).0);
+                let rules = rules.collect();
+                translated.routes.push(kontiki_routing::Route { source, created, hosts, rules });
+            } else {
+                let named = written.flat_map(|rule| &rule.backend_refs);
+                let weighted =
+                    named.map(|one| (backends.destination(one), one.weight.unwrap_or(1)));
+                let backends = weighted.filter(|(_, weight)| *weight > 0).collect();
+                translated.streams.push(StreamRoute { source, created, hosts, backends });
+            }
+        }
+        translated
+    }
+}
