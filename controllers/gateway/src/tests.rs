@@ -13,7 +13,7 @@ use kontiki_fake_api::Error;
 use kontiki_json::{Value, json};
 
 use self::world::{DEFINITIONS, Plural, World, options};
-use crate::Options;
+use crate::{Options, writes::BATCH_MAX};
 
 fn gateway(protocol: &str, port: u16) -> Value {
     let listener = json!({"name": "main", "protocol": protocol, "port": port});
@@ -220,4 +220,21 @@ async fn listener_status_follows_its_secret_and_is_steady_when_the_leader_change
     world.patch_first("gateways", https("tls,no name")).await;
     assert_eq!(reason(&world), "InvalidCertificateRef");
     assert!(!world.api.is_watched(Plural("secrets")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_batch_of_refused_writes_holds_up_no_other() {
+    let mut world = World::new();
+    world.api.intercept(|request, _| {
+        request.path.contains("/denied-").then(|| Err(Error::new(403, "Forbidden", "denied")))
+    });
+    world.create("gateways", "web", gateway("HTTP", 80)).await;
+    let routes = "/apis/gateway.networking.k8s.io/v1/namespaces/shop/httproutes";
+    for name in (0..BATCH_MAX).map(|number| format!("denied-{number}")).chain(["last".to_owned()]) {
+        let spec = json!({"parentRefs": [{"name": "web"}]});
+        world.api.put(routes, json!({"metadata": {"name": name}, "spec": spec}));
+    }
+    world.lead(options(false)).await;
+    let last = world.api.get(&format!("{routes}/last")).unwrap();
+    assert_eq!(condition(&last["status"]["parents"][0], "Accepted")["status"], "True");
 }

@@ -14,7 +14,11 @@ use tokio::time::{Instant, sleep_until};
 use crate::infrastructure::MANAGER;
 
 const CONCURRENCY: usize = 16;
+/// The rest waits for the next plan, so that thousands of routes do not delay the removal of a node.
+pub(crate) const BATCH_MAX: usize = 200;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+/// Failed writes are repeated together, and do not cause a plan each.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -116,11 +120,12 @@ pub(crate) struct Writer {
     client: Client,
     /// For the paths of the last plan.
     attempts: BTreeMap<String, Attempt>,
+    has_more: bool,
 }
 
 impl Writer {
     pub(crate) fn new(client: Client) -> Writer {
-        Writer { client, attempts: BTreeMap::new() }
+        Writer { client, attempts: BTreeMap::new(), has_more: false }
     }
 
     pub(crate) async fn send(&mut self, writes: Vec<Write>) {
@@ -129,6 +134,9 @@ impl Writer {
         for write in writes {
             match former.remove(&write.path) {
                 Some(last) if last.covers(&write) => drop(self.attempts.insert(write.path, last)),
+                last if due.len() == BATCH_MAX => {
+                    self.attempts.extend(last.map(|last| (write.path, last)))
+                }
                 last => {
                     let failure = last.and_then(|last| last.outcome.err());
                     due.push(attempt(
@@ -139,6 +147,7 @@ impl Writer {
                 }
             }
         }
+        self.has_more = due.len() == BATCH_MAX;
         let made: Vec<_> = stream::iter(due).buffer_unordered(CONCURRENCY).collect().await;
         self.attempts.extend(made);
     }
@@ -149,12 +158,13 @@ impl Writer {
         (!error.is_conflict()).then(|| format!("cannot write {} {}: {error}", T::KIND, key.name))
     }
 
-    /// Completes when a failed write should be planned again.
+    /// Completes when a failed or postponed write should be planned again.
     pub(crate) async fn retry_due(&self) {
         let retry = |attempt: &Attempt| Some(attempt.outcome.as_ref().err()?.retry);
         let first = self.attempts.values().filter_map(retry).min();
         match first {
-            Some(time) => sleep_until(time).await,
+            _ if self.has_more => {}
+            Some(time) => sleep_until(time.max(Instant::now() + RETRY_PAUSE)).await,
             None => pending().await,
         }
     }
