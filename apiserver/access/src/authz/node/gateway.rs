@@ -7,12 +7,13 @@ use k8s_openapi::api::core::v1::{Namespace, Service};
 use kontiki_api::{
     Object,
     ingress::{GATEWAY_VERSIONS, GATEWAY_VERSIONS_NAMESPACE},
+    load_balancer::FROM_POOL,
 };
 use kontiki_client::ObjectKey;
 use kontiki_gateway::{Addresses, Cluster, GROUP, Gateways, Objects, types::Gateway};
 
 use super::ingress::decode_naming;
-use crate::{ObjectReader, authz::attributes::Attributes};
+use crate::{ObjectReader, authz::attributes::Attributes, object_reader::read};
 
 /// Whether a request is about objects of Gateway API, which all nodes may read.
 pub(super) fn reads_rules(attributes: &Attributes<'_>) -> bool {
@@ -23,33 +24,35 @@ pub(super) fn reads_rules(attributes: &Attributes<'_>) -> bool {
 
 /// Whether a served Gateway uses the Secret or ConfigMap of a request.
 pub(super) fn needs(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
-    if objects.get("configmaps", GATEWAY_VERSIONS_NAMESPACE, GATEWAY_VERSIONS).is_none() {
+    let published = read(objects, "configmaps", GATEWAY_VERSIONS_NAMESPACE, GATEWAY_VERSIONS);
+    if published.is_null() {
         return false;
     }
     let (namespace, name) = (attributes.namespace, attributes.name);
-    let listener_sets = decode_naming(name, "", objects);
-    let policies = decode_naming(name, namespace, objects);
-    // These two need a Gateway that does not name the object itself.
-    let is_direct = listener_sets.is_empty() && policies.is_empty();
+    // All listeners count, because any of them may win a conflict with one that names the object.
     let concerned = Objects {
         classes: decode_naming("", "", objects),
-        gateways: decode_naming(if is_direct { name } else { "" }, "", objects),
+        gateways: decode_naming("", "", objects),
+        listener_sets: decode_naming("", "", objects),
         grants: decode_naming("", namespace, objects),
-        listener_sets,
-        policies,
+        policies: decode_naming("", namespace, objects),
     };
-    let readable = Gateways::new(&concerned, &Namespaces(objects)).readable();
+    let view = View { objects, has_pool: published["data"]["addresses"] == FROM_POOL };
+    let readable = Gateways::new(&concerned, &view).readable();
     let keys =
         if attributes.resource == "secrets" { &readable.secrets } else { &readable.config_maps };
     keys.contains(&ObjectKey::new(namespace, name))
 }
 
 /// What is readable depends on nothing else of the cluster.
-struct Namespaces<'a>(&'a dyn ObjectReader);
+struct View<'a> {
+    objects: &'a dyn ObjectReader,
+    has_pool: bool,
+}
 
-impl Cluster for Namespaces<'_> {
+impl Cluster for View<'_> {
     fn namespace_labels(&self, name: &str) -> Option<BTreeMap<String, String>> {
-        Namespace::decode(&self.0.get("namespaces", "", name)?).ok()?.metadata.labels
+        Namespace::decode(&self.objects.get("namespaces", "", name)?).ok()?.metadata.labels
     }
 
     fn service(&self, _: &ObjectKey) -> Option<Arc<Service>> {
@@ -57,6 +60,6 @@ impl Cluster for Namespaces<'_> {
     }
 
     fn addresses(&self, _: &Gateway) -> Addresses {
-        Addresses::Own(Vec::new())
+        if self.has_pool { Addresses::Own(Vec::new()) } else { Addresses::Shared(Vec::new()) }
     }
 }

@@ -180,3 +180,13 @@ fn only_nodes_that_serve_read_certificates() {
     cluster.objects.retain(|(resource, _)| *resource != "configmaps");
     assert_eq!(reads(&cluster), [true, false], "Gateway API is switched off");
 }
+
+#[test]
+fn listener_that_loses_a_conflict_makes_nothing_readable() {
+    let mut cluster = cluster();
+    let spec = json!({"gatewayClassName": "ours", "listeners": listeners("later", "own")});
+    cluster.add("gateways", "later/same-host", &spec);
+    assert!(!cluster.allows("get secrets later/own"));
+    cluster.objects[0].1["data"] = json!({"addresses": "pool"});
+    assert!(cluster.allows("get secrets later/own"), "with a pool they share no port");
+}
