@@ -1,21 +1,22 @@
 //! The status of Ingresses that the nodes serve: their addresses. Events tell what an Ingress lacks.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use k8s_openapi::{
     api::{
         core::v1::{Node, Service},
         networking::v1::{
             Ingress, IngressBackend, IngressLoadBalancerIngress, IngressLoadBalancerStatus,
-            IngressStatus,
+            IngressSpec, IngressStatus,
         },
     },
     jiff::Timestamp,
 };
-use kontiki_api::{
-    Object,
-    ingress::{self, annotations},
-};
+use kontiki_annotations as annotations;
+use kontiki_api::{Object, ingress};
 
 use crate::{
     action::{Action, Context, EventNote, Plan},
@@ -38,7 +39,12 @@ impl Controller for IngressController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Ingress(delta) => keys.extend(delta.new.map(Key::from_object)),
+            Change::Ingress(delta) => {
+                keys.extend(delta.new.map(Key::from_object));
+                if delta.old.map(wishes) != delta.new.map(wishes) {
+                    neighbors(cache, delta.old.into_iter().chain(delta.new), keys);
+                }
+            }
             Change::IngressClass(_) => self.all(cache, keys),
             Change::Node(delta) if delta.old.map(place) == delta.new.map(place) => {}
             Change::Node(_) => self.all(cache, keys),
@@ -57,7 +63,8 @@ impl Controller for IngressController {
                     let secret = delta.latest();
                     let namespace = secret.and_then(|it| it.namespace.as_deref());
                     let name = secret.and_then(|it| it.name.as_deref()).unwrap_or_default();
-                    let names = |one: &Ingress| ingress::secrets(one).any(|secret| secret == name);
+                    let names =
+                        |one: &Ingress| annotations::secrets(one).any(|secret| secret == name);
                     naming(cache, namespace.unwrap_or_default(), names, keys);
                 }
             }
@@ -113,7 +120,34 @@ fn naming(
 }
 
 fn services(ingress: &Ingress) -> impl Iterator<Item = &str> {
-    ingress::backends(ingress).filter_map(|one| one.service.as_ref().map(|s| s.name.as_str()))
+    let named = ingress::backends(ingress).filter_map(|one| one.service.as_ref());
+    named.map(|service| service.name.as_str()).chain(annotations::default_backend(ingress))
+}
+
+/// What the conflicts of other Ingresses depend on.
+fn wishes(ingress: &Ingress) -> (&Option<IngressSpec>, &Option<BTreeMap<String, String>>) {
+    (&ingress.spec, &ingress.metadata.annotations)
+}
+
+/// Adds the Ingresses that may be in conflict with changed ones.
+fn neighbors<'a>(
+    cache: &ClusterCache,
+    changed: impl Iterator<Item = &'a Ingress>,
+    keys: &mut Keys,
+) {
+    let hosts: BTreeSet<_> = changed.flat_map(annotations::hosts).collect();
+    let all = cache.ingresses.iter().map(|one| &**one).filter(|one| annotations::may_conflict(one));
+    keys.extend(
+        all.filter(|one| !annotations::hosts(one).is_disjoint(&hosts)).map(Key::from_object),
+    );
+}
+
+/// The Ingresses that nodes serve.
+fn served(cache: &ClusterCache) -> impl Iterator<Item = &Ingress> {
+    let ours = cache.ingress_classes.iter().filter(|class| ingress::is_ours(class));
+    let ours: BTreeSet<&str> = ours.map(|class| class.name()).collect();
+    let all = cache.ingresses.iter().map(|one| &**one);
+    all.filter(move |one| ingress::class(one).is_some_and(|class| ours.contains(class)))
 }
 
 /// What the status depends on: whether the node serves, and its addresses.
@@ -157,27 +191,44 @@ fn update_status(old: &Ingress, addresses: BTreeSet<String>) -> Option<Action> {
 /// Adds Events about what the Ingress lacks.
 fn report(cache: &ClusterCache, ingress: &Ingress, context: Context<'_>, plan: &mut Plan) {
     let warn = |reason, message: String| EventNote::warning(ingress, reason, message);
-    let (_, invalid) = annotations::read(ingress);
-    let invalid = invalid.into_iter().map(|problem| warn("InvalidAnnotation", problem));
-    let mut missing: Vec<EventNote> = Vec::new();
+    let note = |problem: annotations::Problem| warn(problem.reason, problem.message);
+    plan.notes.extend(annotations::problems(ingress).into_iter().map(note));
+    let conflicts = annotations::conflicts(ingress, served(cache));
+    let mut missing: Vec<EventNote> = conflicts.into_iter().map(note).collect();
+    if let Some(name) = annotations::default_backend(ingress)
+        && cache.services.get(&Key::new(ingress.namespace(), name)).is_none()
+    {
+        missing.push(warn("BackendNotFound", format!("Service {name:?} not found")));
+    }
+    plan.notes.extend(external_names(cache, ingress));
     for backend in ingress::backends(ingress) {
         if let Some(problem) = backend_problem(cache, ingress, backend) {
             missing.push(warn("BackendNotFound", problem));
         }
     }
-    for name in ingress::secrets(ingress) {
+    for name in annotations::secrets(ingress) {
         let key = Key::new(ingress.namespace(), name);
         if cache.graph.get(Kind::Secret, &key).is_none() {
-            let message =
-                format!("Secret {name:?} not found; its hosts get a self-signed certificate");
+            let consequence = match ingress::secrets(ingress).any(|of_tls| of_tls == name) {
+                true => "its hosts get a self-signed certificate",
+                false => "the requests that need it are refused",
+            };
+            let message = format!("Secret {name:?} not found; {consequence}");
             missing.push(warn("SecretNotFound", message));
         }
     }
     missing.dedup();
-    plan.notes.extend(invalid);
-    let unsupported = annotations::unsupported(ingress);
-    plan.notes.extend(unsupported.map(|one| warn("UnsupportedAnnotation", one.to_string())));
     report_missing(ingress, missing, context, plan);
+}
+
+/// Servers do not know whether the nodes allow these backends, so this is no warning.
+fn external_names(cache: &ClusterCache, ingress: &Ingress) -> Option<EventNote> {
+    let name = services(ingress).find(|name| {
+        let service = cache.services.get(&Key::new(ingress.namespace(), *name));
+        service.and_then(|one| one.spec.as_ref()?.type_.as_deref()) == Some("ExternalName")
+    })?;
+    let message = format!("Service {name:?} is served only by nodes with --ingress-external-names");
+    Some(EventNote::normal(ingress, "ExternalName", message))
 }
 
 fn report_missing(
@@ -211,7 +262,8 @@ fn backend_problem(
     };
     let spec = service.spec.as_ref()?;
     if spec.type_.as_deref() == Some("ExternalName") {
-        return Some(format!("Service {name:?} has no pods: its type is ExternalName"));
+        // Each node decides by its own flag.
+        return None;
     }
     let wanted = named.port.as_ref()?;
     let found = ingress::service_port(service, wanted).is_some();
@@ -221,100 +273,4 @@ fn backend_problem(
 }
 
 #[cfg(test)]
-mod tests {
-    use expect_test::expect;
-
-    use super::*;
-    use crate::testing;
-
-    const CLUSTER: &str = r#"
-        IngressClass kontiki {"spec": {"controller": "kontiki.dev/ingress"}}
-        IngressClass other {"spec": {"controller": "example.com/x"}}
-        Node a {"status": {"conditions": [{"type": "Ready", "status": "True"}], "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}, {"type": "ExternalIP", "address": "192.0.2.1"}]}}
-        Node b {"status": {"conditions": [{"type": "Ready", "status": "True"}], "addresses": [{"type": "InternalIP", "address": "10.0.0.2"}]}}
-        Node c {"status": {"conditions": [{"type": "Ready", "status": "False"}], "addresses": [{"type": "InternalIP", "address": "10.0.0.3"}]}}
-        Service web {"spec": {"ports": [{"port": 80}]}}
-    "#;
-
-    fn check(cluster: &str, expected: &expect_test::Expect) {
-        let cache = testing::cache(&format!("{CLUSTER}\n{cluster}"));
-        let plan = IngressController.plan(&cache, &testing::key("shop"), testing::context());
-        testing::check(&plan, expected);
-    }
-
-    #[test]
-    fn status_has_the_addresses_of_ready_nodes_that_serve() {
-        let ingress = r#"Ingress shop {"spec": {"ingressClassName": "kontiki", "defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}"#;
-        check(
-            ingress,
-            &expect![
-                "status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}"
-            ],
-        );
-        let chosen = r#"Node d labels=node-role.kubernetes.io/ingress:yes {"status": {"conditions": [{"type": "Ready", "status": "True"}], "addresses": [{"type": "InternalIP", "address": "10.0.0.4"}]}}"#;
-        check(
-            &format!("{ingress}\n{chosen}"),
-            &expect!["status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.4}]}}}"],
-        );
-    }
-
-    #[test]
-    fn event_tells_why_an_ingress_is_closed() {
-        check(
-            r#"Ingress shop {"metadata": {"annotations": {"nginx.ingress.kubernetes.io/auth-type": "basic"}}, "spec": {"ingressClassName": "kontiki"}}"#,
-            &expect![[r#"
-            status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}
-            UnsupportedAnnotation: annotation nginx.ingress.kubernetes.io/auth-type is not supported and may restrict access, so all requests get 503; remove it, or use another controller"#]],
-        );
-    }
-
-    #[test]
-    fn other_classes_are_left_alone() {
-        check(
-            r#"Ingress shop {"spec": {"ingressClassName": "other"}}"#,
-            &expect!["because nodes do not serve its class"],
-        );
-        check("Ingress shop", &expect!["because nodes do not serve its class"]);
-    }
-
-    #[test]
-    fn events_tell_what_is_missing_unless_the_ingress_is_new() {
-        let ingress = |age: u32| {
-            let backend = |name: &str, port: u16| {
-                format!(
-                    r#"{{"path": "/", "pathType": "Prefix", "backend": {{"service": {{"name": "{name}", "port": {{"number": {port}}}}}}}}}"#
-                )
-            };
-            let paths = [backend("web", 81), backend("gone", 80)].join(", ");
-            format!(
-                r#"Ingress shop age={age} {{"metadata": {{"annotations": {{"kontiki.dev/proxy-body-size": "big"}}}}, "spec": {{"ingressClassName": "kontiki", "tls": [{{"secretName": "shop-tls"}}], "rules": [{{"http": {{"paths": [{paths}]}}}}]}}}}"#
-            )
-        };
-        check(
-            &ingress(100),
-            &expect![[r#"
-            status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}
-            InvalidAnnotation: annotation kontiki.dev/proxy-body-size: "big" is not a size like 8m
-            BackendNotFound: Service "web" has no port 81
-            BackendNotFound: Service "gone" not found
-            SecretNotFound: Secret "shop-tls" not found; its hosts get a self-signed certificate"#]],
-        );
-        check(
-            &ingress(4),
-            &expect![[r#"
-            status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}
-            InvalidAnnotation: annotation kontiki.dev/proxy-body-size: "big" is not a size like 8m
-            recheck after 6 s"#]],
-        );
-    }
-
-    #[test]
-    fn event_tells_of_a_class_that_does_not_exist() {
-        check(
-            r#"Ingress shop age=100 {"spec": {"ingressClassName": "nginx"}}"#,
-            &expect![[r#"
-            ClassNotFound: IngressClass "nginx" not found; install its controller, or name a class of `kubectl get ingressclass`
-            because nodes do not serve its class"#]],
-        );
-    }
-}
+mod tests;

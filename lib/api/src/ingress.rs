@@ -6,8 +6,6 @@
 //! controller   writes the addresses of the serving nodes into their status
 //! ```
 
-pub mod annotations;
-
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::{
@@ -26,6 +24,11 @@ pub const CONTROLLER: &str = "kontiki.dev/ingress";
 /// Label of the nodes that serve Ingress. While no node has it, all do. Kubelets cannot set it on
 /// their own nodes.
 pub const NODE_LABEL: &str = "node-role.kubernetes.io/ingress";
+
+/// The ConfigMap in which the leader tells nodes the version of each resource of Gateway API, so that
+/// they need not watch definitions. It exists only while Gateway API is served.
+pub const GATEWAY_VERSIONS: &str = "kontiki-gateway-api";
+pub const GATEWAY_VERSIONS_NAMESPACE: &str = "kube-system";
 
 /// The annotation that named the class before the field existed.
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";

@@ -1,0 +1,148 @@
+//! Finds the port of a Service that a rule names, and how it is spoken to.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::{
+    core::v1::{Service, ServicePort},
+    networking::v1::{Ingress, IngressBackend, ServiceBackendPort},
+};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kontiki_api::ingress;
+use kontiki_routing::{
+    BackendKey, Host, ObjectKey, Protocol,
+    listener::{Authorities, BackendTls, SubjectName, TlsVersion, Verification},
+};
+
+use crate::{reader::Reader, values};
+
+/// What a translation reads. Its result changes only with what it has asked for.
+pub struct Sources<'a> {
+    /// The Ingresses of the served classes that have a host among their [`hosts`](crate::hosts).
+    pub ingresses: &'a dyn Fn(&Host) -> Vec<Arc<Ingress>>,
+    pub service: &'a dyn Fn(&ObjectKey) -> Option<Arc<Service>>,
+    /// Whether Services of the type ExternalName may be backends.
+    pub external_names: bool,
+}
+
+impl Sources<'_> {
+    /// A port of a Service, or its first one.
+    pub(crate) fn backend(
+        &self,
+        key: ObjectKey,
+        wanted: Option<&ServiceBackendPort>,
+    ) -> Option<BackendKey> {
+        let service = (self.service)(&key)?;
+        let spec = service.spec.as_ref()?;
+        let port = match wanted {
+            Some(wanted) => ingress::service_port(&service, wanted),
+            None => spec.ports.iter().flatten().next(),
+        };
+        let protocol =
+            Protocol::from_app_protocol(port.and_then(|port| port.app_protocol.as_deref()));
+        let name = port.and_then(|port| port.name.as_deref()).unwrap_or_default();
+        let backend = BackendKey::new(key, name, protocol);
+        if spec.type_.as_deref() != Some("ExternalName") {
+            return port.map(|_| backend);
+        }
+        // Such a Service need not list its ports.
+        let number = port.map(target_port).or_else(|| wanted?.number)?.try_into().ok()?;
+        let host = spec.external_name.clone().filter(|_| self.external_names)?;
+        Some(BackendKey { external: Some(Box::new((host, number))), ..backend })
+    }
+}
+
+fn target_port(port: &ServicePort) -> i32 {
+    match port.target_port {
+        Some(IntOrString::Int(number)) if number > 0 => number,
+        _ => port.port,
+    }
+}
+
+/// How the pods of an Ingress are spoken to.
+pub(crate) struct Transport<'a> {
+    namespace: &'a str,
+    /// `None` leaves it to the Service's `appProtocol`.
+    pub(crate) protocol: Option<Protocol>,
+    secret: Option<ObjectKey>,
+    verifies: bool,
+    depth: usize,
+    name: Option<&'a str>,
+    sends_name: bool,
+    only_version: Option<TlsVersion>,
+}
+
+impl<'a> Transport<'a> {
+    pub(crate) fn read(reader: &mut Reader<'a>) -> Transport<'a> {
+        let protocols = [
+            ("HTTP", Protocol::Http1),
+            ("HTTPS", Protocol::Https),
+            ("GRPC", Protocol::H2c),
+            ("GRPCS", Protocol::H2),
+        ];
+        // Many manifests say `false` here, which ingress-nginx takes for `off`.
+        let verifies = reader.parse("proxy-ssl-verify", "on or off", |text| match text {
+            "on" | "off" => Some(text == "on"),
+            _ => values::boolean(text),
+        }) == Some(true);
+        if verifies && reader.text("proxy-ssl-secret").is_none() {
+            reader.report("proxy-ssl-verify", "pods are not verified without proxy-ssl-secret");
+        }
+        Transport {
+            namespace: reader.namespace(),
+            protocol: reader.choice("backend-protocol", &protocols),
+            secret: reader.reference("proxy-ssl-secret"),
+            verifies,
+            depth: reader.number::<u8>("proxy-ssl-verify-depth").unwrap_or(1).max(1).into(),
+            name: reader.parse("proxy-ssl-name", "a DNS name", values::dns_name),
+            sends_name: reader.choice("proxy-ssl-server-name", values::ON_OFF) == Some(true),
+            only_version: reader
+                .parse("proxy-ssl-protocols", "a list with TLSv1.2 or TLSv1.3", only_version)
+                .flatten(),
+        }
+    }
+
+    pub(crate) fn backend(
+        &self,
+        named: &IngressBackend,
+        sources: &Sources<'_>,
+    ) -> Option<BackendKey> {
+        let named = named.service.as_ref()?;
+        let service = ObjectKey::new(self.namespace, &named.name);
+        let mut backend = sources.backend(service, Some(named.port.as_ref()?))?;
+        backend.protocol = self.protocol.unwrap_or(backend.protocol);
+        if matches!(backend.protocol, Protocol::Https | Protocol::H2) {
+            let tls = self.tls(&backend);
+            backend.tls = (tls != BackendTls::default()).then(|| Arc::new(tls));
+        }
+        Some(backend)
+    }
+
+    fn tls(&self, backend: &BackendKey) -> BackendTls {
+        let name = match (self.name, &backend.external) {
+            (Some(name), _) => name.to_owned(),
+            (None, Some(external)) => external.0.clone(),
+            (None, None) => format!("{}.{}.svc", backend.service.name, self.namespace),
+        };
+        BackendTls {
+            server_name: self.sends_name.then(|| name.clone()),
+            verification: self.secret.clone().filter(|_| self.verifies).map(|secret| {
+                Verification {
+                    authorities: Authorities::Secret(secret),
+                    names: vec![SubjectName::Dns(name)],
+                    depth: Some(self.depth),
+                }
+            }),
+            client_certificate: self.secret.clone(),
+            only_version: self.only_version,
+        }
+    }
+}
+
+fn only_version(text: &str) -> Option<Option<TlsVersion>> {
+    match ["TLSv1.2", "TLSv1.3"].map(|name| text.split_whitespace().any(|word| word == name)) {
+        [true, true] => Some(None),
+        [true, false] => Some(Some(TlsVersion::Tls12)),
+        [false, true] => Some(Some(TlsVersion::Tls13)),
+        [false, false] => None,
+    }
+}

@@ -1,0 +1,35 @@
+//! Translates Ingresses, with the annotations of ingress-nginx, into the model of `kontiki_routing`.
+//!
+//! ```text
+//! node         hosts, site            what it serves, host by host
+//! API server   secrets, config_maps   what nodes may read
+//! controller   problems, conflicts    Events
+//! ```
+//!
+//! Some annotations act on all Ingresses of a host. In ingress-nginx they cross namespaces; here
+//! they never do.
+
+mod access;
+mod backends;
+mod canary;
+mod catalog;
+mod filters;
+mod names;
+mod paths;
+mod problems;
+mod profile;
+mod reader;
+mod references;
+mod settings;
+mod site;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod values;
+
+pub use backends::Sources;
+pub use names::{aliases, hosts};
+pub use problems::{conflicts, may_conflict, problems};
+pub use reader::Problem;
+pub use references::{config_maps, default_backend, secrets};
+pub use site::{Site, site};

@@ -1,0 +1,82 @@
+//! The hosts that an Ingress concerns: those of its rules and certificates, and their other names.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use k8s_openapi::api::networking::v1::{Ingress, IngressTLS};
+use kontiki_api::Object;
+use kontiki_routing::Host;
+
+use crate::{canary::is_canary, paths, reader::Reader, values};
+
+const ALIASES_MAX: usize = 100;
+
+/// All hosts whose [`site`](crate::site()) has to know an Ingress.
+pub fn hosts(ingress: &Ingress) -> BTreeSet<Host> {
+    let certified = tls_sections(ingress).flat_map(|tls| &tls.hosts).flatten();
+    let others = other_names(&mut Reader::new(ingress)).into_iter().map(|other| other.name);
+    paths::hosts(ingress).chain(certified.map(|host| Host::parse(host))).chain(others).collect()
+}
+
+/// The hosts that serve the same as the first host of an Ingress.
+pub fn aliases(ingress: &Ingress) -> Vec<Host> {
+    let all = other_names(&mut Reader::new(ingress)).into_iter();
+    all.filter(|other| !other.redirects).map(|other| other.name).collect()
+}
+
+pub(crate) fn tls_sections(ingress: &Ingress) -> impl Iterator<Item = &IngressTLS> {
+    ingress.spec.iter().flat_map(|spec| &spec.tls).flatten()
+}
+
+pub(crate) fn created(ingress: &Ingress) -> Option<Timestamp> {
+    ingress.metadata.creation_timestamp.as_ref().map(|time| time.0)
+}
+
+/// Sorts the oldest Ingress first, in the same way on all nodes.
+pub(crate) fn seniority(ingress: &Ingress) -> (Option<Timestamp>, &str, &str) {
+    (created(ingress), ingress.namespace(), ingress.name())
+}
+
+/// A name from `server-alias` or `from-to-www-redirect`.
+pub(crate) struct OtherName {
+    pub(crate) name: Host,
+    pub(crate) of: Host,
+    pub(crate) redirects: bool,
+}
+
+impl OtherName {
+    /// Whether an Ingress with rules for this name comes before the one that `asks` for it. A
+    /// younger one of another namespace does not, and neither does a solver of ACME challenges.
+    pub(crate) fn yields(&self, asks: &Ingress, to: &Ingress) -> bool {
+        (to.namespace() == asks.namespace() || seniority(to) < seniority(asks))
+            && paths::of_host(to, &self.name).any(|rule| !rule.is_challenge())
+            && !is_canary(to)
+    }
+}
+
+pub(crate) fn other_names(reader: &mut Reader<'_>) -> Vec<OtherName> {
+    if reader.flag("canary") == Some(true) {
+        return Vec::new();
+    }
+    let ingress = reader.ingress();
+    let aliases = reader.parse("server-alias", "a list of up to 100 DNS names", |text| {
+        let host = |name: &str| {
+            values::dns_name(name.strip_prefix("*.").unwrap_or(name)).map(|_| Host::parse(name))
+        };
+        let all: Option<Vec<Host>> =
+            values::list(text).flat_map(str::split_whitespace).map(host).collect();
+        all.filter(|all| all.len() <= ALIASES_MAX)
+    });
+    let alias =
+        |name| Some(OtherName { name, of: paths::hosts(ingress).next()?, redirects: false });
+    let mut names: Vec<OtherName> = aliases.into_iter().flatten().filter_map(alias).collect();
+    if reader.flag("from-to-www-redirect") == Some(true) {
+        names.extend(paths::hosts(ingress).filter_map(|of| {
+            let Host::Exact(host) = &of else { return None };
+            let name =
+                host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned);
+            Some(OtherName { name: Host::Exact(name), of, redirects: true })
+        }));
+    }
+    names
+}

@@ -1,0 +1,123 @@
+//! The rules of an Ingress, and their paths as regular expressions.
+//!
+//! ingress-nginx tries the expressions of a host by the length of their text. Among namespaces that
+//! would let a long expression take all paths of another. So an expression ranks like the prefix
+//! that it begins with, and the length of the text decides only within its namespace.
+
+use std::collections::HashSet;
+
+use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressRule};
+use kontiki_routing::{Host, InvalidPattern, Path, Pattern};
+
+/// What makes a path a regular expression. A dot alone does not.
+const SPECIAL: [char; 13] = ['\\', '^', '$', '|', '?', '*', '+', '(', ')', '[', ']', '{', '}'];
+
+/// A path of an Ingress, or its default backend.
+#[derive(Clone, Copy)]
+pub(crate) struct PathRule<'a> {
+    pub(crate) text: &'a str,
+    /// The `pathType`; `None` for the default backend.
+    pub(crate) kind: Option<&'a str>,
+    pub(crate) backend: &'a IngressBackend,
+}
+
+pub(crate) fn rules(ingress: &Ingress) -> impl Iterator<Item = &IngressRule> {
+    ingress.spec.iter().flat_map(|spec| &spec.rules).flatten()
+}
+
+fn host_of(rule: &IngressRule) -> Host {
+    Host::parse(rule.host.as_deref().unwrap_or_default())
+}
+
+/// It allocates nothing, because each host of an Ingress looks at all its rules.
+fn is_for(rule: &IngressRule, host: &Host) -> bool {
+    match host {
+        Host::Exact(name) => rule.host.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name)),
+        _ => host_of(rule) == *host,
+    }
+}
+
+/// The hosts of the rules. As in ingress-nginx, only the default backend of an Ingress without
+/// rules gets the requests for unknown hosts.
+pub(crate) fn hosts(ingress: &Ingress) -> impl Iterator<Item = Host> {
+    rules(ingress).map(host_of).chain(rules(ingress).next().is_none().then_some(Host::Any))
+}
+
+pub(crate) fn has_host(ingress: &Ingress, host: &Host) -> bool {
+    rules(ingress).any(|rule| is_for(rule, host))
+        || *host == Host::Any && rules(ingress).next().is_none()
+}
+
+/// The paths of all hosts, without the default backend.
+pub(crate) fn all(ingress: &Ingress) -> impl Iterator<Item = PathRule<'_>> {
+    rules(ingress).flat_map(of_rule)
+}
+
+pub(crate) fn of_host<'a>(ingress: &'a Ingress, host: &Host) -> impl Iterator<Item = PathRule<'a>> {
+    let default = ingress.spec.as_ref().and_then(|spec| spec.default_backend.as_ref());
+    let default = default.filter(|_| has_host(ingress, host));
+    let paths = rules(ingress).filter(move |rule| is_for(rule, host)).flat_map(of_rule);
+    paths.chain(default.map(|backend| PathRule { text: "/", kind: None, backend }))
+}
+
+fn of_rule(rule: &IngressRule) -> impl Iterator<Item = PathRule<'_>> {
+    rule.http.iter().flat_map(|http| &http.paths).map(|path| PathRule {
+        text: path.path.as_deref().filter(|text| !text.is_empty()).unwrap_or("/"),
+        kind: Some(&path.path_type),
+        backend: &path.backend,
+    })
+}
+
+impl<'a> PathRule<'a> {
+    /// What the rules of a canary and of its main Ingress have to agree in.
+    pub(crate) fn place(&self) -> (&'a str, Option<&'a str>) {
+        (self.text, self.kind)
+    }
+
+    pub(crate) fn is_challenge(&self) -> bool {
+        self.text.starts_with("/.well-known/acme-challenge")
+    }
+
+    /// The path as Kubernetes defines it.
+    pub(crate) fn plain(&self) -> Path {
+        match self.kind {
+            None => Path::Default,
+            Some("Exact") => Path::exact(self.text),
+            Some(_) => Path::prefix(self.text),
+        }
+    }
+
+    pub(crate) fn pattern(&self) -> Result<Pattern, InvalidPattern> {
+        match self.text.contains(SPECIAL) {
+            true => Pattern::start_ignoring_case(self.text),
+            false => Pattern::start_ignoring_case(&self.text.replace('.', r"\.")),
+        }
+    }
+
+    /// The text before any expression. It stands in for an expression that is invalid.
+    pub(crate) fn literal_start(&self) -> PathRule<'a> {
+        const LENGTH_MAX: usize = 256;
+        let is_end = |c: char| c == '.' || SPECIAL.contains(&c) || !c.is_ascii();
+        let end = self.text.find(is_end).unwrap_or(self.text.len()).min(LENGTH_MAX);
+        let last_is_optional = self.text[end..].starts_with(['?', '*', '{']);
+        PathRule { text: &self.text[..end.saturating_sub(last_is_optional.into())], ..*self }
+    }
+}
+
+/// Ranks the expressions of one namespace and host, which come in the order of ingress-nginx.
+#[derive(Default)]
+pub(crate) struct Ranking {
+    starts: HashSet<Vec<u8>>,
+}
+
+impl Ranking {
+    /// An expression never ranks above an earlier one that may match the same request.
+    pub(crate) fn rank(&mut self, pattern: Pattern) -> Path {
+        let start = pattern.start().to_ascii_lowercase();
+        let mut shorter = (0..start.len()).map(|length| &start[..length]);
+        let shared = shorter.find(|earlier| self.starts.contains(*earlier)).unwrap_or(&start);
+        let rank = shared.strip_suffix(b"/").unwrap_or(shared).len();
+        self.starts.insert(start);
+        Path::Ranked(pattern, rank)
+    }
+}

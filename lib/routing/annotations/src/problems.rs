@@ -1,0 +1,99 @@
+//! What the owner of an Ingress is told by Events.
+
+use std::collections::{BTreeSet, HashSet};
+
+use k8s_openapi::api::networking::v1::Ingress;
+use kontiki_api::Object;
+use kontiki_routing::Host;
+
+use crate::{
+    canary::is_canary,
+    names, paths,
+    profile::Profile,
+    reader::{Problem, Reader, quote},
+    tls,
+};
+
+/// Each becomes an Event.
+const PROBLEMS_MAX: usize = 20;
+
+/// What is wrong with an Ingress itself.
+pub fn problems(ingress: &Ingress) -> Vec<Problem> {
+    let profile = Profile::read(ingress);
+    let invalid = paths::all(ingress).filter(|rule| profile.wants_regex(rule)).filter_map(|rule| {
+        let error = rule.pattern().err()?;
+        let (path, start) = (quote(rule.text), quote(rule.literal_start().text));
+        let message = format!("path {path} is invalid, so requests for {start} get 503: {error}");
+        Some(Problem { reason: "InvalidPath", message })
+    });
+    let all: BTreeSet<Problem> = profile.problems.iter().cloned().chain(invalid).collect();
+    all.into_iter().take(PROBLEMS_MAX).collect()
+}
+
+/// Whether an Ingress can have [`conflicts`].
+pub fn may_conflict(ingress: &Ingress) -> bool {
+    let reader = Reader::new(ingress);
+    let names =
+        ["auth-tls-secret", "canary", "from-to-www-redirect", "server-alias", "ssl-passthrough"];
+    names.iter().any(|name| reader.text(name).is_some())
+}
+
+/// The annotations that cannot act on their hosts. `served` has all Ingresses of the served classes.
+pub fn conflicts<'a>(ingress: &Ingress, served: impl Iterator<Item = &'a Ingress>) -> Vec<Problem> {
+    if !may_conflict(ingress) {
+        return Vec::new();
+    }
+    let own = names::hosts(ingress);
+    let near: Vec<&Ingress> =
+        served.filter(|one| paths::hosts(one).any(|host| own.contains(&host))).collect();
+    let profile = Profile::read(ingress);
+    let hosts: BTreeSet<Host> = paths::hosts(ingress).collect();
+    let of_rules =
+        hosts.into_iter().filter_map(|host| Some((on_host(&profile, &host, &near)?, host)));
+    let other_names = names::other_names(&mut Reader::new(ingress)).into_iter();
+    let taken = other_names.filter(|other| near.iter().any(|one| other.yields(ingress, one)));
+    let why = "it has rules of its own, so it is no alias and is not redirected";
+    let all = of_rules.chain(taken.map(|other| (why.to_owned(), other.name)));
+    let problem = |(why, host)| {
+        let host = match host {
+            Host::Exact(name) => name,
+            Host::Wildcard(parent) | Host::Suffix(parent) => format!("*.{parent}"),
+            Host::Any => "*".to_owned(),
+        };
+        Problem { reason: "HostConflict", message: format!("host {host}: {why}") }
+    };
+    all.take(PROBLEMS_MAX).map(problem).collect()
+}
+
+fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<String> {
+    let mains = || near.iter().copied().filter(|one| paths::has_host(one, host) && !is_canary(one));
+    let namespace = profile.ingress.namespace();
+    if profile.canary.is_some() {
+        let own = mains().filter(|one| one.namespace() == namespace);
+        let places: HashSet<_> =
+            own.flat_map(|one| paths::of_host(one, host)).map(|rule| rule.place()).collect();
+        let lone =
+            paths::of_host(profile.ingress, host).find(|rule| !places.contains(&rule.place()))?;
+        return Some(format!(
+            "the canary gets no requests for {}; another Ingress of its namespace needs the same \
+             path and pathType",
+            quote(lone.text)
+        ));
+    }
+    let owner = tls::owner(host, mains())?;
+    let owner_asks =
+        || mains().any(|one| one.namespace() == owner && tls::asks_clients(&Profile::read(one)));
+    let why = if profile.passes_tls && owner != namespace {
+        "ssl-passthrough would take it from an older Ingress of another namespace, so requests get 503"
+    } else if profile.passes_tls && owner_asks() {
+        "ssl-passthrough would bypass auth-tls-secret, so connections are closed"
+    } else if profile.passes_tls && tls::passthrough(profile, host).is_none() {
+        "ssl-passthrough has no effect; it needs a host without wildcard, and the path /"
+    } else if tls::asks_clients(profile) && !owner_asks() {
+        "clients are not asked for certificates, because the oldest Ingress is of another namespace \
+         that has no auth-tls-secret"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}

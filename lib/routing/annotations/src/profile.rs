@@ -1,0 +1,211 @@
+//! All that the annotations of one Ingress say, and the action that they give each of its rules.
+
+use std::sync::{Arc, LazyLock};
+
+use http::HeaderName;
+use k8s_openapi::api::networking::v1::Ingress;
+use kontiki_api::{Object, ingress};
+use kontiki_routing::{
+    ObjectKey, Pattern, Protocol,
+    access::Access,
+    action::{Action, Destination, ErrorPages, Filter, Settings, Template},
+};
+
+use crate::{
+    access,
+    backends::{Sources, Transport},
+    canary::Share,
+    filters, names,
+    paths::{self, PathRule},
+    reader::{Problem, Reader},
+    settings, values,
+};
+
+/// Each rule has its own copy of filters, and each alias of rules. Without a limit on the product,
+/// one Ingress could take all memory of all nodes.
+const COPIED_BYTES_MAX: usize = 1 << 20;
+
+/// Most Ingresses have these.
+static DEFAULT_SETTINGS: LazyLock<Arc<Settings>> = LazyLock::new(Arc::default);
+
+pub(crate) struct Profile<'a> {
+    pub(crate) ingress: &'a Ingress,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) access: Access,
+    pub(crate) transport: Transport<'a>,
+    pub(crate) canary: Option<Share<'a>>,
+    pub(crate) app_root: Option<Filter>,
+    pub(crate) passes_tls: bool,
+    pub(crate) is_closed: bool,
+    /// Whether it wants client certificates for its hosts, in a way that is not understood.
+    pub(crate) closes_hosts: bool,
+    pub(crate) problems: Vec<Problem>,
+    filters: Vec<Filter>,
+    use_regex: bool,
+    rewrite: Option<Template>,
+    forwarded_prefix: Option<Template>,
+    vhost: Option<&'a str>,
+    ssl_redirect: bool,
+    force_ssl_redirect: bool,
+    default_backend: Option<ObjectKey>,
+    error_statuses: Vec<u16>,
+    intercepts_errors: bool,
+}
+
+impl<'a> Profile<'a> {
+    pub(crate) fn read(ingress: &'a Ingress) -> Profile<'a> {
+        let mut reader = Reader::new(ingress);
+        check_size(&mut reader);
+        reader.check_support();
+        let access = access::read(&mut reader);
+        let mut transport = Transport::read(&mut reader);
+        let passes_tls = reader.flag("ssl-passthrough") == Some(true);
+        if passes_tls {
+            let is_grpc = transport.protocol == Some(Protocol::H2);
+            transport.protocol = Some(if is_grpc { Protocol::H2 } else { Protocol::Https });
+            if access != Access::default() {
+                reader.close("ssl-passthrough", "it would bypass the restrictions of access");
+            }
+        }
+        let settings = Some(settings::read(&mut reader)).filter(|own| *own != **DEFAULT_SETTINGS);
+        let vhost =
+            reader.template_with("upstream-vhost", &[("service_name", ""), ("service_port", "")]);
+        let statuses = reader.parse("custom-http-errors", "a list of statuses", |text| {
+            let status = |text: &str| text.parse().ok().filter(|code| (300..600).contains(code));
+            values::list(text).map(status).collect()
+        });
+        Profile {
+            ingress,
+            settings: settings.map_or_else(|| DEFAULT_SETTINGS.clone(), Arc::new),
+            access,
+            transport,
+            canary: Share::read(&mut reader),
+            app_root: filters::app_root(&mut reader),
+            passes_tls,
+            filters: filters::read(&mut reader),
+            use_regex: reader.flag("use-regex") == Some(true),
+            rewrite: reader.template("rewrite-target"),
+            forwarded_prefix: reader.template("x-forwarded-prefix"),
+            vhost: vhost.and(reader.text("upstream-vhost")),
+            ssl_redirect: reader.flag("ssl-redirect").unwrap_or(true),
+            force_ssl_redirect: reader.flag("force-ssl-redirect") == Some(true),
+            default_backend: reader.reference("default-backend"),
+            error_statuses: statuses.unwrap_or_default(),
+            intercepts_errors: reader.flag("disable-proxy-intercept-errors") != Some(true),
+            is_closed: reader.is_closed,
+            closes_hosts: reader.closes_hosts,
+            problems: reader.problems,
+        }
+    }
+
+    /// As in ingress-nginx, a target that equals the path means no rewrite.
+    fn rewrite(&self, rule: &PathRule<'_>) -> Option<&Template> {
+        let target = self.rewrite.as_ref().filter(|_| rule.kind.is_some());
+        target.filter(|target| **target != Template::literal(rule.text))
+    }
+
+    /// Whether a rule makes regular expressions of the paths of its host.
+    pub(crate) fn wants_regex(&self, rule: &PathRule<'_>) -> bool {
+        self.use_regex || self.rewrite(rule).is_some()
+    }
+
+    pub(crate) fn redirects_to_https(&self, host_has_tls: bool) -> bool {
+        self.force_ssl_redirect || self.ssl_redirect && host_has_tls
+    }
+
+    pub(crate) fn destination(&self, rule: &PathRule<'_>, sources: &Sources<'_>) -> Destination {
+        let backend = self.transport.backend(rule.backend, sources).filter(|_| !self.is_closed);
+        let missing = || Destination::Missing { service: service_of(rule).0.to_owned() };
+        backend.map_or_else(missing, Destination::Backend)
+    }
+
+    /// The action of a rule, without what depends on the other Ingresses of its host.
+    pub(crate) fn action(
+        &self,
+        rule: &PathRule<'_>,
+        pattern: Option<&Pattern>,
+        sources: &Sources<'_>,
+    ) -> Action {
+        let forward = Action::forward(self.destination(rule, sources));
+        if self.is_closed {
+            return Action { closed: true, ..forward };
+        }
+        let settings = match settings::for_path(&self.settings.balance, rule.text) {
+            Some(balance) => Arc::new(Settings { balance, ..(*self.settings).clone() }),
+            None => self.settings.clone(),
+        };
+        let error_pages = self.error_pages(rule, sources);
+        Action { filters: self.filters(rule, pattern), settings, error_pages, ..forward }
+    }
+
+    fn filters(&self, rule: &PathRule<'_>, pattern: Option<&Pattern>) -> Vec<Filter> {
+        let mut filters = self.filters.clone();
+        if let Some((target, pattern)) = self.rewrite(rule).zip(pattern) {
+            filters.push(Filter::Rewrite { pattern: pattern.clone(), target: target.clone() });
+            let name = HeaderName::from_static("x-forwarded-prefix");
+            filters.extend(self.forwarded_prefix.clone().map(|to| Filter::RequestHeader(name, to)));
+        }
+        if let Some(text) = self.vhost {
+            let (service, port) = service_of(rule);
+            let known = [
+                ("namespace", self.ingress.namespace()),
+                ("ingress_name", self.ingress.name()),
+                ("service_name", service),
+                ("service_port", &port),
+            ];
+            filters.extend(Template::parse_with(text, &known).map(Filter::Host));
+        }
+        // A rewrite finds the groups itself.
+        if !matches!(filters.first(), None | Some(Filter::Rewrite { .. }))
+            && let Some(pattern) = pattern.filter(|_| rule.text.contains('('))
+        {
+            filters.insert(0, Filter::Groups(pattern.clone()));
+        }
+        filters
+    }
+
+    fn error_pages(&self, rule: &PathRule<'_>, sources: &Sources<'_>) -> Option<Box<ErrorPages>> {
+        let backend = self.default_backend.clone().and_then(|key| sources.backend(key, None));
+        if backend.is_none() && self.error_statuses.is_empty() {
+            return None;
+        }
+        let (service, port) = service_of(rule);
+        let headers = [
+            ("x-namespace", self.ingress.namespace()),
+            ("x-ingress-name", self.ingress.name()),
+            ("x-service-name", service),
+            ("x-service-port", &port),
+        ];
+        let header =
+            |(name, value): (_, &str)| Some((HeaderName::from_static(name), value.parse().ok()?));
+        Some(Box::new(ErrorPages {
+            backend,
+            statuses: self.error_statuses.clone(),
+            intercept: self.intercepts_errors,
+            headers: headers.into_iter().filter_map(header).collect(),
+        }))
+    }
+}
+
+fn check_size(reader: &mut Reader<'_>) {
+    let aliases = names::other_names(reader).iter().filter(|other| !other.redirects).count();
+    let rules =
+        ingress::backends(reader.ingress()).count().max(paths::rules(reader.ingress()).count());
+    let copies = rules * (1 + aliases);
+    if reader.size().saturating_mul(copies) > COPIED_BYTES_MAX {
+        let message = format!(
+            "the annotations are too long for {copies} rules, so all requests get 503; split the \
+             Ingress"
+        );
+        reader.give_up(message);
+    }
+}
+
+/// The name of a rule's Service, and the name or number of its port.
+fn service_of<'a>(rule: &PathRule<'a>) -> (&'a str, String) {
+    let Some(service) = &rule.backend.service else { return ("", String::new()) };
+    let port = service.port.as_ref().and_then(|port| {
+        port.name.clone().filter(|name| !name.is_empty()).or_else(|| Some(port.number?.to_string()))
+    });
+    (&service.name, port.unwrap_or_default())
+}

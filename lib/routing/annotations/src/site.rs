@@ -1,0 +1,104 @@
+//! What is served for one host.
+
+mod tenant;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use http::StatusCode;
+use k8s_openapi::api::networking::v1::Ingress;
+use kontiki_api::Object;
+use kontiki_routing::{
+    Host, Path, Route,
+    action::{Action, Filter, Redirect},
+    listener::IngressTls,
+};
+
+use self::tenant::{Tenant, matches_root, route};
+use crate::{
+    backends::Sources,
+    names::{self, OtherName},
+    paths,
+    reader::Reader,
+    tls,
+};
+
+/// The routes and certificates of a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Site {
+    pub routes: Vec<Route>,
+    pub tls: Option<IngressTls>,
+}
+
+/// Translates the Ingresses of a host. For the same path, the oldest one wins.
+pub fn site(host: &Host, sources: &Sources<'_>) -> Site {
+    let all = oldest_first(host, sources);
+    let certificates = all.iter().flat_map(|one| tls::certificates(one, host)).collect();
+    let mut handshake = IngressTls { certificates, ..IngressTls::default() };
+    let has_tls = all.iter().any(|one| tls::names(one, host));
+    let mut owner = tls::owner(host, all.iter().map(|one| &**one));
+    let (mut routes, mut tenants) = (Vec::new(), tenants(host, &all, has_tls));
+
+    let other_name = other_name(host, &all);
+    let mut originals;
+    if let Some((asks, other)) = &other_name {
+        originals = oldest_first(&other.of, sources);
+        originals.retain(|one| one.namespace() == asks.namespace());
+        let shared = originals.iter().flat_map(|one| tls::certificates(one, &other.of));
+        handshake.certificates.extend(shared);
+        if other.redirects {
+            routes.extend(www_redirect(asks, other));
+        } else {
+            // With the other Ingresses of the original host, which may guard some of its paths.
+            let has_tls = has_tls || originals.iter().any(|one| tls::names(one, &other.of));
+            tenants.extend(self::tenants(&other.of, &originals, has_tls));
+            owner = Some(asks.namespace());
+        }
+    }
+    for tenant in &mut tenants {
+        tenant.shape_handshake(host, owner, &mut handshake, sources);
+        routes.extend(tenant.routes(host, sources));
+    }
+    let mut matches = routes.iter().flat_map(|route| &route.rules).flat_map(|rule| &rule.matches);
+    if !matches.any(|one| matches_root(&one.path))
+        && let Some((ingress, filter)) = tenants.iter().find_map(Tenant::app_root)
+    {
+        routes.push(route(ingress, host, Path::exact("/"), answer(filter.clone())));
+    }
+    let created = all.first().and_then(|oldest| names::created(oldest));
+    let tls = (handshake != IngressTls::default()).then_some(IngressTls { created, ..handshake });
+    Site { routes, tls }
+}
+
+fn oldest_first(host: &Host, sources: &Sources<'_>) -> Vec<Arc<Ingress>> {
+    let mut all = (sources.ingresses)(host);
+    all.sort_by(|a, b| names::seniority(a).cmp(&names::seniority(b)));
+    all
+}
+
+fn tenants<'a>(host: &'a Host, all: &'a [Arc<Ingress>], has_tls: bool) -> Vec<Tenant<'a>> {
+    let mut by_namespace = BTreeMap::<&str, Vec<&Ingress>>::new();
+    for ingress in all.iter().filter(|one| paths::has_host(one, host)) {
+        by_namespace.entry(ingress.namespace()).or_default().push(ingress);
+    }
+    by_namespace.values().map(|own| Tenant::new(host, own, has_tls)).collect()
+}
+
+/// The oldest Ingress that has the host as another name of its own.
+fn other_name<'a>(host: &Host, all: &'a [Arc<Ingress>]) -> Option<(&'a Ingress, OtherName)> {
+    all.iter().find_map(|asks| {
+        let names = names::other_names(&mut Reader::new(asks));
+        let other = names.into_iter().find(|other| other.name == *host)?;
+        (!all.iter().any(|one| other.yields(asks, one))).then_some((&**asks, other))
+    })
+}
+
+fn www_redirect(ingress: &Ingress, other: &OtherName) -> Option<Route> {
+    let Host::Exact(to) = &other.of else { return None };
+    let status = StatusCode::PERMANENT_REDIRECT;
+    let redirect = Redirect { status, https: None, host: Some(to.clone()), port: None, path: None };
+    Some(route(ingress, &other.name, Path::prefix("/"), answer(Filter::Redirect(redirect.into()))))
+}
+
+fn answer(filter: Filter) -> Action {
+    Action { filters: vec![filter], ..Action::default() }
+}

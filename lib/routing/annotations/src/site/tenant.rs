@@ -1,0 +1,203 @@
+//! The Ingresses that one namespace has for one host. Annotations for a host act on these only.
+
+use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
+
+use k8s_openapi::api::networking::v1::Ingress;
+use kontiki_api::Object;
+use kontiki_routing::{
+    Host, Kind, ListenerId, ObjectKey, Path, Pattern, Route, Rule, Source,
+    access::{Access, Verify},
+    action::{Action, Canary, Filter},
+    listener::IngressTls,
+};
+
+use crate::{
+    access,
+    backends::Sources,
+    names,
+    paths::{self, PathRule, Ranking},
+    profile::Profile,
+    tls,
+};
+
+pub(super) struct Tenant<'a> {
+    /// The host of the rules, which may be served under an alias.
+    host: &'a Host,
+    has_tls: bool,
+    /// Oldest first, as are the canaries.
+    mains: Vec<Profile<'a>>,
+    canaries: Vec<Profile<'a>>,
+}
+
+/// A rule on its way to a route.
+struct Entry<'a> {
+    profile: &'a Profile<'a>,
+    rule: PathRule<'a>,
+    pattern: Option<Pattern>,
+    /// Among regular expressions, the greatest is tried first.
+    length: usize,
+    action: Action,
+}
+
+impl<'a> Tenant<'a> {
+    pub(super) fn new(host: &'a Host, ingresses: &[&'a Ingress], has_tls: bool) -> Tenant<'a> {
+        let profiles = ingresses.iter().map(|ingress| Profile::read(ingress));
+        let (mut canaries, mut mains): (Vec<_>, Vec<_>) =
+            profiles.partition(|one| one.canary.is_some());
+        canaries.retain(|canary| !canary.is_closed);
+        let is_closed = mains.iter().any(|main| main.closes_hosts);
+        let certificate = mains.iter().find_map(|main| main.access.certificate.clone());
+        let asks_clients = mains.iter().any(tls::asks_clients);
+        for main in &mut mains {
+            main.is_closed |= is_closed || main.passes_tls && asks_clients;
+            // ingress-nginx would drop a younger Ingress's own demand too.
+            if main
+                .access
+                .certificate
+                .as_ref()
+                .is_none_or(|own| own.verify != Verify::On && own.subject.is_none())
+            {
+                main.access.certificate.clone_from(&certificate);
+            }
+        }
+        Tenant { host, has_tls, mains, canaries }
+    }
+
+    /// Only the namespace `owner` may change the handshake for the host that is `served`.
+    pub(super) fn shape_handshake(
+        &mut self,
+        served: &Host,
+        owner: Option<&str>,
+        handshake: &mut IngressTls,
+        sources: &Sources<'_>,
+    ) {
+        for main in &mut self.mains {
+            if owner != Some(main.ingress.namespace()) {
+                main.is_closed |= main.passes_tls;
+                continue;
+            }
+            if let Some(wanted) = &main.access.certificate
+                && handshake.client_authorities.is_none()
+            {
+                handshake.client_authorities.clone_from(&wanted.secret);
+            }
+            if let Some(rule) = tls::passthrough(main, served) {
+                handshake.passthrough.get_or_insert_with(|| main.destination(&rule, sources));
+            }
+        }
+    }
+
+    pub(super) fn app_root(&self) -> Option<(&Ingress, &Filter)> {
+        let mut open = self.mains.iter().filter(|main| !main.is_closed);
+        open.find_map(|main| Some((main.ingress, main.app_root.as_ref()?)))
+    }
+
+    pub(super) fn routes(&self, served: &Host, sources: &Sources<'_>) -> Vec<Route> {
+        let uses_regex =
+            self.mains.iter().any(|main| self.rules(main).any(|rule| main.wants_regex(&rule)));
+        let mut entries: Vec<Entry<'_>> =
+            self.mains.iter().flat_map(|main| self.entries(main, uses_regex, sources)).collect();
+        self.add_canaries(&mut entries, sources);
+        if uses_regex {
+            entries.sort_by_key(|entry| Reverse((entry.length, entry.rule.text)));
+        }
+        let since = self.mains.first().and_then(|oldest| names::created(oldest.ingress));
+        let (app_root, mut ranking) = (self.app_root(), Ranking::default());
+        let finish = |(Entry { profile, rule, pattern, mut action, .. }, position)| {
+            let path = pattern.map_or_else(|| rule.plain(), |pattern| ranking.rank(pattern));
+            if let Some((_, filter)) = app_root.filter(|_| matches_root(&path)) {
+                action.filters.insert(0, filter.clone());
+            }
+            let is_ranked = matches!(path, Path::Ranked(..));
+            let mut route = route(profile.ingress, served, path, action);
+            // Equal ranks go by age, of which the API has whole seconds. The fraction carries the
+            // order within the namespace.
+            if is_ranked {
+                route.created =
+                    since.unwrap_or_default().checked_add(Duration::from_nanos(position)).ok();
+            }
+            route
+        };
+        let mut routes: Vec<Route> = entries.into_iter().zip(0..).map(finish).collect();
+        routes.dedup_by(|next, kept| {
+            let is_same = (&next.source, next.created) == (&kept.source, kept.created);
+            if is_same {
+                kept.rules.append(&mut next.rules);
+            }
+            is_same
+        });
+        routes
+    }
+
+    fn rules(&self, profile: &Profile<'a>) -> impl Iterator<Item = PathRule<'a>> {
+        paths::of_host(profile.ingress, self.host)
+    }
+
+    fn entries<'b>(
+        &self,
+        profile: &'b Profile<'a>,
+        uses_regex: bool,
+        sources: &Sources<'_>,
+    ) -> Vec<Entry<'b>> {
+        let shared = |access: Access| (access != Access::default()).then(|| Arc::new(access));
+        let access = shared(profile.access.clone());
+        let has_tls = self.has_tls || tls::covers(profile.ingress, self.host);
+        let entry = |rule: PathRule<'a>| {
+            let compiled = (uses_regex && rule.kind.is_some()).then(|| rule.pattern());
+            let is_invalid = matches!(compiled, Some(Err(_)));
+            let pattern =
+                compiled.and_then(|own| own.or_else(|_| rule.literal_start().pattern()).ok());
+            let mut action = profile.action(&rule, pattern.as_ref(), sources);
+            // An invalid path that may guard something keeps its place before shorter ones.
+            let steps_back = is_invalid && access.is_none() && !profile.is_closed;
+            let length = if steps_back { rule.literal_start().text.len() } else { rule.text.len() };
+            action.closed |= is_invalid;
+            action.https_redirect = profile.redirects_to_https(has_tls);
+            action.access.clone_from(&access);
+            if rule.is_challenge() {
+                let mut open = profile.access.clone();
+                access::for_path(&mut open, rule.text);
+                action.access = shared(open);
+            }
+            Entry { profile, rule, pattern, length, action }
+        };
+        self.rules(profile).map(entry).collect()
+    }
+
+    /// Gives each rule the oldest canary for its path. That is spoken to as the rule's own backend is.
+    fn add_canaries(&self, entries: &mut [Entry<'_>], sources: &Sources<'_>) {
+        let mut by_place = HashMap::new();
+        for canary in &self.canaries {
+            for rule in self.rules(canary) {
+                by_place.entry(rule.place()).or_insert((canary, rule.backend));
+            }
+        }
+        let find = |entry: &Entry<'_>| -> Option<Canary> {
+            let (canary, backend) = by_place.get(&entry.rule.place())?;
+            let backend = entry.profile.transport.backend(backend, sources)?;
+            let (main, own) = (&entry.action.settings.balance, &canary.settings.balance);
+            Some(canary.canary.as_ref()?.canary(backend, main, own))
+        };
+        for entry in entries.iter_mut().filter(|entry| !entry.action.closed) {
+            entry.action.canary = find(entry).map(Box::new);
+        }
+    }
+}
+
+pub(super) fn matches_root(path: &Path) -> bool {
+    match path {
+        Path::Exact(exact) => exact == "/",
+        Path::Ranked(pattern, _) => pattern.is_match(b"/"),
+        Path::Default => true,
+        other => other.rest("/").is_some(),
+    }
+}
+
+pub(super) fn route(ingress: &Ingress, host: &Host, path: Path, action: Action) -> Route {
+    Route {
+        source: Source { kind: Kind::Ingress, key: ObjectKey::from_object(ingress) },
+        created: names::created(ingress),
+        hosts: vec![(ListenerId::Ingress, host.clone())],
+        rules: vec![Rule { matches: vec![path.into()], action }],
+    }
+}

@@ -1,0 +1,78 @@
+//! What is served and reported for given Ingresses.
+
+mod events;
+mod routes;
+
+use std::sync::Arc;
+
+use k8s_openapi::api::{core::v1::Service, networking::v1::Ingress};
+use kontiki_api::Object;
+use kontiki_json::json;
+use kontiki_routing::Host;
+
+use crate::{Site, Sources};
+
+/// One Ingress a line, oldest first: `NAMESPACE/NAME HOST/PATH NAME=VALUE...`. Without a path it has a
+/// default backend. The names `tls`, `type`, `service` and `port` stand for fields of the spec.
+fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
+    let one = |(age, line): (usize, &str)| {
+        let mut words = line.split_whitespace();
+        let (namespace, name) = words.next().unwrap().split_once('/').unwrap();
+        let url = words.next().unwrap().trim_start_matches('-');
+        let (host, path) = url.split_at(url.find('/').unwrap_or(url.len()));
+        let (mut annotations, mut spec, mut kind) = (json!({}), json!({}), "Prefix");
+        let (mut service, mut port) = ("web", 80);
+        for (key, value) in words.map(|word| word.split_once('=').unwrap()) {
+            match key {
+                "tls" => {
+                    let hosts: Vec<&str> = value.split_terminator(',').collect();
+                    spec["tls"] = json!([{"hosts": hosts, "secretName": name}]);
+                }
+                "type" => kind = value,
+                "service" => service = value,
+                "port" => port = value.parse().unwrap(),
+                _ => {
+                    let prefix =
+                        if key.contains('/') { "" } else { "nginx.ingress.kubernetes.io/" };
+                    annotations[format!("{prefix}{key}").as_str()] =
+                        json!(value.replace("\\n", "\n"));
+                }
+            }
+        }
+        let backend = json!({"service": {"name": service, "port": {"number": port}}});
+        if !url.is_empty() {
+            spec["rules"] = json!([{"host": host}]);
+        }
+        if path.is_empty() {
+            spec["defaultBackend"] = backend;
+        } else {
+            let paths = json!([{"path": path, "pathType": kind, "backend": backend}]);
+            spec["rules"] = json!([{"host": host, "http": {"paths": paths}}]);
+        }
+        let metadata = json!({
+            "namespace": namespace, "name": name, "annotations": annotations,
+            "creationTimestamp": format!("2026-01-01T00:00:{age:02}Z"),
+        });
+        Arc::new(Ingress::from_value(json!({"metadata": metadata, "spec": spec})).unwrap())
+    };
+    lines.trim().lines().enumerate().map(one).collect()
+}
+
+fn site(all: &[Arc<Ingress>], host: &Host, external_names: bool) -> Site {
+    let sources = Sources {
+        ingresses: &|host| {
+            all.iter().rev().filter(|one| crate::hosts(one).contains(host)).cloned().collect()
+        },
+        service: &|key| {
+            let grpc = json!({"name": "grpc", "port": 9000, "appProtocol": "kubernetes.io/h2c"});
+            let spec = match key.name.as_str() {
+                "web" => json!({"ports": [{"name": "http", "port": 80}, grpc]}),
+                "far" => json!({"type": "ExternalName", "externalName": "far.example"}),
+                _ => return None,
+            };
+            Some(Arc::new(Service::from_value(json!({"spec": spec})).unwrap()))
+        },
+        external_names,
+    };
+    crate::site(host, &sources)
+}

@@ -1,0 +1,88 @@
+//! What closes an Ingress, what is only reported, and what nodes may read.
+
+use expect_test::expect;
+use kontiki_api::Object;
+
+use super::ingresses;
+use crate::{config_maps, conflicts, problems, profile::Profile, secrets};
+
+/// Each case has annotations that are joined by `&`.
+#[track_caller]
+fn check(cases: &str, events: usize, closes: bool) {
+    for case in cases.split_whitespace() {
+        let ingress = &ingresses(&format!("a/main h/ {}", case.replace('&', " ")))[0];
+        let seen = (problems(ingress).len(), Profile::read(ingress).is_closed);
+        assert_eq!(seen, (events, closes), "{case:.80}: {:?}", problems(ingress));
+    }
+}
+
+#[test]
+fn snippets_and_restrictions_that_are_not_understood_close() {
+    let cases = "auth-snippet=x configuration-snippet=x server-snippet=x stream-snippet=x
+        modsecurity-snippet=x enable-modsecurity=true enable-owasp-core-rules=yes
+        enable-global-auth=true auth-future=x kontiki.dev/blacklist-source-range=::1
+        proxy-ssl-secret=b/ca proxy-ssl-verify=please";
+    check(cases, 1, true);
+    let aliases = ["x"; 100].join(",");
+    check(&format!("server-alias={aliases}&rewrite-target={}", "/".repeat(20_000)), 1, true);
+}
+
+#[test]
+fn other_annotations_that_are_not_understood_are_reported() {
+    let cases = r"future=x proxy-buffering=on auth-keepalive=1 ssl-ciphers=ALL proxy-http-version=1.0
+        ssl-redirect=maybe backend-protocol=FCGI proxy-body-size=-1 proxy-connect-timeout=0
+        proxy-next-upstream=http_200 upstream-vhost=a\nb x-forwarded-prefix=/\nb rewrite-target=/$x
+        permanent-redirect=javascript:x temporal-redirect=/a&temporal-redirect-code=200 app-root=a
+        affinity=cookie&session-cookie-name=a;b enable-cors=true&cors-allow-origin=a.example
+        custom-headers=b/headers default-backend=b/web mirror-target=file:///x server-alias=~.*
+        canary=true&canary-by-header=a&canary-by-header-pattern=( proxy-cookie-path=/";
+    check(cases, 1, false);
+}
+
+#[test]
+fn annotations_that_ask_for_nothing_give_no_event() {
+    let cases = "server-snippet= enable-modsecurity=false enable-global-auth=false
+        auth-tls-verify-client=off whitelist-source-range=0.0.0.0/0,::/0 proxy-http-version=1.1
+        proxy-body-size=0 proxy-ssl-verify=false kontiki.dev/acme=true example.com/auth-type=basic";
+    check(cases, 0, false);
+}
+
+#[test]
+fn nodes_read_only_objects_of_the_own_namespace() {
+    let line = "a/tls h/ tls=h auth-secret=users auth-tls-secret=a/ca proxy-ssl-secret=b/key \
+                custom-headers=a/headers auth-proxy-set-headers=a/../b";
+    let ingress = &ingresses(line)[0];
+    assert_eq!(secrets(ingress).collect::<Vec<_>>(), ["tls", "users", "ca"]);
+    assert_eq!(config_maps(ingress).collect::<Vec<_>>(), ["headers"]);
+}
+
+#[test]
+fn events_name_the_cause() {
+    let all = ingresses(
+        "a/main h/ server-alias=free
+         a/fine h/ canary=true
+         b/canary h/new canary=true
+         b/pass h/ ssl-passthrough=true
+         b/ask h/ask auth-tls-secret=ca
+         b/alias x/ server-alias=h
+         b/deep y/deep ssl-passthrough=true
+         b/path z/a(?!b) use-regex=true kontiki.dev/proxy-body-size=big",
+    );
+    let mut text = String::new();
+    for ingress in &all {
+        for one in
+            problems(ingress).into_iter().chain(conflicts(ingress, all.iter().map(|one| &**one)))
+        {
+            text += &format!("{} {}: {}\n", ingress.name(), one.reason, one.message);
+        }
+    }
+    expect![[r#"
+        canary HostConflict: host h: the canary gets no requests for "/new"; another Ingress of its namespace needs the same path and pathType
+        pass HostConflict: host h: ssl-passthrough would take it from an older Ingress of another namespace, so requests get 503
+        ask HostConflict: host h: clients are not asked for certificates, because the oldest Ingress is of another namespace that has no auth-tls-secret
+        alias HostConflict: host h: it has rules of its own, so it is no alias and is not redirected
+        deep HostConflict: host y: ssl-passthrough has no effect; it needs a host without wildcard, and the path /
+        path InvalidAnnotation: annotation kontiki.dev/proxy-body-size: "big" is not a size like 8m
+        path InvalidPath: path "/a(?!b)" is invalid, so requests for "/a" get 503: look-around, including look-ahead and look-behind, is not supported; use the syntax of RE2, which has no look-around and no backreferences
+    "#]].assert_eq(&text);
+}

@@ -1,0 +1,179 @@
+//! Which Ingress gets a request, and what becomes of handshakes.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use kontiki_routing::{
+    Host, ObjectKey, Protocol, Request, Table,
+    action::{Action, Destination, Filter},
+    listener::IngressTls,
+};
+
+use super::{ingresses, site};
+
+fn describe(name: &str, action: &Action) -> String {
+    let key = action.backend_keys().next();
+    let redirects =
+        |filter: &Filter| matches!(filter, Filter::Redirect(_) | Filter::RedirectTo { .. });
+    let traits = [
+        (true, name),
+        (action.closed, "closed"),
+        (!action.closed && !action.backends.is_empty() && key.is_none(), "missing"),
+        (key.is_some_and(|key| key.protocol == Protocol::H2c), "h2c"),
+        (action.https_redirect, "https"),
+        (action.access.is_some(), "guarded"),
+        (action.canary.is_some(), "canary"),
+        (action.filters.iter().any(redirects), "redirect"),
+    ];
+    traits.iter().filter(|one| one.0).map(|one| one.1).collect::<Vec<_>>().join(" ")
+}
+
+/// `cases` are `HOST/PATH EXPECTED`, separated by commas.
+#[track_caller]
+fn check(lines: &str, cases: &str) {
+    let (all, mut table) = (ingresses(lines), Table::default());
+    let hosts: BTreeSet<Host> = all.iter().flat_map(|one| crate::hosts(one)).collect();
+    for route in hosts.iter().flat_map(|host| site(&all, host, false).routes) {
+        table.insert(route.map(|source, action| Arc::new(describe(&source.key.name, &action))));
+    }
+    for (url, expected) in cases.split(',').map(|case| case.trim().split_once(' ').unwrap()) {
+        let (host, path) = url.split_at(url.find('/').unwrap());
+        let (head, ()) = http::Request::get(path).body(()).unwrap().into_parts();
+        let found = table.find(&Request::new(host, &head), |_| true).unwrap();
+        assert_eq!(found.map_or("none", |found| found.target.as_str()), expected, "{url}");
+    }
+}
+
+fn handshake(lines: &str, host: &str) -> IngressTls {
+    site(&ingresses(lines), &Host::parse(host), false).tls.unwrap_or_default()
+}
+
+#[test]
+fn rules_for_one_host_are_joined_and_the_oldest_wins() {
+    check(
+        "a/shop h/ tls=h
+         a/solver h/token type=ImplementationSpecific service=solver
+         a/later h/
+         a/grpc h/grpc type=Exact port=9000 ssl-redirect=true kontiki.dev/ssl-redirect=False",
+        "h/ shop https, h/token solver missing https, h/grpc grpc h2c, h/grpc/a shop https, x/ none",
+    );
+}
+
+#[test]
+fn default_backend_stays_with_the_hosts_of_its_rules() {
+    check("a/own h", "h/x own, x/x none");
+    check(
+        "a/rules *.h/a port=1 tls= \n a/default - backend-protocol=grpc",
+        "x.h/a rules missing https, x.h/b default h2c, x/a default h2c",
+    );
+}
+
+#[test]
+fn certificates_go_by_age_and_reach_other_names_only_within_the_namespace() {
+    let all = "b/old h/b tls=h \n a/new h/ tls= server-alias=x from-to-www-redirect=true";
+    let keys = [ObjectKey::new("b", "old"), ObjectKey::new("a", "new")];
+    assert_eq!(handshake(all, "h").certificates, keys);
+    assert_eq!(handshake(all, "x").certificates, keys[1..]);
+    assert_eq!(handshake(all, "www.h").certificates, keys[1..]);
+}
+
+#[test]
+fn within_a_namespace_the_longest_expression_comes_first() {
+    check(
+        "a/plain h/foo/bar/bar
+         a/root h/ rewrite-target=/new
+         a/three h/foo/bar/[a-z]{3}
+         a/app h/app
+         a/guard h/.*/admin denylist-source-range=::/0
+         a/solver h/.well-known/acme-challenge/x type=Exact",
+        "h/foo/bar/bar three, h/APPLE app, h/app/admin guard guarded, h/x root,
+         h/.well-known/acme-challenge/x solver",
+    );
+    check("a/root h/ rewrite-target=/ \n a/app h/app", "h/apple root");
+}
+
+#[test]
+fn expressions_take_no_more_from_another_namespace_than_their_prefix_would() {
+    check(
+        "a/root h/
+         a/api h/api
+         b/all h/(.*|very|long|text) use-regex=true
+         c/same h/api(/|$)(.*) rewrite-target=/$2
+         c/docs h/docs(/|$)(.*) rewrite-target=/$2",
+        "h/x root, h/api/x api, h/apis root, h/docs/x docs",
+    );
+    check("a/all h/(.*) use-regex=true \n b/root h/ \n b/api h/api", "h/x all, h/api api");
+}
+
+#[test]
+fn an_invalid_expression_closes_what_it_might_have_matched() {
+    let all = "a/root h/ \n a/free h/app/free \n a/bad h/app/(?!free).* use-regex=true";
+    check(all, "h/x root, h/app/x bad closed, h/app/free free");
+    check(&format!("{all} denylist-source-range=::/0"), "h/app/free bad closed guarded");
+}
+
+#[test]
+fn canaries_need_the_same_namespace_host_and_path() {
+    check("a/new h/ canary=true \n a/main h/ limit-rps=1", "h/ main guarded canary");
+    check("a/new - canary=true \n a/main -", "h/ main canary");
+    for other in ["b/new h/", "a/new x/", "a/new h/x", "a/new -", "a/new h/ server-snippet=x"] {
+        check(&format!("{other} canary=true \n a/main h/"), "h/x main, x/ none");
+    }
+}
+
+#[test]
+fn an_alias_has_all_rules_of_its_namespace_and_yields_to_real_hosts() {
+    check(
+        "b/old taken/old
+         a/main h/ server-alias=x,taken,own from-to-www-redirect=true
+         a/admin h/admin denylist-source-range=::/0
+         a/own own/own
+         a/solver www.h/.well-known/acme-challenge/x
+         b/guest h/guest
+         b/late x/",
+        "x/ main, x/admin admin guarded, x/guest main, taken/ none, own/ none,
+         www.h/ main redirect, www.h/.well-known/acme-challenge/x solver",
+    );
+}
+
+#[test]
+fn app_root_leaves_the_root_of_another_namespace_alone() {
+    check("a/app h/app app-root=/app", "h/ app redirect, h/app app, h/x none");
+    check("a/app h/app app-root=/app \n a/root h/", "h/ root redirect");
+    check("a/app h/app app-root=/app \n b/root h/", "h/ root");
+}
+
+#[test]
+fn client_certificates_guard_the_host_within_the_namespace() {
+    let all = |secret| format!("a/one h/1 \n a/two h/2 auth-tls-secret={secret} \n b/guest h/");
+    check(&all("ca"), "h/1 one guarded, h/2 two guarded, h/ guest");
+    check("a/off h/ auth-tls-verify-client=off \n a/on h/on auth-tls-secret=ca", "h/on on guarded");
+    check(&all("b/ca"), "h/1 one closed, h/2 two closed, h/ guest");
+    assert_eq!(handshake(&all("ca"), "h").client_authorities, Some(ObjectKey::new("a", "ca")));
+}
+
+#[test]
+fn only_the_oldest_namespace_changes_the_handshake() {
+    let all = "a/main h/a \n b/pass h/ ssl-passthrough=true \n c/ask h/c auth-tls-secret=ca";
+    assert_eq!(handshake(all, "h"), IngressTls::default());
+    check(all, "h/a main, h/ pass closed, h/c ask guarded");
+    assert_eq!(handshake("a/pass *.h/ ssl-passthrough=true", "*.h").passthrough, None);
+}
+
+#[test]
+fn passthrough_bypasses_no_restriction() {
+    let to = |more| handshake(&format!("a/pass h/ ssl-passthrough=true {more}"), "h").passthrough;
+    assert!(matches!(to(""), Some(Destination::Backend(_))));
+    for more in ["server-snippet=x", "whitelist-source-range=::1", "\n a/b h/b auth-tls-secret=ca"]
+    {
+        assert!(matches!(to(more), Some(Destination::Missing { .. })), "{more}");
+    }
+}
+
+#[test]
+fn external_names_have_to_be_allowed() {
+    let line = "a/main h/ service=far port=8443";
+    check(line, "h/ main missing");
+    let site = site(&ingresses(line), &Host::parse("h"), true);
+    let key = site.routes[0].rules[0].action.backend_keys().next().unwrap();
+    assert_eq!(key.external.as_deref(), Some(&("far.example".to_owned(), 8443)));
+}

@@ -1,0 +1,74 @@
+//! The forms of values that several annotations have.
+
+use std::time::Duration;
+
+use kontiki_routing::action::Settings;
+
+pub(crate) const ON_OFF: &[(&str, bool)] = &[("on", true), ("off", false)];
+
+/// The spellings of Go.
+pub(crate) fn boolean(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
+    }
+}
+
+pub(crate) fn seconds(text: &str) -> Option<Duration> {
+    let number = text.strip_suffix('s').unwrap_or(text).parse().ok()?;
+    Some(Duration::from_secs(number).min(Settings::NO_TIMEOUT))
+}
+
+/// Bytes with the suffixes of nginx.
+pub(crate) fn size(text: &str) -> Option<u64> {
+    let text = text.to_ascii_lowercase();
+    let (number, unit) = match text.strip_suffix(['k', 'm', 'g']) {
+        Some(number) if text.ends_with('k') => (number, 1 << 10),
+        Some(number) if text.ends_with('m') => (number, 1 << 20),
+        Some(number) => (number, 1 << 30),
+        None => (text.as_str(), 1),
+    };
+    number.parse::<u64>().ok()?.checked_mul(unit)
+}
+
+/// The entries between commas.
+pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+/// The text, if it consists of letters, digits and `others`.
+pub(crate) fn made_of<'a>(text: &'a str, others: &str) -> Option<&'a str> {
+    let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c));
+    (is_valid && !text.is_empty()).then_some(text)
+}
+
+pub(crate) fn dns_name(text: &str) -> Option<&str> {
+    made_of(text, "-.").filter(|name| name.len() <= 253 && !name.split('.').any(str::is_empty))
+}
+
+/// The name in `NAME` or `NAMESPACE/NAME`, unless the namespace is another one.
+pub(crate) fn local_name<'a>(namespace: &str, text: &'a str) -> Option<&'a str> {
+    let (named, name) = text.split_once('/').unwrap_or((namespace, text));
+    dns_name(name).filter(|_| named == namespace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_the_suffixes_of_nginx() {
+        for (text, expected) in [
+            ("100", Some(100)),
+            ("2K", Some(2048)),
+            ("8m", Some(8 << 20)),
+            ("1g", Some(1 << 30)),
+            ("1t", None),
+            ("", None),
+            ("99999999999g", None),
+        ] {
+            assert_eq!(size(text), expected, "{text}");
+        }
+    }
+}
