@@ -1,0 +1,139 @@
+//! Which requests a route admits: by source, password, certificate, an external service, and rate.
+
+mod url;
+
+use std::{net::IpAddr, time::Duration};
+
+use http::{HeaderName, HeaderValue, Method};
+use ipnet::IpNet;
+use kontiki_client::ObjectKey;
+
+pub use self::url::Url;
+use crate::{Pattern, template::Template};
+
+/// The restrictions of a route. The default has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Access {
+    pub certificate: Option<ClientCertificate>,
+    pub limits: Option<Limits>,
+    pub sources: Sources,
+    pub basic: Option<BasicAuth>,
+    pub external: Option<ExternalAuth>,
+    /// Whether one of `sources`, `basic` and `external` is enough. The others always apply.
+    pub satisfy_any: bool,
+}
+
+impl Access {
+    /// The Secrets that the checks need.
+    pub fn secrets(&self) -> impl Iterator<Item = &ObjectKey> {
+        let authorities = self.certificate.iter().flat_map(|certificate| &certificate.secret);
+        authorities.chain(self.basic.iter().map(|basic| &basic.secret))
+    }
+
+    /// The ConfigMaps that the checks need.
+    pub fn config_maps(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.external.iter().filter_map(|external| external.headers_from.as_ref())
+    }
+}
+
+/// Ranges of client addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sources {
+    pub denied: Vec<IpNet>,
+    /// Unless it is empty, all other addresses are denied.
+    pub allowed: Vec<IpNet>,
+}
+
+impl Sources {
+    /// Whether a client is allowed or denied; `None` if no range decides.
+    pub fn allows(&self, client: IpAddr) -> Option<bool> {
+        let is_in = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&client));
+        if is_in(&self.denied) {
+            return Some(false);
+        }
+        (!self.allowed.is_empty()).then(|| is_in(&self.allowed))
+    }
+}
+
+/// Users and their hashed passwords in a Secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BasicAuth {
+    pub secret: ObjectKey,
+    /// Whether each key is a user. Otherwise the key `auth` has an htpasswd file.
+    pub is_map: bool,
+    /// The value of `WWW-Authenticate`.
+    pub challenge: HeaderValue,
+}
+
+/// A service that gets the head of each request, and admits it with a status of 2xx.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalAuth {
+    pub url: Template,
+    /// Whether the URL has the host of the request, which this proxy serves itself.
+    pub is_same_host: bool,
+    /// `GET` if there is none.
+    pub method: Option<Method>,
+    /// Where clients are sent instead of getting 401.
+    pub sign_in: Option<Template>,
+    /// The value of `X-Auth-Request-Redirect`, instead of path and query.
+    pub request_redirect: Option<Template>,
+    /// A ConfigMap with more headers for the service.
+    pub headers_from: Option<ObjectKey>,
+    /// Headers of its response that the pod gets.
+    pub response_headers: Vec<HeaderName>,
+    /// Whether its cookies reach the client with errors too.
+    pub always_set_cookie: bool,
+    pub cache: Option<AuthCache>,
+}
+
+/// How answers of an external service are kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthCache {
+    pub key: Template,
+    /// By status; the first entry counts.
+    pub durations: Vec<(u16, Duration)>,
+}
+
+/// The certificate that a client has presented in the handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientCertificate {
+    /// It has the authorities in `ca.crt`, and may have revocation lists in `ca.crl`. Without one,
+    /// no certificate is valid.
+    pub secret: Option<ObjectKey>,
+    pub verify: Verify,
+    /// How many intermediate authorities there may be.
+    pub depth: usize,
+    /// A regular expression that is searched in the subject.
+    pub subject: Option<Pattern>,
+    /// Where clients are sent instead of getting 400.
+    pub error_page: Option<HeaderValue>,
+    /// Whether pods get the certificate itself.
+    pub pass_to_backend: bool,
+}
+
+/// What a client has to present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verify {
+    /// A valid certificate.
+    On,
+    /// A valid certificate, or none.
+    Optional,
+    /// The same, or a certificate of an unknown authority.
+    OptionalNoCa,
+    /// It is not asked for one.
+    Off,
+}
+
+/// What one client address may use on one node. Zero means no limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Routes with the same zone count together.
+    pub zone: ObjectKey,
+    /// Requests in flight.
+    pub connections: u32,
+    pub per_second: u32,
+    pub per_minute: u32,
+    /// A client may be ahead of a rate by this many times its number.
+    pub burst_multiplier: u32,
+    pub exempt: Vec<IpNet>,
+}

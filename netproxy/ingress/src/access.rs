@@ -1,0 +1,211 @@
+//! Enforces the restrictions of a route, in the order of nginx.
+//!
+//! ```text
+//! certificate -> limits -> all or any of (source, password, external service)
+//! ```
+
+mod answers;
+mod authorities;
+mod basic;
+mod certificate;
+mod crypt;
+mod denial;
+mod distinguished_name;
+mod external;
+mod gates;
+mod limits;
+mod password;
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use kontiki_routing::access::Access;
+use tokio::time::Instant;
+
+use self::{
+    authorities::Authorities,
+    basic::Users,
+    denial::{Denial, deny, redirect, unauthorized},
+    external::External,
+    limits::Counters,
+};
+pub(crate) use self::{
+    external::{Sending, Subrequest, Subrequests},
+    gates::Gates,
+    limits::Slot,
+};
+use crate::variables::Variables;
+
+/// The restrictions of a route, with the content of their Secrets and ConfigMaps.
+pub(crate) struct Gate {
+    access: Arc<Access>,
+    counters: Arc<Counters>,
+    users: Option<Arc<Users>>,
+    authorities: Option<Arc<Authorities>>,
+    external: Option<External>,
+}
+
+/// What the checks add to a request and its response.
+pub(crate) struct Admitted {
+    access: Arc<Access>,
+    /// For the pod.
+    pub(crate) headers: HeaderMap,
+    pub(crate) slot: Option<Slot>,
+    cookies: Vec<HeaderValue>,
+}
+
+#[derive(Clone, Copy)]
+enum Check {
+    Source,
+    Password,
+    Service,
+}
+
+/// `None` if a check has no opinion.
+type Verdict = Option<Result<(), Denial>>;
+
+impl Gate {
+    pub(crate) async fn admit(
+        &self,
+        proxy: &impl Subrequests,
+        sent: &Variables<'_>,
+    ) -> Result<Admitted, Denial> {
+        let access = self.access.clone();
+        if access.basic.is_some() != self.users.is_some()
+            || access.certificate.is_some() != self.authorities.is_some()
+            || access.external.is_some() != self.external.is_some()
+        {
+            let why = "a Secret or ConfigMap for authentication is missing or invalid";
+            return Err(deny(StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+        let headers = match access.certificate.as_ref().zip(self.authorities.as_ref()) {
+            Some((wanted, trusted)) => certificate::check(wanted, trusted, sent)?,
+            None => HeaderMap::new(),
+        };
+        let count = |limits| self.counters.admit(limits, sent.client.ip, Instant::now());
+        let slot = access.limits.as_ref().map_or(Ok(None), count);
+        let slot = slot.map_err(|error| deny(error.0, error.1))?;
+        let mut admitted = Admitted { access, headers, slot, cookies: Vec::new() };
+        let Err(mut denial) = self.satisfy(proxy, sent, &mut admitted).await else {
+            return Ok(admitted);
+        };
+        if denial.status() == StatusCode::UNAUTHORIZED
+            && let Some(page) = self.access.external.as_ref().and_then(|one| one.sign_in.as_ref())
+            && let Some(location) = sent.render(page).and_then(|url| url.try_into().ok())
+        {
+            denial = redirect(location);
+        }
+        admitted.finish(denial.status(), denial.headers_mut());
+        Err(denial)
+    }
+
+    async fn satisfy(
+        &self,
+        proxy: &impl Subrequests,
+        sent: &Variables<'_>,
+        admitted: &mut Admitted,
+    ) -> Result<(), Denial> {
+        let any = self.access.satisfy_any;
+        let mut denied: Option<Denial> = None;
+        for check in [Check::Source, Check::Password, Check::Service] {
+            let verdict = match check {
+                Check::Source => self.check_source(sent),
+                Check::Password => self.check_password(sent).await,
+                Check::Service => self.ask_service(proxy, sent, admitted).await,
+            };
+            match verdict {
+                Some(Ok(())) if any => return Ok(()),
+                Some(Err(denial)) if any && denial.status().is_client_error() => {
+                    // A client that can still log in is told so.
+                    let challenge = denied.filter(|one| one.status() == StatusCode::UNAUTHORIZED);
+                    denied = challenge.or(Some(denial));
+                }
+                Some(Err(denial)) => return Err(denial),
+                Some(Ok(())) | None => {}
+            }
+        }
+        denied.map_or(Ok(()), Err)
+    }
+
+    fn check_source(&self, sent: &Variables<'_>) -> Verdict {
+        let forbidden = || deny(StatusCode::FORBIDDEN, "this address has no access");
+        Some(self.access.sources.allows(sent.client.ip)?.then_some(()).ok_or_else(forbidden))
+    }
+
+    async fn check_password(&self, sent: &Variables<'_>) -> Verdict {
+        let (wanted, users) = self.access.basic.as_ref().zip(self.users.as_ref())?;
+        Some(match users.admit(&sent.head.headers).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(unauthorized([&wanted.challenge])),
+            Err(busy) => Err(busy),
+        })
+    }
+
+    async fn ask_service(
+        &self,
+        proxy: &impl Subrequests,
+        sent: &Variables<'_>,
+        admitted: &mut Admitted,
+    ) -> Verdict {
+        let (wanted, external) = self.access.external.as_ref().zip(self.external.as_ref())?;
+        let describe = |headers: &mut HeaderMap| {
+            // nginx drops names with `_`, which many servers take for the same names with `-`.
+            let hidden = headers
+                .keys()
+                .filter(|name| name.as_str().contains('_') || admitted.is_about_certificate(name));
+            for name in hidden.cloned().collect::<Vec<_>>() {
+                headers.remove(name);
+            }
+            headers.extend(admitted.headers.clone());
+        };
+        let answer = match external.ask(wanted, proxy, sent, describe).await {
+            Ok(answer) => answer,
+            Err(why) => return Some(Err(service_failure(why))),
+        };
+        admitted.cookies.clone_from(&answer.cookies);
+        Some(match answer.status {
+            status if status.is_success() => {
+                admitted.headers.extend(answer.for_pod.iter().cloned());
+                Ok(())
+            }
+            StatusCode::UNAUTHORIZED => Err(unauthorized(&answer.challenges)),
+            StatusCode::FORBIDDEN => Err(deny(answer.status, "the request is not authorized")),
+            other => Err(service_failure(&format!("its status is {}", other.as_u16()))),
+        })
+    }
+}
+
+fn service_failure(why: &str) -> Denial {
+    let mut denial = deny(StatusCode::INTERNAL_SERVER_ERROR, "the authentication service failed");
+    *denial.body_mut() = format!("{}: {why}\n", denial.body().trim_end());
+    denial
+}
+
+impl Admitted {
+    /// Whether the pod must not get this header from the client, even if its check was not needed.
+    pub(crate) fn hides(&self, name: &HeaderName) -> bool {
+        let mut of_service = self.access.external.iter().flat_map(|one| &one.response_headers);
+        (self.access.basic.is_some() && name == header::AUTHORIZATION)
+            || self.is_about_certificate(name)
+            || of_service.any(|own| is_alike(name, own.as_str()))
+    }
+
+    fn is_about_certificate(&self, name: &HeaderName) -> bool {
+        self.access.certificate.is_some()
+            && certificate::HEADERS.iter().any(|own| is_alike(name, own))
+    }
+
+    /// Adds the cookies of the authentication service to a response.
+    pub(crate) fn finish(&mut self, status: StatusCode, headers: &mut HeaderMap) {
+        let always = self.access.external.as_ref().is_some_and(|one| one.always_set_cookie);
+        if always || matches!(status.as_u16(), 200 | 201 | 204 | 206 | 301..=304 | 307 | 308) {
+            headers.extend(self.cookies.drain(..).map(|cookie| (header::SET_COOKIE, cookie)));
+        }
+    }
+}
+
+/// Whether an application may take one name for the other, as CGI does with `X-User` and `X_User`.
+fn is_alike(name: &HeaderName, other: &str) -> bool {
+    let plain = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+    name.as_str().bytes().map(plain).eq(other.bytes().map(plain))
+}

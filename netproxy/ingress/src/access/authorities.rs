@@ -1,0 +1,81 @@
+//! The authorities for client certificates in a Secret, and what they say of a chain.
+
+use std::collections::{HashMap, HashSet};
+
+use k8s_openapi::api::core::v1::Secret;
+use kontiki_base::{
+    digest::sha256,
+    tls::peer::{Validity, verify_client},
+};
+use rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime, pem::PemObject},
+};
+use x509_parser::{parse_x509_certificate, parse_x509_crl};
+
+use crate::presented::Outcome;
+
+pub(super) struct Authorities {
+    pub(super) digest: [u8; 32],
+    roots: RootCertStore,
+    /// Serial numbers by issuer. The lists are trusted as the roots next to them are.
+    revoked: HashMap<Vec<u8>, HashSet<Vec<u8>>>,
+}
+
+impl Authorities {
+    pub(super) fn none() -> Authorities {
+        Authorities { digest: [0; 32], roots: RootCertStore::empty(), revoked: HashMap::new() }
+    }
+
+    pub(super) fn read(secret: &Secret) -> Result<Authorities, &'static str> {
+        let entry = |key| secret.data.as_ref().and_then(|data| data.get(key));
+        let [roots, lists] =
+            ["ca.crt", "ca.crl"].map(|key| entry(key).map_or(&[][..], |one| &one.0));
+        let mut authorities = Authorities {
+            digest: sha256([sha256(roots), sha256(lists)].concat()),
+            roots: RootCertStore::empty(),
+            revoked: revoked(lists).ok_or("its key ca.crl has no valid revocation list in PEM")?,
+        };
+        let roots = CertificateDer::pem_slice_iter(roots).map_while(Result::ok);
+        let roots: Vec<_> = roots.filter(|root| authorities.may_use(root)).collect();
+        authorities.roots.add_parsable_certificates(roots);
+        if authorities.roots.is_empty() {
+            return Err("its key ca.crt has no valid certificate in PEM");
+        }
+        Ok(authorities)
+    }
+
+    /// Whether a certificate can be read and is not revoked.
+    fn may_use(&self, der: &[u8]) -> bool {
+        parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
+            let serials = self.revoked.get(certificate.issuer().as_raw());
+            serials.is_none_or(|serials| !serials.contains(&certificate.serial.to_bytes_be()))
+        })
+    }
+
+    /// The time in which a chain with at most `depth` intermediate authorities is valid.
+    pub(super) fn verify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        depth: usize,
+        now: UnixTime,
+    ) -> Result<Validity, Outcome> {
+        let chain = &chain[..chain.len().min(depth + 1)];
+        let own = Validity::from_certificate(chain.first().ok_or(Outcome::Absent)?);
+        if !own.is_some_and(|own| own.contains(now)) || !chain.iter().all(|one| self.may_use(one)) {
+            return Err(Outcome::Invalid);
+        }
+        verify_client(chain, &self.roots, now).map_err(|_| Outcome::UnknownAuthority)
+    }
+}
+
+fn revoked(pem: &[u8]) -> Option<HashMap<Vec<u8>, HashSet<Vec<u8>>>> {
+    let mut revoked: HashMap<_, HashSet<_>> = HashMap::new();
+    for der in CertificateRevocationListDer::pem_slice_iter(pem) {
+        let der = der.ok()?;
+        let (_, list) = parse_x509_crl(&der).ok()?;
+        let serials = list.iter_revoked_certificates().map(|one| one.serial().to_bytes_be());
+        revoked.entry(list.issuer().as_raw().to_vec()).or_default().extend(serials);
+    }
+    (pem.is_empty() || !revoked.is_empty()).then_some(revoked)
+}

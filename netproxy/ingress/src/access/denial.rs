@@ -1,0 +1,25 @@
+//! Responses to requests that are not admitted.
+
+use http::{HeaderValue, Response, StatusCode, header};
+
+use crate::error_response::ErrorResponse;
+
+pub(crate) type Denial = Box<Response<String>>;
+
+pub(super) fn deny(status: StatusCode, why: &'static str) -> Denial {
+    Box::new(ErrorResponse(status, why).response())
+}
+
+pub(super) fn redirect(location: HeaderValue) -> Denial {
+    let mut response = deny(StatusCode::FOUND, "authentication is required");
+    response.headers_mut().insert(header::LOCATION, location);
+    response
+}
+
+pub(super) fn unauthorized<'a>(challenges: impl IntoIterator<Item = &'a HeaderValue>) -> Denial {
+    let mut response = deny(StatusCode::UNAUTHORIZED, "authentication is required");
+    for challenge in challenges {
+        response.headers_mut().append(header::WWW_AUTHENTICATE, challenge.clone());
+    }
+    response
+}

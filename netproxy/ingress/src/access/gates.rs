@@ -1,0 +1,105 @@
+//! Builds the gates of routes, and keeps what outlives a change of them.
+
+use std::{collections::HashMap, sync::Arc};
+
+use k8s_openapi::api::core::v1::Secret;
+use kontiki_routing::{ObjectKey, access::Access};
+use tokio::time::Instant;
+
+use super::{
+    Gate,
+    authorities::Authorities,
+    basic::Users,
+    external::{self, Cache, External},
+    limits::Counters,
+};
+use crate::material::Material;
+
+#[derive(Default)]
+pub(crate) struct Gates {
+    counters: Arc<Counters>,
+    answers: Arc<Cache>,
+    /// Read as a file, and as a map.
+    users: [Parsed<Users>; 2],
+    authorities: Parsed<Authorities>,
+    built: u64,
+    /// Secrets and ConfigMaps that were found invalid since the last report, with a message each.
+    pub(crate) invalid: HashMap<ObjectKey, String>,
+}
+
+/// What was read from Secrets, which many routes share.
+type Parsed<T> = HashMap<ObjectKey, (Arc<Secret>, Result<Arc<T>, &'static str>)>;
+
+impl Gates {
+    /// The gate of one route. It refuses all requests if an object is missing or invalid.
+    pub(crate) fn gate(&mut self, access: &Arc<Access>, material: &mut Material) -> Arc<Gate> {
+        let users = access.basic.as_ref().and_then(|basic| {
+            let known = &mut self.users[usize::from(basic.is_map)];
+            let users = parse(known, &material.secret(&basic.secret)?, |one| {
+                Users::read(one, basic.is_map)
+            });
+            if users.as_ref().is_ok_and(|users| users.has_unusable_hashes) {
+                let message = format!(
+                    "some users of Secret {:?} cannot log in, because their hashes are unknown or \
+                     too costly; make them with htpasswd -B and a cost of at most 14",
+                    basic.secret.name
+                );
+                self.invalid.insert(basic.secret.clone(), message);
+            }
+            self.report("Secret", &basic.secret, users)
+        });
+        let authorities = access.certificate.as_ref().and_then(|wanted| {
+            let Some(key) = &wanted.secret else { return Some(Arc::new(Authorities::none())) };
+            let read = parse(&mut self.authorities, &material.secret(key)?, Authorities::read);
+            self.report("Secret", key, read)
+        });
+        let external = access.external.as_ref().and_then(|wanted| {
+            let headers = match &wanted.headers_from {
+                Some(key) => self.report(
+                    "ConfigMap",
+                    key,
+                    external::read_headers(&*material.config_map(key)?),
+                )?,
+                None => Vec::new(),
+            };
+            self.built += 1;
+            Some(External { id: self.built, headers, cache: self.answers.clone() })
+        });
+        let (access, counters) = (access.clone(), self.counters.clone());
+        Arc::new(Gate { access, counters, users, authorities, external })
+    }
+
+    fn report<T>(&mut self, kind: &str, key: &ObjectKey, read: Result<T, &str>) -> Option<T> {
+        if let Err(why) = &read {
+            let message =
+                format!("{kind} {:?} cannot be used: {why}, so all requests get 503", key.name);
+            self.invalid.insert(key.clone(), message);
+        }
+        read.ok()
+    }
+
+    /// Frees what has expired, and what no gate has any more.
+    pub(crate) fn sweep(&mut self) {
+        self.counters.sweep(Instant::now());
+        self.answers.lock().sweep(Instant::now());
+        for users in &mut self.users {
+            users.retain(|_, (_, read)| read.as_ref().is_ok_and(|one| Arc::strong_count(one) > 1));
+        }
+        self.authorities
+            .retain(|_, (_, read)| read.as_ref().is_ok_and(|one| Arc::strong_count(one) > 1));
+    }
+}
+
+fn parse<T>(
+    known: &mut Parsed<T>,
+    secret: &Arc<Secret>,
+    read: impl FnOnce(&Secret) -> Result<T, &'static str>,
+) -> Result<Arc<T>, &'static str> {
+    let key = ObjectKey::from_object(&**secret);
+    if let Some((_, read)) = known.get(&key).filter(|(from, _)| Arc::ptr_eq(from, secret)) {
+        return read.clone();
+    }
+    let read = read(secret).map(Arc::new);
+    known.insert(key, (secret.clone(), read.clone()));
+    read
+}

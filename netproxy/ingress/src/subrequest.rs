@@ -1,0 +1,102 @@
+//! Sends requests to authentication services.
+//!
+//! Many are behind this proxy themselves. They are reached without a socket, and with the client's
+//! address: a connection to our own port would lend the node's address to any Ingress.
+
+use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+
+use http::{Request, header, response};
+use http_body::Body;
+use hyper::{server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
+use kontiki_base::{http1::send_once, tasks::TaskKind};
+use kontiki_routing::{Protocol, action::Settings, listener::Port};
+use tokio::time::timeout;
+
+use crate::{
+    access::{Sending, Subrequest, Subrequests},
+    body::RequestBody,
+    error_response::{ErrorResponse, NO_HOST},
+    failure::Failure,
+    forwarded::Connection,
+    named::Refusal,
+    proxy::Proxy,
+    upstream::Upstream,
+};
+
+const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// How much is spent on a body that is read only to keep its connection.
+const DISCARD_MAX: Duration = Duration::from_millis(5);
+const DISCARDED_FRAMES_MAX: usize = 8;
+
+impl Subrequests for Arc<Proxy> {
+    fn send<'a>(&'a self, request: Subrequest<'a>) -> Sending<'a> {
+        Box::pin(async move {
+            timeout(ANSWER_MAX, send(self, request)).await.map_err(|_| Failure::Timeout)?
+        })
+    }
+}
+
+async fn send(
+    proxy: &Arc<Proxy>,
+    request: Subrequest<'_>,
+) -> Result<response::Parts, ErrorResponse> {
+    let url = &request.url;
+    if request.is_same_host {
+        let socket = if url.protocol == Protocol::Https { Port::Https } else { Port::Http };
+        return serve(proxy.clone(), socket, request).await;
+    }
+    let backend = match proxy.names.backend(&url.host, url.port, url.protocol).await {
+        Err(Refusal::Proxy(socket)) => return serve(proxy.clone(), socket, request).await,
+        other => other?,
+    };
+    let upstream =
+        Upstream { backend: &backend, settings: &Settings::default(), tasks: &proxy.tasks };
+    let response = upstream.forward(&request.outgoing.request(), RequestBody::default()).await?;
+    let (head, body) = response.into_parts();
+    discard(body).await;
+    Ok(head)
+}
+
+/// Answers a request as if its client had sent it to a port.
+async fn serve(
+    proxy: Arc<Proxy>,
+    socket: Port,
+    request: Subrequest<'_>,
+) -> Result<response::Parts, ErrorResponse> {
+    let Subrequest { url, is_same_host, mut outgoing, client } = request;
+    let mut connection = Connection::new(client.ip, url.port, url.protocol == Protocol::Https, &[]);
+    connection.socket = socket;
+    connection.session.name = url.host.to_ascii_lowercase();
+    // The client has shown its certificate only to this host.
+    if is_same_host {
+        connection.presented.clone_from(&client.connection.presented);
+    }
+    let (connection, (near, far)) = (Arc::new(connection), tokio::io::duplex(64 << 10));
+    proxy.tasks.clone().spawn_infallible(TaskKind::logged("ingress subrequest"), async move {
+        let service = service_fn(move |request| proxy.clone().handle(request, connection.clone()));
+        let _ = http1::Builder::new()
+            .max_headers(300)
+            .serve_connection(TokioIo::new(far), service)
+            .await;
+    });
+    outgoing.head.headers.insert(header::HOST, outgoing.host.parse().map_err(|_| NO_HOST)?);
+    let response = send_once(near, Request::from_parts(outgoing.head, String::new())).await;
+    let (head, body) = response.map_err(|_| Failure::Closed)?.into_parts();
+    discard(body).await;
+    Ok(head)
+}
+
+fn discard(mut body: impl Body + Send + Unpin) -> impl Future<Output = ()> + Send {
+    let reading = async move {
+        for _ in 0..DISCARDED_FRAMES_MAX {
+            let has_more = poll_fn(|cx| {
+                Pin::new(&mut body).poll_frame(cx).map(|frame| matches!(frame, Some(Ok(_))))
+            });
+            if !has_more.await {
+                break;
+            }
+        }
+    };
+    async move { timeout(DISCARD_MAX, reading).await.unwrap_or(()) }
+}
