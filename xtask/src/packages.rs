@@ -38,6 +38,7 @@ pub(crate) const PEERS: &[Package] = &[
     ("debootstrap", "a minimal Debian that the package is tested in"),
     ("etcd-client", "etcdctl, to test the store's API"),
     ("etcd-server", "compatibility tests of the store"),
+    ("pebble", "an ACME authority for tests"),
     ("prometheus", "the tests of scrapes and alerts"),
     ("systemd", "the test of slices and scopes"),
     ("wireguard-go", "the test of WireGuard, where the kernel has none"),

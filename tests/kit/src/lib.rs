@@ -2,6 +2,7 @@
 //! a condition ([`eventually`]), and the runs of [`fuzz`] targets.
 
 pub mod fuzz;
+pub mod pebble;
 pub mod ports;
 pub mod programs;
 mod wait;

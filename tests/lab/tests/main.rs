@@ -1,5 +1,6 @@
 //! Tests of the lab, and of clusters in it. They need root. Tests of faults are in `chaos/tests`.
 
+mod acme;
 mod address_families;
 mod bundle;
 mod diagnosis;

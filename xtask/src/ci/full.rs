@@ -47,6 +47,10 @@ pub(super) fn run(
     })?;
     downloads::run(environment, skipped, &product, timings)?;
     timings.step("replaced components", || replacements(environment, skipped, &product))?;
+    timings.step("certificates by ACME", || {
+        let mut tests = tests(environment, skipped, "binary(lab) & test(/^acme::/)");
+        run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", &product))
+    })?;
     let bench = || Command::new(Profile::Dev.binary(environment, "kontiki-bench"));
     timings.step("times to recover", || {
         run_command(bench().args(["store", "failover", "--check", "--kontiki"]).arg(&product))?;

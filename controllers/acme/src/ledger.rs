@@ -1,0 +1,171 @@
+//! What the next leader has to know: recent orders, failures, and who has a host's certificate.
+//!
+//! It is kept in `kube-system`, where those who write Ingresses cannot reset it. Names are hashed
+//! and every part has a limit, so that it fits into one object.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::{SignedDuration, Timestamp};
+use kontiki_base::digest::sha256_hex;
+use serde::{Deserialize, Serialize};
+
+use crate::requests::{Claim, Request, Wanted};
+
+pub(crate) const HOUR: SignedDuration = SignedDuration::from_hours(1);
+pub(crate) const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
+
+/// Let's Encrypt allows an account 300 orders in three hours. No namespace may use them up.
+const WINDOW: SignedDuration = SignedDuration::from_hours(3);
+const ORDERS_OF_ACCOUNT: usize = 300;
+const ORDERS_OF_NAMESPACE: usize = 100;
+/// It allows five certificates a week for the same hosts, and five failed validations an hour.
+const ORDERS_OF_HOSTS: usize = 5;
+
+const RETRY_FIRST: SignedDuration = SignedDuration::from_mins(2);
+const RETRY_MAX: SignedDuration = SignedDuration::from_hours(6);
+
+const ORDERS_MAX: usize = 1500;
+const FAILURES_MAX: usize = 800;
+const HOLDERS_MAX: usize = 10_000;
+const REASON_BYTES_MAX: usize = 300;
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Ledger {
+    /// Oldest first.
+    orders: Vec<Order>,
+    /// By the hosts of the certificate.
+    failures: BTreeMap<String, Failures>,
+    /// The namespace that has the certificate of a host, for as long as it names the host.
+    holders: BTreeMap<String, String>,
+    /// The authority wants no order before this time.
+    pub(crate) paused: Timestamp,
+}
+
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+struct Order {
+    namespace: String,
+    hosts: String,
+    at: Timestamp,
+    /// For how long it counts towards [`ORDERS_OF_HOSTS`].
+    until: Timestamp,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+struct Failures {
+    count: u32,
+    retry: Timestamp,
+    /// From the authority's `Retry-After`.
+    paused: Timestamp,
+    reason: String,
+}
+
+/// Why a certificate is not ordered yet.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Delay {
+    pub(crate) until: Timestamp,
+    pub(crate) reason: String,
+}
+
+fn id(name: &str) -> String {
+    sha256_hex(name)[..16].to_owned()
+}
+
+impl Ledger {
+    pub(crate) fn delay(&self, request: &Request, now: Timestamp) -> Option<Delay> {
+        let (namespace, hosts) = (id(&request.secret.namespace), id(&request.names()));
+        let all = || self.orders.iter();
+        let ends = all().map(|order| order.at + WINDOW);
+        let own = all().filter(|order| order.namespace == namespace).map(|order| order.at + WINDOW);
+        let same = all().filter(|order| order.hosts == hosts).map(|order| order.until);
+        let limits = [
+            (self.paused, "the authority has asked to wait"),
+            (free_at(ends, ORDERS_OF_ACCOUNT), "the cluster has reached its limit of orders"),
+            (free_at(own, ORDERS_OF_NAMESPACE), "the namespace has reached its limit of orders"),
+            (free_at(same, ORDERS_OF_HOSTS), "these hosts have reached their limit of orders"),
+        ];
+        let (mut until, mut reason) = limits.into_iter().max()?;
+        if let Some(failures) = self.failures.get(&hosts) {
+            (until, reason) = (until.max(failures.retry).max(failures.paused), &failures.reason);
+        }
+        (until > now).then(|| Delay { until, reason: reason.to_owned() })
+    }
+
+    pub(crate) fn has_failed(&self, request: &Request) -> bool {
+        self.failures.contains_key(&id(&request.names()))
+    }
+
+    /// To be saved before the order, which then counts even if its leader does not see the end.
+    pub(crate) fn begin(&mut self, request: &Request, now: Timestamp) {
+        let (namespace, hosts) = (id(&request.secret.namespace), id(&request.names()));
+        self.orders.push(Order { namespace, hosts, at: now, until: now + HOUR });
+        self.orders.drain(..self.orders.len().saturating_sub(ORDERS_MAX));
+    }
+
+    /// Ends the last order. It counts until its renewal, because some certificates last only a day.
+    pub(crate) fn issued(&mut self, request: &Request, renewal: Timestamp) {
+        if let Some(order) = self.orders.last_mut() {
+            order.until = renewal.min(order.at + WEEK);
+        }
+        self.failures.remove(&id(&request.names()));
+        for host in request.hosts.keys().take(HOLDERS_MAX.saturating_sub(self.holders.len())) {
+            self.holders.insert(id(host), id(&request.secret.namespace));
+        }
+    }
+
+    pub(crate) fn failed(
+        &mut self,
+        request: &Request,
+        reason: &str,
+        paused: Option<Timestamp>,
+        now: Timestamp,
+    ) {
+        let hosts = id(&request.names());
+        let count = self.failures.remove(&hosts).map_or(0, |old| old.count);
+        if self.failures.len() >= FAILURES_MAX {
+            let next = self.failures.values().map(|one| one.retry.max(one.paused)).min();
+            self.failures.retain(|_, one| Some(one.retry.max(one.paused)) != next);
+        }
+        // The authority quotes what the host has answered.
+        let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].replace('"', "'");
+        let failures = Failures {
+            count: count.saturating_add(1),
+            retry: now + (RETRY_FIRST * (1 << count.min(16))).min(RETRY_MAX),
+            paused: paused.unwrap_or_default(),
+            reason: reason.replace(|letter: char| letter.is_control() || letter == '\\', " "),
+        };
+        self.failures.insert(hosts, failures);
+    }
+
+    /// Whether a namespace may have the certificate of a host, given all claims to that host.
+    pub(crate) fn is_holder(&self, namespace: &str, host: &str, claims: &[Claim]) -> bool {
+        match self.holders.get(&id(host)) {
+            // Age alone would let a namespace take a host by adding it to an old Ingress.
+            Some(holder) => *holder == id(namespace),
+            None => claims.iter().min().is_some_and(|oldest| oldest.allows(namespace)),
+        }
+    }
+
+    /// Forgets what no longer counts.
+    pub(crate) fn prune(&mut self, wanted: &Wanted, now: Timestamp) {
+        self.orders.retain(|order| order.until.max(order.at + WINDOW) > now);
+        let requested: BTreeSet<_> = wanted.requests.values().map(|one| id(&one.names())).collect();
+        self.failures.retain(|hosts, one| requested.contains(hosts) || one.paused > now);
+        let claims: BTreeMap<_, _> =
+            wanted.claims.iter().map(|(host, claims)| (id(host), claims)).collect();
+        self.holders.retain(|host, holder| {
+            let is_own = |claim: &Claim| id(&claim.key.namespace) == *holder;
+            claims.get(host).is_some_and(|claims| claims.iter().any(is_own))
+        });
+    }
+}
+
+/// From when on fewer than `limit` orders count, which do so until these times.
+fn free_at(ends: impl Iterator<Item = Timestamp>, limit: usize) -> Timestamp {
+    let mut ends: Vec<_> = ends.collect();
+    ends.sort_unstable();
+    ends.into_iter().nth_back(limit - 1).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,46 @@
+//! Runs the controller while this member leads.
+
+use std::time::Duration;
+
+use kontiki_base::{backoff::Backoff, tasks::Tasks};
+use kontiki_client::{Client, FenceReceiver};
+use tokio::time::{sleep, timeout};
+
+use crate::{controller::Controller, metrics, observed::Observed, options::Options};
+
+/// Changes of this time are handled together, since each pass looks at all certificates.
+const BATCH: Duration = Duration::from_secs(1);
+
+/// Runs until the tasks are stopped. Other members than the leader watch nothing.
+pub async fn run(options: Options, client: Client, mut leadership: FenceReceiver, tasks: Tasks) {
+    let terms = async {
+        while let Ok(Some(fence)) = leadership.wait_for(Option::is_some).await.map(|now| *now) {
+            let (term, client) = (tasks.child(), client.with_usual_bookmarks().with_fence(fence));
+            tokio::select! { biased;
+                _ = leadership.wait_for(|now| *now != Some(fence)) => {}
+                () = Box::pin(lead(options.clone(), client, &term)) => {}
+            }
+            metrics::Certificates::default().publish();
+            term.stop().await;
+        }
+    };
+    tasks.shutdown().run_until_cancelled(terms).await;
+}
+
+async fn lead(options: Options, client: Client, tasks: &Tasks) {
+    let observed = Observed::start(&client, tasks);
+    let mut controller = Controller::new(options, client, observed.secrets.clone(), tasks);
+    let mut backoff = Backoff::new(BATCH, Duration::from_secs(60));
+    loop {
+        let wanted = observed.wanted().await;
+        match Box::pin(controller.pass(wanted)).await {
+            Ok(idle) => {
+                backoff.reset();
+                if !idle.is_zero() && timeout(idle, observed.changed.notified()).await.is_ok() {
+                    sleep(BATCH).await;
+                }
+            }
+            Err(error) => backoff.failed("keep ACME certificates", format!("{error:#}")).await,
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! HTTPS to the authority. It also notes `Retry-After`, which the ACME library's errors lack.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Request, StatusCode, header, response::Parts};
+use http_body_util::{BodyExt, Limited};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use jiff::{SignedDuration, Timestamp, fmt::rfc2822::DateTimeParser};
+use kontiki_base::{
+    http1::send_once,
+    https_proxy::Proxies,
+    tls::{self, Roots},
+};
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::ledger::{HOUR, WEEK};
+
+const REQUEST_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+/// The authority has asked not to come back before a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pause {
+    pub(crate) until: Timestamp,
+    /// Whether it concerns all orders. Most limits concern one domain, and must not stop the others.
+    pub(crate) is_general: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Transport {
+    ca_file: Option<PathBuf>,
+    pub(crate) pause: Arc<Mutex<Option<Pause>>>,
+}
+
+impl Transport {
+    pub(crate) fn new(ca_file: Option<PathBuf>) -> Transport {
+        Transport { ca_file, pause: Arc::default() }
+    }
+
+    async fn send(&self, mut request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse> {
+        let uri = request.uri().clone();
+        let authority = uri.authority().filter(|_| uri.scheme_str() == Some("https"));
+        let authority = authority.context("it is no https URL")?;
+        request.headers_mut().insert(header::HOST, authority.as_str().parse()?);
+        *request.uri_mut() = uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
+        let file = self.ca_file.as_ref();
+        let file = file.context("the system has no CA certificates; give --acme-ca-file")?;
+        let tls = TlsConnector::from(Arc::new(tls::client_config(&Roots::load(file)?, None, &[])?));
+        let name = ServerName::try_from(authority.host().trim_matches(['[', ']']).to_owned())?;
+        let stream = tls.connect(name, Proxies::from_env().connect(&uri).await?).await?;
+        let (parts, body) = send_once(stream, request).await?.into_parts();
+        *self.pause.lock() = pause(&parts, Timestamp::now());
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+        let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
+        let is_problem = body.trim_ascii_start().starts_with(b"{");
+        ensure!(parts.status.is_success() || is_problem, "status {}", parts.status);
+        Ok(BytesResponse { parts, body: Box::new(body) })
+    }
+}
+
+impl HttpClient for Transport {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, Error>> {
+        let (transport, uri) = (self.clone(), request.uri().clone());
+        Box::pin(async move {
+            let sent = timeout(REQUEST_MAX, Box::pin(transport.send(request))).await;
+            let sent = sent.context("no response").flatten();
+            sent.map_err(|error| Error::Other(error.context(uri).into()))
+        })
+    }
+}
+
+fn pause(response: &Parts, now: Timestamp) -> Option<Pause> {
+    let named = response.headers.get(header::RETRY_AFTER).and_then(|value| {
+        let text = value.to_str().ok()?;
+        match text.parse::<u32>() {
+            Ok(seconds) => Some(now + SignedDuration::from_secs(seconds.into())),
+            Err(_) => DateTimeParser::new().parse_timestamp(text).ok(),
+        }
+    });
+    let is_limited = response.status == StatusCode::TOO_MANY_REQUESTS;
+    let until = named.or(is_limited.then_some(now + HOUR))?.min(now + WEEK);
+    Some(Pause { until, is_general: response.status == StatusCode::SERVICE_UNAVAILABLE })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        for (status, value, expected) in [
+            (429, "120", Some((120, false))),
+            (429, "Thu, 01 Jan 1970 02:00:00 GMT", Some((7200, false))),
+            (429, "soon", Some((3600, false))),
+            (429, "4000000000", Some((604_800, false))),
+            (503, "60", Some((60, true))),
+            (503, "", None),
+        ] {
+            let response = http::Response::builder().status(status).header("retry-after", value);
+            let found = pause(&response.body(()).unwrap().into_parts().0, Timestamp::UNIX_EPOCH);
+            assert_eq!(found.map(|one| (one.until.as_second(), one.is_general)), expected);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Answers the HTTP-01 challenges of the leader's ACME orders.
+//!
+//! They are read when a client asks for one. With a watch, the authority could be quicker than the
+//! node, and clusters without ACME would pay for it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use http::{HeaderValue, Response, header};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kontiki_client::Client;
+use kontiki_routing::{
+    ListenerId,
+    challenges::{CONFIG_MAP, Challenge, NAMESPACE},
+    normal_host,
+};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep_until, timeout},
+};
+
+/// Any client can cause a read, so all requests of this time share one.
+const READ_INTERVAL: Duration = Duration::from_millis(500);
+/// The solvers of other ACME clients stay reachable while no server answers.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The token, if a certificate authority asks for one.
+pub(crate) fn token(path: &str) -> Option<&str> {
+    let is_of_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    path.strip_prefix("/.well-known/acme-challenge/").filter(|token| token.bytes().all(is_of_token))
+}
+
+pub(crate) struct Challenges {
+    client: Client,
+    known: Mutex<Known>,
+}
+
+struct Known {
+    by_token: BTreeMap<String, String>,
+    /// When the last completed read began.
+    read: Instant,
+    /// When the next one may begin. A read counts even if its client has gone.
+    next: Instant,
+}
+
+impl Challenges {
+    pub(crate) fn new(client: Client) -> Challenges {
+        let known = Known { by_token: BTreeMap::new(), read: Instant::now(), next: Instant::now() };
+        Challenges { client, known: Mutex::new(known) }
+    }
+
+    /// `None` leaves the request to the routes. `admits` says whether a listener has received it.
+    pub(crate) async fn answer(
+        &self,
+        token: &str,
+        host: &str,
+        admits: impl Fn(&ListenerId) -> bool,
+    ) -> Option<Response<String>> {
+        let challenge = timeout(WAIT_MAX, self.find(token)).await.ok()??;
+        if challenge.host != normal_host(host) || !challenge.listeners.iter().any(admits) {
+            return None;
+        }
+        let mut response = Response::new(challenge.key_authorization);
+        let binary = HeaderValue::from_static("application/octet-stream");
+        response.headers_mut().insert(header::CONTENT_TYPE, binary);
+        Some(response)
+    }
+
+    async fn find(&self, token: &str) -> Option<Challenge> {
+        let asked = Instant::now();
+        let mut known = self.known.lock().await;
+        if known.read <= asked {
+            sleep_until(known.next).await;
+            let begun = Instant::now();
+            known.next = begun + READ_INTERVAL;
+            match self.client.find::<ConfigMap>(NAMESPACE, CONFIG_MAP).await {
+                Ok(found) => known.by_token = found.and_then(|map| map.data).unwrap_or_default(),
+                // Servers of older releases refuse. The leader reports a failed order.
+                Err(error) => tracing::debug!("cannot read the ACME challenges: {error}"),
+            }
+            known.read = begun;
+        }
+        Challenge::decode(known.by_token.get(token)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    };
+
+    use kontiki_fake_api::FakeApi;
+
+    use super::*;
+
+    #[test]
+    fn only_tokens_are_challenges() {
+        assert_eq!(token("/.well-known/acme-challenge/a-B_9"), Some("a-B_9"));
+        assert_eq!(token("/.well-known/acme-challenge/../../admin"), None);
+        assert_eq!(token("/admin"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_requests_share_a_read() {
+        let (api, reads) = (<FakeApi>::default(), Arc::new(AtomicUsize::new(0)));
+        let counter = reads.clone();
+        api.intercept(move |_, _| {
+            counter.fetch_add(1, Relaxed);
+            None
+        });
+        let challenges = Challenges::new(api.client());
+        futures::future::join_all((0..1000).map(|_| challenges.find("unknown"))).await;
+        assert!((1..=2).contains(&reads.load(Relaxed)), "{reads:?}");
+    }
+}
