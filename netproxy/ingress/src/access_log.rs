@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{forwarded::Connection, live_target::LiveTarget};
+use crate::{access::Slot, forwarded::Connection, live_target::LiveTarget};
 
 /// Lines that wait to be written; more are dropped.
 const LINES_MAX: usize = 10_000;
@@ -135,9 +135,8 @@ impl Entry {
         let text = |value: &Option<HeaderValue>| {
             value.as_ref().map_or("-".to_owned(), |value| quoted(value.as_bytes()))
         };
-        let target = record.live.as_ref().map(|live| &live.target);
-        let service =
-            target.map_or("-".to_owned(), |t| format!("{}/{}", t.ingress.namespace, t.service));
+        let service = record.live.as_ref().and_then(|live| live.service(record.share));
+        let service = quoted(service.as_deref().unwrap_or("-").as_bytes()).replace(' ', "\\x20");
         format!(
             "{client} - - [{time}] \"{}\" {} {} \"{}\" \"{}\" {} {seconds:.3} {service}\n",
             quoted(self.request.as_bytes()),
@@ -169,6 +168,9 @@ pub(crate) struct Record {
     pub(crate) status: u16,
     pub(crate) bytes: u64,
     pub(crate) live: Option<Arc<LiveTarget>>,
+    pub(crate) share: usize,
+    /// Counts the request against its client's limit.
+    pub(crate) slot: Option<Slot>,
     pub(crate) entry: Option<Box<Entry>>,
 }
 
@@ -179,7 +181,16 @@ impl Record {
     pub(crate) fn begin(connection: Arc<Connection>) -> Record {
         connection.started.fetch_add(1, Relaxed);
         let (started, status) = (Instant::now(), Record::CLIENT_CLOSED);
-        Record { connection, started, status, bytes: 0, live: None, entry: None }
+        Record {
+            connection,
+            started,
+            status,
+            bytes: 0,
+            live: None,
+            share: 0,
+            slot: None,
+            entry: None,
+        }
     }
 }
 
@@ -188,7 +199,7 @@ impl Drop for Record {
         self.connection.ended.fetch_add(1, Relaxed);
         let seconds = self.started.elapsed().as_secs_f64();
         if let Some(live) = &self.live {
-            live.metrics.count(self.status, seconds);
+            live.metrics(self.share).count(self.status, seconds);
         }
         if let Some(entry) = self.entry.take() {
             // A full queue drops lines: requests go on.

@@ -11,11 +11,11 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use kontiki_api::ingress::annotations::Protocol;
+use kontiki_base::digest::sha256;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{http1::Http1, http2::Http2};
+use crate::{connection::Connector, http1::Http1, http2::Http2};
 
 /// Idle connections that are kept for one endpoint.
 const IDLE_CONNECTIONS_MAX: usize = 1_024;
@@ -26,7 +26,7 @@ const AVOIDED_FOR: Duration = Duration::from_secs(5);
 
 /// A port of a Service.
 pub(crate) struct Backend {
-    pub(crate) protocol: Protocol,
+    pub(crate) connector: Connector,
     endpoints: ArcSwap<Vec<Arc<Endpoint>>>,
     next: AtomicUsize,
     start: Instant,
@@ -35,12 +35,34 @@ pub(crate) struct Backend {
 /// A pod's port, with its connections.
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
+    /// The same on all nodes. As a key, it always leads to this endpoint.
+    pub(crate) id: u64,
     pub(crate) http2: Http2,
     in_flight: AtomicUsize,
     /// In milliseconds since the start of the backend.
     avoided_until: AtomicU64,
     removed: AtomicBool,
     idle: Mutex<Vec<Idle>>,
+}
+
+/// How the endpoint of a request is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Choice {
+    /// In turns, and the less busy one of two.
+    LeastBusy,
+    InTurn,
+    /// One of the `subset` working endpoints that are nearest to a key.
+    Near {
+        key: u64,
+        subset: usize,
+    },
+    /// The nearest one, even if it fails.
+    Only(u64),
+}
+
+/// Cookies have such keys, so all releases have to compute the same.
+pub(crate) fn key_of(text: &str) -> u64 {
+    u64::from_be_bytes(sha256(text).first_chunk().copied().unwrap_or_default())
 }
 
 struct Idle {
@@ -58,9 +80,9 @@ impl Drop for InFlight {
 }
 
 impl Backend {
-    pub(crate) fn new(protocol: Protocol) -> Backend {
+    pub(crate) fn new(connector: Connector) -> Backend {
         let (endpoints, next) = (ArcSwap::default(), AtomicUsize::new(0));
-        Backend { protocol, endpoints, next, start: Instant::now() }
+        Backend { connector, endpoints, next, start: Instant::now() }
     }
 
     /// Replaces the endpoints, and returns the added ones. Requests under way end on those that are
@@ -91,25 +113,47 @@ impl Backend {
     /// The endpoint for the next request: in turns, and the less busy one of two. Those in `tried`
     /// are left out.
     pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<InFlight> {
+        self.choose_by(Choice::LeastBusy, tried)
+    }
+
+    pub(crate) fn choose_by(&self, choice: Choice, tried: &[SocketAddr]) -> Option<InFlight> {
         let endpoints = self.endpoints.load();
         let first = self.next.fetch_add(1, Relaxed);
         let in_turn = |place: usize| &endpoints[(first.wrapping_add(place)) % endpoints.len()];
         let candidates = (0..endpoints.len()).map(in_turn);
         let mut candidates = candidates.filter(|endpoint| !tried.contains(&endpoint.address));
-        let mut usable = candidates.clone().filter(|endpoint| {
+        let is_usable = |endpoint: &Endpoint| {
             let until = endpoint.avoided_until.load(Relaxed);
             until == 0 || until <= self.now()
-        });
-        let chosen = match (usable.next(), usable.next()) {
-            (Some(one), Some(other)) => {
-                let busier = one.in_flight.load(Relaxed) > other.in_flight.load(Relaxed);
-                if busier { other } else { one }
+        };
+        let mut usable = candidates.clone().filter(|endpoint| is_usable(endpoint));
+        let chosen = match choice {
+            Choice::LeastBusy => {
+                let less_busy = usable.take(2).min_by_key(|one| one.in_flight.load(Relaxed));
+                less_busy.or_else(|| candidates.next())?
             }
-            (Some(one), None) => one,
-            _ => candidates.next()?,
+            Choice::InTurn => usable.next().or_else(|| candidates.next())?,
+            Choice::Only(key) => endpoints.iter().min_by_key(|one| one.distance(key))?,
+            Choice::Near { key, subset } => {
+                let mut all: Vec<&Arc<Endpoint>> = usable.collect();
+                if all.is_empty() {
+                    all.extend(candidates);
+                }
+                let rank = first.checked_rem(subset.max(1).min(all.len()))?;
+                *all.select_nth_unstable_by_key(rank, |one| one.distance(key)).1
+            }
         };
         chosen.in_flight.fetch_add(1, Relaxed);
         Some(InFlight(chosen.clone()))
+    }
+
+    /// The id of the endpoint that a key leads to while all work.
+    pub(crate) fn nearest(&self, key: u64) -> Option<u64> {
+        self.endpoints.load().iter().min_by_key(|one| one.distance(key)).map(|one| one.id)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.endpoints.load().is_empty()
     }
 
     /// Prefers other endpoints for a while.
@@ -141,12 +185,26 @@ impl Endpoint {
     fn new(address: SocketAddr) -> Endpoint {
         Endpoint {
             address,
+            id: key_of(&address.to_string()),
             http2: Http2::default(),
             in_flight: AtomicUsize::new(0),
             avoided_until: AtomicU64::new(0),
             removed: AtomicBool::new(false),
             idle: Mutex::default(),
         }
+    }
+
+    /// Rendezvous hashing: a change of endpoints moves only the keys of those that come or go. The
+    /// mixing is that of SplitMix64, which leaves 0 as it is.
+    fn distance(&self, key: u64) -> u64 {
+        let bits = key ^ self.id;
+        let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bits ^ (bits >> 31)
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed.load(Relaxed)
     }
 
     /// An idle connection; the last used one, so that the others can end.
@@ -162,7 +220,7 @@ impl Endpoint {
     /// Keeps a connection for the next request.
     pub(crate) fn keep_idle(&self, connection: Box<Http1>) {
         let mut idle = self.idle.lock();
-        if idle.len() < IDLE_CONNECTIONS_MAX && !self.removed.load(Relaxed) {
+        if idle.len() < IDLE_CONNECTIONS_MAX && !self.is_removed() {
             idle.push(Idle { since: Instant::now(), connection });
         }
     }
@@ -179,7 +237,7 @@ mod tests {
     use super::*;
 
     fn backend(addresses: &[&str]) -> Backend {
-        let backend = Backend::new(Protocol::Http1);
+        let backend = Backend::new(Connector::new(kontiki_routing::Protocol::Http1));
         backend.update(&addresses.iter().map(|text| text.parse().unwrap()).collect());
         backend
     }
@@ -202,6 +260,21 @@ mod tests {
         assert!((0..6).all(|_| chosen(&backend, &[]) != "10.0.0.1:80"));
         tokio::time::advance(AVOIDED_FOR).await;
         assert!((0..3).any(|_| chosen(&backend, &[]) == "10.0.0.1:80"));
+    }
+
+    #[test]
+    fn new_endpoint_takes_its_share_of_keys_and_no_id() {
+        let two = backend(&["10.0.0.1:80", "10.0.0.2:80"]);
+        let three = backend(&["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
+        let moved: Vec<u64> =
+            (0..900).filter(|key| two.nearest(*key) != three.nearest(*key)).collect();
+        assert!((250..350).contains(&moved.len()), "{}", moved.len());
+        assert!(moved.iter().all(|key| three.nearest(*key) == Some(key_of("10.0.0.3:80"))));
+        for id in ["10.0.0.1:80", "10.0.0.2:80"].map(key_of) {
+            assert_eq!(three.nearest(id), Some(id));
+        }
+        let near = |_| three.choose_by(Choice::Near { key: 7, subset: 2 }, &[]).unwrap().0.id;
+        assert_eq!((0..6).map(near).collect::<BTreeSet<_>>().len(), 2);
     }
 
     #[tokio::test]

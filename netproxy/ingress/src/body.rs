@@ -1,5 +1,7 @@
 //! Bodies of requests, with limits for their size and for how long nothing arrives.
 
+mod copy;
+
 use std::{
     pin::Pin,
     sync::{
@@ -14,8 +16,10 @@ use bytes::Bytes;
 use http::Version;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use kontiki_api::ingress::annotations::Settings;
+use kontiki_routing::action::Settings;
 
+pub(crate) use self::copy::BodyCopy;
+use self::copy::{Buffer, Recorder};
 use crate::{deadline::Deadline, failure::Failure};
 
 /// How long a client may send nothing, unless its Ingress allows pods more.
@@ -26,7 +30,12 @@ pub(crate) type NextFrame = Option<Result<Frame<Bytes>, Failure>>;
 
 /// The body of a request on its way to a pod. The default is empty.
 #[derive(Default)]
-pub(crate) struct RequestBody(Option<Box<Limited>>);
+pub(crate) struct RequestBody(Option<Box<Source>>);
+
+enum Source {
+    Client(Limited),
+    Stored(Bytes),
+}
 
 struct Limited {
     incoming: Incoming,
@@ -35,26 +44,83 @@ struct Limited {
     stalled_max: Duration,
     deadline: Deadline,
     progress: Option<Arc<AtomicBool>>,
+    recorder: Option<Recorder>,
 }
 
 impl RequestBody {
     /// A client's body.
     pub(crate) fn new(incoming: Incoming, version: Version, settings: &Settings) -> RequestBody {
         RequestBody((!incoming.is_end_stream()).then(|| {
-            Box::new(Limited {
+            Box::new(Source::Client(Limited {
                 incoming,
                 version,
                 allowed: settings.body_max.unwrap_or(u64::MAX),
                 stalled_max: settings.read_timeout.max(STALLED_MAX),
                 deadline: Deadline::default(),
                 progress: None,
-            })
+                recorder: None,
+            }))
         }))
     }
 
     /// A flag that is set whenever a part arrives; `None` if there is no body.
     pub(crate) fn progress(&mut self) -> Option<Arc<AtomicBool>> {
-        Some(self.0.as_mut()?.progress.get_or_insert_default().clone())
+        let Source::Client(body) = self.0.as_deref_mut()? else { return None };
+        Some(body.progress.get_or_insert_default().clone())
+    }
+
+    /// Refuses a body that is known to be too large before it is read.
+    pub(crate) fn check_size(&self) -> Result<(), Failure> {
+        match self.0.as_deref() {
+            Some(Source::Client(body)) if body.incoming.size_hint().lower() > body.allowed => {
+                Err(Failure::RequestTooLarge)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn stored(bytes: Bytes) -> RequestBody {
+        RequestBody((!bytes.is_empty()).then(|| Box::new(Source::Stored(bytes))))
+    }
+
+    /// A copy of a body that was not read yet; `None` if there is no room. One of known length is read
+    /// now. Others are copied on their way, because their end may wait for the response.
+    pub(crate) async fn copy(&mut self) -> Result<Option<BodyCopy>, Failure> {
+        let body = match self.0.as_deref_mut() {
+            None => return Ok(Some(BodyCopy::empty())),
+            Some(Source::Stored(bytes)) => return Ok(Some(BodyCopy::Whole(bytes.clone()))),
+            Some(Source::Client(body)) => body,
+        };
+        let Some(length) = body.incoming.size_hint().exact() else {
+            return Ok(Some(body.recorder.get_or_insert_default().copy()));
+        };
+        let mut buffer = Buffer::default();
+        if usize::try_from(length).ok().and_then(|length| buffer.reserve(length)).is_none() {
+            return Ok(None);
+        }
+        while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut *self).poll_frame(cx)).await
+        {
+            buffer.bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        let bytes = Bytes::from_owner(buffer);
+        *self = RequestBody::stored(bytes.clone());
+        Ok(Some(BodyCopy::Whole(bytes)))
+    }
+}
+
+impl Limited {
+    /// Bodies with trailers get no copy, which would lack them.
+    fn record(&mut self, frame: &NextFrame) -> Option<()> {
+        let mut recorder = self.recorder.take()?;
+        if let Some(frame) = frame {
+            recorder = recorder.add(frame.as_ref().ok()?.data_ref()?)?;
+        }
+        if frame.is_none() || self.incoming.is_end_stream() {
+            recorder.finish();
+        } else {
+            self.recorder = Some(recorder);
+        }
+        Some(())
     }
 }
 
@@ -63,7 +129,15 @@ impl Body for RequestBody {
     type Error = Failure;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
-        let Some(body) = &mut self.0 else { return Poll::Ready(None) };
+        let body = match self.0.as_deref_mut() {
+            None => return Poll::Ready(None),
+            Some(Source::Client(body)) => body,
+            Some(Source::Stored(bytes)) => {
+                let frame = Frame::data(std::mem::take(bytes));
+                self.0 = None;
+                return Poll::Ready(Some(Ok(frame)));
+            }
+        };
         let Poll::Ready(frame) = Pin::new(&mut body.incoming).poll_frame(cx) else {
             let expired = body.deadline.poll(cx, body.stalled_max);
             return expired.map(|()| Some(Err(Failure::RequestTimeout)));
@@ -76,19 +150,29 @@ impl Body for RequestBody {
         if let Some(progress) = &body.progress {
             progress.store(true, Relaxed);
         }
-        Poll::Ready(frame.map(|frame| {
+        let frame = frame.map(|frame| {
             let frame = frame.map_err(|_| Failure::RequestIncomplete)?;
             let length = frame.data_ref().map_or(0, Bytes::len) as u64;
             body.allowed = body.allowed.checked_sub(length).ok_or(Failure::RequestTooLarge)?;
             Ok(frame)
-        }))
+        });
+        body.record(&frame);
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|body| body.incoming.is_end_stream())
+        match self.0.as_deref() {
+            None => true,
+            Some(Source::Client(body)) => body.incoming.is_end_stream(),
+            Some(Source::Stored(_)) => false,
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or(SizeHint::with_exact(0), |body| body.incoming.size_hint())
+        match self.0.as_deref() {
+            None => SizeHint::with_exact(0),
+            Some(Source::Client(body)) => body.incoming.size_hint(),
+            Some(Source::Stored(bytes)) => SizeHint::with_exact(bytes.len() as u64),
+        }
     }
 }

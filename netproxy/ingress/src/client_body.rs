@@ -32,6 +32,11 @@ impl ClientBody {
         ClientBody { kind: Kind::Proxied(body), record: None }
     }
 
+    /// Whether no pod has sent it.
+    pub(crate) fn is_own(&self) -> bool {
+        matches!(self.kind, Kind::Text(_))
+    }
+
     /// Adds the record that is written when the body has ended.
     pub(crate) fn record(&mut self, record: Record) {
         self.record = Some(record);

@@ -1,11 +1,11 @@
 //! Responses of our own: why a request has none from a pod.
 
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderValue, Response, StatusCode, Version, header, request::Parts};
 
 use crate::failure::Failure;
 
 /// A response of our own instead of a pod's.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct ErrorResponse(pub(crate) StatusCode, pub(crate) &'static str);
 
 pub(crate) const NO_HOST: ErrorResponse =
@@ -20,6 +20,48 @@ pub(crate) const CLOSED: ErrorResponse = ErrorResponse(
     StatusCode::SERVICE_UNAVAILABLE,
     "the Ingress restricts access in a way that is not supported; see its Events",
 );
+pub(crate) const NO_BACKEND: ErrorResponse = ErrorResponse(
+    StatusCode::INTERNAL_SERVER_ERROR,
+    "the rule has no valid backend; see the status of its route",
+);
+pub(crate) const NO_HEADERS: ErrorResponse = ErrorResponse(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "the ConfigMap with the custom headers is missing or invalid",
+);
+pub(crate) const NOT_REWRITTEN: ErrorResponse = ErrorResponse(
+    StatusCode::BAD_REQUEST,
+    "the request is not valid after its rule has rewritten it",
+);
+pub(crate) const MISDIRECTED: ErrorResponse =
+    ErrorResponse(StatusCode::MISDIRECTED_REQUEST, "this host needs a connection of its own");
+pub(crate) const TOO_COSTLY: ErrorResponse = ErrorResponse(
+    StatusCode::URI_TOO_LONG,
+    "the request is too long for the regular expressions of its host",
+);
+
+/// Turns the head of an error into a status of gRPC if the client speaks that, and tells whether it
+/// did. Clients derive the right code from other errors themselves.
+pub(crate) fn to_grpc<B>(request: &Parts, response: &mut Response<B>) -> bool {
+    const GRPC: &str = "application/grpc";
+    let (code, message) = match response.status().as_u16() {
+        404 => ("12", "no route has this host and method"),
+        500 => ("14", NO_BACKEND.1),
+        502..=504 => ("14", response.status().canonical_reason().unwrap_or_default()),
+        _ => return false,
+    };
+    let kind = request.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+    if request.version != Version::HTTP_2
+        || kind.and_then(|kind| kind.split(['+', ';']).next()) != Some(GRPC)
+    {
+        return false;
+    }
+    *response.status_mut() = StatusCode::OK;
+    for (name, value) in [("content-type", GRPC), ("grpc-status", code), ("grpc-message", message)]
+    {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    true
+}
 
 impl ErrorResponse {
     /// The response that says so.

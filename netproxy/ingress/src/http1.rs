@@ -23,6 +23,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use http::{Method, Response, StatusCode};
 use http_body::SizeHint;
+use kontiki_routing::action::Settings;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
@@ -55,6 +56,7 @@ pub(crate) struct Http1 {
     keep_alive: bool,
     deadline: Deadline,
     read_timeout: Duration,
+    send_timeout: Duration,
 }
 
 impl Http1 {
@@ -68,6 +70,7 @@ impl Http1 {
             keep_alive: false,
             deadline: Deadline::default(),
             read_timeout: Duration::ZERO,
+            send_timeout: Duration::ZERO,
         })
     }
 
@@ -77,10 +80,11 @@ impl Http1 {
         &mut self,
         request: &PodRequest<'_>,
         body: RequestBody,
-        read_timeout: Duration,
+        settings: &Settings,
     ) -> Result<Response<()>, Failure> {
-        self.encoder.start(request, body);
-        self.read_timeout = read_timeout;
+        self.encoder.start(request, body, settings.close_connections);
+        self.read_timeout = settings.read_timeout;
+        self.send_timeout = settings.send_timeout.unwrap_or(settings.read_timeout);
         self.deadline.renew();
         let only_head = request.head.method == Method::HEAD;
         let mut informational = 0;
@@ -97,7 +101,8 @@ impl Http1 {
                 return Err(Failure::Invalid("no client asked to switch protocols"));
             }
             if switches || !status.is_informational() {
-                (self.decoder, self.keep_alive) = (head.decoder, head.keep_alive);
+                self.decoder = head.decoder;
+                self.keep_alive = head.keep_alive && !settings.close_connections;
                 return Ok(head.response);
             }
             informational += 1;
@@ -141,7 +146,9 @@ impl Http1 {
             // The request's body has a deadline of its own.
             Poll::Pending if waiting == Waiting::ForClient => Poll::Pending,
             Poll::Pending => {
-                self.deadline.poll(cx, self.read_timeout).map(|()| Err(Failure::Timeout))
+                let max =
+                    if self.encoder.is_sending() { self.send_timeout } else { self.read_timeout };
+                self.deadline.poll(cx, max).map(|()| Err(Failure::Timeout))
             }
         }
     }

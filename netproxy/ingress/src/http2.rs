@@ -12,17 +12,16 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request, Response, Uri, Version};
+use http::{Request, Response, Uri, Version};
 use hyper::{body::Incoming, client::conn::http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use kontiki_api::ingress::annotations::Protocol;
 use kontiki_base::{
     errors::error_chain,
     tasks::{TaskKind, Tasks},
 };
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{body::RequestBody, connection::connect, failure::Failure, request::PodRequest};
+use crate::{body::RequestBody, connection::Connector, failure::Failure, request::PodRequest};
 
 /// How often a connection is checked, and how long an answer may take.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(10));
@@ -46,7 +45,7 @@ impl Http2 {
     pub(crate) async fn sender(
         &self,
         address: SocketAddr,
-        protocol: Protocol,
+        connector: &Connector,
         connect_timeout: Duration,
         tasks: &Tasks,
     ) -> io::Result<(Sender, Stream)> {
@@ -62,7 +61,7 @@ impl Http2 {
             return Ok(found.clone());
         }
         let new =
-            (Box::pin(open(address, protocol, connect_timeout, tasks)).await?, Stream::default());
+            (Box::pin(open(address, connector, connect_timeout, tasks)).await?, Stream::default());
         all.push(new.clone());
         Ok(new)
     }
@@ -70,11 +69,11 @@ impl Http2 {
 
 async fn open(
     address: SocketAddr,
-    protocol: Protocol,
+    connector: &Connector,
     max: Duration,
     tasks: &Tasks,
 ) -> io::Result<Sender> {
-    let stream = TokioIo::new(connect(address, protocol, max).await?);
+    let stream = TokioIo::new(connector.connect(address, max).await?);
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -122,16 +121,7 @@ fn message(request: &PodRequest<'_>, body: RequestBody) -> Request<RequestBody> 
     let uri = Uri::builder().scheme("http").authority(request.host).path_and_query(request.path());
     *message.uri_mut() = uri.build().unwrap_or_default();
     *message.version_mut() = Version::HTTP_2;
-    let headers = message.headers_mut();
-    headers.reserve(request.head.headers.len() + 5);
-    for (name, value) in request.passed_headers() {
-        headers.append(name, value.clone());
-    }
-    request.added_headers(|name, value| {
-        if let Ok(value) = HeaderValue::from_str(value) {
-            headers.insert(name, value);
-        }
-    });
+    *message.headers_mut() = request.headers();
     message
 }
 

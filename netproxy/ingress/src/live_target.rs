@@ -1,12 +1,170 @@
-//! The target of a rule while it is served.
+//! The action of a rule while it is served.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc, LazyLock, OnceLock,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
-use crate::{backend::Backend, metrics::Requests, plan::Target};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kontiki_routing::{
+    BackendKey, ObjectKey, Source,
+    action::{Action, Balance, Destination, Filter, HeaderChanges, Settings, may_change},
+};
+use tokio::sync::Semaphore;
 
-/// A target with what its requests need.
+use crate::{
+    access::Gate, backend::Backend, error_response::ErrorResponse, metrics::Requests, named::Names,
+    resolver::Resolver,
+};
+
+/// Steps of this share of 2^64, the golden ratio, spread any number of requests evenly.
+const TURN: u64 = 0x9e37_79b9_7f4a_7c15;
+/// The most headers that a ConfigMap may add, and their bytes.
+const HEADERS_MAX: (usize, usize) = (100, 32 << 10);
+
+/// An action with what its requests need. Its shares are its backends, followed by its canary.
 pub(crate) struct LiveTarget {
-    pub(crate) target: Target,
-    pub(crate) backend: Option<Arc<Backend>>,
-    pub(crate) metrics: Arc<Requests>,
+    pub(crate) action: Action,
+    pub(crate) gate: Option<Arc<Gate>>,
+    /// Whether requests and responses only pass.
+    pub(crate) is_plain: bool,
+    /// Limits the copies that are under way to mirrors.
+    pub(crate) mirrored: OnceLock<Arc<Semaphore>>,
+    namespace: Box<str>,
+    /// For each of the action's keys. That of an `ExternalName` only lends its connector.
+    backends: Box<[Arc<Backend>]>,
+    /// For each share, and at least one.
+    metrics: Box<[Arc<Requests>]>,
+    turn: AtomicU64,
+}
+
+impl LiveTarget {
+    pub(crate) fn new(source: &Source, mut action: Action, resolver: &mut Resolver) -> LiveTarget {
+        static DEFAULTS: LazyLock<Arc<Settings>> = LazyLock::new(Arc::default);
+        if action.settings == *DEFAULTS {
+            action.settings = DEFAULTS.clone();
+        }
+        action.backends.shrink_to_fit();
+        action.filters.shrink_to_fit();
+        for filter in &mut action.filters {
+            if let Filter::ResponseHeadersFrom(key) = filter
+                && let Some(changes) =
+                    resolver.material.config_map(key).and_then(|map| headers_in(&map))
+            {
+                *filter = Filter::ResponseHeaders(changes);
+            }
+        }
+        let backends = action.backend_keys().map(|key| resolver.backend(key)).collect();
+        let shares = action.backends.len() + usize::from(action.canary.is_some());
+        let metrics =
+            (0..shares.max(1)).map(|share| resolver.metrics(source, service(&action, share).1));
+        LiveTarget {
+            metrics: metrics.collect(),
+            gate: action.access.as_ref().map(|access| resolver.gate(access)),
+            is_plain: is_plain(&action),
+            namespace: source.key.namespace.as_str().into(),
+            backends,
+            mirrored: OnceLock::new(),
+            turn: AtomicU64::new(rand::random()),
+            action,
+        }
+    }
+
+    /// The share of the next request by the weights; `None` if there are none.
+    pub(crate) fn next_share(&self) -> Option<usize> {
+        if let [only] = &*self.action.backends {
+            return (only.weight > 0).then_some(0);
+        }
+        let mut weights = self.action.backends.iter().map(|backend| u128::from(backend.weight));
+        let total: u128 = weights.clone().sum();
+        let point = (u128::from(self.turn.fetch_add(TURN, Relaxed)) * total) >> 64;
+        let mut sum = 0;
+        weights.position(|weight| {
+            sum += weight;
+            point < sum
+        })
+    }
+
+    /// The pods for a key that is borrowed from this action.
+    pub(crate) fn backend(&self, key: &BackendKey) -> Option<&Arc<Backend>> {
+        if let [only] = &*self.backends {
+            return Some(only);
+        }
+        let place = self.action.backend_keys().position(|known| std::ptr::eq(known, key))?;
+        self.backends.get(place)
+    }
+
+    pub(crate) fn has_pods(&self, key: &BackendKey) -> bool {
+        key.external.is_some() || self.backend(key).is_some_and(|backend| !backend.is_empty())
+    }
+
+    pub(crate) fn metrics(&self, share: usize) -> &Requests {
+        &self.metrics[share]
+    }
+
+    /// Namespace and name of a share's Service.
+    pub(crate) fn service(&self, share: usize) -> Option<String> {
+        let (namespace, name) = service(&self.action, share);
+        (!name.is_empty()).then(|| format!("{}/{name}", namespace.unwrap_or(&self.namespace)))
+    }
+}
+
+/// The endpoints of a key: its pods, or the addresses of its `ExternalName`.
+pub(crate) async fn locate(
+    key: &BackendKey,
+    pods: &Arc<Backend>,
+    names: &Names,
+) -> Result<Arc<Backend>, ErrorResponse> {
+    let Some((host, port)) = key.external.as_deref() else { return Ok(pods.clone()) };
+    let tls_of = key.tls.is_some().then_some(pods);
+    Ok(Box::pin(names.backend_with(host, *port, key.protocol, tls_of)).await?)
+}
+
+fn service(action: &Action, share: usize) -> (Option<&str>, &str) {
+    let key: &ObjectKey = match (action.backends.get(share).map(|one| &one.to), &action.canary) {
+        (Some(Destination::Backend(key)), _) => &key.service,
+        (Some(Destination::Missing { service }), _) => return (None, service),
+        (None, Some(canary)) => &canary.backend.service,
+        _ => return (None, ""),
+    };
+    (Some(key.namespace.as_str()), key.name.as_str())
+}
+
+fn is_plain(action: &Action) -> bool {
+    // Without `..`, so that a new field cannot be forgotten here.
+    let Action {
+        filters,
+        backends,
+        settings,
+        access,
+        canary,
+        error_pages,
+        closed: _,
+        https_redirect: _,
+    } = action;
+    filters.is_empty()
+        && backends.iter().all(|backend| backend.filters.is_empty())
+        && action.backend_keys().all(|key| key.external.is_none())
+        && settings.balance == Balance::LeastBusy
+        && settings.request_timeout.is_none()
+        && access.is_none()
+        && canary.is_none()
+        && error_pages.is_none()
+}
+
+/// `None` if one is invalid. An empty value removes its header, as in ingress-nginx.
+fn headers_in(map: &ConfigMap) -> Option<HeaderChanges> {
+    let (mut changes, mut bytes) = (HeaderChanges::default(), 0);
+    for (index, (name, value)) in map.data.iter().flatten().enumerate() {
+        bytes += name.len() + value.len();
+        if index >= HEADERS_MAX.0 || bytes > HEADERS_MAX.1 {
+            return None;
+        }
+        let name = name.parse().ok().filter(may_change)?;
+        match value.trim() {
+            "" => changes.remove.push(name),
+            value => changes.set.push((name, value.parse().ok()?)),
+        }
+    }
+    Some(changes)
 }

@@ -1,34 +1,49 @@
 //! Handles requests: finds the target, and passes request and response on.
 
+mod pipeline;
+
 use std::{convert::Infallible, sync::Arc};
 
 use arc_swap::ArcSwap;
-use http::{
-    HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts,
-    uri::PathAndQuery,
-};
-use http_body::Body as _;
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts};
+use hyper::body::Incoming;
 use ipnet::IpNet;
 use kontiki_base::tasks::Tasks;
+use kontiki_routing::{
+    BackendKey, ListenerId, Table,
+    action::{Action, Destination},
+    normal_host,
+};
 
+use self::pipeline::Pipeline;
 use crate::{
     access_log::{AccessLog, Entry, Record},
+    acme::{self, Challenges},
     body::RequestBody,
     client_body::ClientBody,
-    error_response::{CLOSED, ErrorResponse, NO_HOST, NO_POD, NO_ROUTE, NO_TUNNEL},
-    failure::Failure,
+    error_response::{
+        self, CLOSED, ErrorResponse, MISDIRECTED, NO_BACKEND, NO_HOST, NO_POD, NO_ROUTE, NO_TUNNEL,
+        TOO_COSTLY,
+    },
+    filters::redirect,
     forwarded::{Client, Connection},
+    listeners::Listeners,
     live_target::LiveTarget,
+    named::Names,
     request::{PodRequest, host_of, without_port},
-    routes::Routes,
     upgrade,
     upstream::Upstream,
+    variables::Variables,
 };
+
+type Answer = Result<Response<ClientBody>, ErrorResponse>;
 
 /// Passes requests to pods.
 pub(crate) struct Proxy {
-    pub(crate) routes: ArcSwap<Routes<Arc<LiveTarget>>>,
+    pub(crate) routes: ArcSwap<Table<LiveTarget>>,
+    pub(crate) listeners: Listeners,
+    pub(crate) names: Arc<Names>,
+    pub(crate) challenges: Challenges,
     pub(crate) trusted: Vec<IpNet>,
     /// The port for redirects; `None` if HTTPS is not served.
     pub(crate) https_port: Option<u16>,
@@ -49,98 +64,101 @@ impl Proxy {
             Err(refusal) => refusal.response().map(ClientBody::text),
         };
         record.status = response.status().as_u16();
+        if response.body().is_own() {
+            if response.status() == MISDIRECTED.0 && head.version < Version::HTTP_2 {
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            if error_response::to_grpc(&head, &mut response) {
+                *response.body_mut() = ClientBody::text("");
+            }
+        }
         response.body_mut().record(record);
         Ok(response)
     }
 
-    async fn answer(
-        &self,
-        head: &Parts,
-        body: Incoming,
-        record: &mut Record,
-    ) -> Result<Response<ClientBody>, ErrorResponse> {
+    async fn answer(self: &Arc<Self>, head: &Parts, body: Incoming, record: &mut Record) -> Answer {
         let host = host_of(head).ok_or(NO_HOST)?;
         if head.method == Method::CONNECT {
             return Err(NO_TUNNEL);
         }
         let client = Client::identify(&head.headers, &record.connection, &self.trusted);
         record.entry = self.log.as_ref().map(|log| Entry::new(log, head, host, &client.address));
-        record.live = self.routes.load().find(without_port(host), head.uri.path()).cloned();
-        let LiveTarget { target, backend, .. } = record.live.as_deref().ok_or(NO_ROUTE)?;
-        if target.settings.is_closed {
+        let token = acme::token(head.uri.path());
+        if let Some(token) = token
+            && let Some(response) = Box::pin(self.challenge(token, host, &record.connection)).await
+        {
+            return Ok(response.map(ClientBody::text));
+        }
+        let live = &**record.live.insert(self.find(head, host, &record.connection)?);
+        let (action, settings) = (&live.action, &*live.action.settings);
+        if !settings.access_log {
+            record.entry = None;
+        }
+        if action.closed {
             return Err(CLOSED);
         }
-        if target.redirect
+        // An authority asks for its token before there is a certificate.
+        if action.https_redirect
             && !client.https
-            && !is_acme_challenge(head.uri.path())
+            && token.is_none()
             && let Some(port) = self.https_port
         {
-            return Ok(redirect(host, &head.uri, port));
+            let url = redirect::with_https(host, &head.uri, port, settings.preserve_trailing_slash);
+            return Ok(redirect::response(StatusCode::PERMANENT_REDIRECT, &url));
         }
-        let settings = &*target.settings;
-        if settings.body_max.is_some_and(|max| body.size_hint().lower() > max) {
-            return Err(Failure::RequestTooLarge.into());
-        }
-        let backend = backend.as_deref().ok_or(NO_POD)?;
-        let upstream = Upstream { backend, settings, tasks: &self.tasks };
-        let request = PodRequest::new(head, host, &client);
+        let share = pipeline::share(live, &head.headers);
+        record.share = share.unwrap_or(0);
         let body = RequestBody::new(body, head.version, settings);
-        let response = upstream.forward(&request, body).await?;
-        if response.status() == StatusCode::SWITCHING_PROTOCOLS
-            && let Some(client) = head.extensions.get::<OnUpgrade>()
-        {
-            return Ok(upgrade::switch(client.clone(), response, &upstream));
+        if !live.is_plain {
+            // Boxed, so that plain requests do not pay for its size.
+            let sent = Variables::new(head, host, &client);
+            let running = Box::pin(Pipeline::new(self, live, share, sent).run(body));
+            let (response, slot) = running.await;
+            record.slot = slot;
+            return Ok(response);
         }
-        Ok(response.map(ClientBody::proxied))
+        body.check_size()?;
+        let backend = live.backend(destination(action, share)?).ok_or(NO_POD)?;
+        let upstream = Upstream { backend, settings, tasks: &self.tasks };
+        let response = upstream.forward(&PodRequest::new(head, host, &client), body).await?;
+        Ok(upgrade::pass(head, response, &upstream, || ()))
     }
-}
 
-/// Whether a certificate authority asks for its token, which it does before there is a certificate.
-fn is_acme_challenge(path: &str) -> bool {
-    let is_of_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    path.strip_prefix("/.well-known/acme-challenge/")
-        .is_some_and(|token| token.bytes().all(is_of_token))
-}
-
-/// Sends a client to HTTPS. One that named a port reached ours directly, and is sent to our port.
-fn redirect(host: &str, uri: &Uri, https_port: u16) -> Response<ClientBody> {
-    let name = without_port(host);
-    let port = if name.len() == host.len() || https_port == 443 {
-        String::new()
-    } else {
-        format!(":{https_port}")
-    };
-    let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let mut response = Response::new(ClientBody::text(""));
-    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
-    if let Ok(location) = HeaderValue::from_str(&format!("https://{name}{port}{path}")) {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn redirects_keep_path_and_query() {
-        for (host, uri, port, expected) in [
-            ("shop.example", "/a?b=1", 443, "https://shop.example/a?b=1"),
-            ("shop.example:80", "/", 443, "https://shop.example/"),
-            ("shop.example:8080", "/", 8443, "https://shop.example:8443/"),
-            ("shop.example", "/", 8443, "https://shop.example/"),
-            ("[fd00::1]", "/", 443, "https://[fd00::1]/"),
-        ] {
-            let response = redirect(host, &uri.parse().unwrap(), port);
-            assert_eq!(response.headers()[header::LOCATION], expected);
+    fn find(
+        &self,
+        head: &Parts,
+        host: &str,
+        connection: &Connection,
+    ) -> Result<Arc<LiveTarget>, ErrorResponse> {
+        let request = kontiki_routing::Request::new(without_port(host), head);
+        let routes = self.routes.load();
+        let admits = |id: &ListenerId| self.listeners.admits(connection, id, request.host());
+        let found = routes.find(&request, admits).map_err(|_| TOO_COSTLY)?;
+        let listener = found.as_ref().map(|found| found.listener);
+        if self.listeners.is_misdirected(connection, request.host(), listener) {
+            return Err(MISDIRECTED);
         }
+        Ok(found.ok_or(NO_ROUTE)?.target.clone())
     }
 
-    #[test]
-    fn only_tokens_are_acme_challenges() {
-        assert!(is_acme_challenge("/.well-known/acme-challenge/a-B_9"));
-        assert!(!is_acme_challenge("/.well-known/acme-challenge/../../admin"));
-        assert!(!is_acme_challenge("/admin"));
+    async fn challenge(
+        &self,
+        token: &str,
+        host: &str,
+        connection: &Connection,
+    ) -> Option<Response<String>> {
+        let host = normal_host(without_port(host));
+        let admits = |id: &ListenerId| self.listeners.admits(connection, id, &host);
+        self.challenges.answer(token, &host, admits).await
+    }
+}
+
+fn destination(action: &Action, share: Option<usize>) -> Result<&BackendKey, ErrorResponse> {
+    match share.and_then(|share| action.backends.get(share)).map(|backend| &backend.to) {
+        Some(Destination::Backend(key)) => Ok(key),
+        Some(Destination::Missing { .. }) => Err(NO_POD),
+        Some(Destination::Invalid) | None => Err(NO_BACKEND),
     }
 }

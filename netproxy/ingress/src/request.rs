@@ -1,6 +1,8 @@
 //! What a request asks for, and how a pod gets it.
 
-use http::{HeaderName, HeaderValue, Version, header, request::Parts, uri::PathAndQuery};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Version, header, request::Parts, uri::PathAndQuery,
+};
 
 use crate::{
     escaping::RawTarget,
@@ -18,8 +20,12 @@ pub(crate) fn host_of(head: &Parts) -> Option<&str> {
         return (head.version < Version::HTTP_11).then_some("");
     };
     let host = host.to_str().ok()?;
+    (named.next().is_none() && is_host(host)).then_some(host)
+}
+
+fn is_host(text: &str) -> bool {
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]%~".contains(&byte);
-    (named.next().is_none() && !host.is_empty() && host.bytes().all(is_valid)).then_some(host)
+    !text.is_empty() && text.bytes().all(is_valid)
 }
 
 pub(crate) fn without_port(host: &str) -> &str {
@@ -35,7 +41,8 @@ pub(crate) struct PodRequest<'a> {
     pub(crate) host: &'a str,
     /// The protocol that the client wants to switch to.
     pub(crate) upgrade: Option<&'a HeaderValue>,
-    client: &'a Client<'a>,
+    /// `None` if the headers are final.
+    client: Option<&'a Client<'a>>,
     options: ConnectionOptions,
 }
 
@@ -52,7 +59,7 @@ impl<'a> PodRequest<'a> {
             let mut each = protocols.as_bytes().split(|byte| *byte == b',');
             !each.any(|protocol| protocol.trim_ascii().to_ascii_lowercase().starts_with(b"h2"))
         });
-        PodRequest { head, host, upgrade, client, options }
+        PodRequest { head, host, upgrade, client: Some(client), options }
     }
 
     /// Path and query.
@@ -71,13 +78,69 @@ impl<'a> PodRequest<'a> {
             *name != header::HOST
                 && *name != header::EXPECT
                 && !self.options.is_hop_by_hop(name)
-                && self.client.may_send(name)
+                && self.client.is_none_or(|client| client.may_send(name))
         })
     }
 
     /// Calls `add` for each header that tells pods about the client.
     pub(crate) fn added_headers(&self, add: impl FnMut(&'static str, &str)) {
-        self.client.introduce(&self.head.headers, self.host, add);
+        if let Some(client) = self.client {
+            client.introduce(&self.head.headers, self.host, add);
+        }
+    }
+
+    /// The passed and the added headers.
+    pub(crate) fn headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::with_capacity(self.head.headers.len() + 5);
+        for (name, value) in self.passed_headers() {
+            headers.append(name, value.clone());
+        }
+        self.added_headers(|name, value| {
+            if let Ok(value) = HeaderValue::from_str(value) {
+                headers.insert(name, value);
+            }
+        });
+        headers
+    }
+}
+
+/// The head of a request to a pod that can be changed. The client's `Connection` header is gone by
+/// now, so it cannot remove what is added here.
+#[derive(Clone)]
+pub(crate) struct Outgoing {
+    pub(crate) head: Parts,
+    pub(crate) host: String,
+    pub(crate) upgrade: Option<HeaderValue>,
+}
+
+impl Outgoing {
+    pub(crate) fn new(request: &PodRequest<'_>) -> Outgoing {
+        let (mut head, ()) = http::Request::new(()).into_parts();
+        head.method = request.head.method.clone();
+        head.uri = request.head.uri.clone();
+        head.headers = request.headers();
+        if let Some(raw) = request.head.extensions.get::<RawTarget>() {
+            head.extensions.insert(raw.clone());
+        }
+        Outgoing { head, host: request.host.to_owned(), upgrade: request.upgrade.cloned() }
+    }
+
+    /// Sets path and query, if they are valid.
+    pub(crate) fn set_target(&mut self, target: &str) -> Option<()> {
+        self.head.uri =
+            target.parse::<PathAndQuery>().ok().filter(|_| target.starts_with('/'))?.into();
+        self.head.extensions.clear();
+        Some(())
+    }
+
+    /// Sets the host, if it is valid.
+    pub(crate) fn set_host(&mut self, host: &str) -> Option<()> {
+        is_host(host).then(|| host.clone_into(&mut self.host))
+    }
+
+    pub(crate) fn request(&self) -> PodRequest<'_> {
+        let (upgrade, options) = (self.upgrade.as_ref(), ConnectionOptions::default());
+        PodRequest { head: &self.head, host: &self.host, upgrade, client: None, options }
     }
 }
 

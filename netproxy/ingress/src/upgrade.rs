@@ -3,7 +3,7 @@
 
 use std::{io::Cursor, time::Duration};
 
-use http::{HeaderValue, Response, header};
+use http::{HeaderValue, Response, StatusCode, header, request::Parts};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use kontiki_base::{splice::splice, tasks::TaskKind};
@@ -17,12 +17,20 @@ use crate::{
 /// How long neither side may send anything, unless the Ingress allows more.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// Passes a pod's agreement on, and then both directions.
-pub(crate) fn switch(
-    client: OnUpgrade,
+/// Passes a pod's response on, and after an agreement both directions. What `keep` then returns lives
+/// as long as the connection.
+pub(crate) fn pass<T: Send + 'static>(
+    request: &Parts,
     response: Response<ResponseBody>,
     upstream: &Upstream<'_>,
+    keep: impl FnOnce() -> T,
 ) -> Response<ClientBody> {
+    let agrees = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let Some(client) = agrees.then(|| request.extensions.get::<OnUpgrade>().cloned()).flatten()
+    else {
+        return response.map(ClientBody::proxied);
+    };
+    let kept = keep();
     let (mut head, mut body) = response.into_parts();
     head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     let idle_max = upstream.settings.read_timeout.max(IDLE_MAX);
@@ -36,6 +44,7 @@ pub(crate) fn switch(
             }
         };
         shutdown.run_until_cancelled(copying).await;
+        drop(kept);
     });
     Response::from_parts(head, ClientBody::text(""))
 }

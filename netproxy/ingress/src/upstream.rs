@@ -1,28 +1,25 @@
 //! Offers a request to the pods of a backend until one responds.
 //!
-//! A request is sent a second time only where that is safe: if no pod has seen it, or if it only reads
-//! and its pod closed the connection without a response, as pods do while they stop.
+//! Unless its route allows more, a request is sent a second time only where that is safe: if no pod has
+//! seen it, or if it only reads and its pod closed the connection without a response, as pods do while
+//! they stop.
 
-use std::{
-    error::Error,
-    net::SocketAddr,
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
-};
+mod pace;
+mod response;
 
-use bytes::Bytes;
+use std::net::SocketAddr;
+
 use http::{Method, Response};
-use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
-use kontiki_api::ingress::annotations::{Protocol, Settings};
+use http_body::Body;
 use kontiki_base::tasks::Tasks;
+use kontiki_routing::action::{Repeatable, Retry, Settings};
+use tokio::time::{Instant, sleep, timeout_at};
 
+pub(crate) use self::response::ResponseBody;
+use self::{pace::Pace, response::Source};
 use crate::{
-    backend::{Backend, Endpoint, InFlight},
-    body::RequestBody,
-    connection::{Stream, connect},
-    deadline::Deadline,
+    backend::{Backend, Choice, Endpoint},
+    body::{BodyCopy, RequestBody},
     error_response::{ErrorResponse, NO_POD},
     failure::Failure,
     http1::Http1,
@@ -30,8 +27,10 @@ use crate::{
     request::PodRequest,
 };
 
-/// How often a request is offered.
-const ATTEMPTS_MAX: usize = 4;
+/// How often a request is offered, whatever its route asks for.
+const ATTEMPTS_MAX: u32 = 16;
+
+type Forwarded = Result<Response<ResponseBody>, ErrorResponse>;
 
 /// Where a request goes.
 pub(crate) struct Upstream<'a> {
@@ -42,66 +41,119 @@ pub(crate) struct Upstream<'a> {
 
 impl Upstream<'_> {
     /// The response of the first pod that gives one.
-    pub(crate) async fn forward(
+    pub(crate) fn forward(
         &self,
         request: &PodRequest<'_>,
-        mut body: RequestBody,
-    ) -> Result<Response<ResponseBody>, ErrorResponse> {
-        let reads = matches!(request.head.method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let may_repeat = reads && body.is_end_stream();
-        let mut tried: Vec<SocketAddr> = Vec::new();
-        let mut refusal = NO_POD;
-        for _ in 0..ATTEMPTS_MAX {
-            let Some(endpoint) = self.backend.choose(&tried) else { break };
-            let pod = &*endpoint.0;
-            let sent = if self.backend.protocol.is_http2() && request.upgrade.is_none() {
-                Box::pin(self.send_http2(pod, request, &mut body)).await
-            } else {
-                self.send_http1(pod, request, &mut body).await
-            };
-            let failure = match sent {
-                Ok(response) => return Ok(response.map(|source| ResponseBody { source, endpoint })),
-                Err(failure) => failure,
-            };
-            tracing::debug!("no response from {}: {failure}", pod.address);
-            refusal = failure.into();
-            match failure {
-                Failure::Unreachable => {
-                    self.backend.avoid(pod);
-                    tried.push(pod.address);
-                }
-                Failure::Closed => {
-                    pod.forget_idle();
-                    if !may_repeat {
-                        break;
-                    }
-                }
-                _ => break,
-            }
-        }
-        Err(refusal)
+        body: RequestBody,
+    ) -> impl Future<Output = Forwarded> + Send {
+        self.forward_by(Choice::LeastBusy, None, request, body)
     }
 
-    async fn send_http1(
+    /// The response's body breaks off at `end`. The wait for its head is the caller's to limit.
+    pub(crate) async fn forward_by(
+        &self,
+        choice: Choice,
+        end: Option<Instant>,
+        request: &PodRequest<'_>,
+        mut body: RequestBody,
+    ) -> Forwarded {
+        let Settings { retry, attempt_timeout, response_rate, .. } = self.settings;
+        let copy = match may_repeat(retry, &request.head.method, &body) {
+            true if body.is_end_stream() => Some(BodyCopy::empty()),
+            true => Box::pin(body.copy()).await?,
+            false => None,
+        };
+        let last_start = retry.within.map(|within| Instant::now() + within);
+        let mut left = retry.attempts.clamp(1, ATTEMPTS_MAX);
+        let mut tried: Vec<SocketAddr> = Vec::new();
+        let mut endpoint = self.backend.choose_by(choice, &tried).ok_or(NO_POD)?;
+        loop {
+            let pod = &*endpoint.0;
+            let limit = attempt_timeout.map(|max| Instant::now() + max);
+            let sent = match limit {
+                None => self.send(pod, request, &mut body).await,
+                Some(limit) => {
+                    let sending = Box::pin(timeout_at(limit, self.send(pod, request, &mut body)));
+                    sending.await.unwrap_or(Err(Failure::Timeout))
+                }
+            };
+            left -= 1;
+            let was_seen = !matches!(sent, Err(Failure::Unreachable));
+            let again = self.note(&sent, pod, &mut tried)
+                && left > 0
+                && last_start.is_none_or(|last| Instant::now() < last);
+            let stored =
+                if again && was_seen { copy.as_ref().and_then(BodyCopy::get) } else { None };
+            if !again || was_seen && stored.is_none() {
+                let pace = Pace::new(end.into_iter().chain(limit).min(), *response_rate);
+                return Ok(sent?.map(|source| ResponseBody { source, pace, endpoint }));
+            }
+            body = stored.map_or(body, RequestBody::stored);
+            let refusal = sent.err().map_or(NO_POD, ErrorResponse::from);
+            drop(endpoint);
+            if !retry.backoff.is_zero() {
+                Box::pin(sleep(retry.backoff)).await;
+            }
+            endpoint = match self.backend.choose_by(choice, &tried) {
+                Some(other) => other,
+                None if !was_seen && retry.backoff.is_zero() => return Err(refusal),
+                None => self.backend.choose_by(choice, &[]).ok_or(refusal)?,
+            };
+        }
+    }
+
+    /// Learns from an attempt, and tells whether the route asks for another one.
+    fn note(
+        &self,
+        sent: &Result<Response<Source>, Failure>,
+        pod: &Endpoint,
+        tried: &mut Vec<SocketAddr>,
+    ) -> bool {
+        let retry = &self.settings.retry;
+        if let Err(failure) = sent {
+            tracing::debug!("no response from {}: {failure}", pod.address);
+        }
+        let again = match sent {
+            Ok(response) => retry.statuses.contains(&response.status().as_u16()),
+            Err(Failure::Unreachable) => {
+                self.backend.avoid(pod);
+                retry.on_error
+            }
+            // It may only have closed an idle connection, which must not move its sessions.
+            Err(Failure::Closed) => {
+                pod.forget_idle();
+                return retry.on_error;
+            }
+            Err(Failure::Timeout) => retry.on_timeout,
+            Err(Failure::Invalid(_)) => retry.on_invalid_response,
+            Err(_) => false,
+        };
+        if again {
+            tried.push(pod.address);
+        }
+        again
+    }
+
+    async fn send(
         &self,
         pod: &Endpoint,
         request: &PodRequest<'_>,
         body: &mut RequestBody,
     ) -> Result<Response<Source>, Failure> {
-        let Settings { connect_timeout, read_timeout, .. } = *self.settings;
+        let connector = &self.backend.connector;
+        if connector.protocol.is_http2() && request.upgrade.is_none() {
+            return Box::pin(self.send_http2(pod, request, body)).await;
+        }
         let mut connection = match pod.take_idle() {
             Some(idle) => idle,
             None => {
-                let protocol = match self.backend.protocol {
-                    Protocol::H2 => Protocol::Https,
-                    other => other,
-                };
                 // Boxed, or the future of every request would have the size of a TLS handshake.
-                let stream = Box::pin(connect(pod.address, protocol, connect_timeout));
+                let stream =
+                    Box::pin(connector.connect_http1(pod.address, self.settings.connect_timeout));
                 Http1::new(stream.await.map_err(|error| unreachable(pod, &error))?)
             }
         };
-        let response = connection.send(request, std::mem::take(body), read_timeout).await?;
+        let response = connection.send(request, std::mem::take(body), self.settings).await?;
         Ok(response.map(|()| Source::Http1(connection)))
     }
 
@@ -112,100 +164,30 @@ impl Upstream<'_> {
         body: &mut RequestBody,
     ) -> Result<Response<Source>, Failure> {
         let Settings { connect_timeout, read_timeout, .. } = *self.settings;
-        let sender =
-            pod.http2.sender(pod.address, self.backend.protocol, connect_timeout, self.tasks).await;
+        let sender = pod
+            .http2
+            .sender(pod.address, &self.backend.connector, connect_timeout, self.tasks)
+            .await;
         let (sender, stream) = sender.map_err(|error| unreachable(pod, &error))?;
         let response = http2::send(sender, request, body, read_timeout).await?;
-        Ok(response.map(|incoming| {
-            let deadline = Deadline::default();
-            Source::Http2(Box::new(Http2Body { incoming, deadline, read_timeout, _stream: stream }))
-        }))
+        Ok(response.map(|incoming| Source::http2(incoming, stream, read_timeout)))
     }
+}
+
+/// Whether a request may be sent again after a pod has seen it.
+fn may_repeat(retry: &Retry, method: &Method, body: &RequestBody) -> bool {
+    retry.attempts > 1
+        && match retry.repeatable {
+            Repeatable::Reads => {
+                matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+                    && body.is_end_stream()
+            }
+            Repeatable::Idempotent => !matches!(method.as_str(), "POST" | "PATCH" | "LOCK"),
+            Repeatable::All => true,
+        }
 }
 
 fn unreachable(pod: &Endpoint, error: &std::io::Error) -> Failure {
     tracing::debug!("cannot connect to {}: {error}", pod.address);
     Failure::Unreachable
-}
-
-/// The body of a pod's response. It returns the connection to its endpoint when it is dropped.
-pub(crate) struct ResponseBody {
-    source: Source,
-    endpoint: InFlight,
-}
-
-#[derive(Default)]
-enum Source {
-    Http1(Box<Http1>),
-    Http2(Box<Http2Body>),
-    #[default]
-    Taken,
-}
-
-struct Http2Body {
-    incoming: Incoming,
-    deadline: Deadline,
-    read_timeout: Duration,
-    _stream: http2::Stream,
-}
-
-impl ResponseBody {
-    /// After a switch of protocols: what the pod has sent since, and the connection.
-    pub(crate) fn take_upgraded(&mut self) -> Option<(Bytes, Stream)> {
-        match std::mem::take(&mut self.source) {
-            Source::Http1(connection) => Some(connection.into_upgraded()),
-            _ => None,
-        }
-    }
-}
-
-impl Body for ResponseBody {
-    type Data = Bytes;
-    /// An error of HTTP/2 keeps its type, so that the client gets the same code.
-    type Error = Box<dyn Error + Send + Sync>;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match &mut self.source {
-            Source::Http1(connection) => connection.poll_frame(cx).map_err(Into::into),
-            Source::Http2(body) => {
-                let frame = Pin::new(&mut body.incoming).poll_frame(cx);
-                if frame.is_pending() {
-                    let expired = body.deadline.poll(cx, body.read_timeout);
-                    return expired.map(|()| Some(Err(Failure::Timeout.into())));
-                }
-                body.deadline.renew();
-                frame.map_err(Into::into)
-            }
-            Source::Taken => Poll::Ready(None),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match &self.source {
-            Source::Http1(connection) => connection.has_ended(),
-            Source::Http2(body) => body.incoming.is_end_stream(),
-            Source::Taken => true,
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.source {
-            Source::Http1(connection) => connection.size_hint(),
-            Source::Http2(body) => body.incoming.size_hint(),
-            Source::Taken => SizeHint::with_exact(0),
-        }
-    }
-}
-
-impl Drop for ResponseBody {
-    fn drop(&mut self) {
-        if let Source::Http1(connection) = std::mem::take(&mut self.source)
-            && let Some(idle) = connection.into_idle()
-        {
-            self.endpoint.0.keep_idle(idle);
-        }
-    }
 }

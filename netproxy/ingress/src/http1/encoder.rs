@@ -47,7 +47,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub(super) fn start(&mut self, request: &PodRequest<'_>, body: RequestBody) {
+    pub(super) fn start(&mut self, request: &PodRequest<'_>, body: RequestBody, close: bool) {
         let buffer = &mut self.buffer;
         for part in
             [request.head.method.as_str().as_bytes(), b" ", request.raw_path(), b" HTTP/1.1\r\n"]
@@ -74,6 +74,8 @@ impl Encoder {
         if let Some(protocol) = request.upgrade {
             line(buffer, "connection", b"upgrade");
             line(buffer, "upgrade", protocol.as_bytes());
+        } else if close {
+            line(buffer, "connection", b"close");
         }
         let length = body.size_hint().exact();
         match length {
@@ -92,7 +94,7 @@ impl Encoder {
         stream: &mut Stream,
         deadline: &mut Deadline,
     ) -> Result<Waiting, Failure> {
-        while !matches!(self.state, State::Sent | State::Refused) {
+        while self.is_sending() {
             while self.buffer.len() < BUFFER_BYTES
                 && let State::Body(body, _) = &mut self.state
                 && let Poll::Ready(frame) = Pin::new(body).poll_frame(cx)
@@ -106,6 +108,7 @@ impl Encoder {
                     (Poll::Ready(Ok(())), _) => State::Sent,
                     (Poll::Ready(Err(_)), _) => State::Refused,
                 };
+                deadline.renew();
                 break;
             }
             match Pin::new(&mut *stream).poll_write(cx, &self.buffer[self.written..]) {
@@ -120,6 +123,10 @@ impl Encoder {
             }
         }
         Ok(Waiting::ForPod)
+    }
+
+    pub(super) fn is_sending(&self) -> bool {
+        !matches!(self.state, State::Sent | State::Refused)
     }
 
     /// Adds a part of the body, or its end.

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kontiki_testkit::fuzz;
 
 use super::{decoder::Decoder, head};
-use crate::routes::normal_path;
+use kontiki_routing::normal_path;
 
 const RESPONSES: &[&str] = &[
     "HTTP/1.1 200 OK\r\nContent-Length: 5\r\nA: b\r\n\r\nhelloHTTP/1.1",

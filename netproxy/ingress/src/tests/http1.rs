@@ -11,6 +11,10 @@ use std::{
 use expect_test::expect;
 use http::{Response, StatusCode};
 use http_body_util::Full;
+use kontiki_routing::{
+    Match, Rule,
+    action::{Action, Destination},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -269,9 +273,10 @@ async fn http_is_redirected_where_the_ingress_has_tls() {
 
 #[tokio::test]
 async fn closed_ingress_reaches_no_pod() {
-    let mut setup = Setup::default();
-    setup.settings.is_closed = true;
-    let world = World::start(&[pod(echo).await], setup).await;
+    let world = World::new().await;
+    let to = Destination::Backend(world.service("web", &[pod(echo).await]).await);
+    let action = Action { closed: true, ..Action::forward(to) };
+    world.serve(vec![Rule { matches: vec![Match::default()], action }]).await;
     let (status, _, body) = world.get("/").await;
     assert!(
         status == StatusCode::SERVICE_UNAVAILABLE && body.contains("restricts access"),

@@ -8,7 +8,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{body::Incoming, client::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kontiki_api::ingress::annotations::Protocol;
+use kontiki_routing::Protocol;
 use tokio::net::TcpStream;
 
 use super::world::{Setup, World, connections, echo, pod, read, run, unreachable};

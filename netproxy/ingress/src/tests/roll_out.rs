@@ -46,8 +46,6 @@ async fn mortal_pod() -> (SocketAddr, CancellationToken) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_while_pods_are_replaced() {
     let mut pods = vec![mortal_pod().await, mortal_pod().await];
-    let addresses =
-        |pods: &[(SocketAddr, CancellationToken)]| pods.iter().map(|pod| pod.0).collect();
     let world = World::start(&[pods[0].0, pods[1].0], Setup::default()).await;
     let (done, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let clients = (0..8).map(|_| {
@@ -75,7 +73,7 @@ async fn no_request_fails_while_pods_are_replaced() {
             // The pod ends before the proxy knows.
             pods.remove(0).1.cancel();
             tokio::task::yield_now().await;
-            world.backend.update(&addresses(&pods));
+            world.service("web", &[pods[0].0, pods[1].0]).await;
         }
         done.store(true, Relaxed);
     };

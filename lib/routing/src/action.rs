@@ -1,0 +1,203 @@
+//! What happens to the requests that a rule matches.
+
+mod balance;
+mod cors;
+mod filter;
+mod path;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+use kontiki_client::ObjectKey;
+
+pub use self::{
+    balance::{Affinity, Balance, Canary, CanaryValue},
+    cors::{Cors, CorsDialect},
+    filter::{Filter, HeaderChanges, Mirror, MirrorTarget, Redirect, Replacement, may_change},
+    path::PathChange,
+};
+use crate::access::Access;
+pub use crate::{
+    backend::{BackendKey, Protocol},
+    template::{Template, UnknownVariable, Variable},
+};
+
+/// The default has no backend, and so answers 500.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Action {
+    /// Applied in this order, before those of the chosen backend.
+    pub filters: Vec<Filter>,
+    pub backends: Vec<WeightedBackend>,
+    /// Rules with equal settings should share them.
+    pub settings: Arc<Settings>,
+    /// Whether HTTP requests are redirected to HTTPS, except ACME challenges.
+    pub https_redirect: bool,
+    /// Whether all requests get 503, because a restriction of access is not supported.
+    pub closed: bool,
+    pub access: Option<Arc<Access>>,
+    pub canary: Option<Box<Canary>>,
+    pub error_pages: Option<Box<ErrorPages>>,
+}
+
+impl Action {
+    /// Sends all requests to one destination.
+    pub fn forward(to: Destination) -> Action {
+        let backends = vec![WeightedBackend { to, weight: 1, filters: Vec::new() }];
+        Action { backends, ..Action::default() }
+    }
+
+    /// All backends that may get a request. One may come several times.
+    pub fn backend_keys(&self) -> impl Iterator<Item = &BackendKey> {
+        let weighted = self.backends.iter().filter_map(|backend| match &backend.to {
+            Destination::Backend(key) => Some(key),
+            Destination::Missing { .. } | Destination::Invalid => None,
+        });
+        let mirrors = self.all_filters().filter_map(|filter| match filter {
+            Filter::Mirror(mirror) => match &mirror.target {
+                MirrorTarget::Backend(key) => Some(key),
+                MirrorTarget::Url(_) => None,
+            },
+            _ => None,
+        });
+        let canary = self.canary.iter().map(|canary| &canary.backend);
+        let pages = self.error_pages.iter().filter_map(|pages| pages.backend.as_ref());
+        weighted.chain(mirrors).chain(canary).chain(pages)
+    }
+
+    /// The ConfigMaps that filters need.
+    pub fn config_maps(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.all_filters().filter_map(|filter| match filter {
+            Filter::ResponseHeadersFrom(key) => Some(key),
+            _ => None,
+        })
+    }
+
+    fn all_filters(&self) -> impl Iterator<Item = &Filter> {
+        self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters))
+    }
+}
+
+/// A backend with its share of the requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WeightedBackend {
+    pub to: Destination,
+    pub weight: u32,
+    pub filters: Vec<Filter>,
+}
+
+/// What a reference to a backend has resolved to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Destination {
+    Backend(BackendKey),
+    /// Answers 503, as for an Ingress whose Service does not exist.
+    Missing {
+        service: String,
+    },
+    /// Answers 500, as the Gateway API demands.
+    Invalid,
+}
+
+/// Limits of requests, and how they are offered to pods.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Largest request body in bytes.
+    pub body_max: Option<u64>,
+    /// How long a connection to a pod may take.
+    pub connect_timeout: Duration,
+    /// How long a pod may send nothing.
+    pub read_timeout: Duration,
+    /// How long a pod may take nothing of a request; `read_timeout` if there is none.
+    pub send_timeout: Option<Duration>,
+    /// For all attempts, until the end of the response.
+    pub request_timeout: Option<Duration>,
+    /// For each attempt, until the end of its response.
+    pub attempt_timeout: Option<Duration>,
+    pub retry: Retry,
+    pub balance: Balance,
+    /// Whether pods are told to close the connection after each request.
+    pub close_connections: bool,
+    /// Bytes of each response that are sent at full speed, and bytes per second after them.
+    pub response_rate: Option<(u64, u64)>,
+    pub access_log: bool,
+    /// Whether the redirect to HTTPS keeps a slash at the end of the URL.
+    pub preserve_trailing_slash: bool,
+}
+
+impl Settings {
+    /// A time limit that is none in practice, and can still be added to a time.
+    pub const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            body_max: None,
+            connect_timeout: Duration::from_secs(5),
+            read_timeout: Duration::from_secs(60),
+            send_timeout: None,
+            request_timeout: None,
+            attempt_timeout: None,
+            retry: Retry::default(),
+            balance: Balance::default(),
+            close_connections: false,
+            response_rate: None,
+            access_log: true,
+            preserve_trailing_slash: true,
+        }
+    }
+}
+
+/// When a request is offered again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Retry {
+    /// With the first one. The proxy has a limit of its own.
+    pub attempts: u32,
+    /// If a pod cannot be reached, or closes the connection without a response.
+    pub on_error: bool,
+    pub on_timeout: bool,
+    pub on_invalid_response: bool,
+    pub statuses: Vec<u16>,
+    pub repeatable: Repeatable,
+    /// The wait before another attempt.
+    pub backoff: Duration,
+    /// No attempt begins later than this after the first.
+    pub within: Option<Duration>,
+}
+
+impl Default for Retry {
+    fn default() -> Retry {
+        Retry {
+            attempts: 4,
+            on_error: true,
+            on_timeout: false,
+            on_invalid_response: false,
+            statuses: Vec::new(),
+            repeatable: Repeatable::Reads,
+            backoff: Duration::ZERO,
+            within: None,
+        }
+    }
+}
+
+/// Which requests are sent again although a pod has seen them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repeatable {
+    /// `GET`, `HEAD` and `OPTIONS` without a body.
+    Reads,
+    /// All but `POST`, `PATCH` and `LOCK`, as in nginx.
+    Idempotent,
+    All,
+}
+
+/// A backend that answers if the rule's own has no pod, and instead of responses with some statuses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ErrorPages {
+    /// Without one, the pages are the proxy's own.
+    pub backend: Option<BackendKey>,
+    pub statuses: Vec<u16>,
+    /// Whether responses of pods are replaced too, and not only those of the proxy.
+    pub intercept: bool,
+    /// What the backend is told about the rule.
+    pub headers: Vec<(http::HeaderName, http::HeaderValue)>,
+}

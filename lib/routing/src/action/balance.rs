@@ -1,0 +1,63 @@
+//! Which requests go to a canary, and which pod of a backend gets them.
+
+use http::HeaderName;
+
+use crate::template::Template;
+use crate::{BackendKey, Pattern};
+
+/// How a pod is chosen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Balance {
+    /// In turns, and the less busy one of two.
+    #[default]
+    LeastBusy,
+    /// Strictly in turns.
+    RoundRobin,
+    /// Requests with equal keys go to the same `subset` pods, on all nodes.
+    Hash {
+        key: Template,
+        subset: usize,
+    },
+    Cookie(Box<Affinity>),
+}
+
+/// A cookie that keeps a client with its pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Affinity {
+    pub name: String,
+    /// Whether sessions stay when pods are added. Otherwise new pods take their share.
+    pub persistent: bool,
+    /// Whether a session moves when its pod fails a request.
+    pub change_on_failure: bool,
+    pub path: String,
+    pub domain: Option<String>,
+    pub same_site: Option<String>,
+    /// Whether `SameSite=None` is left out for browsers that misread it.
+    pub conditional_same_site_none: bool,
+    /// Whether the cookie is `Secure` without HTTPS too.
+    pub secure: bool,
+    /// In seconds.
+    pub expires: Option<u32>,
+    /// In seconds.
+    pub max_age: Option<u32>,
+}
+
+/// Another backend for some requests. Affinity decides first, then header, cookie and weight.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Canary {
+    pub backend: BackendKey,
+    pub balance: Balance,
+    pub header: Option<(HeaderName, CanaryValue)>,
+    /// The name of a cookie that says `always` or `never`.
+    pub cookie: Option<String>,
+    pub weight: u32,
+    pub weight_total: u32,
+}
+
+/// The values of a header that ask for the canary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CanaryValue {
+    AlwaysOrNever,
+    Exact(String),
+    Pattern(Pattern),
+}

@@ -1,0 +1,126 @@
+//! Changes of requests and responses, and answers that need no backend.
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use kontiki_client::ObjectKey;
+
+use super::{cors::Cors, path::PathChange};
+use crate::template::Template;
+use crate::{BackendKey, Pattern};
+
+/// Filters that answer, which are redirects and CORS, do so before access is checked, as in nginx.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Filter {
+    RequestHeaders(HeaderChanges),
+    /// Sets a header of the request.
+    RequestHeader(HeaderName, Template),
+    /// Searches the decoded path, for `$1` in later filters. `Rewrite` does so too.
+    Groups(Pattern),
+    ResponseHeaders(HeaderChanges),
+    /// Sets the response headers in a ConfigMap. Without a valid one the answer is 503.
+    ResponseHeadersFrom(ObjectKey),
+    Redirect(Box<Redirect>),
+    RedirectTo {
+        status: StatusCode,
+        location: Template,
+        /// Whether only the path `/` is redirected.
+        only_root: bool,
+    },
+    /// The `Host` that pods get.
+    Host(Template),
+    /// The path that pods get.
+    Path(PathChange),
+    /// nginx's `rewrite`: if the pattern is found in the decoded path, the target replaces the path.
+    /// A target that is a URL redirects.
+    Rewrite {
+        pattern: Pattern,
+        target: Template,
+    },
+    Mirror(Box<Mirror>),
+    Cors(Box<Cors>),
+    /// Replaces the start of `Location`, and of the URL in `Refresh`.
+    Location(Box<Replacement>),
+    /// Replaces the `Domain` of cookies that pods set.
+    CookieDomain(Box<Replacement>),
+    /// Replaces the start of their `Path`.
+    CookiePath(Box<Replacement>),
+}
+
+/// Changes of headers. Those that [`may_change`] refuses have no effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HeaderChanges {
+    pub set: Vec<(HeaderName, HeaderValue)>,
+    pub add: Vec<(HeaderName, HeaderValue)>,
+    pub remove: Vec<HeaderName>,
+}
+
+impl HeaderChanges {
+    pub fn apply(&self, headers: &mut HeaderMap) {
+        for name in self.remove.iter().filter(|name| may_change(name)) {
+            headers.remove(name);
+        }
+        for (name, value) in self.set.iter().filter(|(name, _)| may_change(name)) {
+            headers.insert(name, value.clone());
+        }
+        for (name, value) in self.add.iter().filter(|(name, _)| may_change(name)) {
+            headers.append(name, value.clone());
+        }
+    }
+}
+
+/// Whether a route may change a header. Connections are shared with other routes, so only the proxy
+/// says where a message ends.
+pub fn may_change(name: &HeaderName) -> bool {
+    !matches!(
+        name.as_str(),
+        "connection"
+            | "content-length"
+            | "expect"
+            | "keep-alive"
+            | "proxy-connection"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+    )
+}
+
+/// A redirect to the request's own URL with some parts replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Redirect {
+    pub status: StatusCode,
+    pub https: Option<bool>,
+    pub host: Option<String>,
+    /// Without one: the port of the new scheme if there is one, or else that of the listener.
+    pub port: Option<u16>,
+    pub path: Option<PathChange>,
+}
+
+/// Sends copies of requests, and ignores the responses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mirror {
+    pub target: MirrorTarget,
+    /// Numerator and denominator of the share of requests.
+    pub fraction: (u32, u32),
+    pub with_body: bool,
+    /// Instead of the host of the request or of the URL.
+    pub host: Option<HeaderValue>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MirrorTarget {
+    Backend(BackendKey),
+    Url(Template),
+}
+
+/// What is replaced in a header of a response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Replacement {
+    Text {
+        from: Template,
+        to: Template,
+    },
+    /// If the pattern is found, `to` with its groups replaces the whole value.
+    Pattern {
+        from: Pattern,
+        to: Template,
+    },
+}

@@ -1,0 +1,134 @@
+//! Applies filters to a request.
+
+use http::{Response, StatusCode, header};
+use kontiki_routing::{
+    action::{Filter, Mirror, Template, may_change},
+    normal_path,
+};
+use percent_encoding::utf8_percent_encode;
+
+use super::redirect;
+use crate::{
+    client_body::ClientBody,
+    error_response::{ErrorResponse, NO_HEADERS, NOT_REWRITTEN, TOO_COSTLY},
+    request::{Outgoing, PodRequest},
+    variables::{Groups, TARGET, Variables, is_affordable},
+};
+
+/// A request on its way through filters.
+pub(crate) struct Filtered<'a> {
+    pub(crate) outgoing: Outgoing,
+    /// Each with the request as it was at its place among the filters.
+    pub(crate) mirrors: Vec<(&'a Mirror, Outgoing)>,
+    pub(crate) groups: Groups,
+    sent: Variables<'a>,
+}
+
+/// The response of a filter that needs no backend.
+type Answer = Result<Option<Response<ClientBody>>, ErrorResponse>;
+
+impl<'a> Filtered<'a> {
+    pub(crate) fn new(sent: Variables<'a>) -> Filtered<'a> {
+        let outgoing = Outgoing::new(&PodRequest::new(sent.head, sent.host, sent.client));
+        Filtered { outgoing, mirrors: Vec::new(), groups: Groups::default(), sent }
+    }
+
+    pub(crate) fn apply(&mut self, filters: &'a [Filter]) -> Answer {
+        // Browsers follow no redirect of a preflight, so CORS comes first wherever it stands.
+        let head = self.sent.head;
+        let answers = |filter: &Filter| matches!(filter, Filter::Cors(cors) if cors.is_preflight(&head.method, &head.headers));
+        if filters.iter().any(answers) {
+            let mut response = Response::new(ClientBody::text(""));
+            *response.status_mut() = StatusCode::NO_CONTENT;
+            return Ok(Some(response));
+        }
+        for filter in filters {
+            if let Some(response) = self.apply_one(filter)? {
+                return Ok(Some(response));
+            }
+            if let Some(host) = self.outgoing.head.headers.remove(header::HOST) {
+                self.outgoing.set_host(host.to_str().unwrap_or_default()).ok_or(NOT_REWRITTEN)?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn apply_one(&mut self, filter: &'a Filter) -> Answer {
+        let uri = &self.sent.head.uri;
+        match filter {
+            Filter::RequestHeaders(changes) => changes.apply(&mut self.outgoing.head.headers),
+            Filter::RequestHeader(name, _) if !may_change(name) => {}
+            Filter::RequestHeader(name, value) => {
+                let value = self.render(value)?.try_into().map_err(|_| NOT_REWRITTEN)?;
+                self.outgoing.head.headers.insert(name, value);
+            }
+            Filter::Groups(pattern) | Filter::Rewrite { pattern, .. }
+                if !is_affordable(pattern, normal_path(uri.path()).as_bytes()) =>
+            {
+                return Err(TOO_COSTLY);
+            }
+            Filter::Groups(pattern) => {
+                self.groups = Groups::in_path(pattern, uri.path()).unwrap_or_default();
+            }
+            Filter::Redirect(to) => {
+                return Ok(Some(redirect::response(to.status, &redirect::location(to, self.sent))));
+            }
+            Filter::RedirectTo { only_root: true, .. } if normal_path(uri.path()) != "/" => {}
+            Filter::RedirectTo { status, location, .. } => {
+                return Ok(Some(redirect::response(*status, &self.render(location)?)));
+            }
+            Filter::Host(host) => {
+                let host = self.render(host)?;
+                self.outgoing.set_host(&host).ok_or(NOT_REWRITTEN)?;
+            }
+            Filter::Path(change) => {
+                self.outgoing
+                    .set_target(&redirect::changed_target(change, uri))
+                    .ok_or(NOT_REWRITTEN)?;
+            }
+            Filter::Rewrite { pattern, target } => {
+                if let Some(groups) = Groups::in_path(pattern, uri.path()) {
+                    self.groups = groups;
+                    return self.rewrite(target);
+                }
+            }
+            Filter::Mirror(mirror) => {
+                if rand::random_range(0..mirror.fraction.1.max(1)) < mirror.fraction.0 {
+                    self.mirrors.push((mirror, self.outgoing.clone()));
+                }
+            }
+            // A valid ConfigMap would have taken this filter's place.
+            Filter::ResponseHeadersFrom(_) => return Err(NO_HEADERS),
+            Filter::ResponseHeaders(_)
+            | Filter::Cors(_)
+            | Filter::Location(_)
+            | Filter::CookieDomain(_)
+            | Filter::CookiePath(_) => {}
+        }
+        Ok(None)
+    }
+
+    /// The client's query follows that of the target, unless the target ends with `?`.
+    fn rewrite(&mut self, target: &Template) -> Answer {
+        let mut new = self.render(target)?;
+        if new.ends_with('?') {
+            new.pop();
+        } else if let Some(query) = self.sent.head.uri.query().filter(|query| !query.is_empty()) {
+            new.push(if new.contains('?') { '&' } else { '?' });
+            new.push_str(query);
+        }
+        if target.is_url() {
+            return Ok(Some(redirect::response(StatusCode::FOUND, &new)));
+        }
+        let slash = if new.starts_with('/') { "" } else { "/" };
+        let new = format!("{slash}{}", utf8_percent_encode(&new, TARGET));
+        self.outgoing.set_target(&new).ok_or(NOT_REWRITTEN)?;
+        // With `/app(.*)` and `/public/$1`, the path `/app../private` would leave `/public`.
+        let climbs = self.outgoing.head.uri.path().split('/').any(|element| element == "..");
+        if climbs { Err(NOT_REWRITTEN) } else { Ok(None) }
+    }
+
+    pub(crate) fn render(&self, template: &Template) -> Result<String, ErrorResponse> {
+        self.sent.render_with(template, &self.groups).ok_or(NOT_REWRITTEN)
+    }
+}

@@ -1,0 +1,80 @@
+//! Applies filters to the headers of a response.
+
+use http::{HeaderMap, HeaderName, header};
+use kontiki_routing::action::{Filter, Replacement};
+
+use crate::variables::{Groups, Variables};
+
+/// So many bytes of a header's values are searched; the rest stays as it is.
+const SEARCHED_MAX: usize = 16 << 10;
+
+/// Changes any response of a route.
+pub(crate) fn apply(filter: &Filter, sent: Variables<'_>, headers: &mut HeaderMap) {
+    match filter {
+        Filter::ResponseHeaders(changes) => changes.apply(headers),
+        Filter::Cors(cors) => cors.apply(&sent.head.method, &sent.head.headers, headers),
+        _ => {}
+    }
+}
+
+/// Translates the names and paths that a pod has for itself. `groups` are those of the request's path.
+pub(crate) fn translate(
+    filter: &Filter,
+    sent: Variables<'_>,
+    groups: &Groups,
+    headers: &mut HeaderMap,
+) {
+    let replace = |replacement: &Replacement, old: &str| match replacement {
+        Replacement::Pattern { from, to } => sent.render_with(to, &Groups::in_text(from, old)?),
+        Replacement::Text { from, to } => {
+            let (from, to) = (sent.render_with(from, groups)?, sent.render_with(to, groups)?);
+            if !matches!(filter, Filter::CookieDomain(_)) {
+                return Some(to + old.strip_prefix(&from)?);
+            }
+            let name = old.trim_start_matches('.');
+            let dot = old.strip_suffix(name)?;
+            name.eq_ignore_ascii_case(from.trim_start_matches('.'))
+                .then(|| format!("{dot}{}", to.trim_start_matches('.')))
+        }
+    };
+    match filter {
+        Filter::Location(with) => {
+            edit(headers, header::LOCATION, |old| replace(with, old));
+            edit(headers, header::REFRESH, |old| {
+                let (delay, url) = old.split_at(old.to_ascii_lowercase().find("url=")? + 4);
+                Some(format!("{delay}{}", replace(with, url)?))
+            });
+        }
+        Filter::CookieDomain(with) => edit_cookies(headers, "domain", |old| replace(with, old)),
+        Filter::CookiePath(with) => edit_cookies(headers, "path", |old| replace(with, old)),
+        _ => {}
+    }
+}
+
+fn edit(headers: &mut HeaderMap, name: HeaderName, change: impl Fn(&str) -> Option<String>) {
+    let header::Entry::Occupied(values) = headers.entry(name) else { return };
+    let mut bytes = 0;
+    for value in values {
+        if bytes + value.len() <= SEARCHED_MAX
+            && let Some(new) = str::from_utf8(value.as_bytes()).ok().and_then(&change)
+            && let Ok(new) = new.try_into()
+        {
+            *value = new;
+        }
+        bytes += value.len();
+    }
+}
+
+fn edit_cookies(headers: &mut HeaderMap, attribute: &str, change: impl Fn(&str) -> Option<String>) {
+    edit(headers, header::SET_COOKIE, |cookie| {
+        let mut parts: Vec<&str> = cookie.split(';').collect();
+        // Of several, browsers take the last.
+        let (place, name, old) = (1..parts.len()).rev().find_map(|place| {
+            let (name, old) = parts[place].split_once('=')?;
+            name.trim().eq_ignore_ascii_case(attribute).then_some((place, name, old))
+        })?;
+        let new = format!("{name}={}", change(old.trim())?);
+        parts[place] = &new;
+        Some(parts.join(";"))
+    });
+}

@@ -1,0 +1,262 @@
+//! The way of a request whose rule does more than pass it on.
+//!
+//! ```text
+//! rule's filters -> backend's filters -> access -> mirrors -> pod -> error page -> response filters
+//! ```
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, Method, Response, StatusCode, header};
+use kontiki_routing::{
+    BackendKey,
+    action::{Balance, Destination, ErrorPages, Filter},
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Answer, Proxy, destination};
+use crate::{
+    access::{Admitted, Slot},
+    backend::Backend,
+    body::{BodyCopy, RequestBody},
+    client_body::ClientBody,
+    error_response::{ErrorResponse, NO_POD},
+    failure::Failure,
+    filters::{balance, mirror::Mirrors, request::Filtered, response},
+    live_target::{LiveTarget, locate},
+    named,
+    request::{Outgoing, PodRequest},
+    upgrade,
+    upstream::Upstream,
+    variables::Variables,
+};
+
+/// The share of a request, with the canary after the backends.
+pub(super) fn share(live: &LiveTarget, headers: &HeaderMap) -> Option<usize> {
+    let action = &live.action;
+    let stays = |to: &Destination| matches!(to, Destination::Backend(key) if balance::has_session(&action.settings.balance, key, headers));
+    if let Some(canary) = &action.canary
+        && live.has_pods(&canary.backend)
+        && !action.backends.iter().any(|backend| stays(&backend.to))
+        && balance::wants_canary(canary, headers)
+    {
+        return Some(action.backends.len());
+    }
+    live.next_share()
+}
+
+pub(super) struct Pipeline<'a> {
+    proxy: &'a Arc<Proxy>,
+    live: &'a LiveTarget,
+    sent: Variables<'a>,
+    to: Result<&'a BackendKey, ErrorResponse>,
+    balance: &'a Balance,
+    /// Those of the rule, and those of the backend.
+    filters: [&'a [Filter]; 2],
+    end: Option<Instant>,
+    admitted: Option<Admitted>,
+}
+
+impl<'a> Pipeline<'a> {
+    pub(super) fn new(
+        proxy: &'a Arc<Proxy>,
+        live: &'a LiveTarget,
+        share: Option<usize>,
+        sent: Variables<'a>,
+    ) -> Pipeline<'a> {
+        let action = &live.action;
+        let (to, balance) = match &action.canary {
+            Some(canary) if share == Some(action.backends.len()) => {
+                (Ok(&canary.backend), &canary.balance)
+            }
+            _ => (destination(action, share), &action.settings.balance),
+        };
+        let backend = share.and_then(|share| action.backends.get(share));
+        let filters = [&action.filters[..], backend.map_or(&[][..], |backend| &backend.filters)];
+        let end = action.settings.request_timeout.map(|max| Instant::now() + max);
+        Pipeline { proxy, live, sent, to, balance, filters, end, admitted: None }
+    }
+
+    /// The response, and what counts the request until its end.
+    pub(super) async fn run(mut self, body: RequestBody) -> (Response<ClientBody>, Option<Slot>) {
+        let answer = match self.end {
+            Some(end) => {
+                timeout_at(end, self.answer(body)).await.unwrap_or(Err(Failure::Timeout.into()))
+            }
+            None => self.answer(body).await,
+        };
+        let mut response = answer.unwrap_or_else(|error| error.response().map(ClientBody::text));
+        if let Some(pages) = &self.live.action.error_pages
+            && pages.statuses.contains(&response.status().as_u16())
+            && (pages.intercept || response.body().is_own())
+        {
+            response = Box::pin(self.replace(response, pages)).await;
+        }
+        if let Some(admitted) = &mut self.admitted {
+            admitted.finish(response.status(), response.headers_mut());
+        }
+        for filter in self.filters.into_iter().flatten() {
+            response::apply(filter, self.sent, response.headers_mut());
+        }
+        (response, self.take_slot())
+    }
+
+    async fn answer(&mut self, mut body: RequestBody) -> Answer {
+        let mut filtered = Filtered::new(self.sent);
+        for filters in self.filters {
+            if let Some(response) = filtered.apply(filters)? {
+                return Ok(response);
+            }
+        }
+        body.check_size()?;
+        if let Some(gate) = &self.live.gate {
+            match Box::pin(gate.admit(self.proxy, &self.sent)).await {
+                Ok(admitted) => self.admitted = Some(admitted),
+                Err(refusal) => return Ok(refusal.map(ClientBody::text)),
+            }
+        }
+        self.mirror(&mut filtered, &mut body).await?;
+        let mut key = self.to;
+        if let Some(pages) = &self.live.action.error_pages
+            && let Some(fallback) = &pages.backend
+            && !key.is_ok_and(|key| self.live.has_pods(key))
+        {
+            self.describe(StatusCode::SERVICE_UNAVAILABLE, pages, &mut filtered.outgoing);
+            (key, self.balance) = (Ok(fallback), &Balance::LeastBusy);
+        }
+        self.forward(key?, &mut filtered, body).await
+    }
+
+    async fn mirror(
+        &self,
+        filtered: &mut Filtered<'a>,
+        body: &mut RequestBody,
+    ) -> Result<(), ErrorResponse> {
+        // A mirror may lead back to its own rule, so copies are not copied.
+        if filtered.mirrors.is_empty() || self.sent.head.headers.contains_key(named::HOPS) {
+            return Ok(());
+        }
+        let Proxy { names, tasks, .. } = &**self.proxy;
+        for (mirror, mut request) in std::mem::take(&mut filtered.mirrors) {
+            let copy = if mirror.with_body { body.copy().await? } else { Some(BodyCopy::empty()) };
+            let Some(copy) = copy else { continue };
+            self.hide(&mut request.head.headers);
+            request.head.headers.insert(named::HOPS, named::next_hop(&self.sent.head.headers)?);
+            Mirrors { live: self.live, filtered, names, tasks }.start(mirror, request, copy);
+        }
+        Ok(())
+    }
+
+    async fn forward(
+        &mut self,
+        key: &BackendKey,
+        filtered: &mut Filtered<'a>,
+        body: RequestBody,
+    ) -> Answer {
+        let backend = self.prepare(key, &mut filtered.outgoing).await?;
+        let (settings, tasks) = (&*self.live.action.settings, &self.proxy.tasks);
+        let upstream = Upstream { backend: &backend, settings, tasks };
+        let choice = balance::choice(self.balance, self.sent);
+        let request = filtered.outgoing.request();
+        let mut response = upstream.forward_by(choice, self.end, &request, body).await?;
+        for filter in self.filters.into_iter().flatten() {
+            response::translate(filter, self.sent, &filtered.groups, response.headers_mut());
+        }
+        if let Balance::Cookie(affinity) = self.balance {
+            let pod = response.body().endpoint.0.id;
+            let session = balance::session_key(affinity, choice, &backend, pod);
+            if let Some(cookie) = balance::new_cookie(affinity, session, key, self.sent) {
+                response.headers_mut().append(header::SET_COOKIE, cookie);
+            }
+        }
+        Ok(upgrade::pass(self.sent.head, response, &upstream, || self.take_slot()))
+    }
+
+    /// Sets the headers that no filter may change, and finds the endpoints.
+    async fn prepare(
+        &self,
+        key: &BackendKey,
+        request: &mut Outgoing,
+    ) -> Result<Arc<Backend>, ErrorResponse> {
+        let headers = &mut request.head.headers;
+        self.hide(headers);
+        if let Some(admitted) = &self.admitted {
+            headers.extend(admitted.headers.clone());
+        }
+        if key.external.is_some() {
+            headers.insert(named::HOPS, named::next_hop(&self.sent.head.headers)?);
+        }
+        locate(key, self.live.backend(key).ok_or(NO_POD)?, &self.proxy.names).await
+    }
+
+    /// Removes what only the checks of access may tell a backend.
+    fn hide(&self, headers: &mut HeaderMap) {
+        let Some(admitted) = &self.admitted else { return };
+        let hidden: Vec<HeaderName> =
+            headers.keys().filter(|name| admitted.hides(name)).cloned().collect();
+        for name in hidden {
+            headers.remove(name);
+        }
+    }
+
+    fn take_slot(&mut self) -> Option<Slot> {
+        self.admitted.as_mut()?.slot.take()
+    }
+
+    /// An error page instead of a response. Its backend decides the status, as in ingress-nginx.
+    async fn replace(&self, old: Response<ClientBody>, pages: &ErrorPages) -> Response<ClientBody> {
+        let (old, _) = old.into_parts();
+        let mut page = self.error_page(old.status, pages).await.unwrap_or_else(|| {
+            ErrorResponse(old.status, "the request has failed").response().map(ClientBody::text)
+        });
+        for challenge in old.headers.get_all(header::WWW_AUTHENTICATE) {
+            page.headers_mut().append(header::WWW_AUTHENTICATE, challenge.clone());
+        }
+        page
+    }
+
+    async fn error_page(
+        &self,
+        status: StatusCode,
+        pages: &ErrorPages,
+    ) -> Option<Response<ClientBody>> {
+        let Variables { head, host, client } = self.sent;
+        let mut request = Outgoing::new(&PodRequest::new(head, host, client));
+        request.set_target("/")?;
+        request.upgrade = None;
+        request.head.headers.remove(header::CONTENT_LENGTH);
+        if self.live.gate.is_some() && self.admitted.is_none() {
+            // A refused client may have sent headers that backends take for verified.
+            let headers = &mut request.head.headers;
+            let kept = ["accept", "accept-language", "x-forwarded-for", "x-request-id"];
+            let kept = headers.iter().filter(|(name, _)| kept.contains(&name.as_str()));
+            *headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        }
+        if head.method != Method::HEAD {
+            request.head.method = Method::GET;
+        }
+        self.describe(status, pages, &mut request);
+        let backend = self.prepare(pages.backend.as_ref()?, &mut request).await.ok()?;
+        let (settings, tasks) = (&*self.live.action.settings, &self.proxy.tasks);
+        let upstream = Upstream { backend: &backend, settings, tasks };
+        let page = upstream.forward(&request.request(), RequestBody::default()).await.ok()?;
+        Some(page.map(ClientBody::proxied))
+    }
+
+    /// Tells the backend of error pages what has failed.
+    fn describe(&self, status: StatusCode, pages: &ErrorPages, request: &mut Outgoing) {
+        let headers = &mut request.head.headers;
+        for (name, value) in [
+            ("x-code", Some(status.as_u16().into())),
+            ("x-format", self.sent.head.headers.get(header::ACCEPT).cloned()),
+            ("x-original-uri", self.sent.target().parse().ok()),
+        ] {
+            match value {
+                Some(value) => headers.insert(name, value),
+                None => headers.remove(name),
+            };
+        }
+        for (name, value) in &pages.headers {
+            headers.insert(name, value.clone());
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! When the body of a response has to end, and how fast it may flow.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body::Frame;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use crate::failure::Failure;
+
+/// A limited rate is kept in so many steps each second.
+const STEPS: u64 = 10;
+
+pub(super) struct Pace {
+    end: Option<Pin<Box<Sleep>>>,
+    /// Bytes that may still flow at full speed, and bytes per second after them.
+    rate: Option<(u64, u64)>,
+    pause: Option<Pin<Box<Sleep>>>,
+    /// What the pod has sent and the client may not get yet.
+    pub(super) held: Bytes,
+}
+
+impl Pace {
+    /// `None` if there is no limit.
+    pub(super) fn new(end: Option<Instant>, rate: Option<(u64, u64)>) -> Option<Box<Pace>> {
+        (end.is_some() || rate.is_some()).then(|| {
+            let end = end.map(|end| Box::pin(sleep_until(end)));
+            let rate = rate.filter(|(_, per_second)| *per_second > 0);
+            Box::new(Pace { end, rate, pause: None, held: Bytes::new() })
+        })
+    }
+
+    /// The next part of the body that `next` gives.
+    pub(super) fn poll<E: From<Failure>>(
+        &mut self,
+        cx: &mut Context<'_>,
+        next: impl FnOnce(&mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, E>>>,
+    ) -> Poll<Option<Result<Frame<Bytes>, E>>> {
+        if self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) {
+            return Poll::Ready(Some(Err(Failure::Timeout.into())));
+        }
+        let Some((free, per_second)) = &mut self.rate else { return next(cx) };
+        if self.held.is_empty() {
+            self.held = match ready!(next(cx)) {
+                Some(Ok(frame)) if frame.is_data() => frame.into_data().unwrap_or_default(),
+                other => return Poll::Ready(other),
+            };
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+        }
+        let count = free.saturating_add(per_second.div_ceil(STEPS)).min(self.held.len() as u64);
+        let seconds = count.saturating_sub(*free) as f64 / *per_second as f64;
+        *free = free.saturating_sub(count);
+        let resumes = Instant::now() + Duration::from_secs_f64(seconds);
+        self.pause = (seconds > 0.0).then(|| Box::pin(sleep_until(resumes)));
+        Poll::Ready(Some(Ok(Frame::data(self.held.split_to(count as usize)))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn rate_applies_after_the_free_bytes() {
+        let (start, mut pace) = (Instant::now(), Pace::new(None, Some((500, 1_000))).unwrap());
+        let mut body = Some(Ok::<_, Failure>(Frame::data(Bytes::from(vec![0; 750]))));
+        let mut sent = Vec::new();
+        while let Some(frame) =
+            std::future::poll_fn(|cx| pace.poll(cx, |_| Poll::Ready(body.take()))).await
+        {
+            sent.push((start.elapsed().as_millis(), frame.unwrap().into_data().unwrap().len()));
+        }
+        assert_eq!(sent, [(0, 600), (100, 100), (200, 50)]);
+    }
+}
