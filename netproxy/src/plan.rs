@@ -45,6 +45,7 @@ pub fn routes(service: &Service, slices: &[Arc<EndpointSlice>], here: LocalNode<
     }
     let in_use = ports_in_use(service, slices, here);
     routes.retain(|route| !balancer::is_at_port_in_use(route.frontend, &in_use, here));
+    routes.retain(|route| !balancer::is_gateway_port(route.frontend, spec, slices, here));
     for route in &mut routes {
         if let Frontend::Address { address, .. } = route.frontend
             && balancer.contains(&address)

@@ -1,5 +1,7 @@
 //! Connections to pods, with and without TLS.
 
+mod verifier;
+
 use std::{
     io,
     net::SocketAddr,
@@ -7,44 +9,177 @@ use std::{
     time::Duration,
 };
 
-use kontiki_api::ingress::annotations::Protocol;
-use kontiki_base::tls::insecure;
+use k8s_openapi::api::core::v1::Secret;
+use kontiki_base::tls::{self, insecure};
+use kontiki_routing::{
+    action::Protocol,
+    listener::{Authorities, BackendTls, TlsVersion, Verification},
+};
+use rustls::{
+    ClientConfig, RootCertStore,
+    client::Resumption,
+    pki_types::ServerName,
+    sign::SingleCertAndKey,
+    version::{TLS12, TLS13},
+};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 
+use self::verifier::{SYSTEM_ROOTS, Verifier};
+use crate::{certificates, material::Material};
+
 /// A connection with or without TLS.
 pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// TLS to pods, whose certificates cannot be verified.
-static TLS: LazyLock<Option<TlsConnector>> = LazyLock::new(|| connector(Vec::new()));
-/// Servers of gRPC refuse clients that do not ask for HTTP/2 in the handshake.
-static TLS_HTTP2: LazyLock<Option<TlsConnector>> =
-    LazyLock::new(|| connector(vec![b"h2".to_vec()]));
+/// Sessions that one backend remembers. rustls allocates their table at once.
+const SESSIONS_MAX: usize = 32;
 
-fn connector(alpn_protocols: Vec<Vec<u8>>) -> Option<TlsConnector> {
-    let mut config = insecure::client_config().ok()?;
-    config.alpn_protocols = alpn_protocols;
-    Some(Arc::new(config).into())
+static UNVERIFIED: LazyLock<Security> = LazyLock::new(|| unverified(Protocol::Https));
+static UNVERIFIED_HTTP2: LazyLock<Security> = LazyLock::new(|| unverified(Protocol::H2));
+
+/// How the pods of a backend are connected to.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    pub(crate) protocol: Protocol,
+    security: Security,
 }
 
-/// Opens a connection, with TLS if the protocol needs it.
-pub(crate) async fn connect(
-    address: SocketAddr,
-    protocol: Protocol,
-    max: Duration,
-) -> io::Result<Stream> {
-    let connecting = async {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        let tls = match protocol {
-            Protocol::Http1 | Protocol::H2c => return Ok(Either::Left(stream)),
-            Protocol::Https => &*TLS,
-            Protocol::H2 => &*TLS_HTTP2,
+#[derive(Clone)]
+enum Security {
+    Plain,
+    /// With the name that is sent, if any.
+    Tls(Arc<ClientConfig>, Option<Box<ServerName<'static>>>),
+    /// Something that TLS needs is missing or invalid.
+    Closed,
+}
+
+impl Connector {
+    /// With TLS if the protocol needs it, but without verification.
+    pub(crate) fn new(protocol: Protocol) -> Connector {
+        let security = match protocol {
+            Protocol::Http1 | Protocol::H2c => Security::Plain,
+            Protocol::Https => UNVERIFIED.clone(),
+            Protocol::H2 => UNVERIFIED_HTTP2.clone(),
         };
-        let tls = tls.as_ref().ok_or_else(|| io::Error::other("there is no TLS provider"))?;
-        let secured = tls.connect(address.ip().into(), stream).await?;
-        Ok(Either::Right(Box::new(secured)))
+        Connector { protocol, security }
+    }
+
+    /// The same, and handshakes name the host.
+    pub(crate) fn for_host(protocol: Protocol, host: &str) -> Connector {
+        let mut connector = Connector::new(protocol);
+        if let Security::Tls(_, name) = &mut connector.security {
+            *name = host.to_owned().try_into().ok().map(Box::new);
+        }
+        connector
+    }
+
+    /// Always with TLS. It has its own sessions, so none is resumed that other settings have verified.
+    pub(crate) fn with_tls(
+        protocol: Protocol,
+        tls: &BackendTls,
+        material: &mut Material,
+    ) -> Connector {
+        let name = tls.server_name.clone().map(ServerName::try_from).transpose();
+        let security = match (client_config(tls, material), name) {
+            (Some(config), Ok(name)) => secured(config, protocol, name),
+            _ => Security::Closed,
+        };
+        Connector { protocol, security }
+    }
+
+    pub(crate) async fn connect(&self, address: SocketAddr, max: Duration) -> io::Result<Stream> {
+        if matches!(self.security, Security::Closed) {
+            return Err(io::Error::other("the backend's TLS settings are incomplete or invalid"));
+        }
+        let connecting = async {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            let Security::Tls(tls, name) = &self.security else { return Ok(Either::Left(stream)) };
+            let name = name.as_deref().cloned().unwrap_or_else(|| address.ip().into());
+            Ok(Either::Right(Box::new(
+                TlsConnector::from(tls.clone()).connect(name, stream).await?,
+            )))
+        };
+        timeout(max, connecting).await?
+    }
+
+    /// Does not offer HTTP/2, for a request that changes the protocol of its connection.
+    pub(crate) async fn connect_http1(
+        &self,
+        address: SocketAddr,
+        max: Duration,
+    ) -> io::Result<Stream> {
+        let mut connector = self.clone();
+        if let Security::Tls(config, _) = &mut connector.security
+            && !config.alpn_protocols.is_empty()
+        {
+            Arc::make_mut(config).alpn_protocols.clear();
+        }
+        connector.connect(address, max).await
+    }
+}
+
+fn unverified(protocol: Protocol) -> Security {
+    insecure::client_config().map_or(Security::Closed, |config| secured(config, protocol, None))
+}
+
+fn secured(
+    mut config: ClientConfig,
+    protocol: Protocol,
+    name: Option<ServerName<'static>>,
+) -> Security {
+    // Servers of gRPC refuse clients that do not ask for HTTP/2 in the handshake.
+    if matches!(protocol, Protocol::H2 | Protocol::H2c) {
+        config.alpn_protocols = vec![b"h2".to_vec()];
+    }
+    Security::Tls(Arc::new(config), name.map(Box::new))
+}
+
+fn client_config(settings: &BackendTls, material: &mut Material) -> Option<ClientConfig> {
+    // Both are asked for before either fails, so that they are fetched at the same time.
+    let verifier = settings.verification.as_ref().map(|wanted| verifier(wanted, material));
+    let secret = settings.client_certificate.as_ref().map(|key| (key, material.secret(key)));
+    let mut config = match settings.only_version {
+        None => insecure::client_config().ok()?,
+        Some(version) => {
+            tls::install_provider();
+            let version = if version == TlsVersion::Tls12 { &TLS12 } else { &TLS13 };
+            let builder = ClientConfig::builder_with_protocol_versions(&[version]);
+            let mut config =
+                builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+            insecure::skip_verification(&mut config);
+            config
+        }
     };
-    timeout(max, connecting).await?
+    config.resumption = Resumption::in_memory_sessions(SESSIONS_MAX);
+    if let Some(verifier) = verifier {
+        config.dangerous().set_certificate_verifier(tls::verifier(verifier?));
+    }
+    if let Some((key, secret)) = secret
+        && !has_only_authorities(&*secret?)
+    {
+        config.client_auth_cert_resolver =
+            Arc::new(SingleCertAndKey::from(material.certificate(key)?));
+    }
+    Some(config)
+}
+
+fn has_only_authorities(secret: &Secret) -> bool {
+    let has = |key: &str| secret.data.as_ref().is_some_and(|data| data.contains_key(key));
+    has("ca.crt") && !has("tls.crt") && !has("tls.key")
+}
+
+fn verifier(wanted: &Verification, material: &mut Material) -> Option<Verifier> {
+    let roots = match &wanted.authorities {
+        Authorities::System => SYSTEM_ROOTS.clone()?,
+        Authorities::ConfigMaps(keys) => {
+            let maps = keys.iter().filter_map(|key| material.config_map(key));
+            certificates::joined_authorities(maps).store().ok()?
+        }
+        Authorities::Secret(key) => {
+            certificates::secret_authorities(&*material.secret(key)?)?.store().ok()?
+        }
+    };
+    Some(Verifier { roots, names: wanted.names.clone(), depth: wanted.depth })
 }

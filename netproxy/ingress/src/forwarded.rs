@@ -9,6 +9,9 @@ use std::{
 
 use http::{HeaderMap, HeaderName, header};
 use ipnet::IpNet;
+use kontiki_routing::listener::Port;
+
+use crate::{handshake::Session, presented::Presented};
 
 const X_FORWARDED_FOR: &str = "x-forwarded-for";
 const X_FORWARDED_HOST: &str = "x-forwarded-host";
@@ -17,12 +20,19 @@ const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
 const X_REAL_IP: &str = "x-real-ip";
 
 /// A connection from a client, or from a proxy in front.
-#[derive(Debug)]
 pub(crate) struct Connection {
+    ip: IpAddr,
     peer: String,
-    /// Our port.
+    /// The port of its listeners: 80 or 443 on a shared port, whichever number the node gives that.
+    pub(crate) number: u16,
+    /// The port that the client has connected to.
     port: String,
-    tls: bool,
+    /// Where the connection has arrived on this node.
+    pub(crate) socket: Port,
+    pub(crate) tls: bool,
+    pub(crate) session: Session,
+    /// Set if the handshake has asked for a certificate.
+    pub(crate) presented: Option<Box<Presented>>,
     is_trusted: bool,
     /// How many requests have begun.
     pub(crate) started: AtomicU64,
@@ -31,12 +41,18 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// A connection to one of the shared ports.
     pub(crate) fn new(peer: IpAddr, port: u16, tls: bool, trusted: &[IpNet]) -> Connection {
         let peer = peer.to_canonical();
         Connection {
+            ip: peer,
             peer: peer.to_string(),
+            number: if tls { 443 } else { 80 },
             port: port.to_string(),
+            socket: if tls { Port::Https } else { Port::Http },
             tls,
+            session: Session::default(),
+            presented: None,
             is_trusted: trusted.iter().any(|range| range.contains(&peer)),
             started: AtomicU64::new(0),
             ended: AtomicU64::new(0),
@@ -50,14 +66,14 @@ impl Connection {
 }
 
 /// Who sent a request, as far as the connection and trusted proxies tell.
-#[derive(Debug)]
 pub(crate) struct Client<'a> {
     /// The address of the client itself, behind trusted proxies.
     pub(crate) address: Cow<'a, str>,
+    pub(crate) ip: IpAddr,
     pub(crate) https: bool,
     /// Its address and those of the proxies.
     chain: Cow<'a, str>,
-    connection: &'a Connection,
+    pub(crate) connection: &'a Connection,
 }
 
 impl<'a> Client<'a> {
@@ -67,7 +83,13 @@ impl<'a> Client<'a> {
         trusted: &[IpNet],
     ) -> Self {
         let (peer, https) = (connection.peer.as_str(), connection.tls);
-        let mut client = Client { address: peer.into(), https, chain: peer.into(), connection };
+        let mut client = Client {
+            address: peer.into(),
+            ip: connection.ip,
+            https,
+            chain: peer.into(),
+            connection,
+        };
         if !connection.is_trusted {
             return client;
         }
@@ -75,6 +97,7 @@ impl<'a> Client<'a> {
         let hops: Vec<&str> = hops.flat_map(|value| value.split(',')).map(str::trim).collect();
         for hop in hops.iter().rev().map_while(|hop| hop.parse::<IpAddr>().ok()) {
             let hop = hop.to_canonical();
+            client.ip = hop;
             client.address = hop.to_string().into();
             if !trusted.iter().any(|range| range.contains(&hop)) {
                 break;

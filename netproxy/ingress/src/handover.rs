@@ -12,7 +12,6 @@ use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder},
     io::{self, PipeWriter},
-    net::TcpListener,
     os::{
         fd::{BorrowedFd, OwnedFd},
         unix::fs::DirBuilderExt,
@@ -41,12 +40,15 @@ const STANDARD_OUTPUT: i32 = 1;
 /// balancers choose another node.
 const UNSERVED_MAX: Duration = Duration::from_secs(30);
 
+/// The names of Gateways' sockets begin with this. The others are called by their number.
+pub(crate) const GATEWAY_PREFIX: &str = "gateway-";
+
 /// The sockets of the previous process, and the way to the next one. The default has neither.
 #[derive(Clone, Debug, Default)]
 pub struct Handover {
     /// Has a file for each port, with the process id of the keeper and the inode of the socket.
     directory: Option<PathBuf>,
-    inherited: Arc<Mutex<BTreeMap<u16, TcpListener>>>,
+    inherited: Arc<Mutex<BTreeMap<String, OwnedFd>>>,
 }
 
 /// Where the node with this data directory records its keepers.
@@ -66,10 +68,15 @@ pub fn kill_keepers(directory: &Path) {
 }
 
 impl Handover {
-    /// Takes the sockets of these ports that still exist. A process does this before all slow work.
+    /// Takes the sockets of these ports and of Gateways that still exist. A process does this before all
+    /// slow work.
     pub fn begin(directory: PathBuf, ports: impl IntoIterator<Item = u16>) -> Handover {
-        let inherit = |port: u16| Some((port, find(&directory.join(port.to_string())).ok()?.1));
-        let found: BTreeMap<u16, TcpListener> = ports.into_iter().filter_map(inherit).collect();
+        let records = fs::read_dir(&directory).into_iter().flatten().flatten();
+        let recorded = records.filter_map(|record| record.file_name().into_string().ok());
+        let of_gateways = recorded.filter(|name| name.starts_with(GATEWAY_PREFIX));
+        let names = ports.into_iter().map(|port| port.to_string()).chain(of_gateways);
+        let inherit = |name: String| find(&directory.join(&name)).ok().map(|found| (name, found.1));
+        let found: BTreeMap<String, OwnedFd> = names.filter_map(inherit).collect();
         let has_sockets = !found.is_empty();
         let inherited = Arc::new(Mutex::new(found));
         if has_sockets {
@@ -83,18 +90,18 @@ impl Handover {
         Handover { directory: Some(directory), inherited }
     }
 
-    /// Closes the inherited sockets of all other ports.
-    pub fn retain(&self, ports: &[u16]) {
-        self.inherited.lock().retain(|port, _| ports.contains(port));
+    /// Closes the inherited sockets that are not wanted.
+    pub fn retain(&self, is_wanted: impl Fn(&str) -> bool) {
+        self.inherited.lock().retain(|port, _| is_wanted(port));
     }
 
     /// The inherited socket of a port, with the clients that wait there.
-    pub(crate) fn take(&self, port: u16) -> Option<TcpListener> {
-        self.inherited.lock().remove(&port)
+    pub(crate) fn take(&self, port: &str) -> Option<OwnedFd> {
+        self.inherited.lock().remove(port)
     }
 
     /// Starts the keeper of a socket.
-    pub(crate) fn keep(&self, port: u16, socket: BorrowedFd<'_>) -> Option<Keeper> {
+    pub(crate) fn keep(&self, port: &str, socket: BorrowedFd<'_>) -> Option<Keeper> {
         let started = Keeper::start(self.directory.as_ref()?, port, socket);
         let warn = |error: &io::Error| {
             tracing::warn!(
@@ -107,7 +114,7 @@ impl Handover {
 }
 
 /// The keeper that a file names, and a copy of its socket.
-fn find(record: &Path) -> io::Result<(OwnedFd, TcpListener)> {
+fn find(record: &Path) -> io::Result<(OwnedFd, OwnedFd)> {
     let text = fs::read_to_string(record)?;
     let (pid, inode) = text.split_once(' ').ok_or(io::ErrorKind::InvalidData)?;
     let pid = pid.parse::<i32>().ok().filter(|pid| *pid > 0).and_then(Pid::from_raw);
@@ -117,17 +124,18 @@ fn find(record: &Path) -> io::Result<(OwnedFd, TcpListener)> {
     if fstat(&socket)?.st_ino.to_string() != inode {
         return Err(io::ErrorKind::NotFound.into());
     }
-    Ok((keeper, socket.into()))
+    Ok((keeper, socket))
 }
 
 /// A running keeper, for its parent.
 pub(crate) struct Keeper {
     process: Child,
     pipe: PipeWriter,
+    record: PathBuf,
 }
 
 impl Keeper {
-    fn start(directory: &Path, port: u16, socket: BorrowedFd<'_>) -> io::Result<Keeper> {
+    fn start(directory: &Path, port: &str, socket: BorrowedFd<'_>) -> io::Result<Keeper> {
         // Pods with user namespaces have to pass through the directories above.
         DirBuilder::new().recursive(true).mode(0o711).create(directory)?;
         let inode = fstat(socket)?.st_ino;
@@ -137,7 +145,7 @@ impl Keeper {
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.stdin(input).stdout(socket.try_clone_to_owned()?).stderr(Stdio::null());
         let mut process = command.spawn()?;
-        let record = directory.join(port.to_string());
+        let record = directory.join(port);
         let text = format!("{} {inode}", process.id().unwrap_or_default());
         // A keeper whose socket cannot be copied would only keep the port from the next process.
         let recorded = kontiki_base::fs::write_atomic(&record, text, 0o600);
@@ -145,12 +153,13 @@ impl Keeper {
             let _ = process.start_kill();
             return Err(error);
         }
-        Ok(Keeper { process, pipe })
+        Ok(Keeper { process, pipe, record })
     }
 
     /// Closes its socket, for a port that is not served any more.
     pub(crate) async fn kill(mut self) {
         let _ = self.process.kill().await;
+        let _ = fs::remove_file(&self.record);
     }
 
     /// Lets its time begin only when this process ends, which takes a server several seconds.
@@ -161,7 +170,10 @@ impl Keeper {
 
 #[cfg(test)]
 mod tests {
-    use std::{net::TcpStream, os::fd::AsFd};
+    use std::{
+        net::{TcpListener, TcpStream},
+        os::fd::AsFd,
+    };
 
     use super::*;
 
@@ -169,7 +181,7 @@ mod tests {
     fn kept(directory: &Path) -> (u16, Keeper) {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
-        (port, Keeper::start(directory, port, socket.as_fd()).unwrap())
+        (port, Keeper::start(directory, &port.to_string(), socket.as_fd()).unwrap())
     }
 
     #[tokio::test]
@@ -179,8 +191,8 @@ mod tests {
         let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
         let next = Handover::begin(directory.path().to_owned(), [port]);
         keeper.kill().await;
-        next.retain(&[port]);
-        assert_eq!(next.take(port).unwrap().accept().unwrap().1, client.local_addr().unwrap());
+        let socket = TcpListener::from(next.take(&port.to_string()).unwrap());
+        assert_eq!(socket.accept().unwrap().1, client.local_addr().unwrap());
     }
 
     #[tokio::test]
@@ -191,7 +203,7 @@ mod tests {
         kill_keepers(directory.path());
         keeper.process.wait().await.unwrap();
         TcpListener::bind(("127.0.0.1", port)).unwrap_err();
-        next.retain(&[]);
+        next.retain(|_| false);
         TcpListener::bind(("127.0.0.1", port)).unwrap();
     }
 
@@ -203,7 +215,7 @@ mod tests {
         for text in [other_socket.as_str(), "", "0 1", "-1 1", "a b"] {
             fs::write(directory.path().join(port.to_string()), text).unwrap();
             let next = Handover::begin(directory.path().to_owned(), [port]);
-            assert!(next.take(port).is_none(), "{text}");
+            assert!(next.take(&port.to_string()).is_none(), "{text}");
         }
         keeper.kill().await;
     }

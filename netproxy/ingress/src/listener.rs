@@ -1,74 +1,61 @@
-//! The ports for clients: HTTP, and HTTPS with the certificate of the requested host.
+//! Accepts the connections of a TCP port, and finds out what serves each.
 //!
-//! Limits: connections, size and time of headers, idle time, requests of an HTTP/2 connection, and how
-//! long a client may take to read.
+//! ```text
+//! accept -> PROXY header -+-> HTTP
+//!                         +-> stream
+//!                         '-> ClientHello -+-> handshake -> HTTP or stream
+//!                                          '-> stream, still encrypted
+//! ```
+
+mod hello;
+mod proxy_protocol;
+mod requests;
 
 use std::{
-    future::{Future, poll_fn},
     io,
-    net::{Ipv6Addr, SocketAddr},
-    pin::Pin,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    task::Poll,
+    net::{IpAddr, Ipv6Addr},
+    sync::Arc,
     time::Duration,
 };
 
-use http::Request;
-use hyper::{
-    body::Incoming,
-    server::conn::{http1, http2},
-    service::service_fn,
-};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use ipnet::IpNet;
 use kontiki_base::{
-    CancellationToken,
-    https::{self, Limits},
-    listen, open_files,
+    CancellationToken, listen, open_files, splice,
     tasks::{TaskKind, Tasks, run_with_grace},
 };
+use kontiki_routing::{listener::Port, normal_host};
 use socket2::SockRef;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::TcpListener,
     sync::Semaphore,
     task::coop::unconstrained,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
+use tokio_rustls::server::{StartHandshake, TlsStream};
+use tokio_util::either::Either;
 
+use self::requests::{ARRIVAL_MAX, DRAIN_MAX, IDLE_MAX};
 use crate::{
-    escaping::{Escaping, Exchange},
     forwarded::Connection,
-    metrics::OpenConnection,
+    handshake::Session,
+    listeners::{Mode, TlsChoice},
     plain::Plain,
+    presented::Presented,
     proxy::Proxy,
-    when_woken::when_woken,
+    stream_target::StreamTarget,
+    streams::Stream,
 };
 
-/// Idle time of a connection, and the longest time for the headers of a request.
-const IDLE_MAX: Duration = Duration::from_secs(75);
 /// How long a client may read nothing.
 const UNREAD_MAX: Duration = Duration::from_secs(60);
-/// Size of a request's headers.
-const HEADER_BYTES_MAX: u32 = 64 << 10;
-/// Number of the headers of an HTTP/1 request.
-const HEADERS_MAX: usize = 250;
-/// Requests that an HTTP/2 connection may have at once.
-const STREAMS_MAX: u32 = 250;
-/// How long requests may go on once the port is closed: less than the process waits when it stops.
-const DRAIN_MAX: Duration = Duration::from_secs(4);
-/// How long a connection stays open for a request that may be on its way when the port is closed.
-const ARRIVAL_MAX: Duration = Duration::from_millis(400);
+/// How long a PROXY header may take, and a TLS handshake.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// TLS handshakes that a port has at once.
+const HANDSHAKES_MAX: usize = 1_024;
 /// Pause after a failed accept: the process may have too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// The connections of one port.
-#[derive(Clone)]
-pub(crate) struct Port {
-    pub(crate) proxy: Arc<Proxy>,
-    pub(crate) number: u16,
-    /// `None` without encryption.
-    pub(crate) tls: Option<Arc<rustls::ServerConfig>>,
-}
+/// Shortest time between two warnings of a port.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Opens a port on all addresses of the node.
 pub(crate) fn bind(port: u16) -> io::Result<TcpListener> {
@@ -80,146 +67,177 @@ pub(crate) fn bind(port: u16) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Limits of each port.
-fn connections_max() -> usize {
+fn port_connections_max() -> usize {
     open_files::share(5, 20_000)
 }
 
-impl Port {
-    /// Serves clients until the tasks are stopped.
-    pub(crate) async fn run(self, listener: TcpListener, tasks: &Tasks) {
-        let Some(tls) = &self.tls else { return self.run_http(listener, tasks).await };
-        let limits = Limits::new(TaskKind::logged("ingress connection"), connections_max());
-        let limits = Limits { handshake_grace: ARRIVAL_MAX, ..limits };
-        let tls = rustls::ServerConfig::clone(tls);
-        https::Listener::new(listener, tls, limits).run(self, tasks).await;
+/// The limit of all node ports together, which leaves files for backends and for the rest of the node.
+pub(crate) fn node_connections_max() -> usize {
+    open_files::share(10, 60_000)
+}
+
+/// The connections of one port.
+pub(crate) struct TcpPort {
+    proxy: Arc<Proxy>,
+    port: Port,
+    number: u16,
+    proxy_protocol_from: Vec<IpNet>,
+    handshakes: Semaphore,
+}
+
+/// A connection whose beginning has been read.
+enum Opened {
+    Http { client: Plain, speaks_http2: bool, connection: Arc<Connection> },
+    Https(Box<TlsStream<Plain>>, Arc<Connection>),
+    Stream(Stream),
+}
+
+impl TcpPort {
+    pub(crate) fn new(
+        proxy: Arc<Proxy>,
+        port: Port,
+        number: u16,
+        balancers: &[IpNet],
+    ) -> Arc<Self> {
+        let (proxy_protocol_from, handshakes) =
+            (balancers.to_vec(), Semaphore::new(HANDSHAKES_MAX));
+        Arc::new(TcpPort { proxy, port, number, proxy_protocol_from, handshakes })
     }
 
-    async fn run_http(self, listener: TcpListener, tasks: &Tasks) {
-        let permits = Arc::new(Semaphore::new(connections_max()));
-        let (shutdown, connections) = (tasks.shutdown(), tasks.child());
-        let accept = async || {
-            let permit = permits.clone().acquire_owned().await.map_err(io::Error::other)?;
-            let (stream, peer) = listener.accept().await?;
-            Ok::<_, io::Error>((stream, peer, permit))
+    /// Starts a task in `clients` for each connection, until it is dropped.
+    pub(crate) async fn accept(
+        self: Arc<Self>,
+        listener: TcpListener,
+        of_node: &Arc<Semaphore>,
+        clients: &Tasks,
+    ) {
+        let of_port = Arc::new(Semaphore::new(port_connections_max()));
+        // Busy Gateways must not stop the shared ports.
+        let of_node = matches!(self.port, Port::Tcp(_)).then_some(of_node);
+        let mut warned: Option<Instant> = None;
+        let mut warn = |reason: &str| {
+            if warned.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+                warned = Some(Instant::now());
+                tracing::warn!("new clients of port {} have to wait: {reason}", self.number);
+            }
         };
-        // All who wait are accepted at once, or each few would wait for a round of all connections.
-        while let Some(accepted) = shutdown.run_until_cancelled(unconstrained(accept())).await {
-            let Ok((stream, peer, permit)) = accepted else {
-                shutdown.run_until_cancelled(sleep(ACCEPT_PAUSE)).await;
-                continue;
+        let accept = async || {
+            let own = of_port.clone().acquire_owned().await.ok();
+            let (stream, peer) = listener.accept().await?;
+            // Only now, or ports without clients would hold the node's permits.
+            let shared = match of_node {
+                Some(limit) => limit.clone().acquire_owned().await.ok(),
+                None => None,
             };
-            let (port, closing) = (self.clone(), connections.shutdown());
-            let kind = TaskKind::logged("ingress connection");
-            connections.spawn_infallible(kind, async move {
+            Ok::<_, io::Error>((Plain::new(stream, [own, shared]), peer.ip().to_canonical()))
+        };
+        loop {
+            if of_node.into_iter().chain([&of_port]).any(|limit| limit.available_permits() == 0) {
+                warn("all connections are in use");
+            }
+            // All who wait are accepted at once, or each few would wait for a round of all connections.
+            match unconstrained(accept()).await {
+                Ok((client, peer)) => {
+                    let serving = self.clone().serve(client, peer, clients.shutdown());
+                    clients.spawn_infallible(TaskKind::logged("ingress connection"), serving);
+                }
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                Err(error) => {
+                    warn(&error.to_string());
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Each stage is boxed, so that a connection has the memory of its own stage only.
+    async fn serve(self: Arc<Self>, client: Plain, peer: IpAddr, closing: CancellationToken) {
+        let proxy = &self.proxy;
+        match run_with_grace(&closing, ARRIVAL_MAX, Box::pin(self.open(client, peer))).await {
+            Some(Ok(Opened::Http { client, speaks_http2, connection })) => {
+                Box::pin(requests::serve(proxy, client, speaks_http2, connection, &closing)).await;
+            }
+            Some(Ok(Opened::Https(client, connection))) => {
+                let speaks_http2 = client.get_ref().1.alpn_protocol() == Some(b"h2");
+                Box::pin(requests::serve(proxy, client, speaks_http2, connection, &closing)).await;
+            }
+            Some(Ok(Opened::Stream(stream))) => {
+                let forwarding = Box::pin(stream.forward(&proxy.names));
+                if let Some(Err(error)) = run_with_grace(&closing, DRAIN_MAX, forwarding).await {
+                    tracing::debug!("stream of {peer} at port {} ended: {error}", self.number);
+                }
+            }
+            Some(Err(error)) => tracing::debug!("{peer} refused at port {}: {error}", self.number),
+            None => {}
+        }
+    }
+
+    async fn open(&self, mut client: Plain, mut peer: IpAddr) -> io::Result<Opened> {
+        let mut number = self.number;
+        if self.proxy_protocol_from.iter().any(|range| range.contains(&peer)) {
+            let header = timeout(HANDSHAKE_MAX, proxy_protocol::read(&mut client.stream)).await??;
+            (peer, number) = header.unwrap_or((peer, number));
+        }
+        let (mode, of_gateway) = self.proxy.listeners.mode(self.port).ok_or_else(no_route)?;
+        let number = of_gateway.unwrap_or(number);
+        let mut connection = Connection::new(peer, number, mode == Mode::Tls, &self.proxy.trusted);
+        connection.socket = self.port;
+        connection.number = of_gateway.unwrap_or(connection.number);
+        match mode {
+            Mode::Http => {
                 // Clients that know that we speak HTTP/2 begin with its preface.
                 let mut start = [0; 4];
-                let peeked = timeout(IDLE_MAX, stream.peek(&mut start));
-                if let Some(Ok(Ok(1..))) = run_with_grace(&closing, ARRIVAL_MAX, peeked).await {
-                    let connection = port.connection(peer);
-                    let stream = Plain::new(stream, connection.clone(), permit);
-                    port.serve(stream, &start == b"PRI ", connection, closing).await;
+                if timeout(IDLE_MAX, client.stream.peek(&mut start)).await?? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-            });
-        }
-        drop(listener);
-        connections.stop().await;
-    }
-
-    fn connection(&self, peer: SocketAddr) -> Arc<Connection> {
-        Arc::new(Connection::new(peer.ip(), self.number, self.tls.is_some(), &self.proxy.trusted))
-    }
-
-    async fn serve(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        speaks_http2: bool,
-        connection: Arc<Connection>,
-        shutdown: CancellationToken,
-    ) {
-        let _open = OpenConnection::new();
-        let exchange = Arc::<Exchange>::default();
-        let service = service_fn(|mut request: Request<Incoming>| {
-            exchange.begin(&mut request);
-            self.proxy.clone().handle(request, connection.clone())
-        });
-        let closing = when_woken(shutdown.run_until_cancelled(idle(&connection)));
-        if speaks_http2 {
-            let served = http2::Builder::new(TokioExecutor::new())
-                .timer(TokioTimer::new())
-                .max_header_list_size(HEADER_BYTES_MAX)
-                .max_concurrent_streams(STREAMS_MAX)
-                .keep_alive_interval(IDLE_MAX)
-                .initial_connection_window_size(1 << 20)
-                .serve_connection(TokioIo::new(stream), service);
-            serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
-        } else {
-            let served = http1::Builder::new()
-                .max_header_size(HEADER_BYTES_MAX as usize)
-                .max_headers(HEADERS_MAX)
-                .max_buf_size(HEADER_BYTES_MAX as usize)
-                // `idle` does that without a timer for each request.
-                .header_read_timeout(None)
-                // `Plain` notices by itself that a client has left.
-                .half_close(self.tls.is_none())
-                .serve_connection(TokioIo::new(Escaping::new(stream, exchange.clone())), service)
-                .with_upgrades();
-            // HTTP/1 can announce its end only in a response. This task reads the requests, so it is
-            // awake when one begins.
-            let begun =
-                poll_fn(|_| if connection.has_request() { Poll::Ready(()) } else { Poll::Pending });
-            let closing = async {
-                closing.await;
-                timeout(ARRIVAL_MAX, begun).await
-            };
-            serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
+                let connection = Arc::new(connection);
+                client.connection = Some(connection.clone());
+                Ok(Opened::Http { client, speaks_http2: &start == b"PRI ", connection })
+            }
+            Mode::Tls => {
+                let _permit = self.handshakes.acquire().await;
+                timeout(HANDSHAKE_MAX, Box::pin(self.open_tls(client, connection))).await?
+            }
+            Mode::Stream => {
+                let target = self.proxy.listeners.stream(self.port).ok_or_else(no_route)?;
+                Ok(unchanged(client, target, None))
+            }
         }
     }
-}
 
-/// Serves a connection. After `closing` it gets no more requests, and a limited time for those it has.
-async fn serve_until<C: Future>(
-    mut served: Pin<Box<C>>,
-    closing: impl Future,
-    close: impl FnOnce(Pin<&mut C>),
-) {
-    tokio::select! { biased;
-        _ = served.as_mut() => return,
-        _ = closing => close(served.as_mut()),
-    }
-    let _ = timeout(DRAIN_MAX, served).await;
-}
-
-/// Returns when a connection had no request for [`IDLE_MAX`]. A request begins once its head is complete.
-async fn idle(connection: &Connection) {
-    const CHECKS: u32 = 5;
-    let mut idle_checks = 0;
-    while idle_checks < CHECKS {
-        let ended = connection.ended.load(Relaxed);
-        sleep(IDLE_MAX / CHECKS).await;
-        idle_checks = if connection.started.load(Relaxed) == ended { idle_checks + 1 } else { 0 };
-    }
-}
-
-impl https::Handler for Port {
-    async fn serve(&self, stream: https::Stream, peer: SocketAddr, shutdown: CancellationToken) {
-        let speaks_http2 = stream.speaks_http2();
-        Port::serve(self, stream, speaks_http2, self.connection(peer), shutdown).await;
+    async fn open_tls(&self, mut client: Plain, mut connection: Connection) -> io::Result<Opened> {
+        let (accepted, bytes) = hello::read(&mut client.stream).await?;
+        let hello = accepted.client_hello();
+        let name = normal_host(hello.server_name().unwrap_or_default()).into_owned();
+        let choice = self.proxy.listeners.choose(self.port, &name, hello.signature_schemes());
+        let (handshake, target) = match choice.ok_or_else(no_route)? {
+            TlsChoice::Pass(target) => return Ok(unchanged(client, target, Some(bytes))),
+            TlsChoice::Terminate(handshake, target) => (handshake, target),
+        };
+        // Without it a dead peer is noticed later, so a failure does not matter.
+        let _ = splice::keep_alive(&client.stream);
+        let config = handshake.config(target.is_none());
+        let client =
+            Box::new(StartHandshake::from_parts(accepted, client).into_stream(config).await?);
+        if let Some(target) = target {
+            return Ok(Opened::Stream(Stream {
+                client: Either::Right(client),
+                target,
+                hello: None,
+            }));
+        }
+        let chain = client.get_ref().1.peer_certificates().unwrap_or_default();
+        connection.presented =
+            handshake.policy.asks().then(|| Presented::new(chain.to_vec()).into());
+        connection.session = Session::new(name, chain.to_vec(), &handshake.policy);
+        Ok(Opened::Https(client, Arc::new(connection)))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn unchanged(client: Plain, target: Arc<StreamTarget>, hello: Option<Vec<u8>>) -> Opened {
+    Opened::Stream(Stream { client: Either::Left(client), target, hello })
+}
 
-    #[tokio::test(start_paused = true)]
-    async fn connections_are_idle_only_without_requests() {
-        let connection = Connection::new([0; 4].into(), 80, false, &[]);
-        let mut idle = std::pin::pin!(idle(&connection));
-        connection.started.fetch_add(1, Relaxed);
-        assert!(timeout(IDLE_MAX * 3, idle.as_mut()).await.is_err());
-        connection.ended.fetch_add(1, Relaxed);
-        assert!(timeout(IDLE_MAX - Duration::from_secs(1), idle.as_mut()).await.is_err());
-        assert!(timeout(IDLE_MAX / 4, idle).await.is_ok());
-    }
+fn no_route() -> io::Error {
+    io::Error::other("no usable listener and route")
 }

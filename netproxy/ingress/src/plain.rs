@@ -1,4 +1,4 @@
-//! Connections of clients without TLS.
+//! The TCP connections of clients.
 
 use std::{
     cell::RefCell,
@@ -20,21 +20,18 @@ use crate::forwarded::Connection;
 /// Copying so much into one buffer costs less than the kernel takes for a list of buffers.
 const JOINED_BYTES_MAX: usize = 4 << 10;
 
-/// A connection without TLS. It counts towards the limit until it is dropped, also after a change of
+/// It counts towards the limits of its port and of the node until it is dropped, also after a change of
 /// its protocol.
 pub(crate) struct Plain {
-    stream: TcpStream,
-    connection: Arc<Connection>,
-    _permit: OwnedSemaphorePermit,
+    pub(crate) stream: TcpStream,
+    /// Set for HTTP without TLS, where a flush notices that the client has left.
+    pub(crate) connection: Option<Arc<Connection>>,
+    _permits: [Option<OwnedSemaphorePermit>; 2],
 }
 
 impl Plain {
-    pub(crate) fn new(
-        stream: TcpStream,
-        connection: Arc<Connection>,
-        permit: OwnedSemaphorePermit,
-    ) -> Plain {
-        Plain { stream, connection, _permit: permit }
+    pub(crate) fn new(stream: TcpStream, permits: [Option<OwnedSemaphorePermit>; 2]) -> Plain {
+        Plain { stream, connection: None, _permits: permits }
     }
 }
 
@@ -80,7 +77,7 @@ impl AsyncWrite for Plain {
     /// There is nothing to flush, but hyper calls it whenever it is woken: it fails if the client has left
     /// before its response. hyper would notice that by a read, for which it allocates 8 KiB per request.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.connection.has_request()
+        if self.connection.as_deref().is_some_and(Connection::has_request)
             && self.stream.poll_peek(cx, &mut ReadBuf::new(&mut [0]))? == Poll::Ready(0)
         {
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));

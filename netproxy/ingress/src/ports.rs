@@ -1,134 +1,166 @@
-//! Opens the ports while there is something to serve, and reports one that is taken.
+//! Opens ports while there is something to serve, and reports one that is taken.
 
 pub(crate) mod holders;
+mod socket;
 
-use std::{future::Future, os::fd::AsFd, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::{IpAddr, SocketAddr},
+    os::fd::AsFd,
+    sync::Arc,
+};
 
-use kontiki_base::tasks::{TaskKind, Tasks};
-use tokio::{net::TcpListener, sync::watch, time::sleep};
+use ipnet::IpNet;
+use kontiki_base::{
+    CancellationToken,
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_routing::listener::Port;
+use tokio::sync::{Semaphore, watch};
 
+use self::socket::{Bound, Socket};
 use crate::{
-    certificates::{self, Certificates},
+    datagrams,
     handover::Handover,
-    listener::{self, Port},
+    listener::{self, TcpPort},
     proxy::Proxy,
     threads::Threads,
 };
 
-/// How often a taken port is tried again.
-const RETRY: Duration = Duration::from_secs(5);
-
-/// The ports of a node; `None` is not served.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PortNumbers {
+pub(crate) struct Options {
+    /// The shared ports; `None` is not served.
     pub(crate) http: Option<u16>,
     pub(crate) https: Option<u16>,
+    /// Peers whose connections begin with a header of the PROXY protocol.
+    pub(crate) proxy_protocol_from: Vec<IpNet>,
+    pub(crate) handover: Handover,
 }
 
-/// Serves the ports while they are in `open`, until the tasks are stopped.
-pub(crate) fn serve(
-    numbers: PortNumbers,
-    proxy: &Arc<Proxy>,
-    certificates: &Arc<Certificates>,
-    open: &watch::Receiver<Vec<u16>>,
-    handover: &Handover,
-    tasks: &Tasks,
-) -> Result<(), rustls::Error> {
-    let tls = Arc::new(certificates::server_config(certificates.clone())?);
-    let port = |number: Option<u16>, flag, tls| {
-        number.map(|number| (Port { proxy: proxy.clone(), number, tls }, flag))
-    };
-    let ports = [
-        port(numbers.http, "--ingress-http-port", None),
-        port(numbers.https, "--ingress-https-port", Some(tls)),
-    ];
-    let (mut open, handover, group) = (open.clone(), handover.clone(), tasks.child());
-    tasks.spawn(TaskKind::logged("ingress ports"), async move {
-        // A node that never serves an Ingress has no threads for it.
-        if !opened(&mut open, |_| true, &group).await {
-            return Ok(());
+/// The ports of a node.
+pub(crate) struct Ports {
+    shared: Arc<Shared>,
+    wanted: watch::Sender<BTreeSet<Socket>>,
+}
+
+/// What all ports have in common.
+struct Shared {
+    options: Options,
+    proxy: Arc<Proxy>,
+    connections: Arc<Semaphore>,
+    flows: Arc<Semaphore>,
+}
+
+/// How an open port is told to close, and tells that its number is free.
+#[derive(Clone)]
+struct Closing {
+    asked: CancellationToken,
+    done: CancellationToken,
+}
+
+impl Ports {
+    /// Opens none yet. All are closed when the tasks are stopped.
+    pub(crate) fn start(options: Options, proxy: &Arc<Proxy>, tasks: &Tasks) -> Ports {
+        let shared = Arc::new(Shared {
+            options,
+            proxy: proxy.clone(),
+            connections: Arc::new(Semaphore::new(listener::node_connections_max())),
+            flows: Arc::new(Semaphore::new(datagrams::node_flows_max())),
+        });
+        let (wanted, changes) = watch::channel(BTreeSet::new());
+        tasks.spawn(
+            TaskKind::logged("ingress ports"),
+            follow(shared.clone(), changes, tasks.child()),
+        );
+        Ports { shared, wanted }
+    }
+
+    /// The number of a port on this node; `None` if it is disabled.
+    pub(crate) fn number(&self, port: Port) -> Option<u16> {
+        let Options { http, https, .. } = self.shared.options;
+        match port {
+            Port::Http => http,
+            Port::Https => https,
+            // The flags may name numbers in the range of node ports.
+            Port::Tcp(number) => Some(number).filter(|_| ![http, https].contains(&Some(number))),
+            Port::Udp(number) => Some(number),
         }
-        let threads = Threads::start()?;
-        for (port, flag) in ports.into_iter().flatten() {
-            let _entered = threads.enter();
-            let (open, handover, tasks) = (open.clone(), handover.clone(), group.clone());
-            group.spawn_infallible(TaskKind::logged("ingress port"), async move {
-                keep_open(port, flag, open, &handover, &tasks).await;
+    }
+
+    /// Serves these ports and no others. UDP has a socket for each of the node's `addresses`, so that
+    /// responses come from the address that a datagram was sent to.
+    pub(crate) fn open(&self, ports: &BTreeSet<Port>, addresses: &[IpAddr]) {
+        let mut sockets = BTreeSet::new();
+        for &port in ports {
+            let Some(number) = self.number(port) else { continue };
+            if matches!(port, Port::Udp(_)) {
+                sockets
+                    .extend(addresses.iter().map(|ip| Socket::Udp(SocketAddr::new(*ip, number))));
+            } else {
+                sockets.insert(Socket::Tcp(port, number));
+            }
+        }
+        self.shared.options.handover.retain(|name| sockets.iter().any(|one| one.name() == name));
+        self.wanted.send_if_modified(|known| std::mem::replace(known, sockets) != *known);
+    }
+}
+
+async fn follow(
+    shared: Arc<Shared>,
+    mut changes: watch::Receiver<BTreeSet<Socket>>,
+    tasks: Tasks,
+) -> io::Result<()> {
+    let shutdown = tasks.shutdown();
+    // A node that never serves anything has no threads for it.
+    let mut threads = None;
+    let mut open = BTreeMap::<Socket, Closing>::new();
+    while let Some(Ok(())) = shutdown.run_until_cancelled(changes.changed()).await {
+        let wanted = changes.borrow_and_update().clone();
+        for (_, closing) in open.iter().filter(|(socket, _)| !wanted.contains(socket)) {
+            closing.asked.cancel();
+            closing.done.cancelled().await;
+        }
+        open.retain(|socket, _| wanted.contains(socket));
+        if threads.is_none() {
+            threads = Some(Threads::start()?);
+        }
+        let _entered = threads.as_ref().map(Threads::enter);
+        for socket in wanted {
+            open.entry(socket).or_insert_with(|| {
+                let closing = Closing { asked: shutdown.child_token(), done: Default::default() };
+                let serving = serve(socket, shared.clone(), closing.clone(), tasks.child());
+                tasks.spawn_infallible(TaskKind::logged("ingress port"), serving);
+                closing
             });
         }
-        group.shutdown().cancelled().await;
-        group.stop().await;
-        Ok::<(), std::io::Error>(())
-    });
+    }
+    tasks.stop().await;
     Ok(())
 }
 
-/// Waits until there is something to serve; false if the tasks are stopped first.
-async fn opened(
-    open: &mut watch::Receiver<Vec<u16>>,
-    is_port: impl Fn(&u16) -> bool,
-    tasks: &Tasks,
-) -> bool {
-    // Without a sender the tasks are stopping.
-    let opened = async { open.wait_for(|open| open.iter().any(&is_port)).await.is_ok() };
-    tasks.shutdown().run_until_cancelled(opened).await == Some(true)
-}
-
-async fn keep_open(
-    port: Port,
-    flag: &str,
-    mut open: watch::Receiver<Vec<u16>>,
-    handover: &Handover,
-    tasks: &Tasks,
-) {
-    let (shutdown, number) = (tasks.shutdown(), port.number);
-    while opened(&mut open, |one| *one == number, tasks).await {
-        let Some(listener) = shutdown.run_until_cancelled(bind(number, flag, handover)).await
-        else {
-            return;
-        };
-        let mut keeper = handover.keep(number, listener.as_fd());
-        tracing::info!("serving Ingress on port {number}");
-        let group = tasks.child();
-        let closing = async {
-            // Without a sender the tasks are stopping, and the next process may want the port.
-            let is_unwanted = open.wait_for(|open| !open.contains(&number)).await.is_ok();
-            if let Some(keeper) = keeper.take_if(|_| is_unwanted) {
-                keeper.kill().await;
-            }
-            group.shutdown().cancel();
-        };
-        join_first(port.clone().run(listener, &group), closing).await;
-        if let Some(keeper) = keeper {
-            keeper.detach();
+async fn serve(socket: Socket, shared: Arc<Shared>, closing: Closing, clients: Tasks) {
+    let (asked, done) = (closing.asked, closing.done.drop_guard());
+    let Shared { options, proxy, connections, flows } = &*shared;
+    let Some(bound) = asked.run_until_cancelled(socket.bind(&options.handover)).await else {
+        return;
+    };
+    let keeper = options.handover.keep(&socket.name(), bound.as_fd());
+    tracing::info!("serving {socket}");
+    match bound {
+        Bound::Tcp(listener, port, number) => {
+            let port = TcpPort::new(proxy.clone(), port, number, &options.proxy_protocol_from);
+            asked.run_until_cancelled(port.accept(listener, connections, &clients)).await;
+        }
+        Bound::Udp(socket, port) => {
+            asked.run_until_cancelled(datagrams::serve(socket, port, proxy, flows, &clients)).await;
         }
     }
-}
-
-/// Runs both until the first has ended.
-async fn join_first(first: impl Future<Output = ()>, second: impl Future<Output = ()>) {
-    let mut first = std::pin::pin!(first);
-    tokio::select! { biased;
-        () = first.as_mut() => return,
-        () = second => {}
+    match keeper {
+        // The next process may want the port.
+        Some(keeper) if proxy.tasks.shutdown().is_cancelled() => keeper.detach(),
+        Some(keeper) => keeper.kill().await,
+        None => {}
     }
-    first.await;
-}
-
-async fn bind(number: u16, flag: &str, handover: &Handover) -> TcpListener {
-    let mut reported = false;
-    loop {
-        match handover.take(number).map_or_else(|| listener::bind(number), TcpListener::from_std) {
-            Ok(listener) => return listener,
-            Err(error) if !reported => {
-                reported = true;
-                tracing::warn!(
-                    "cannot serve Ingress on port {number}, retrying: {error}. Stop the program that \
-                     uses it, or choose another port with {flag}"
-                );
-            }
-            Err(_) => {}
-        }
-        sleep(RETRY).await;
-    }
+    drop(done);
+    clients.stop().await;
 }

@@ -2,7 +2,10 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use k8s_openapi::api::{
+    core::v1::{Service, ServiceSpec},
+    discovery::v1::EndpointSlice,
+};
 use kontiki_api::load_balancer::{ADDRESSES_ANNOTATION, FROM_NODES, FROM_POOL};
 
 use super::types::{Frontend, LocalNode, Port, Protocol};
@@ -78,4 +81,17 @@ pub(super) fn is_at_port_in_use(frontend: Frontend, in_use: &[Port], here: Local
         }
         Frontend::NodePort { .. } => false,
     }
+}
+
+/// Whether a node port is itself an endpoint of its service, as those of Gateways are. Packets that
+/// another node has sent there must not be sent on: the response would not return through this node.
+pub(super) fn is_gateway_port(
+    frontend: Frontend,
+    spec: &ServiceSpec,
+    slices: &[Arc<EndpointSlice>],
+    here: LocalNode<'_>,
+) -> bool {
+    let Frontend::NodePort { protocol, port, .. } = frontend else { return false };
+    spec.selector.iter().flatten().next().is_none()
+        && slices.iter().any(|slice| is_own_endpoint(slice, (protocol, port), here))
 }

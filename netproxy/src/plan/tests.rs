@@ -154,6 +154,16 @@ const ROWS: &[(&str, &str, &[&str])] = &[
             "cluster: node V4 tcp 30080 -> 10.42.1.2:8080,10.42.2.2:8080 masquerade Never",
         ],
     ),
+    // The Service of a Gateway: the proxy itself listens at the node port.
+    (
+        "ip=10.43.0.1 nodeport=8080 etp=Local lb=192.0.2.7",
+        "198.51.100.11@n1 198.51.100.12@n2",
+        &[
+            "10.43.0.1 tcp 80 -> 198.51.100.11:8080,198.51.100.12:8080 masquerade OutsideCluster",
+            "192.0.2.7 tcp 80 -> 198.51.100.11:8080 masquerade Never",
+            "cluster: 192.0.2.7 tcp 80 -> 198.51.100.11:8080,198.51.100.12:8080 masquerade Never",
+        ],
+    ),
     // Without local endpoints, packets of external clients are dropped, not rejected.
     (
         "ip=10.43.0.1 nodeport=30080 etp=Local",

@@ -7,14 +7,15 @@ use http_body_util::Full;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use kontiki_api::ingress::annotations::Protocol;
 use kontiki_base::tls::insecure;
+use kontiki_json::json;
+use kontiki_routing::Protocol;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::world::{Setup, World, echo, get, pod, read, run};
-use crate::{certificates, routes::Host};
+use super::world::{Setup, World, echo, get, ingress, pod, read, run};
+use crate::certificates;
 
 /// A Secret with a self-signed certificate.
 fn secret(host: &str) -> (Secret, CertificateDer<'static>) {
@@ -43,26 +44,28 @@ async fn connect(
 #[tokio::test]
 async fn certificate_is_replaced_while_connections_are_open() {
     let world = World::start(&[pod(echo).await], Setup::default()).await;
-    let install = |hosts: &[(&str, &Secret)]| {
-        let all = hosts
-            .iter()
-            .map(|(host, secret)| (Host::parse(host), certificates::read(secret).unwrap().0));
-        world.certificates.replace(all);
+    let install = async |name: &str, secret: &Secret| {
+        world
+            .apply(json!({"kind": "Secret", "metadata": {"name": name}, "data": secret.data}))
+            .await;
     };
     let (shop, wildcard, renewed) =
         (secret("shop.example"), secret("*.example"), secret("shop.example"));
     let fallback = connect(&world, "shop.example").await.1;
-    install(&[
-        ("shop.example", &shop.0),
-        ("*.example", &wildcard.0),
-        ("shop.example", &wildcard.0),
+    install("shop", &shop.0).await;
+    install("wildcard", &wildcard.0).await;
+    let mut secured = ingress("secured", "blog.example", "/", "web");
+    secured["spec"]["tls"] = json!([
+        {"hosts": ["shop.example"], "secretName": "shop"},
+        {"hosts": ["*.example", "shop.example"], "secretName": "wildcard"},
     ]);
+    world.apply(secured).await;
     let (mut open, certificate) = connect(&world, "shop.example").await;
     assert_eq!(certificate, shop.1);
     assert_eq!(connect(&world, "blog.example").await.1, wildcard.1);
     assert_eq!(connect(&world, "other.test").await.1, fallback);
 
-    install(&[("shop.example", &renewed.0)]);
+    install("shop", &renewed.0).await;
     assert_eq!(connect(&world, "shop.example").await.1, renewed.1);
     let (status, _, body) = read(open.send_request(get("/")).await.unwrap()).await.unwrap();
     assert!(status.is_success() && body.contains("x-forwarded-proto: https"), "{body}");

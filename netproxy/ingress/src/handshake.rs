@@ -1,0 +1,145 @@
+//! The server's side of TLS: its certificate, and what it wants from clients.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use kontiki_base::{
+    tasks::TaskError,
+    tls::{self, ClientCertificates, Identity, Roots, peer},
+};
+use parking_lot::Mutex;
+use rustls::{
+    RootCertStore, ServerConfig,
+    crypto::aws_lc_rs,
+    pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+
+/// What a handshake wants from clients.
+///
+/// Only sessions without client certificates are resumed. Otherwise a ticket would outlive a change of
+/// the authorities, or carry a client from one listener to another.
+pub(crate) struct ClientPolicy {
+    /// Unique in this process; 0 if clients are not asked for certificates.
+    id: u64,
+    config: ServerConfig,
+    required: Option<Arc<RootCertStore>>,
+}
+
+impl ClientPolicy {
+    pub(crate) fn asks(&self) -> bool {
+        self.id != 0
+    }
+
+    /// Whether a client may send a request. Its handshake may have been with another listener of a
+    /// shared port, or before the authorities changed.
+    pub(crate) fn admits(&self, session: &Session) -> bool {
+        let Some(roots) = &self.required else { return true };
+        if session.admitted_by.load(Relaxed) == self.id {
+            return true;
+        }
+        if session.refused_by.load(Relaxed) == self.id {
+            return false;
+        }
+        let is_valid = peer::verify_client(&session.chain, roots, UnixTime::now()).is_ok();
+        let outcome = if is_valid { &session.admitted_by } else { &session.refused_by };
+        outcome.store(self.id, Relaxed);
+        is_valid
+    }
+}
+
+/// What a handshake has told about a client.
+#[derive(Default)]
+pub(crate) struct Session {
+    /// The host that it has asked for, if any.
+    pub(crate) name: String,
+    chain: Vec<CertificateDer<'static>>,
+    /// The policies that have last verified the chain.
+    admitted_by: AtomicU64,
+    refused_by: AtomicU64,
+}
+
+impl Session {
+    pub(crate) fn new(
+        name: String,
+        chain: Vec<CertificateDer<'static>>,
+        by: &ClientPolicy,
+    ) -> Self {
+        Session { name, chain, admitted_by: by.id.into(), refused_by: 0.into() }
+    }
+}
+
+/// What one handshake is made with.
+#[derive(Clone)]
+pub(crate) struct Handshake {
+    pub(crate) certificate: Arc<CertifiedKey>,
+    pub(crate) policy: Arc<ClientPolicy>,
+}
+
+impl Handshake {
+    pub(crate) fn config(&self, is_http: bool) -> Arc<ServerConfig> {
+        let mut config = self.policy.config.clone();
+        config.cert_resolver = Arc::new(SingleCertAndKey::from(self.certificate.clone()));
+        if is_http {
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        }
+        Arc::new(config)
+    }
+}
+
+/// Makes each policy once.
+pub(crate) struct Handshakes {
+    /// With a self-signed certificate, and without asking clients for theirs.
+    pub(crate) fallback: Handshake,
+    identity: Identity,
+    /// By the authorities, and whether a certificate is required.
+    policies: Mutex<HashMap<(String, bool), Weak<ClientPolicy>>>,
+    next_id: AtomicU64,
+}
+
+impl Handshakes {
+    pub(crate) fn new() -> Result<Handshakes, TaskError> {
+        let name = "Kontiki Ingress default certificate";
+        let mut parameters = rcgen::CertificateParams::new(["ingress.invalid".to_owned()])?;
+        parameters.distinguished_name = rcgen::DistinguishedName::new();
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+        let key = rcgen::KeyPair::generate()?;
+        let signed = parameters.self_signed(&key)?;
+        let identity = Identity { chain_pem: signed.pem(), key_pem: key.serialize_pem() };
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        let key = aws_lc_rs::sign::any_supported_type(&key)?;
+        let certificate = Arc::new(CertifiedKey::new(vec![signed.der().clone()], key));
+
+        tls::install_provider();
+        let resolver = Arc::new(SingleCertAndKey::from(certificate.clone()));
+        let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(resolver);
+        config.ticketer = aws_lc_rs::Ticketer::new()?;
+        let policy = Arc::new(ClientPolicy { id: 0, config, required: None });
+        let fallback = Handshake { certificate, policy };
+        Ok(Handshakes { fallback, identity, policies: Mutex::default(), next_id: 1.into() })
+    }
+
+    /// Asks clients for a certificate of these authorities; `None` if they are invalid.
+    pub(crate) fn asking(&self, roots: &Roots, is_required: bool) -> Option<Arc<ClientPolicy>> {
+        let (mut policies, key) = (self.policies.lock(), (roots.pem.clone(), is_required));
+        if let Some(known) = policies.get(&key).and_then(Weak::upgrade) {
+            return Some(known);
+        }
+        let store = roots.store().ok()?;
+        let clients =
+            if is_required { ClientCertificates::Required } else { ClientCertificates::Requested };
+        let policy = Arc::new(ClientPolicy {
+            id: self.next_id.fetch_add(1, Relaxed),
+            config: tls::server_config(&self.identity, roots, clients, &[]).ok()?,
+            required: is_required.then_some(store),
+        });
+        policies.retain(|_, known| known.strong_count() > 0);
+        policies.insert(key, Arc::downgrade(&policy));
+        Some(policy)
+    }
+}

@@ -1,0 +1,131 @@
+//! Reads the HTTP requests of a connection.
+//!
+//! Limits: size and time of headers, idle time, and requests of an HTTP/2 connection.
+
+use std::{
+    future::{Future, poll_fn},
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::Poll,
+    time::Duration,
+};
+
+use http::Request;
+use hyper::{
+    body::Incoming,
+    server::conn::{http1, http2},
+    service::service_fn,
+};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kontiki_base::CancellationToken;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{sleep, timeout},
+};
+
+use crate::{
+    escaping::{Escaping, Exchange},
+    forwarded::Connection,
+    metrics::OpenConnection,
+    proxy::Proxy,
+    when_woken::when_woken,
+};
+
+/// Idle time of a connection, and the longest time for the headers of a request.
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(75);
+/// Size of a request's headers.
+const HEADER_BYTES_MAX: u32 = 64 << 10;
+/// Number of the headers of an HTTP/1 request.
+const HEADERS_MAX: usize = 250;
+/// Requests that an HTTP/2 connection may have at once.
+const STREAMS_MAX: u32 = 250;
+/// How long requests may go on once the port is closed: less than the process waits when it stops.
+pub(super) const DRAIN_MAX: Duration = Duration::from_secs(4);
+/// How long a connection stays open for a request that may be on its way when the port is closed.
+pub(super) const ARRIVAL_MAX: Duration = Duration::from_millis(400);
+
+pub(super) async fn serve(
+    proxy: &Arc<Proxy>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    speaks_http2: bool,
+    connection: Arc<Connection>,
+    shutdown: &CancellationToken,
+) {
+    let _open = OpenConnection::new();
+    let exchange = Arc::<Exchange>::default();
+    let service = service_fn(|mut request: Request<Incoming>| {
+        exchange.begin(&mut request);
+        proxy.clone().handle(request, connection.clone())
+    });
+    let closing = when_woken(shutdown.run_until_cancelled(idle(&connection)));
+    if speaks_http2 {
+        let served = http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .max_header_list_size(HEADER_BYTES_MAX)
+            .max_concurrent_streams(STREAMS_MAX)
+            .keep_alive_interval(IDLE_MAX)
+            .initial_connection_window_size(1 << 20)
+            .serve_connection(TokioIo::new(stream), service);
+        serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
+    } else {
+        let served = http1::Builder::new()
+            .max_header_size(HEADER_BYTES_MAX as usize)
+            .max_headers(HEADERS_MAX)
+            .max_buf_size(HEADER_BYTES_MAX as usize)
+            // `idle` does that without a timer for each request.
+            .header_read_timeout(None)
+            // `Plain` notices by itself that a client has left.
+            .half_close(!connection.tls)
+            .serve_connection(TokioIo::new(Escaping::new(stream, exchange.clone())), service)
+            .with_upgrades();
+        // HTTP/1 can announce its end only in a response. This task reads the requests, so it is
+        // awake when one begins.
+        let begun =
+            poll_fn(|_| if connection.has_request() { Poll::Ready(()) } else { Poll::Pending });
+        let closing = async {
+            closing.await;
+            timeout(ARRIVAL_MAX, begun).await
+        };
+        serve_until(Box::pin(served), closing, |served| served.graceful_shutdown()).await;
+    }
+}
+
+/// Serves a connection. After `closing` it gets no more requests, and a limited time for those it has.
+async fn serve_until<C: Future>(
+    mut served: Pin<Box<C>>,
+    closing: impl Future,
+    close: impl FnOnce(Pin<&mut C>),
+) {
+    tokio::select! { biased;
+        _ = served.as_mut() => return,
+        _ = closing => close(served.as_mut()),
+    }
+    let _ = timeout(DRAIN_MAX, served).await;
+}
+
+/// Returns when a connection had no request for [`IDLE_MAX`]. A request begins once its head is complete.
+async fn idle(connection: &Connection) {
+    const CHECKS: u32 = 5;
+    let mut idle_checks = 0;
+    while idle_checks < CHECKS {
+        let ended = connection.ended.load(Relaxed);
+        sleep(IDLE_MAX / CHECKS).await;
+        idle_checks = if connection.started.load(Relaxed) == ended { idle_checks + 1 } else { 0 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_are_idle_only_without_requests() {
+        let connection = Connection::new([0; 4].into(), 80, false, &[]);
+        let mut idle = std::pin::pin!(idle(&connection));
+        connection.started.fetch_add(1, Relaxed);
+        assert!(timeout(IDLE_MAX * 3, idle.as_mut()).await.is_err());
+        connection.ended.fetch_add(1, Relaxed);
+        assert!(timeout(IDLE_MAX - Duration::from_secs(1), idle.as_mut()).await.is_err());
+        assert!(timeout(IDLE_MAX / 4, idle).await.is_ok());
+    }
+}

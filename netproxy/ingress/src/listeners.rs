@@ -1,0 +1,99 @@
+//! The listeners of all ports. They are replaced while connections are open.
+
+mod build;
+mod port;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use arc_swap::ArcSwap;
+use kontiki_base::tasks::TaskError;
+use kontiki_routing::{ListenerId, listener::Port};
+use rustls::SignatureScheme;
+
+use self::port::PortListeners;
+pub(crate) use self::{
+    build::Wanted,
+    port::{Mode, TlsChoice},
+};
+use crate::{
+    forwarded::Connection, handshake::Handshakes, resolver::Resolver, stream_target::StreamTarget,
+};
+
+pub(crate) struct Listeners {
+    ports: ArcSwap<BTreeMap<Port, PortListeners>>,
+    handshakes: Handshakes,
+}
+
+impl Listeners {
+    pub(crate) fn new() -> Result<Listeners, TaskError> {
+        Ok(Listeners { ports: ArcSwap::default(), handshakes: Handshakes::new()? })
+    }
+
+    /// Replaces all listeners, and returns their ports.
+    pub(crate) fn update(&self, wanted: Wanted<'_>, resolver: &mut Resolver) -> BTreeSet<Port> {
+        let ports = build::ports(wanted, &self.handshakes, resolver);
+        let served = ports.keys().copied().collect();
+        self.ports.store(Arc::new(ports));
+        served
+    }
+
+    /// How connections to a port begin. For a node port also the number that clients connect to.
+    pub(crate) fn mode(&self, port: Port) -> Option<(Mode, Option<u16>)> {
+        self.ports.load().get(&port).map(|listeners| (listeners.mode, listeners.number))
+    }
+
+    /// Where a port for TCP or UDP sends its clients.
+    pub(crate) fn stream(&self, port: Port) -> Option<Arc<StreamTarget>> {
+        self.ports.load().get(&port)?.stream()
+    }
+
+    /// What happens to a TLS client that asks for `name`; `None` closes its connection.
+    pub(crate) fn choose(
+        &self,
+        port: Port,
+        name: &str,
+        schemes: &[SignatureScheme],
+    ) -> Option<TlsChoice> {
+        self.ports.load().get(&port)?.choose(name, schemes, &self.handshakes.fallback)
+    }
+
+    /// Whether the routes of a listener apply to a request for `host`.
+    pub(crate) fn admits(
+        &self,
+        connection: &Connection,
+        listener: &ListenerId,
+        host: &str,
+    ) -> bool {
+        if matches!(listener, ListenerId::Ingress) {
+            return matches!(connection.socket, Port::Http | Port::Https);
+        }
+        self.ports
+            .load()
+            .get(&connection.socket)
+            .is_some_and(|port| port.scope.admits(listener, host))
+    }
+
+    /// Whether a request needs another connection, because the handshake of this one was not that of
+    /// its listener. `found` is the listener of its route, if it has one.
+    pub(crate) fn is_misdirected(
+        &self,
+        connection: &Connection,
+        host: &str,
+        found: Option<&ListenerId>,
+    ) -> bool {
+        if matches!(found, Some(ListenerId::Ingress)) {
+            return false;
+        }
+        let ports = self.ports.load();
+        let Some(port) = ports.get(&connection.socket) else { return found.is_some() };
+        match (port.mode, connection.tls) {
+            (Mode::Http, false) => false,
+            (Mode::Tls, true) => port.is_misdirected(&connection.session, host, found),
+            // The protocol has changed since the client connected.
+            _ => true,
+        }
+    }
+}

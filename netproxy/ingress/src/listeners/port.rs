@@ -1,0 +1,158 @@
+//! The listeners of one port, and which of them gets a TLS connection.
+
+use std::sync::Arc;
+
+use kontiki_routing::{HostMap, ListenerId, Scope};
+use rustls::{SignatureScheme, pki_types::ServerName, sign::CertifiedKey};
+use webpki::EndEntityCert;
+
+use crate::{
+    handshake::{ClientPolicy, Handshake, Session},
+    stream_target::StreamTarget,
+};
+
+/// How the connections of a port begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Http,
+    Tls,
+    /// Nothing is read: the backend may be the first to speak.
+    Stream,
+}
+
+/// What happens to a TLS connection.
+pub(crate) enum TlsChoice {
+    Pass(Arc<StreamTarget>),
+    /// Without a target it has HTTP requests.
+    Terminate(Handshake, Option<Arc<StreamTarget>>),
+}
+
+pub(super) struct PortListeners {
+    pub(super) mode: Mode,
+    /// For a node port, the number that clients connect to.
+    pub(super) number: Option<u16>,
+    pub(super) scope: Scope,
+    /// The oldest of a host comes first.
+    pub(super) claims: HostMap<Vec<Claim>>,
+}
+
+/// What a listener, or the Ingresses, want for the connections to a host.
+pub(super) struct Claim {
+    pub(super) listener: ListenerId,
+    /// Whether it names one host, so that its certificate counts whichever names that has.
+    pub(super) is_exact: bool,
+    pub(super) serves: Serves,
+}
+
+pub(super) enum Serves {
+    Https(Terminator),
+    Decrypted(Terminator, Arc<StreamTarget>),
+    Unchanged(Arc<StreamTarget>),
+}
+
+#[derive(Clone)]
+pub(super) struct Terminator {
+    pub(super) certificates: Vec<Arc<CertifiedKey>>,
+    /// `None` if its authorities are missing or invalid: then no client is admitted.
+    pub(super) policy: Option<Arc<ClientPolicy>>,
+}
+
+impl Terminator {
+    fn handshake(&self, name: &str, schemes: &[SignatureScheme]) -> Option<Handshake> {
+        let certificate = match &self.certificates[..] {
+            [only] => only,
+            all => all.iter().min_by_key(|one| {
+                (one.key.choose_scheme(schemes).is_none(), !has_name(one, name))
+            })?,
+        };
+        Some(Handshake { certificate: certificate.clone(), policy: self.policy.clone()? })
+    }
+}
+
+fn has_name(certificate: &CertifiedKey, name: &str) -> bool {
+    let leaf = certificate.cert.first().and_then(|der| EndEntityCert::try_from(der).ok());
+    let both = leaf.zip(ServerName::try_from(name).ok());
+    both.is_some_and(|(leaf, name)| leaf.verify_is_valid_for_subject_name(&name).is_ok())
+}
+
+impl Claim {
+    fn choice(&self, name: &str, schemes: &[SignatureScheme]) -> Option<TlsChoice> {
+        Some(match &self.serves {
+            Serves::Https(tls) => TlsChoice::Terminate(tls.handshake(name, schemes)?, None),
+            Serves::Decrypted(tls, target) => {
+                TlsChoice::Terminate(tls.handshake(name, schemes)?, Some(target.clone()))
+            }
+            Serves::Unchanged(target) => TlsChoice::Pass(target.clone()),
+        })
+    }
+
+    fn https_policy(&self) -> Option<&Arc<ClientPolicy>> {
+        let Serves::Https(tls) = &self.serves else { return None };
+        tls.policy.as_ref()
+    }
+}
+
+impl PortListeners {
+    /// The claims to a name, the most specific one first. Each Gateway has those of one listener.
+    fn claims<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Claim> {
+        let all = self.claims.matching(name).flatten();
+        all.filter(move |claim| self.scope.admits(&claim.listener, name))
+    }
+
+    pub(super) fn stream(&self) -> Option<Arc<StreamTarget>> {
+        let Serves::Unchanged(target) = &self.claims("").next()?.serves else { return None };
+        Some(target.clone())
+    }
+
+    pub(super) fn choose(
+        &self,
+        name: &str,
+        schemes: &[SignatureScheme],
+        fallback: &Handshake,
+    ) -> Option<TlsChoice> {
+        let for_ingresses = || {
+            let has_ingresses = self.scope.admits(&ListenerId::Ingress, name);
+            has_ingresses.then(|| TlsChoice::Terminate(fallback.clone(), None))
+        };
+        let mut choice = self.claimed(name, schemes).or_else(for_ingresses)?;
+        // An Ingress may want client certificates without having a certificate of its own.
+        if let TlsChoice::Terminate(handshake, None) = &mut choice
+            && !handshake.policy.asks()
+            && let Some(ingress) = self.claims(name).find(|one| one.listener == ListenerId::Ingress)
+            && let Some(policy) = ingress.https_policy()
+        {
+            handshake.policy = policy.clone();
+        }
+        Some(choice)
+    }
+
+    /// Gateways that share a port may have overlapping wildcards. Their certificates tell them apart.
+    fn claimed(&self, name: &str, schemes: &[SignatureScheme]) -> Option<TlsChoice> {
+        let is_stream = |claim: &Claim| !matches!(claim.serves, Serves::Https(_));
+        // Another certificate may stand in for a missing one, but no other backend gets the host.
+        let claims = self.claims(name).enumerate().filter(|(at, one)| *at == 0 || !is_stream(one));
+        let usable = claims.filter_map(|(_, one)| Some((one, one.choice(name, schemes)?)));
+        let mut usable = usable.peekable();
+        let (claim, first) = usable.next()?;
+        let is_certified = |choice: &TlsChoice| matches!(choice, TlsChoice::Terminate(with, None) if has_name(&with.certificate, name));
+        if claim.is_exact || is_stream(claim) || usable.peek().is_none() || is_certified(&first) {
+            return Some(first);
+        }
+        Some(usable.map(|(_, choice)| choice).find(is_certified).unwrap_or(first))
+    }
+
+    pub(super) fn is_misdirected(
+        &self,
+        session: &Session,
+        host: &str,
+        found: Option<&ListenerId>,
+    ) -> bool {
+        let has_session = |claim: &Claim| {
+            host == session.name || self.scope.admits(&claim.listener, &session.name)
+        };
+        let mut claims = self.claims(host);
+        let Some(listener) = found else { return claims.any(|claim| !has_session(claim)) };
+        let claim = claims.find(|claim| claim.listener == *listener && has_session(claim));
+        !claim.and_then(Claim::https_policy).is_some_and(|policy| policy.admits(session))
+    }
+}

@@ -1,0 +1,111 @@
+//! HTTPS listeners: their certificates, those of clients, and requests for other hosts.
+
+use kontiki_json::{Value, json};
+use rustls::HandshakeKind;
+
+use super::{
+    objects::{expose, gateway, route, secured},
+    pki::{Authority, Requests},
+};
+use crate::tests::world::{World, ingress, named_pod};
+
+/// It has the Services `a`, `b` and `any`, and Secrets of these names for hosts in `shop.test`.
+async fn world() -> (World, Authority) {
+    let (world, authority) = (World::new().await, Authority::new("servers", None));
+    for (name, host) in [("a", "a.shop.test"), ("b", "b.shop.test"), ("any", "*.shop.test")] {
+        world.service(name, &[named_pod(name).await]).await;
+        world.apply(authority.secret(name, host)).await;
+    }
+    (world, authority)
+}
+
+/// The Gateway `edge`, which validates clients by the ConfigMap `clients`.
+fn validating(mode: &str) -> Value {
+    let mut edge = gateway("edge", &[secured("a", "HTTPS", "", &["a"])]);
+    let references = json!([{"group": "", "kind": "ConfigMap", "name": "clients"}]);
+    let validation = json!({"mode": mode, "caCertificateRefs": references});
+    edge["spec"]["tls"] = json!({"frontend": {"default": {"validation": validation}}});
+    edge
+}
+
+#[tokio::test]
+async fn host_has_to_belong_to_the_listener_of_the_handshake() {
+    let (world, authority) = world().await;
+    let listeners = [
+        secured("a", "HTTPS", "a.shop.test", &["a"]),
+        secured("any", "HTTPS", "*.shop.test", &["b", "any"]),
+        secured("empty", "HTTPS", "empty.shop.test", &["any"]),
+        secured("broken", "HTTPS", "broken.shop.test", &["missing"]),
+    ];
+    let port = expose(&world, gateway("edge", &listeners)).await;
+    world.apply(route("HTTPRoute", "edge/a", &[], &[("a", 1)])).await;
+    world.apply(route("HTTPRoute", "edge/any", &[], &[("any", 1)])).await;
+    world.apply(ingress("shared", "other.test", "/", "b")).await;
+    for (name, host, expected) in [
+        ("a.shop.test", "A.shop.test.:443", "a"),
+        ("b.shop.test", "c.shop.test", "any"),
+        ("c.shop.test", "c.shop.test", "any"),
+        ("a.shop.test", "b.shop.test", "421"),
+        ("c.shop.test", "a.shop.test", "421"),
+        ("c.shop.test", "empty.shop.test", "421"),
+        ("empty.shop.test", "empty.shop.test", "404"),
+        ("a.shop.test", "other.test", "404"),
+        ("broken.shop.test", "broken.shop.test", "closed"),
+        ("other.test", "other.test", "closed"),
+    ] {
+        assert_eq!(authority.client(None).get(port, name, host).await, expected, "{name} {host}");
+    }
+}
+
+#[tokio::test]
+async fn handshake_with_another_gateway_does_not_replace_a_client_certificate() {
+    let ((world, authority), clients) = (world().await, Authority::new("clients", None));
+    world.apply(clients.config_map("clients")).await;
+    world.apply(validating("AllowValidOnly")).await;
+    world.apply(gateway("open", &[secured("b", "HTTPS", "*.test", &["b"])])).await;
+    world.apply(route("HTTPRoute", "edge/a", &["a.shop.test"], &[("a", 1)])).await;
+    world.apply(route("HTTPRoute", "open/b", &["b.shop.test"], &[("b", 1)])).await;
+    for (issuer, name, host, expected) in [
+        (Some(&clients), "a.shop.test", "a.shop.test", "a"),
+        (Some(&authority), "a.shop.test", "a.shop.test", "refused"),
+        (None, "a.shop.test", "a.shop.test", "refused"),
+        (None, "b.shop.test", "b.shop.test", "b"),
+        (None, "b.shop.test", "a.shop.test", "421"),
+    ] {
+        assert_eq!(authority.client(issuer).get(world.https, name, host).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn sessions_and_open_connections_follow_the_authorities() {
+    const HOST: &str = "a.shop.test";
+    let ((world, authority), clients) = (world().await, Authority::new("clients", None));
+    let port = expose(&world, gateway("edge", &[secured("a", "HTTPS", "", &["a"])])).await;
+    world.apply(route("HTTPRoute", "edge/a", &[], &[("a", 1)])).await;
+    let (anonymous, certified) = (authority.client(None), authority.client(Some(&clients)));
+    assert_eq!(anonymous.get(port, HOST, HOST).await, "a");
+    let resumed = anonymous.connect(port, HOST).await.unwrap();
+    assert_eq!(resumed.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
+    let mut early = Requests::over(resumed).await;
+    assert_eq!(early.get(HOST).await, "a");
+
+    world.apply(validating("AllowValidOnly")).await;
+    assert_eq!(certified.get(port, HOST, HOST).await, "closed", "the ConfigMap is missing");
+    world.apply(clients.config_map("clients")).await;
+    assert_eq!(early.get(HOST).await, "421");
+    assert_eq!(anonymous.get(port, HOST, HOST).await, "refused");
+
+    let mut open = Requests::over(certified.connect(port, HOST).await.unwrap()).await;
+    let mut both = clients.config_map("clients");
+    both["data"]["ca.crt"] = json!(format!("{}{}", authority.roots.pem, clients.roots.pem));
+    world.apply(both).await;
+    assert_eq!(open.get(HOST).await, "a");
+    world.apply(authority.config_map("clients")).await;
+    assert_eq!(open.get(HOST).await, "421");
+    assert_eq!(certified.get(port, HOST, HOST).await, "refused");
+
+    world.apply(validating("AllowInsecureFallback")).await;
+    for client in [anonymous, certified] {
+        assert_eq!(client.get(port, HOST, HOST).await, "a");
+    }
+}
