@@ -36,7 +36,10 @@ impl<'a> Filtered<'a> {
     pub(crate) fn apply(&mut self, filters: &'a [Filter]) -> Answer {
         // Browsers follow no redirect of a preflight, so CORS comes first wherever it stands.
         let head = self.sent.head;
-        let answers = |filter: &Filter| matches!(filter, Filter::Cors(cors) if cors.is_preflight(&head.method, &head.headers));
+        let answers = |filter: &Filter| match filter {
+            Filter::Cors(cors) => cors.is_preflight(&head.method, &head.headers),
+            _ => false,
+        };
         if filters.iter().any(answers) {
             let mut response = Response::new(ClientBody::text(""));
             *response.status_mut() = StatusCode::NO_CONTENT;

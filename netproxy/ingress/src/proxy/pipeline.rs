@@ -33,7 +33,10 @@ use crate::{
 /// The share of a request, with the canary after the backends.
 pub(super) fn share(live: &LiveTarget, headers: &HeaderMap) -> Option<usize> {
     let action = &live.action;
-    let stays = |to: &Destination| matches!(to, Destination::Backend(key) if balance::has_session(&action.settings.balance, key, headers));
+    let stays = |to: &Destination| match to {
+        Destination::Backend(key) => balance::has_session(&action.settings.balance, key, headers),
+        _ => false,
+    };
     if let Some(canary) = &action.canary
         && live.has_pods(&canary.backend)
         && !action.backends.iter().any(|backend| stays(&backend.to))
