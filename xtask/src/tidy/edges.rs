@@ -9,7 +9,7 @@ use super::SourceFile;
 #[rustfmt::skip]
 const ALLOWED: &[(&str, &str)] = &[
     ("apiserver",              "apiserver raft lib/api lib/base lib/cel lib/json"),
-    ("apiserver/access",       "lib/api lib/base lib/json"),
+    ("apiserver/access",       "lib/api lib/base lib/client lib/json lib/routing"),
     ("apiserver/grpc",         "lib"),
     ("apiserver/resources",    "apiserver/structural lib/api lib/base lib/cel lib/json"),
     ("apiserver/statemetrics", "lib"),

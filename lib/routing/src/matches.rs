@@ -1,0 +1,145 @@
+//! Which requests a rule is for, and which of two matches is tried first.
+
+use std::cmp::Reverse;
+
+use http::{HeaderName, Method};
+
+use crate::{
+    pattern::Pattern,
+    request::{Request, normal_path},
+};
+
+/// Conditions that a request has to satisfy together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Match {
+    pub path: Path,
+    pub method: Option<Method>,
+    pub headers: Vec<(HeaderName, Text)>,
+    pub query: Vec<(String, Text)>,
+}
+
+/// A condition for a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Text {
+    Exact(String),
+    Pattern(Pattern),
+}
+
+/// A condition for the path from [`normal_path`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// Made by [`Path::exact`].
+    Exact(String),
+    /// This path and all below it, by whole elements. Made by [`Path::prefix`].
+    Prefix(String),
+    Pattern(Pattern),
+    /// A pattern with the precedence of a prefix of this length.
+    Ranked(Pattern, usize),
+    /// `/SERVICE/METHOD`; `None` is any.
+    Grpc {
+        service: Option<Text>,
+        method: Option<Text>,
+    },
+    /// Any path, if no other rule matches, not even one of a less specific host.
+    Default,
+}
+
+impl Text {
+    fn matches(&self, value: &[u8], request: &Request<'_>) -> bool {
+        match self {
+            Text::Exact(exact) => exact.as_bytes() == value,
+            Text::Pattern(pattern) => request.search(pattern, value),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Text::Exact(exact) => exact.len(),
+            Text::Pattern(pattern) => pattern.as_str().len(),
+        }
+    }
+}
+
+impl Path {
+    /// One path, normalized as those of requests are.
+    pub fn exact(text: &str) -> Path {
+        Path::Exact(normal_path(text).into_owned())
+    }
+
+    /// A prefix, normalized as well. A slash at its end does not matter.
+    pub fn prefix(text: &str) -> Path {
+        Path::Prefix(normal_path(text).trim_end_matches('/').to_owned())
+    }
+
+    /// What follows this prefix in a normalized path: nothing, or a slash and more.
+    pub fn rest<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let Path::Prefix(prefix) = self else { return None };
+        path.strip_prefix(prefix.as_str()).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    fn matches(&self, request: &Request<'_>) -> bool {
+        let path = request.path();
+        match self {
+            Path::Exact(exact) => exact == path,
+            Path::Prefix(_) => self.rest(path).is_some(),
+            Path::Pattern(pattern) | Path::Ranked(pattern, _) => {
+                request.search(pattern, path.as_bytes())
+            }
+            Path::Grpc { service, method } => {
+                let fits = |wanted: &Option<Text>, name: &str| {
+                    wanted.as_ref().is_none_or(|text| text.matches(name.as_bytes(), request))
+                };
+                let call = path.strip_prefix('/').and_then(|call| call.split_once('/'));
+                call.is_some_and(|call| fits(service, call.0) && fits(method, call.1))
+            }
+            Path::Default => true,
+        }
+    }
+
+    /// Greater is more specific.
+    fn specificity(&self) -> (u8, usize, usize) {
+        let length = |text: &Option<Text>| text.as_ref().map_or(0, Text::len);
+        match self {
+            Path::Exact(_) => (4, 0, 0),
+            Path::Grpc { service: None, method: None } => (1, 0, 0),
+            Path::Grpc { service, method } => (3, length(service), length(method)),
+            // Before prefixes, or the prefix `/` would hide them all.
+            Path::Pattern(pattern) => (2, pattern.as_str().len(), 0),
+            Path::Prefix(prefix) => (1, prefix.len(), 0),
+            Path::Ranked(_, length) => (1, *length, 0),
+            Path::Default => (0, 0, 0),
+        }
+    }
+}
+
+impl From<Path> for Match {
+    fn from(path: Path) -> Match {
+        Match { path, method: None, headers: Vec::new(), query: Vec::new() }
+    }
+}
+
+/// All requests.
+impl Default for Match {
+    fn default() -> Match {
+        Path::prefix("/").into()
+    }
+}
+
+impl Match {
+    pub(crate) fn matches(&self, request: &Request<'_>) -> bool {
+        self.method.as_ref().is_none_or(|method| *method == request.head.method)
+            && self.path.matches(request)
+            && self.headers.iter().all(|(name, text)| {
+                request.header(name).is_some_and(|value| text.matches(&value, request))
+            })
+            && self.query.iter().all(|(name, text)| {
+                request.parameter(name).is_some_and(|value| text.matches(value.as_bytes(), request))
+            })
+    }
+
+    /// The order of Gateway API. That of Ingresses is its special case with paths alone.
+    pub(crate) fn precedence(&self) -> impl Ord {
+        let Match { path, method, headers, query } = self;
+        Reverse((path.specificity(), method.is_some(), headers.len(), query.len()))
+    }
+}

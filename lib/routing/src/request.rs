@@ -1,0 +1,111 @@
+//! A request as matches see it.
+
+use std::{
+    borrow::Cow,
+    cell::{Cell, OnceCell},
+    collections::HashMap,
+};
+
+use http::{HeaderName, header, request::Parts};
+use percent_encoding::percent_decode_str;
+
+use crate::{hosts::normal_host, pattern::Pattern};
+
+/// The steps that matches may take for one request. Linear time alone would let many large
+/// expressions and a long path occupy a thread for minutes.
+const STEPS_MAX: usize = 4_000_000;
+
+/// The request has to be refused: skipping a rule might skip what guards it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the request is too long for the regular expressions of its host")]
+pub struct TooCostly;
+
+/// The head of a request with normalized host and path.
+pub struct Request<'a> {
+    pub(crate) head: &'a Parts,
+    host: Cow<'a, str>,
+    path: Cow<'a, str>,
+    query: OnceCell<HashMap<String, String>>,
+    steps: Cell<usize>,
+}
+
+impl<'a> Request<'a> {
+    /// `host` has no port.
+    pub fn new(host: &'a str, head: &'a Parts) -> Request<'a> {
+        let (host, path) = (normal_host(host), normal_path(head.uri.path()));
+        Request { head, host, path, query: OnceCell::new(), steps: Cell::new(0) }
+    }
+
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// The values of a header, joined by commas.
+    pub(crate) fn header(&self, name: &HeaderName) -> Option<Cow<'_, [u8]>> {
+        if let Some(authority) = self.head.uri.authority().filter(|_| name == header::HOST) {
+            return Some(authority.as_str().as_bytes().into());
+        }
+        let mut values = self.head.headers.get_all(name).iter();
+        let mut joined = Cow::Borrowed(values.next()?.as_bytes());
+        // HTTP/2 sends each cookie as a header of its own.
+        let separator = if name == header::COOKIE { "; " } else { "," };
+        for value in values {
+            joined.to_mut().extend(separator.as_bytes());
+            joined.to_mut().extend(value.as_bytes());
+        }
+        (matches!(joined, Cow::Borrowed(_)) || self.spend(joined.len())).then_some(joined)
+    }
+
+    /// The first value of a query parameter, decoded.
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+        let query = self.head.uri.query()?;
+        let all = self.query.get_or_init(|| {
+            let mut all = HashMap::new();
+            for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
+                all.entry(name).or_insert(value);
+            }
+            all
+        });
+        all.get(name).map(String::as_str)
+    }
+
+    /// Whether a pattern matches. It only counts if [`Request::check_cost`] succeeds afterwards.
+    pub(crate) fn search(&self, pattern: &Pattern, input: &[u8]) -> bool {
+        pattern.cost(input).is_some_and(|steps| self.spend(steps) && pattern.is_match(input))
+    }
+
+    fn spend(&self, steps: usize) -> bool {
+        self.steps.set(self.steps.get().saturating_add(steps));
+        self.check_cost().is_ok()
+    }
+
+    pub(crate) fn check_cost(&self) -> Result<(), TooCostly> {
+        if self.steps.get() > STEPS_MAX { Err(TooCostly) } else { Ok(()) }
+    }
+}
+
+/// The path that a pod would serve, as nginx matches it: decoded, without `.`, `..` and empty segments.
+/// Otherwise `//admin` and `/%61dmin` would miss a rule that guards `/admin`.
+pub fn normal_path(path: &str) -> Cow<'_, str> {
+    let is_odd = path.contains('%') || path.contains("/.") || path.contains("//");
+    if !is_odd || !path.starts_with('/') {
+        return path.into();
+    }
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    let mut kept = Vec::new();
+    for segment in decoded.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(kept.pop()),
+            _ => kept.push(segment),
+        }
+    }
+    if matches!(decoded.rsplit('/').next(), Some("" | "." | "..")) {
+        kept.push("");
+    }
+    format!("/{}", kept.join("/")).into()
+}
