@@ -1,222 +1,258 @@
-//! What a node serves now: routes, endpoints and certificates, from the observed objects.
+//! What a node serves now. A change costs the translation of the units that it affects.
+
+mod exposure;
+mod gateway_api;
+mod ingresses;
+mod model;
+mod sources;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
     sync::Arc,
+    time::Duration,
 };
 
-use k8s_openapi::api::{
-    core::v1::Secret,
-    networking::v1::{Ingress, IngressClass},
+use jiff::Timestamp;
+use kontiki_routing::{
+    Inserted, Table,
+    listener::{Listener, Port, Protocol},
 };
-use kontiki_api::ingress;
-use kontiki_client::{EventRecorder, EventType, ObjectKey, Regarding, Store};
-use rustls::sign::CertifiedKey;
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
+use self::model::{Connections, Model};
+pub(crate) use self::{exposure::Exposure, sources::Sources};
 use crate::{
-    backend::Backend,
-    certificates::{self, Certificates},
-    endpoints,
-    handover::Handover,
+    contents::REFUSED_AFTER,
+    listeners::Wanted,
     live_target::LiveTarget,
-    metrics::{self, Labels, Requests},
-    observed::{Changes, Objects, Pending},
-    plan::{self, BackendKey, Plan},
-    ports::holders,
+    observed::{Input, Pending, Unit},
     proxy::Proxy,
-    secrets::Secrets,
+    resolver::Resolver,
     usage::Usage,
 };
 
-/// A Secret with what was read from it.
-pub(crate) struct ReadSecret {
-    secret: Arc<Secret>,
-    certificate: Option<Arc<CertifiedKey>>,
+/// How often idle connections to pods are looked through.
+const IDLE_CHECK: Duration = Duration::from_secs(5);
+/// How long changes wait for Secrets and ConfigMaps that they name. Requests would fail without them.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) struct Current {
+    sources: Sources,
+    resolver: Resolver,
+    exposure: Exposure,
+    proxy: Arc<Proxy>,
+    usage: Arc<Usage>,
+    units: BTreeMap<Unit, Built>,
+    /// The proxy has a copy.
+    table: Table<LiveTarget>,
+    listening: Listening,
+    /// When the changes so far are published at the latest.
+    due: Option<Instant>,
 }
 
-/// What is served now.
-pub(crate) struct Current {
-    pub(crate) node: String,
-    pub(crate) objects: Objects,
-    pub(crate) ingresses: Store<Ingress>,
-    pub(crate) classes: Store<IngressClass>,
-    pub(crate) changes: Arc<Changes>,
-    pub(crate) secrets: Secrets,
-    pub(crate) events: EventRecorder,
-    pub(crate) read: BTreeMap<ObjectKey, ReadSecret>,
-    /// Services that rules name, whether they exist or not, and those that hold a port.
-    pub(crate) named: BTreeSet<ObjectKey>,
-    pub(crate) backends: HashMap<BackendKey, Arc<Backend>>,
-    pub(crate) usage: Arc<Usage>,
-    pub(crate) metrics: HashMap<Labels, Arc<Requests>>,
-    pub(crate) proxy: Arc<Proxy>,
-    pub(crate) certificates: Arc<Certificates>,
-    /// The ports of the options, and those of them that are served.
-    pub(crate) ports: Vec<u16>,
-    pub(crate) open: watch::Sender<Vec<u16>>,
-    pub(crate) handover: Handover,
+/// A unit as it is served.
+struct Built {
+    routes: Box<[Inserted<LiveTarget>]>,
+    connections: Option<Box<Connections>>,
+    inputs: Box<[Input]>,
+    /// Of its oldest route.
+    created: Option<Timestamp>,
+}
+
+/// The state of the listeners, which are built together.
+#[derive(Default)]
+struct Listening {
+    of_gateways: Vec<Listener>,
+    has_ingresses: bool,
+    inputs: Vec<Input>,
+    ports: BTreeSet<Port>,
+    is_stale: bool,
 }
 
 impl Current {
-    /// Follows changes.
-    pub(crate) fn update(&mut self, pending: &Pending) {
-        let matters = |key| {
-            let may_hold = || {
-                self.objects.services.get(key).is_some_and(|one| holders::has_node_addresses(&one))
-            };
-            self.named.contains(key) || !self.named.is_empty() && may_hold()
+    pub(crate) fn new(
+        sources: Sources,
+        resolver: Resolver,
+        exposure: Exposure,
+        proxy: Arc<Proxy>,
+        usage: Arc<Usage>,
+    ) -> Current {
+        usage.advance(0);
+        // The ports stay closed meanwhile: clients would get 404 or a self-signed certificate.
+        let due = Some(Instant::now() + REFUSED_AFTER);
+        let (units, table, listening) = Default::default();
+        Current { sources, resolver, exposure, proxy, usage, units, table, listening, due }
+    }
+
+    /// Follows changes until it is dropped.
+    pub(crate) async fn follow(current: &Mutex<Current>) {
+        let changes = current.lock().sources.changes.clone();
+        let mut idle_check = interval(IDLE_CHECK);
+        idle_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            current.lock().update();
+            let due = current.lock().due;
+            tokio::select! { biased;
+                _ = idle_check.tick() => current.lock().sweep(),
+                () = changes.changed.notified() => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+            }
+        }
+    }
+
+    fn sweep(&mut self) {
+        self.proxy.names.sweep();
+        self.resolver.sweep();
+    }
+
+    fn update(&mut self) {
+        let mut pending = take(&mut *self.sources.changes.pending.lock());
+        pending.endpoints.iter().for_each(|service| self.resolver.update_endpoints(service));
+        self.usage.advance(pending.revision);
+        self.add_affected(&mut pending);
+        if !pending.units.is_empty() || pending.nodes || pending.holders || self.listening.is_stale
+        {
+            self.due.get_or_insert_with(|| Instant::now() + HOLD_MAX);
+        }
+        let mut old = Vec::new();
+        for unit in pending.units {
+            old.extend(self.build(unit).into_iter().flat_map(|built| built.routes));
+        }
+        // Last, so that the new routes have taken over the backends.
+        self.table.remove(&old);
+        if self.due.is_some_and(|due| due <= Instant::now() || self.is_complete()) {
+            self.publish();
+        }
+    }
+
+    /// Whether all that is needed was read and is in the table.
+    fn is_complete(&self) -> bool {
+        let is_closed = self.listening.ports.is_empty();
+        (self.sources.gateway_api.is_synced() || !is_closed)
+            && self.resolver.material.is_answered(if is_closed { REFUSED_AFTER } else { HOLD_MAX })
+            && !self.sources.changes.pending.lock().inputs.iter().any(Input::is_content)
+    }
+
+    /// Adds the units that depend on what has changed.
+    fn add_affected(&mut self, pending: &mut Pending) {
+        if pending.nodes {
+            self.exposure.update_nodes();
+        }
+        if !pending.inputs.is_empty() {
+            let is_stale = |inputs: &[Input]| inputs.iter().any(|one| pending.inputs.contains(one));
+            let stale = self.units.iter().filter(|(_, built)| is_stale(&built.inputs));
+            pending.units.extend(stale.map(|(unit, _)| unit.clone()));
+            self.listening.is_stale |= is_stale(&self.listening.inputs);
+            self.resolver.invalidate(&pending.inputs);
+        }
+        let Some(listeners) = self.sources.update(pending, self.exposure.is_serving()) else {
+            return;
         };
-        if pending.plan || pending.services.iter().any(matters) {
-            return self.update_all();
+        for listener in &listeners {
+            if let Protocol::Https(tls) | Protocol::Tls(tls) = &listener.protocol {
+                self.resolver.material.prefetch(&tls.certificates, tls.config_maps());
+            }
         }
-        let changed =
-            self.backends.iter().filter(|(key, _)| pending.endpoints.contains(&key.service));
-        for (key, backend) in changed {
-            self.update_backend(key, backend);
-        }
+        self.listening.of_gateways = listeners;
+        self.listening.is_stale = true;
     }
 
-    fn update_backend(&self, key: &BackendKey, backend: &Backend) {
-        let addresses = endpoints::addresses(&self.changes.slices(&key.service), &key.port);
-        self.usage.add(&backend.update(&addresses));
+    /// Translates a unit again. Returns what it replaces, whose routes are still in the table.
+    fn build(&mut self, unit: Unit) -> Option<Built> {
+        let Model { routes, connections, mut inputs } = self.sources.translate(&unit);
+        let created = routes.iter().filter_map(|route| route.created).min();
+        let resolver = &mut self.resolver;
+        let mut inserted = Vec::with_capacity(routes.len());
+        for route in routes.into_iter().filter(|route| !route.hosts.is_empty()) {
+            let live =
+                route.map(|source, action| Arc::new(LiveTarget::new(source, action, resolver)));
+            inserted.push(self.table.insert(live));
+        }
+        if let Some(Connections::Ingress(tls)) = connections.as_deref() {
+            resolver.material.prefetch(&tls.certificates, &[]);
+        }
+        inputs.extend(resolver.take_used());
+        let old = self.units.remove(&unit);
+        self.listening.is_stale |=
+            old.as_ref().and_then(|old| old.connections.as_ref()) != connections.as_ref();
+        if !inserted.is_empty() || connections.is_some() || !inputs.is_empty() {
+            let inputs = inputs.into_iter().collect();
+            self.units
+                .insert(unit, Built { routes: inserted.into(), connections, inputs, created });
+        }
+        old
     }
 
-    /// Closes connections to pods that are not needed any more.
-    pub(crate) fn close_idle(&self) {
-        self.backends.values().for_each(|backend| backend.close_idle());
-        self.usage.forget_unused();
-    }
-
-    fn update_all(&mut self) {
-        let nodes = self.objects.nodes.list();
-        let serving = ingress::serving_nodes(nodes.iter().map(|node| &**node));
-        let plan = if serving.contains(self.node.as_str()) {
-            plan::plan(self.ingresses.list(), &self.classes.list(), |key| {
-                self.objects.services.get(key)
-            })
-        } else {
-            Plan::default()
-        };
-        self.secrets.watch(&plan.secrets());
-        // One node reports for all.
-        let reports = serving.first().is_some_and(|first| *first == self.node);
-        self.update_certificates(&plan, reports);
-        let names = plan.routes.targets().map(|target| {
-            ObjectKey::new(target.ingress.namespace.as_str(), target.service.as_str())
-        });
-        self.named = names.collect();
-        let free = self.free_ports(&plan, reports);
-        let old = std::mem::take(&mut self.backends);
-        let routes = plan.routes.map(|target| {
-            let backend = target.backend.as_ref().map(|key| {
-                let new = || {
-                    old.get(key).cloned().unwrap_or_else(|| Arc::new(Backend::new(key.protocol)))
-                };
-                self.backends.entry(key.clone()).or_insert_with(new).clone()
-            });
-            let labels = Labels::for_target(&target);
-            let known = self.metrics.entry(labels.clone());
-            let metrics = known.or_insert_with(|| Arc::new(Requests::new(labels))).clone();
-            Arc::new(LiveTarget { target, backend, metrics })
-        });
-        for (key, backend) in &self.backends {
-            self.update_backend(key, backend);
+    fn publish(&mut self) {
+        self.due = None;
+        let of_ingresses = self.units.iter().take_while(|(unit, _)| matches!(unit, Unit::Host(_)));
+        let served = of_ingresses.filter(|(_, built)| !built.routes.is_empty());
+        let oldest = served.map(|(_, built)| built.created).min();
+        let table = Arc::new(self.table.clone());
+        if take(&mut self.listening.is_stale) || self.listening.has_ingresses != oldest.is_some() {
+            self.listening.has_ingresses = oldest.is_some();
+            self.update_listeners();
         }
-        self.proxy.routes.store(Arc::new(routes));
-        self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);
-        self.handover.retain(&free);
-        // Clients that come before the certificates would get a self-signed one.
-        if !self.open.borrow().is_empty() || self.secrets.are_answered() {
-            self.open.send_if_modified(|known| std::mem::replace(known, free.clone()) != free);
+        self.proxy.routes.store(table);
+        let Listening { of_gateways, ports, inputs, .. } = &self.listening;
+        let shared = of_gateways.iter().filter(|one| matches!(one.port, Port::Http | Port::Https));
+        let since = shared.map(|listener| listener.created).chain(oldest).flatten().min();
+        self.exposure.open(ports, since, &self.sources.ingresses);
+        for (secret, reason) in take(&mut self.resolver.material.invalid) {
+            self.exposure.report_invalid(&secret, &reason, &self.sources.ingresses);
         }
-    }
-
-    /// The ports to serve: none without routes, and none that a Service holds.
-    fn free_ports(&mut self, plan: &Plan, reports: bool) -> Vec<u16> {
-        if plan.routes.is_empty() {
-            return Vec::new();
-        }
-        let (services, mut free) = (self.objects.services.list(), Vec::new());
-        for &port in &self.ports {
-            let Some(holder) = services.iter().find(|one| holders::holds(one, port, plan.since))
-            else {
-                free.push(port);
-                continue;
-            };
-            let holder = ObjectKey::from_object(&**holder);
-            let message = format!(
-                "port {port} of the nodes belongs to Service {holder}; set the ingressClassName of the \
-                 controller behind it, or give the nodes other Ingress ports"
+        for (key, message) in take(&mut self.resolver.gates.invalid) {
+            self.exposure.report_users(
+                &key,
+                "InvalidAuthentication",
+                &message,
+                &self.sources.ingresses,
             );
-            let served: BTreeSet<&ObjectKey> =
-                plan.routes.targets().map(|target| &target.ingress).collect();
-            for ingress in
-                served.into_iter().filter(|_| reports).filter_map(|key| self.ingresses.get(key))
-            {
-                let about = Regarding::object(&*ingress);
-                self.events.record(about, EventType::Warning, "PortInUse", &message);
-            }
-            self.named.insert(holder);
         }
-        free
+        self.resolver.retain(self.units.values().flat_map(|built| &built.inputs).chain(inputs));
     }
 
-    /// Reads the Secrets that have changed.
-    fn update_certificates(&mut self, plan: &Plan, reports: bool) {
-        let mut old = std::mem::take(&mut self.read);
-        for key in plan.secrets() {
-            let Some(secret) = self.secrets.get(&key) else { continue };
-            let read = match old.remove(&key) {
-                Some(known) if Arc::ptr_eq(&known.secret, &secret) => known,
-                known => {
-                    let mut read = self.read_secret(&key, secret, reports);
-                    // A mistake in a new version does not end the service.
-                    let former = known.and_then(|known| known.certificate);
-                    read.certificate = read.certificate.or(former);
-                    read
-                }
-            };
-            self.read.insert(key, read);
-        }
-        for key in old.keys().filter(|key| !self.read.contains_key(key)) {
-            metrics::certificate_expiry(&key.namespace, &key.name, None);
-        }
-        let usable = plan.certificates.iter().filter_map(|(host, secret)| {
-            Some((host.clone(), self.read.get(secret)?.certificate.clone()?))
-        });
-        self.certificates.replace(usable);
-    }
-
-    fn read_secret(&self, key: &ObjectKey, secret: Arc<Secret>, reports: bool) -> ReadSecret {
-        let certificate = match certificates::read(&secret) {
-            Ok((certificate, expiry)) => {
-                metrics::certificate_expiry(&key.namespace, &key.name, expiry);
-                Some(certificate)
-            }
-            Err(error) => {
-                metrics::certificate_expiry(&key.namespace, &key.name, None);
-                if reports {
-                    self.report_invalid(key, &error.to_string());
-                }
-                None
-            }
+    fn update_listeners(&mut self) {
+        let mut wanted = Wanted {
+            listeners: &self.listening.of_gateways,
+            hosts: Vec::new(),
+            streams: Vec::new(),
+            has_ingresses: self.listening.has_ingresses,
         };
-        ReadSecret { secret, certificate }
-    }
-
-    /// Tells the Ingresses that name a Secret why it cannot be used.
-    fn report_invalid(&self, secret: &ObjectKey, reason: &str) {
-        let message = format!(
-            "Secret {:?} cannot be used: {reason}; its hosts get its last valid certificate, or a \
-             self-signed one",
-            secret.name
-        );
-        for ingress in self.ingresses.namespace(&secret.namespace) {
-            if ingress::secrets(&ingress).any(|name| name == secret.name) {
-                let about = Regarding::object(&*ingress);
-                self.events.record(about, EventType::Warning, "InvalidCertificate", &message);
+        for (unit, built) in &self.units {
+            match (unit, built.connections.as_deref()) {
+                (Unit::Host(host), Some(Connections::Ingress(tls))) => {
+                    wanted.hosts.push((host, tls))
+                }
+                (_, Some(Connections::Streams(routes))) => wanted.streams.extend(routes),
+                _ => {}
             }
         }
+        self.listening.ports = self.proxy.listeners.update(wanted, &mut self.resolver);
+        self.listening.inputs = self.resolver.take_used();
+    }
+}
+
+#[cfg(test)]
+impl Current {
+    /// Serves a route that no object could describe.
+    pub(crate) fn inject(&mut self, route: kontiki_routing::Route) {
+        self.sources.ingresses.injected = Some(route);
+        let unit = Unit::Host(kontiki_routing::Host::Any);
+        self.sources.changes.record(|pending| pending.units.extend([unit]));
+    }
+
+    /// Whether all changes up to a revision are served.
+    pub(crate) fn has_passed(&self, revision: u64) -> bool {
+        self.sources.has_passed(revision)
+            && self.resolver.material.has_passed(revision)
+            && *self.sources.changes.pending.lock() == Pending::default()
+            && self.due.is_none()
+    }
+
+    pub(crate) fn port_numbers(&self) -> Vec<u16> {
+        self.exposure.port_numbers()
     }
 }

@@ -1,48 +1,61 @@
-//! Ingress, served by the nodes themselves: HTTP requests from outside reach the pods of a Service
-//! by host and path.
+//! Ingress and Gateway API, served by the nodes themselves: requests and connections from outside
+//! reach the pods of a Service.
 //!
 //! ```text
-//! Ingress, IngressClass, Service -> plan -> routes -.
-//! EndpointSlice -> endpoints -> backends ------------+-> proxy: request -> route -> endpoint
-//! TLS Secrets -> certificates -> listener ----------'
+//! Ingresses, by host ----.                      .-> table -----> request -> rule -> endpoint
+//!                         +-> model -> resolver +
+//! Gateway API, by route -'                      '-> listeners -> handshakes, streams
 //! ```
 //!
-//! [`plan`] and [`endpoints`] are pure functions. [`service`] watches the objects and replaces what
-//! the proxy reads, so open connections follow each change.
+//! [`service`] watches the objects and replaces what the proxy reads, so open connections follow each
+//! change. `docs/architecture/proxy.md` has the design.
 
+mod access;
 mod access_log;
+mod acme;
 mod backend;
 mod body;
 mod certificates;
 mod client_body;
 mod connection;
+mod contents;
 mod current;
+mod datagrams;
 mod deadline;
 pub mod endpoints;
 mod error_response;
 mod escaping;
+mod expiring;
 mod failure;
+mod filters;
 mod forwarded;
 pub mod handover;
+mod handshake;
 mod http1;
 mod http2;
 mod linger;
 mod listener;
+mod listeners;
 mod live_target;
+mod material;
 mod metrics;
+mod named;
 mod observed;
 mod plain;
-pub mod plan;
 mod ports;
+mod presented;
 mod proxy;
 mod request;
-pub mod routes;
-mod secrets;
+mod resolver;
 pub mod service;
+mod stream_target;
+mod streams;
+mod subrequest;
 mod threads;
 mod upgrade;
 mod upstream;
 mod usage;
+mod variables;
 mod when_woken;
 
 pub use observed::Objects;

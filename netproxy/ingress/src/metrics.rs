@@ -1,15 +1,15 @@
 //! Metrics with the names of ingress-nginx, so that its dashboards and alerts work.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use k8s_openapi::jiff::Timestamp;
+use kontiki_client::ObjectKey;
+use kontiki_routing::{Kind, Source};
 use parking_lot::RwLock;
 use prometheus::{
     GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, register_gauge_vec,
     register_histogram_vec, register_int_counter_vec, register_int_gauge_vec,
 };
-
-use crate::plan::Target;
 
 struct Metrics {
     requests: IntCounterVec,
@@ -66,8 +66,8 @@ impl Drop for OpenConnection {
 }
 
 /// Records when a certificate expires, or removes it.
-pub(crate) fn certificate_expiry(namespace: &str, secret: &str, expiry: Option<u64>) {
-    let labels = [namespace, secret];
+pub(crate) fn certificate_expiry(secret: &ObjectKey, expiry: Option<u64>) {
+    let labels = [&secret.namespace, &secret.name];
     match expiry.and_then(|seconds| Timestamp::from_second(i64::try_from(seconds).ok()?).ok()) {
         Some(time) => METRICS
             .certificate_expiry
@@ -79,32 +79,37 @@ pub(crate) fn certificate_expiry(namespace: &str, secret: &str, expiry: Option<u
 
 /// The labels of a target's requests.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Labels([String; 3]);
+pub(crate) struct Labels(Arc<[String; 3]>);
 
 impl Labels {
-    pub(crate) fn for_target(target: &Target) -> Labels {
-        let ingress = &target.ingress;
-        Labels([ingress.namespace.clone(), ingress.name.clone(), target.service.clone()])
+    /// A route of Gateway API is `KIND/NAME`, which no Ingress can be called.
+    pub(crate) fn new(source: &Source, service: &str) -> Labels {
+        let name = match source.kind {
+            Kind::Ingress => source.key.name.clone(),
+            kind => format!("{}/{}", kind.name(), source.key.name),
+        };
+        Labels(Arc::new([source.key.namespace.clone(), name, service.to_owned()]))
     }
 }
 
 /// Metrics of the requests with the same labels. They are removed when it is dropped.
 pub(crate) struct Requests {
     labels: Labels,
-    duration: Histogram,
+    /// From the first request on: it is larger than the route.
+    duration: OnceLock<Histogram>,
     /// By status code, so that only the first request of each looks the labels up.
     by_status: RwLock<Vec<(u16, IntCounter)>>,
 }
 
 impl Requests {
     pub(crate) fn new(labels: Labels) -> Requests {
-        let duration = METRICS.duration.with_label_values(&labels.0);
-        Requests { labels, duration, by_status: RwLock::default() }
+        Requests { labels, duration: OnceLock::new(), by_status: RwLock::default() }
     }
 
     /// Counts a request that has ended.
     pub(crate) fn count(&self, status: u16, seconds: f64) {
-        self.duration.observe(seconds);
+        let register = || METRICS.duration.with_label_values(&*self.labels.0);
+        self.duration.get_or_init(register).observe(seconds);
         let known = |all: &[(u16, IntCounter)]| {
             let found = all.iter().find(|(code, _)| *code == status);
             found.map(|(_, counter)| counter.inc()).is_some()
@@ -112,7 +117,7 @@ impl Requests {
         if known(&self.by_status.read()) {
             return;
         }
-        let [namespace, ingress, service] = &self.labels.0;
+        let [namespace, ingress, service] = &*self.labels.0;
         let status_label = status.to_string();
         let labels = [namespace.as_str(), ingress, service, &status_label];
         let counter = METRICS.requests.with_label_values(&labels);
@@ -126,7 +131,7 @@ impl Requests {
 
 impl Drop for Requests {
     fn drop(&mut self) {
-        let [namespace, ingress, service] = &self.labels.0;
+        let [namespace, ingress, service] = &*self.labels.0;
         let _ = METRICS.duration.remove_label_values(&[namespace, ingress, service]);
         for (status, _) in &*self.by_status.read() {
             let status = status.to_string();

@@ -1,7 +1,7 @@
 //! The observed objects, and what has changed of them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -11,6 +11,7 @@ use k8s_openapi::api::{
 };
 use kontiki_api::Object;
 use kontiki_client::{ObjectKey, Store};
+use kontiki_routing::{Host, Source};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -30,15 +31,48 @@ pub struct Objects {
 pub(crate) struct Changes {
     pub(crate) pending: Mutex<Pending>,
     pub(crate) changed: Notify,
-    slices: Mutex<HashMap<ObjectKey, BTreeMap<ObjectKey, Arc<EndpointSlice>>>>,
+    slices: Mutex<HashMap<ObjectKey, Vec<Arc<EndpointSlice>>>>,
 }
 
-#[derive(Default)]
+/// What is translated as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unit {
+    /// The Ingresses of a host, which affect each other.
+    Host(Host),
+    /// A route of Gateway API.
+    Route(Source),
+}
+
+/// An object that a translation has looked up, whether or not it exists.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Input {
+    Service(ObjectKey),
+    Namespace(String),
+    /// The Ingresses of another host, which an alias serves too.
+    Host(Host),
+    Secret(ObjectKey),
+    ConfigMap(ObjectKey),
+}
+
+impl Input {
+    /// Whether it is watched only while it is needed.
+    pub(crate) fn is_content(&self) -> bool {
+        matches!(self, Input::Secret(_) | Input::ConfigMap(_))
+    }
+}
+
+#[derive(Default, PartialEq)]
 pub(crate) struct Pending {
-    /// Ingresses, their classes or certificates, or which nodes serve.
-    pub(crate) plan: bool,
-    /// Services that have changed themselves.
-    pub(crate) services: BTreeSet<ObjectKey>,
+    /// The classes of Ingresses.
+    pub(crate) classes: bool,
+    /// Which nodes serve, or at which addresses.
+    pub(crate) nodes: bool,
+    /// A Service that may hold a port of the nodes.
+    pub(crate) holders: bool,
+    /// Anything of Gateway API but routes.
+    pub(crate) gateways: bool,
+    pub(crate) units: BTreeSet<Unit>,
+    pub(crate) inputs: BTreeSet<Input>,
     /// Services with other endpoints.
     pub(crate) endpoints: BTreeSet<ObjectKey>,
     /// The highest resource version of the changed EndpointSlices.
@@ -46,10 +80,13 @@ pub(crate) struct Pending {
 }
 
 impl Changes {
-    /// Everything has to be planned again.
-    pub(crate) fn plan(&self) {
-        self.pending.lock().plan = true;
+    pub(crate) fn record(&self, change: impl FnOnce(&mut Pending)) {
+        change(&mut self.pending.lock());
         self.changed.notify_one();
+    }
+
+    pub(crate) fn input(&self, input: Input) {
+        self.record(|pending| pending.inputs.extend([input]));
     }
 
     /// Adds, updates or removes an EndpointSlice.
@@ -66,29 +103,29 @@ impl Changes {
         if let Some(service) = &old
             && let Some(known) = slices.get_mut(service)
         {
-            known.remove(key);
+            known.retain(|slice| slice.name() != key.name);
             if known.is_empty() {
                 slices.remove(service);
             }
         }
         let mut changed: BTreeSet<ObjectKey> = old.into_iter().collect();
         if let Some((service, slice)) = new {
-            slices.entry(service.clone()).or_default().insert(key.clone(), slice.clone());
+            slices.entry(service.clone()).or_default().push(slice.clone());
             changed.insert(service);
         }
         drop(slices);
         let mut pending = self.pending.lock();
-        pending.endpoints.append(&mut changed);
+        pending.endpoints.extend(changed);
         pending.revision = pending.revision.max(revision.unwrap_or(0));
         self.changed.notify_one();
     }
 
     pub(crate) fn slices(&self, service: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
-        self.slices.lock().get(service).into_iter().flat_map(BTreeMap::values).cloned().collect()
+        self.slices.lock().get(service).cloned().unwrap_or_default()
     }
 }
 
-fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
+pub(crate) fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
     let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL)?;
     Some(ObjectKey::new(slice.namespace(), name.clone()))
 }

@@ -1,45 +1,34 @@
 //! Watches the objects and keeps what is served up to date.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use k8s_openapi::api::{
-    core::v1::Node,
-    networking::v1::{Ingress, IngressClass},
-};
-use kontiki_api::ingress;
+use k8s_openapi::api::networking::v1::Ingress;
 use kontiki_base::{backoff::Backoff, errors::error_chain, tasks::Tasks};
-use kontiki_client::{Client, EventRecorder, Informer, ListOptions, Store};
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval},
-};
+use kontiki_client::{Client, EventRecorder, ListOptions};
+use parking_lot::Mutex;
 
 pub use crate::access_log::Destination;
 use crate::{
     access_log::AccessLog,
-    certificates::Certificates,
-    current::Current,
+    acme::Challenges,
+    current::{Current, Exposure, Sources},
     handover::Handover,
-    observed::{Changes, Objects},
-    ports::{self, PortNumbers},
+    listeners::Listeners,
+    named::{self, Names},
+    observed::Objects,
+    ports::{self, Ports},
     proxy::Proxy,
-    secrets::Secrets,
+    resolver::Resolver,
     usage::Usage,
 };
 
-/// How often idle connections to pods are looked through.
-const IDLE_CHECK: Duration = Duration::from_secs(5);
 /// How often an API server of an older release is asked again.
 const OLD_SERVER_RETRY: Duration = Duration::from_secs(60);
 
 /// Options of a node's Ingress.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The node's name, as its Node object has it.
     pub node_name: String,
@@ -51,6 +40,14 @@ pub struct Options {
     pub access_log: Option<Destination>,
     /// Proxies in front whose `X-Forwarded` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// Load balancers whose connections begin with a PROXY protocol header.
+    pub proxy_protocol_from: Vec<IpNet>,
+    /// Whether Services of type ExternalName may be backends.
+    pub external_names: bool,
+    /// The DNS domain of Services.
+    pub cluster_domain: String,
+    /// Kontiki's ports other than the default ones. Addresses that users write never reach them.
+    pub own_ports: Vec<u16>,
     /// Keeps the ports open while the node restarts.
     pub handover: Handover,
 }
@@ -61,11 +58,6 @@ pub struct Service {
     client: Client,
     objects: Objects,
     usage: Arc<Usage>,
-}
-
-fn is_labelled(node: Option<&Arc<Node>>) -> Option<bool> {
-    let labels = node?.metadata.labels.as_ref();
-    Some(labels.is_some_and(|labels| labels.contains_key(ingress::NODE_LABEL)))
 }
 
 impl Service {
@@ -80,121 +72,56 @@ impl Service {
     }
 
     /// Runs until the tasks are stopped.
-    pub async fn run(self, tasks: &Tasks) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    pub async fn run(self, tasks: &Tasks) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Options { http_port, https_port, .. } = self.options;
         if http_port.is_none() && https_port.is_none() {
             return Ok(());
         }
-        let certificates = Arc::new(Certificates::new()?);
-        let log = self.options.access_log.clone();
+        let serving = Box::pin(async {
+            let current = Mutex::new(self.start(self.names(), tasks).await?);
+            Current::follow(&current).await;
+            Ok(())
+        });
+        tasks.shutdown().run_until_cancelled(serving).await.unwrap_or(Ok(()))
+    }
+
+    pub(crate) fn names(&self) -> Names {
+        let Options { cluster_domain, own_ports, http_port, https_port, .. } = self.options.clone();
+        let options = named::Options { cluster_domain, own_ports, http_port, https_port };
+        Names::new(options, self.objects.clone(), self.usage.clone())
+    }
+
+    /// Starts the watches, and waits for the first lists.
+    pub(crate) async fn start(
+        &self,
+        names: Names,
+        tasks: &Tasks,
+    ) -> Result<Current, Box<dyn Error + Send + Sync>> {
+        let (options, client) = (self.options.clone(), &self.client);
         let proxy = Arc::new(Proxy {
             routes: ArcSwap::default(),
-            trusted: self.options.trusted_proxies.clone(),
-            https_port,
-            log: log.map(|destination| AccessLog::start(destination, tasks)),
+            listeners: Listeners::new()?,
+            names: Arc::new(names),
+            challenges: Challenges::new(client.clone()),
+            trusted: options.trusted_proxies,
+            https_port: options.https_port,
+            log: options.access_log.map(|destination| AccessLog::start(destination, tasks)),
             tasks: tasks.clone(),
         });
-        let open = watch::Sender::new(Vec::new());
-        let numbers = PortNumbers { http: http_port, https: https_port };
-        ports::serve(
-            numbers,
-            &proxy,
-            &certificates,
-            &open.subscribe(),
-            &self.options.handover,
-            tasks,
-        )?;
-        let follow = self.follow(proxy, certificates, open, tasks);
-        tasks.shutdown().run_until_cancelled(follow).await;
-        Ok(())
-    }
-
-    async fn follow(
-        self,
-        proxy: Arc<Proxy>,
-        certificates: Arc<Certificates>,
-        open: watch::Sender<Vec<u16>>,
-        tasks: &Tasks,
-    ) {
-        allowed(&self.client).await;
-        let all = ListOptions::default;
-        let ingresses = Informer::start::<Ingress>(self.client.clone(), all(), tasks);
-        let classes = Informer::start::<IngressClass>(self.client.clone(), all(), tasks);
-        let changes = Arc::new(Changes::default());
-        self.subscribe(&changes, &ingresses, &classes);
-        ingresses.synced().await;
-        classes.synced().await;
-        self.objects.services.synced().await;
-        self.objects.slices.synced().await;
-        self.objects.nodes.synced().await;
-        let wake = changes.clone();
-        let secrets = Secrets::new(self.client.clone(), tasks.clone(), move || wake.plan());
-        let ports = self.options.http_port.into_iter().chain(self.options.https_port).collect();
-        let node = self.options.node_name;
-        let events = EventRecorder::start(self.client, "ingress", &node, tasks);
-        self.usage.advance(0);
-        let mut current = Current {
-            node,
-            objects: self.objects,
-            ingresses,
-            classes,
-            changes: changes.clone(),
-            secrets,
-            events,
-            read: BTreeMap::new(),
-            named: BTreeSet::new(),
-            backends: HashMap::new(),
-            usage: self.usage,
-            metrics: HashMap::new(),
-            proxy,
-            certificates,
-            ports,
-            open,
-            handover: self.options.handover,
+        let ports = ports::Options {
+            http: options.http_port,
+            https: options.https_port,
+            proxy_protocol_from: options.proxy_protocol_from,
+            handover: options.handover,
         };
-        changes.plan();
-        let mut idle_check = interval(IDLE_CHECK);
-        idle_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! { biased;
-                () = changes.changed.notified() => {
-                    let pending = std::mem::take(&mut *changes.pending.lock());
-                    current.update(&pending);
-                    current.usage.advance(pending.revision);
-                }
-                _ = idle_check.tick() => {
-                    current.close_idle();
-                }
-            }
-        }
-    }
-
-    fn subscribe(
-        &self,
-        changes: &Arc<Changes>,
-        ingresses: &Store<Ingress>,
-        classes: &Store<IngressClass>,
-    ) {
-        let wake = changes.clone();
-        ingresses.on_change(move |_| wake.plan());
-        let wake = changes.clone();
-        classes.on_change(move |_| wake.plan());
-        let wake = changes.clone();
-        self.objects.services.on_change(move |change| {
-            wake.pending.lock().services.insert(change.key.clone());
-            wake.changed.notify_one();
-        });
-        let wake = changes.clone();
-        self.objects.slices.on_change(move |change| {
-            wake.set_slice(&change.key, change.old.as_deref(), change.new.as_ref());
-        });
-        let wake = changes.clone();
-        self.objects.nodes.on_change(move |change| {
-            // Nodes often report their status, but their labels rarely change.
-            if is_labelled(change.old.as_ref()) != is_labelled(change.new.as_ref()) {
-                wake.plan();
-            }
-        });
+        let ports = Ports::start(ports, &proxy, tasks);
+        allowed(client).await;
+        let sources = Sources::start(client, &self.objects, options.external_names, tasks).await;
+        let changes = &sources.changes;
+        let resolver = Resolver::new(client, changes.clone(), self.usage.clone(), tasks);
+        let events = EventRecorder::start(client.clone(), "ingress", &options.node_name, tasks);
+        let exposure = Exposure::new(options.node_name, &self.objects, ports, events, changes);
+        Ok(Current::new(sources, resolver, exposure, proxy, self.usage.clone()))
     }
 }
 

@@ -1,8 +1,14 @@
 //! The whole proxy between real clients and pods.
 
+mod access;
+mod acme;
+mod actions;
+mod annotations;
+mod changes;
 mod http1;
 mod http2;
 mod pod_connections;
+mod ports;
 mod roll_out;
 mod stopping;
 mod tls;

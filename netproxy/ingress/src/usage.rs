@@ -55,7 +55,7 @@ impl Usage {
 mod tests {
     use std::collections::BTreeSet;
 
-    use kontiki_api::ingress::annotations::Protocol;
+    use kontiki_routing::Protocol;
 
     use super::*;
     use crate::backend::Backend;
@@ -66,7 +66,7 @@ mod tests {
         assert!(usage.is_free_of(7, &pod), "this node serves no Ingress");
         usage.advance(6);
         assert!(!usage.is_free_of(7, &pod), "it lags, and may still add the endpoint");
-        let backend = Backend::new(Protocol::Http1);
+        let backend = Backend::new(crate::connection::Connector::new(Protocol::Http1));
         usage.add(&backend.update(&pod.into()));
         usage.advance(7);
         assert!(!usage.is_free_of(7, &pod));

@@ -1,42 +1,39 @@
-//! A proxy on real ports, and pods that do what a test needs.
+//! The proxy of a node on real ports, its API server, and pods that do what a test needs.
 
-use std::{convert::Infallible, future::Future, net::SocketAddr, sync::Arc, time::Duration};
+mod api;
+mod peers;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full};
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use kontiki_api::ingress::annotations::{Protocol, Settings};
-use kontiki_base::{
-    http1::send_once,
-    tasks::{TaskKind, Tasks},
+use http::Request;
+use http_body_util::Full;
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Informer, ListOptions, ObjectKey};
+use kontiki_json::{Value, json};
+use kontiki_routing::{
+    Host, Kind, ListenerId, Match, Route, Rule, Source,
+    action::{Action, BackendKey, Destination, Protocol, Settings},
 };
-use kontiki_client::ObjectKey;
-use tokio::net::{TcpListener, TcpStream};
+use kontiki_testkit::{Wait, ports};
+use parking_lot::Mutex;
 
-use crate::{
-    backend::Backend,
-    certificates::{self, Certificates},
-    listener::{self, Port},
-    live_target::LiveTarget,
-    metrics::{Labels, Requests},
-    plan::{BackendKey, Target},
-    proxy::Proxy,
-    routes::{Host, Path, Routes},
-};
+pub(super) use self::{api::*, peers::*};
+use crate::{Objects, Options, Service, current::Current, named::Names};
 
-pub(super) type Reply = (StatusCode, HeaderMap, String);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct World {
     pub(super) tasks: Tasks,
     pub(super) http: SocketAddr,
     pub(super) https: SocketAddr,
-    pub(super) certificates: Arc<Certificates>,
-    pub(super) backend: Arc<Backend>,
+    pub(super) api: Api,
+    current: Arc<Mutex<Current>>,
+    /// The ports that were seen to listen.
+    open: Mutex<Vec<u16>>,
 }
 
-/// What differs between tests.
+/// What differs between tests with one route.
 pub(super) struct Setup {
     pub(super) settings: Settings,
     pub(super) protocol: Protocol,
@@ -50,48 +47,112 @@ impl Default for Setup {
 }
 
 impl World {
-    /// A proxy with one Service of these pods, for all paths of `shop.example`.
-    pub(super) async fn start(pods: &[SocketAddr], setup: Setup) -> World {
-        let tasks = Tasks::new();
-        let service = ObjectKey::new("shop", "web");
-        let target = Target {
-            ingress: service.clone(),
-            service: "web".to_owned(),
-            backend: Some(BackendKey { service, port: String::new(), protocol: setup.protocol }),
-            redirect: setup.redirect,
-            settings: Arc::new(setup.settings),
+    /// A node, and the IngressClass and GatewayClass `kontiki`. Gateways share the node's ports.
+    pub(super) async fn new() -> World {
+        World::with(|_| ()).await
+    }
+
+    pub(super) async fn with(change: impl FnOnce(&mut Options)) -> World {
+        World::build(cluster(), change, Names::allowing_loopback).await
+    }
+
+    /// Addresses in annotations do not reach loopback, as on a real node.
+    pub(super) async fn guarded(change: impl FnOnce(&mut Options)) -> World {
+        World::build(cluster(), change, |names| names).await
+    }
+
+    pub(super) async fn on(api: Api, change: impl FnOnce(&mut Options)) -> World {
+        World::build(api, change, Names::allowing_loopback).await
+    }
+
+    async fn build(
+        api: Api,
+        change: impl FnOnce(&mut Options),
+        guard: fn(Names) -> Names,
+    ) -> World {
+        let (tasks, objects, all) = (Tasks::new(), Objects::default(), ListOptions::default);
+        Informer::fill(&objects.services, api.client(), all(), &tasks);
+        Informer::fill(&objects.slices, api.client(), all(), &tasks);
+        Informer::fill(&objects.nodes, api.client(), all(), &tasks);
+        let [http, https] = ports::reserve().unwrap();
+        let mut options = Options {
+            node_name: "node".to_owned(),
+            http_port: Some(http),
+            https_port: Some(https),
+            cluster_domain: "cluster.local".to_owned(),
+            ..Options::default()
         };
-        let backend = Arc::new(Backend::new(setup.protocol));
-        backend.update(&pods.iter().copied().collect());
-        let metrics = Arc::new(Requests::new(Labels::for_target(&target)));
-        let live = Arc::new(LiveTarget { target, backend: Some(backend.clone()), metrics });
-        let mut routes = Routes::default();
-        assert!(routes.add(&Host::parse("shop.example"), Path::prefix("/"), live));
-        let (http, https) = (listener::bind(0).unwrap(), listener::bind(0).unwrap());
-        let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
-        let proxy = Arc::new(Proxy {
-            routes: Arc::new(routes).into(),
-            trusted: Vec::new(),
-            https_port: Some(port(&https)),
-            log: None,
-            tasks: tasks.clone(),
+        change(&mut options);
+        let service = Service::new(options, api.client(), objects);
+        let names = guard(service.names());
+        let current = Arc::new(Mutex::new(service.start(names, &tasks).await.unwrap()));
+        let (followed, shutdown) = (current.clone(), tasks.shutdown());
+        run(async move {
+            shutdown.run_until_cancelled(Current::follow(&followed)).await;
         });
-        let certificates = Arc::new(Certificates::new().unwrap());
-        let tls = certificates::server_config(certificates.clone()).unwrap();
-        let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let world = World {
-            tasks: tasks.clone(),
-            http: local(port(&http)),
-            https: local(port(&https)),
-            certificates,
-            backend,
-        };
-        for (listener, tls) in [(http, None), (https, Some(Arc::new(tls)))] {
-            let (port, tasks) =
-                (Port { proxy: proxy.clone(), number: port(&listener), tls }, tasks.clone());
-            run(async move { port.run(listener, &tasks).await });
-        }
+        let [http, https] = [http, https].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let world = World { tasks, http, https, api, current, open: Mutex::default() };
+        world.settle().await;
         world
+    }
+
+    /// A proxy with the Service `web` of these pods, for all paths of `shop.example`.
+    pub(super) async fn start(pods: &[SocketAddr], setup: Setup) -> World {
+        let world = World::new().await;
+        let key = BackendKey { protocol: setup.protocol, ..world.service("web", pods).await };
+        let action = Action {
+            settings: Arc::new(setup.settings),
+            https_redirect: setup.redirect,
+            ..Action::forward(Destination::Backend(key))
+        };
+        world.serve(vec![Rule { matches: vec![Match::default()], action }]).await;
+        world
+    }
+
+    /// Replaces the rules of `shop.example` that come from no object.
+    pub(super) async fn serve(&self, rules: Vec<Rule>) {
+        let source = Source { kind: Kind::Ingress, key: ObjectKey::new(NAMESPACE, "web") };
+        let hosts = vec![(ListenerId::Ingress, Host::parse("shop.example"))];
+        self.current.lock().inject(Route { source, created: None, hosts, rules });
+        self.settle().await;
+    }
+
+    /// Creates or replaces an object as [`put`] does, and waits until it is served.
+    pub(super) async fn apply(&self, object: Value) {
+        put(&self.api, object);
+        self.settle().await;
+    }
+
+    pub(super) async fn delete(&self, kind: &str, namespace: &str, name: &str) {
+        let key = ObjectKey::new(namespace, name);
+        self.api.with(|objects| objects.remove(Resource::of(kind), &key)).unwrap();
+        self.settle().await;
+    }
+
+    /// Creates a Service with the TCP port 80, or replaces its pods.
+    pub(super) async fn service(&self, name: &str, pods: &[SocketAddr]) -> BackendKey {
+        let spec = json!({"ports": [{"port": 80}]});
+        put(&self.api, json!({"kind": "Service", "metadata": {"name": name}, "spec": spec}));
+        put_endpoints(&self.api, name, pods);
+        self.settle().await;
+        let service = ObjectKey::new(NAMESPACE, name);
+        BackendKey::new(service, "", Protocol::Http1)
+    }
+
+    /// Waits until all that the API server has is served.
+    pub(super) async fn settle(&self) {
+        let wait = Wait::new("the objects are served", WAIT_MAX).every(Duration::from_millis(1));
+        let revision = self.api.with(|objects| objects.revision());
+        while !self.current.lock().has_passed(revision) {
+            wait.again("changes are pending").await.unwrap();
+        }
+        let wanted = self.current.lock().port_numbers();
+        let known = std::mem::replace(&mut *self.open.lock(), wanted.clone());
+        for port in wanted.into_iter().filter(|port| !known.contains(port)) {
+            while !is_listening(port) {
+                wait.again(format!("port {port} is closed")).await.unwrap();
+            }
+        }
     }
 
     /// Sends a request over a new connection.
@@ -110,85 +171,16 @@ impl Drop for World {
     }
 }
 
-pub(super) fn get(path: &str) -> Request<Full<Bytes>> {
-    Request::get(path).header("host", "shop.example").body(Full::default()).unwrap()
-}
-
-pub(super) fn post(body: impl Into<Bytes>) -> Request<Full<Bytes>> {
-    Request::post("/").header("host", "shop.example").body(Full::new(body.into())).unwrap()
-}
-
-pub(super) fn run(task: impl Future<Output = ()> + Send + 'static) {
-    Tasks::new().spawn_infallible(TaskKind::logged("test"), task);
-}
-
-pub(super) async fn send(to: SocketAddr, request: Request<Full<Bytes>>) -> hyper::Result<Reply> {
-    let stream = TcpStream::connect(to).await.unwrap();
-    read(send_once(stream, request).await?).await
-}
-
-pub(super) async fn read(
-    response: Response<impl http_body::Body<Error = hyper::Error>>,
-) -> hyper::Result<Reply> {
-    let (head, body) = response.into_parts();
-    let body = body.collect().await?.to_bytes();
-    Ok((head.status, head.headers, String::from_utf8_lossy(&body).into_owned()))
-}
-
-/// A pod that serves HTTP/1.1 and HTTP/2.
-pub(super) async fn pod<F>(
-    answer: impl Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
-) -> SocketAddr
-where
-    F: Future<Output = Response<Full<Bytes>>> + Send + 'static,
-{
-    connections(move |stream| {
-        let answer = answer.clone();
-        async move {
-            let service = service_fn(move |request| {
-                let answer = answer(request);
-                async move { Ok::<_, Infallible>(answer.await) }
-            });
-            let server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-            let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), service).await;
-        }
+/// It asks the kernel, since a connection might reach a pod that counts them.
+fn is_listening(port: u16) -> bool {
+    let local = format!(":{port:04X}");
+    [("tcp6", "0A"), ("tcp", "0A"), ("udp", "07"), ("udp6", "07")].iter().any(|(file, state)| {
+        let table = std::fs::read_to_string(format!("/proc/net/{file}")).unwrap_or_default();
+        table.lines().filter(|line| line.contains(&local)).any(|line| {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            fields[1].ends_with(&local) && fields[3] == *state
+        })
     })
-    .await
-}
-
-/// A pod that does something with each connection.
-pub(super) async fn connections<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> SocketAddr
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    run(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            run(serve(stream));
-        }
-    });
-    address
-}
-
-/// Answers with the request: its first line, its headers in order, and its body.
-pub(super) async fn echo(request: Request<Incoming>) -> Response<Full<Bytes>> {
-    let (head, body) = request.into_parts();
-    let mut lines: Vec<String> = head
-        .headers
-        .iter()
-        .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
-        .collect();
-    lines.sort();
-    lines.insert(0, format!("{} {} {:?}", head.method, head.uri, head.version));
-    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    lines.push(String::from_utf8_lossy(&body).into_owned());
-    Response::new(Full::new(lines.join("\n").into()))
-}
-
-/// An address where nothing listens.
-pub(super) async fn unreachable() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
 
 /// Settings with a short timeout, for pods that never answer.

@@ -1,0 +1,168 @@
+//! Watches Secrets or ConfigMaps, each by its name: nodes may not read others.
+
+use std::{
+    collections::HashMap,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use kontiki_api::Object;
+use kontiki_base::{
+    backoff::Backoff,
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use tokio::time::{Instant, timeout};
+
+/// An object that is refused for this long counts as one that cannot be read.
+pub(crate) const REFUSED_AFTER: Duration = Duration::from_secs(13);
+
+pub(crate) struct Contents<T> {
+    client: Client,
+    tasks: Tasks,
+    watched: HashMap<ObjectKey, Watched<T>>,
+    on_change: Arc<dyn Fn(&ObjectKey) + Send + Sync>,
+}
+
+/// One object, which is watched until this is dropped.
+pub(crate) struct Watched<T> {
+    key: ObjectKey,
+    tasks: Tasks,
+    store: Store<T>,
+    since: Instant,
+    /// Whether the API server has answered, even if it refused.
+    answered: Arc<AtomicBool>,
+}
+
+/// What it means if the API server refuses an object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// It has not yet seen what refers to the object.
+    Temporary,
+    /// It is of a release that does not have the object.
+    Absent,
+}
+
+impl<T: Object> Contents<T> {
+    /// Watches nothing yet. `on_change` is called after each change.
+    pub(crate) fn new(
+        client: Client,
+        tasks: Tasks,
+        on_change: impl Fn(&ObjectKey) + Send + Sync + 'static,
+    ) -> Contents<T> {
+        Contents { client, tasks, watched: HashMap::new(), on_change: Arc::new(on_change) }
+    }
+
+    /// An object, if it exists and was read already. It is watched from now on.
+    pub(crate) fn get(&mut self, key: &ObjectKey) -> Option<Arc<T>> {
+        let start = || {
+            let (on_change, changed) = (self.on_change.clone(), key.clone());
+            let wake = move || on_change(&changed);
+            Watched::start(&self.client, key.clone(), Refusal::Temporary, wake, &self.tasks)
+        };
+        self.watched.entry(key.clone()).or_insert_with(start).get()
+    }
+
+    pub(crate) fn retain(&mut self, is_needed: impl Fn(&ObjectKey) -> bool) {
+        self.watched.retain(|key, _| is_needed(key));
+    }
+
+    pub(crate) fn are_answered(&self, patience: Duration) -> bool {
+        self.watched.values().all(|one| one.is_answered() || one.since.elapsed() >= patience)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_passed(&self, revision: u64) -> bool {
+        self.watched.values().all(|watched| watched.has_passed(revision))
+    }
+}
+
+impl<T: Object> Watched<T> {
+    pub(crate) fn start(
+        client: &Client,
+        key: ObjectKey,
+        refusal: Refusal,
+        on_change: impl Fn() + Clone + Send + Sync + 'static,
+        tasks: &Tasks,
+    ) -> Watched<T> {
+        let (tasks, store) = (tasks.child(), Store::<T>::new());
+        let answered = Arc::default();
+        let watched = Watched {
+            key: key.clone(),
+            tasks: tasks.clone(),
+            store: store.clone(),
+            since: Instant::now(),
+            answered,
+        };
+        let (client, answered, wake) =
+            (client.clone(), watched.answered.clone(), on_change.clone());
+        store.on_change(move |_| wake());
+        let shutdown = tasks.shutdown();
+        let starting = Box::pin(async move {
+            let answer = || {
+                if !answered.swap(true, SeqCst) {
+                    on_change();
+                }
+            };
+            let mut listing = pin!(async {
+                readable::<T>(&client, &key, refusal, &answer).await;
+                let options = ListOptions::namespace(&key.namespace)
+                    .fields(&format!("metadata.name={}", key.name));
+                Informer::fill(&store, client.clone(), options, &tasks);
+                store.synced().await;
+            });
+            if timeout(REFUSED_AFTER, listing.as_mut()).await.is_err() {
+                answer();
+                listing.await;
+            }
+            answer();
+        });
+        watched.tasks.spawn_infallible(TaskKind::logged("ingress watch"), async move {
+            shutdown.run_until_cancelled(starting).await;
+        });
+        watched
+    }
+
+    pub(crate) fn get(&self) -> Option<Arc<T>> {
+        self.store.get(&self.key)
+    }
+
+    /// Whether it was read, does not exist, or cannot be read now.
+    pub(crate) fn is_answered(&self) -> bool {
+        self.answered.load(SeqCst)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_passed(&self, revision: u64) -> bool {
+        self.is_answered() && !(1..revision).contains(&self.store.revision())
+    }
+}
+
+impl<T> Drop for Watched<T> {
+    fn drop(&mut self) {
+        self.tasks.shutdown().cancel();
+    }
+}
+
+/// Waits until the API server lets this node read an object.
+async fn readable<T: Object>(
+    client: &Client,
+    key: &ObjectKey,
+    refusal: Refusal,
+    absent: impl Fn(),
+) {
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(20));
+    while let Err(error) = client.find::<T>(&key.namespace, &key.name).await {
+        if error.is_forbidden() && refusal == Refusal::Absent {
+            absent();
+            backoff.wait().await;
+        } else {
+            backoff.failed(format!("read {} {key}", T::KIND), error_chain(&error)).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Whether this node serves, which ports it opens, and the Events about what it cannot serve.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kontiki_annotations::{config_maps, secrets};
+use kontiki_api::{Object, ingress};
+use kontiki_client::{EventRecorder, EventType, ObjectKey, Regarding};
+use kontiki_routing::listener::Port;
+
+use super::ingresses::Ingresses;
+use crate::{
+    observed::{Changes, Objects},
+    ports::{Ports, holders},
+};
+
+pub(crate) struct Exposure {
+    node: String,
+    objects: Objects,
+    ports: Ports,
+    events: EventRecorder,
+    /// Its place among the nodes that serve. The first one reports for all.
+    place: Option<usize>,
+    addresses: Vec<IpAddr>,
+    open: BTreeSet<Port>,
+}
+
+fn addresses(node: &Node) -> Vec<IpAddr> {
+    let all = node.status.iter().flat_map(|status| &status.addresses).flatten();
+    all.filter(|one| one.type_ == "InternalIP").filter_map(|one| one.address.parse().ok()).collect()
+}
+
+/// Nodes often report their status, but this rarely changes.
+fn role(node: &Node) -> (bool, Vec<IpAddr>) {
+    let labels = node.metadata.labels.as_ref();
+    (labels.is_some_and(|labels| labels.contains_key(ingress::NODE_LABEL)), addresses(node))
+}
+
+impl Exposure {
+    pub(crate) fn new(
+        node: String,
+        objects: &Objects,
+        ports: Ports,
+        events: EventRecorder,
+        changes: &Arc<Changes>,
+    ) -> Exposure {
+        let wake = changes.clone();
+        objects.nodes.on_change(move |change| {
+            if change.old.as_deref().map(role) != change.new.as_deref().map(role) {
+                wake.record(|pending| pending.nodes = true);
+            }
+        });
+        let wake = changes.clone();
+        objects.services.on_change(move |change| {
+            if change.old.iter().chain(&change.new).any(|one| holders::has_node_addresses(one)) {
+                wake.record(|pending| pending.holders = true);
+            }
+        });
+        let (place, addresses, open) = Default::default();
+        Exposure { node, objects: objects.clone(), ports, events, place, addresses, open }
+    }
+
+    pub(super) fn update_nodes(&mut self) {
+        let nodes = self.objects.nodes.list();
+        let serving = ingress::serving_nodes(nodes.iter().map(|node| &**node));
+        self.place = serving.iter().position(|name| *name == self.node);
+        let own = nodes.iter().find(|node| node.name() == self.node);
+        self.addresses = own.map(|node| addresses(node)).unwrap_or_default();
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.place.is_some()
+    }
+
+    /// Opens these ports, except a shared one that a Service had before `since`.
+    pub(super) fn open(
+        &mut self,
+        wanted: &BTreeSet<Port>,
+        since: Option<Timestamp>,
+        ingresses: &Ingresses,
+    ) {
+        self.open.clone_from(wanted);
+        for port in [Port::Http, Port::Https].into_iter().filter(|port| wanted.contains(port)) {
+            let Some(number) = self.ports.number(port) else { continue };
+            let services = self.objects.services.list();
+            if let Some(holder) = services.iter().find(|one| holders::holds(one, number, since)) {
+                self.open.remove(&port);
+                self.report_holder(number, &ObjectKey::from_object(&**holder), ingresses);
+            }
+        }
+        self.ports.open(&self.open, &self.addresses);
+    }
+
+    fn report_holder(&self, port: u16, holder: &ObjectKey, ingresses: &Ingresses) {
+        let message = format!(
+            "port {port} of the nodes belongs to Service {holder}; set the ingressClassName of the \
+             controller behind it, or give the nodes other Ingress ports"
+        );
+        ingresses.served().for_each(|one| self.report(&*one, "PortInUse", &message));
+    }
+
+    /// Tells the Ingresses that name a Secret why it cannot be used. Gateways have a condition.
+    pub(super) fn report_invalid(&self, secret: &ObjectKey, reason: &str, ingresses: &Ingresses) {
+        let message = format!(
+            "Secret {:?} cannot be used: {reason}; its hosts get its last valid certificate, or a \
+             self-signed one",
+            secret.name
+        );
+        self.report_users(secret, "InvalidCertificate", &message, ingresses);
+    }
+
+    /// Tells the Ingresses that name a Secret or ConfigMap.
+    pub(super) fn report_users(
+        &self,
+        key: &ObjectKey,
+        reason: &str,
+        message: &str,
+        ingresses: &Ingresses,
+    ) {
+        for one in ingresses.served().filter(|one| one.namespace() == key.namespace) {
+            if secrets(&one).chain(config_maps(&one)).any(|name| name == key.name) {
+                self.report(&*one, reason, message);
+            }
+        }
+    }
+
+    fn report(&self, object: &impl Object, reason: &str, message: &str) {
+        if self.place == Some(0) {
+            self.events.record(Regarding::object(object), EventType::Warning, reason, message);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn port_numbers(&self) -> Vec<u16> {
+        self.open.iter().filter_map(|port| self.ports.number(*port)).collect()
+    }
+}

@@ -1,0 +1,111 @@
+//! The Secrets, certificates and ConfigMaps that the model names.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Client, ObjectKey};
+use rustls::sign::CertifiedKey;
+
+use crate::{
+    certificates,
+    contents::Contents,
+    metrics,
+    observed::{Changes, Input},
+};
+
+/// It watches and records what it is asked for.
+pub(crate) struct Material {
+    secrets: Contents<Secret>,
+    config_maps: Contents<ConfigMap>,
+    certificates: HashMap<ObjectKey, ReadSecret>,
+    /// Secrets that were found invalid since the last report, with the reasons.
+    pub(crate) invalid: Vec<(ObjectKey, String)>,
+    pub(crate) used: Vec<Input>,
+}
+
+/// A Secret with what was read from it.
+struct ReadSecret {
+    secret: Arc<Secret>,
+    certificate: Option<Arc<CertifiedKey>>,
+}
+
+impl Material {
+    pub(crate) fn new(client: &Client, changes: &Arc<Changes>, tasks: &Tasks) -> Material {
+        let wake = |input: fn(ObjectKey) -> Input| {
+            let changes = changes.clone();
+            move |key: &ObjectKey| changes.input(input(key.clone()))
+        };
+        Material {
+            secrets: Contents::new(client.clone(), tasks.clone(), wake(Input::Secret)),
+            config_maps: Contents::new(client.clone(), tasks.clone(), wake(Input::ConfigMap)),
+            certificates: HashMap::new(),
+            invalid: Vec::new(),
+            used: Vec::new(),
+        }
+    }
+
+    pub(crate) fn secret(&mut self, key: &ObjectKey) -> Option<Arc<Secret>> {
+        self.used.push(Input::Secret(key.clone()));
+        self.secrets.get(key)
+    }
+
+    pub(crate) fn config_map(&mut self, key: &ObjectKey) -> Option<Arc<ConfigMap>> {
+        self.used.push(Input::ConfigMap(key.clone()));
+        self.config_maps.get(key)
+    }
+
+    /// Starts the watches of objects that will be asked for.
+    pub(crate) fn prefetch(&mut self, secrets: &[ObjectKey], config_maps: &[ObjectKey]) {
+        secrets.iter().for_each(|key| drop(self.secrets.get(key)));
+        config_maps.iter().for_each(|key| drop(self.config_maps.get(key)));
+    }
+
+    /// The last valid certificate of a Secret: a mistake in a new version does not end the service.
+    pub(crate) fn certificate(&mut self, key: &ObjectKey) -> Option<Arc<CertifiedKey>> {
+        let Some(secret) = self.secret(key) else {
+            self.certificates.remove(key);
+            metrics::certificate_expiry(key, None);
+            return None;
+        };
+        let known = self.certificates.get(key);
+        let former = known.and_then(|known| known.certificate.clone());
+        if known.is_some_and(|known| Arc::ptr_eq(&known.secret, &secret)) {
+            return former;
+        }
+        let (certificate, expiry) = match certificates::read(&secret) {
+            Ok((certificate, expiry)) => (Some(certificate), expiry),
+            Err(error) => {
+                self.invalid.push((key.clone(), error.to_string()));
+                (former, None)
+            }
+        };
+        metrics::certificate_expiry(key, expiry);
+        let read = ReadSecret { secret, certificate: certificate.clone() };
+        self.certificates.insert(key.clone(), read);
+        certificate
+    }
+
+    pub(crate) fn retain(&mut self, needed: &HashSet<&Input>) {
+        let has_secret = |key: &ObjectKey| needed.contains(&Input::Secret(key.clone()));
+        self.secrets.retain(has_secret);
+        self.config_maps.retain(|key| needed.contains(&Input::ConfigMap(key.clone())));
+        for (key, _) in self.certificates.extract_if(|key, _| !has_secret(key)) {
+            metrics::certificate_expiry(&key, None);
+        }
+    }
+
+    /// Whether each Secret and ConfigMap was read, does not exist, or was awaited for `patience`.
+    pub(crate) fn is_answered(&self, patience: Duration) -> bool {
+        self.secrets.are_answered(patience) && self.config_maps.are_answered(patience)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_passed(&self, revision: u64) -> bool {
+        self.secrets.has_passed(revision) && self.config_maps.has_passed(revision)
+    }
+}

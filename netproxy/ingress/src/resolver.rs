@@ -1,0 +1,138 @@
+//! From the keys of the model to what requests use: backends, certificates, Secrets and ConfigMaps.
+//!
+//! It records what it is asked for, so that only what has used an object is built again.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::{Arc, Weak},
+};
+
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Client, ObjectKey};
+use kontiki_routing::{BackendKey, Source, access::Access};
+
+use crate::{
+    access::{Gate, Gates},
+    backend::Backend,
+    connection::Connector,
+    endpoints,
+    material::Material,
+    metrics::{Labels, Requests},
+    observed::{Changes, Input},
+    usage::Usage,
+};
+
+pub(crate) struct Resolver {
+    changes: Arc<Changes>,
+    usage: Arc<Usage>,
+    pub(crate) material: Material,
+    /// By Service.
+    backends: HashMap<ObjectKey, Vec<Known>>,
+    metrics: HashMap<Labels, Arc<Requests>>,
+    pub(crate) gates: Gates,
+}
+
+/// A backend, which follows its endpoints for as long as a route or a request has it.
+struct Known {
+    key: BackendKey,
+    backend: Weak<Backend>,
+    /// What its TLS was made from; `None` once that has changed.
+    inputs: Option<Box<[Input]>>,
+}
+
+impl Resolver {
+    pub(crate) fn new(
+        client: &Client,
+        changes: Arc<Changes>,
+        usage: Arc<Usage>,
+        tasks: &Tasks,
+    ) -> Resolver {
+        Resolver {
+            material: Material::new(client, &changes, tasks),
+            changes,
+            usage,
+            backends: HashMap::new(),
+            metrics: HashMap::new(),
+            gates: Gates::default(),
+        }
+    }
+
+    /// Routes with the same key share a backend, and with it the connections to pods.
+    pub(crate) fn backend(&mut self, key: &BackendKey) -> Arc<Backend> {
+        for known in self.backends.get(&key.service).into_iter().flatten() {
+            if known.key == *key
+                && let (Some(backend), Some(inputs)) = (known.backend.upgrade(), &known.inputs)
+            {
+                self.material.used.extend_from_slice(inputs);
+                return backend;
+            }
+        }
+        let before = self.material.used.len();
+        let backend = Arc::new(Backend::new(match &key.tls {
+            Some(tls) => Connector::with_tls(key.protocol, tls, &mut self.material),
+            None => Connector::new(key.protocol),
+        }));
+        self.update_backend(key, &backend);
+        let inputs = Some(self.material.used[before..].into());
+        let all = self.backends.entry(key.service.clone()).or_default();
+        all.reserve_exact(1);
+        all.push(Known { key: key.clone(), backend: Arc::downgrade(&backend), inputs });
+        backend
+    }
+
+    pub(crate) fn metrics(&mut self, source: &Source, service: &str) -> Arc<Requests> {
+        let known = self.metrics.entry(Labels::new(source, service));
+        known.or_insert_with_key(|labels| Arc::new(Requests::new(labels.clone()))).clone()
+    }
+
+    pub(crate) fn gate(&mut self, access: &Arc<Access>) -> Arc<Gate> {
+        self.gates.gate(access, &mut self.material)
+    }
+
+    /// What it was asked for since the last call.
+    pub(crate) fn take_used(&mut self) -> Vec<Input> {
+        std::mem::take(&mut self.material.used)
+    }
+
+    pub(crate) fn update_endpoints(&self, service: &ObjectKey) {
+        for known in self.backends.get(service).into_iter().flatten() {
+            if let Some(backend) = known.backend.upgrade() {
+                self.update_backend(&known.key, &backend);
+            }
+        }
+    }
+
+    fn update_backend(&self, key: &BackendKey, backend: &Backend) {
+        let addresses = endpoints::addresses(&self.changes.slices(&key.service), &key.port);
+        self.usage.add(&backend.update(&addresses));
+    }
+
+    /// Backends whose TLS comes from these objects are not given out again.
+    pub(crate) fn invalidate(&mut self, changed: &BTreeSet<Input>) {
+        self.invalidate_if(|input| changed.contains(input));
+    }
+
+    fn invalidate_if(&mut self, is_stale: impl Fn(&Input) -> bool) {
+        for known in self.backends.values_mut().flatten() {
+            known.inputs.take_if(|inputs| inputs.iter().any(&is_stale));
+        }
+    }
+
+    /// Ends the watches of all other Secrets and ConfigMaps.
+    pub(crate) fn retain<'a>(&mut self, inputs: impl Iterator<Item = &'a Input>) {
+        let needed: HashSet<&Input> = inputs.filter(|input| input.is_content()).collect();
+        self.material.retain(&needed);
+        self.invalidate_if(|input| !needed.contains(input));
+    }
+
+    /// Closes idle connections to pods, and forgets what no route or request has any more.
+    pub(crate) fn sweep(&mut self) {
+        self.backends.retain(|_, all| {
+            all.retain(|known| known.backend.upgrade().inspect(|one| one.close_idle()).is_some());
+            !all.is_empty()
+        });
+        self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);
+        self.gates.sweep();
+        self.usage.forget_unused();
+    }
+}
