@@ -1,6 +1,7 @@
-//! The Ingress compared with nginx. Each proxy has the first core; the client, h2load, and the pod,
-//! another nginx, share the second. The proxies take turns; each figure is the median of its rounds.
+//! The proxy compared with nginx and Traefik. Each proxy has the first core; the client, h2load, and the
+//! pod, another nginx, share the second. The proxies take turns; each figure is the median of its rounds.
 
+mod routes;
 mod servers;
 
 use std::{
@@ -25,6 +26,15 @@ pub struct IngressArgs {
     /// The program kontiki-ingress-serve
     #[arg(long)]
     pub proxy: PathBuf,
+    /// Another build of kontiki-ingress-serve to compare requests with
+    #[arg(long)]
+    pub baseline: Option<PathBuf>,
+    /// The program traefik, to compare with it too
+    #[arg(long)]
+    pub traefik: Option<PathBuf>,
+    /// How many routes exist when new ones are added
+    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub routes: u32,
     /// How often each case is measured
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
@@ -57,18 +67,33 @@ const CASES: &[Case] = &[
 const FIGURES: [(&str, &str); 4] =
     [("request_rate", "/s"), ("requests_per_cpu_second", ""), ("p99", "ms"), ("peak_rss", "MiB")];
 
-/// Measures both proxies, and prints a table and a line of JSON for each.
+/// Measures all proxies, and prints a table and a line of JSON for each.
 pub async fn run(args: &IngressArgs) -> Result<()> {
     // The servers inherit the limit.
     kontiki_base::open_files::raise()?;
     let directory = tempfile::tempdir()?;
     let directory = directory.path();
     let pod = Server::pod(directory).await?;
-    let mut reports = ["kontiki", "nginx"].map(|name| (name.to_owned(), Report::new(name)));
+    let others = [("traefik", &args.traefik), ("baseline", &args.baseline)];
+    let others = others.into_iter().filter(|(_, program)| program.is_some()).map(|(name, _)| name);
+    let names = ["kontiki", "nginx"].into_iter().chain(others);
+    let mut reports: Vec<_> = names.map(|name| (name.to_owned(), Report::new(name))).collect();
     for case in CASES.iter().filter(|case| case.name.contains(&args.filter)) {
-        let proxies =
-            [Server::ours(&args.proxy, &pod).await?, Server::nginx(directory, &pod).await?];
-        let mut rounds = [Vec::new(), Vec::new()];
+        let mut proxies = vec![
+            Server::ours(&args.proxy, Some(&pod)).await?,
+            Server::nginx(directory, &pod).await?,
+        ];
+        if let Some(program) = &args.traefik {
+            let all = ["PathPrefix(`/`)".to_owned()];
+            servers::route_traefik(directory, &pod, &all, true)?;
+            let traefik = Server::traefik(program, directory).await?;
+            traefik.serves("any.example").await?;
+            proxies.push(traefik);
+        }
+        if let Some(program) = &args.baseline {
+            proxies.push(Server::ours(program, Some(&pod)).await?);
+        }
+        let mut rounds = vec![Vec::new(); proxies.len()];
         for _ in 0..args.rounds {
             for (proxy, rounds) in proxies.iter().zip(&mut rounds) {
                 rounds.push(measure(case, proxy, &directory.join("requests")).await?);
@@ -80,6 +105,9 @@ pub async fn run(args: &IngressArgs) -> Result<()> {
                 report.add(&format!("{}_{name}", case.name), rounds[rounds.len() / 2][index], unit);
             }
         }
+    }
+    if "routes".contains(&args.filter) {
+        routes::run(args, directory, &pod, &mut reports).await?;
     }
     write!(std::io::stderr(), "{}", side_by_side(&reports))?;
     for (_, report) in &reports {

@@ -3,7 +3,7 @@
 //! measured.
 //!
 //! [`api`] measures requests, lists and watches, [`custom`] those of custom resources, and
-//! [`admission`] what policies add. [`ingress`] compares the Ingress with nginx.
+//! [`admission`] what policies add. [`ingress`] compares the Ingress with nginx and Traefik.
 //! [`schedule`] measures a scheduler and [`workloads`] controllers, with [`nodes`] that exist only
 //! as objects; [`kubelets`] report their pods. Each simulated client has its own [`connection`].
 //! Results are in a [`report`]. [`store`] measures a store by etcd's API, [`tunnels`] what idle

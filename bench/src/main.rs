@@ -67,7 +67,7 @@ enum Verb {
     },
     /// What a cluster without pods writes to the device of a server; needs root
     Idle(IdleArgs),
-    /// Requests per second, latency and memory of the Ingress compared with nginx
+    /// Requests per second, latency and memory of the Ingress compared with nginx and Traefik
     Ingress(IngressArgs),
     /// What an agent adds to the start of a pod, and its memory; needs root
     Node {
