@@ -45,8 +45,12 @@ pub(crate) fn start(
         .name("tunnels".to_owned())
         .spawn(move || drop(end.send(run(service, heartbeats, servers, group))))
         .context("cannot start the thread of the tunnels")?;
+    let progress = identity.heartbeats.clone().follow_runtime();
     tasks.spawn(TUNNELS, async move {
-        ended.await.unwrap_or_else(|_| Err(io::Error::other("its thread panicked")))
+        tokio::select! { biased;
+            ended = ended => ended.unwrap_or_else(|_| Err(io::Error::other("its thread panicked"))),
+            () = progress => Ok(()),
+        }
     });
     Ok(())
 }

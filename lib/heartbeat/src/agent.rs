@@ -1,6 +1,7 @@
 //! The agent's side: probes its peers, and sends the results to every server as its heartbeat.
 
 mod answers;
+mod progress;
 
 use std::{
     collections::VecDeque,
@@ -13,7 +14,7 @@ use kontiki_base::tunnel::{Channel, ChannelError, Channels};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
-use self::answers::Answers;
+use self::{answers::Answers, progress::Progress};
 use crate::{
     fencing::{BootTime, Collector, Deadlines},
     probe::Prober,
@@ -32,6 +33,7 @@ pub struct Heartbeats {
     latest: watch::Sender<Heartbeat>,
     answers: Arc<Mutex<Answers>>,
     promises: Collector,
+    progress: Progress,
     answered: watch::Sender<bool>,
     recipients: watch::Sender<Vec<String>>,
 }
@@ -43,6 +45,7 @@ impl Heartbeats {
             latest: watch::Sender::new(Heartbeat { address, is_server, echoes: Vec::new() }),
             answers: Arc::default(),
             promises: Collector::default(),
+            progress: Progress::default(),
             answered: watch::Sender::new(false),
             recipients: watch::Sender::default(),
         }
@@ -61,6 +64,11 @@ impl Heartbeats {
     /// `host:port` of the servers and witnesses, to which the agent has to keep tunnels.
     pub fn recipients(&self) -> watch::Receiver<Vec<String>> {
         self.recipients.subscribe()
+    }
+
+    /// Never ends. Once begun, heartbeats pause whenever the runtime that polls this hangs.
+    pub async fn follow_runtime(self) {
+        self.progress.mark_periodically().await;
     }
 
     /// Adds the channel of heartbeats to an agent's.
@@ -103,6 +111,9 @@ impl Heartbeats {
         loop {
             tokio::select! { biased;
                 _ = latest.changed(), if unanswered.len() < UNANSWERED_MAX => {
+                    if self.progress.has_stalled() {
+                        continue;
+                    }
                     let heartbeat = latest.borrow_and_update().clone();
                     unanswered.push_back(BootTime::now());
                     channel.sender.send(&heartbeat).await?;
