@@ -39,25 +39,20 @@ pub(crate) const TOO_COSTLY: ErrorResponse = ErrorResponse(
     "the request is too long for the regular expressions of its host",
 );
 
-/// Turns the head of an error into a status of gRPC if the client speaks that, and tells whether it
-/// did. Clients derive the right code from other errors themselves.
+/// Turns the head of an error 500 into UNAVAILABLE, as Gateway API demands, if the client speaks gRPC,
+/// and tells whether it did. Clients derive the right code from other errors themselves.
 pub(crate) fn to_grpc<B>(request: &Parts, response: &mut Response<B>) -> bool {
     const GRPC: &str = "application/grpc";
-    let (code, message) = match response.status().as_u16() {
-        404 => ("12", "no route has this host and method"),
-        500 => ("14", NO_BACKEND.1),
-        502..=504 => ("14", response.status().canonical_reason().unwrap_or_default()),
-        _ => return false,
-    };
+    const UNAVAILABLE: &str = "14";
     let kind = request.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    if request.version != Version::HTTP_2
+    if response.status() != StatusCode::INTERNAL_SERVER_ERROR
+        || request.version != Version::HTTP_2
         || kind.and_then(|kind| kind.split(['+', ';']).next()) != Some(GRPC)
     {
         return false;
     }
     *response.status_mut() = StatusCode::OK;
-    for (name, value) in [("content-type", GRPC), ("grpc-status", code), ("grpc-message", message)]
-    {
+    for (name, value) in [("content-type", GRPC), ("grpc-status", UNAVAILABLE)] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     true

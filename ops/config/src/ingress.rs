@@ -23,7 +23,7 @@ settings! {
         ingress_trusted_proxies: Vec<String>, "CIDRS", prose "none";
         /// Load balancers in front of Ingress whose connections begin with a PROXY protocol header
         ingress_proxy_protocol_from: Vec<String>, "CIDRS", prose "none";
-        /// Let Ingresses and routes use Services of type ExternalName as backends
+        /// Let Ingresses use Services of type ExternalName as backends
         ingress_external_names: bool;
     }
 }

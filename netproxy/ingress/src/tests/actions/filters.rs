@@ -149,12 +149,11 @@ async fn grpc_calls_are_filtered_and_fail_with_codes_of_grpc() {
         let head = Request::post(format!("http://shop.example/{service}/Add"));
         head.header("content-type", "application/grpc+proto").body("message".to_owned()).unwrap()
     };
-    for (service, code) in [("shop.Cart", "14"), ("shop.Other", "12")] {
-        let response = client.send_request(call(service)).await.unwrap();
-        assert_eq!(response.status(), 200);
-        assert_eq!(response.headers()["grpc-status"], code);
-        assert!(response.is_end_stream());
-    }
+    let response = client.send_request(call("shop.Cart")).await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert_eq!(response.headers()["grpc-status"], "14");
+    assert!(response.is_end_stream());
+    assert_eq!(client.send_request(call("shop.Other")).await.unwrap().status(), 404);
     let set = request_headers(&json!({"set": [{"name": "a", "value": "1"}]}));
     route(&world, "GRPCRoute", json!({"filters": [set], "backendRefs": [backend("web")]})).await;
     let text = read(client.send_request(call("shop.Cart")).await.unwrap()).await.unwrap().2;
