@@ -8,7 +8,7 @@ use k8s_openapi::api::{
 };
 use kontiki_api::load_balancer::{ADDRESSES_ANNOTATION, FROM_NODES, FROM_POOL};
 
-use super::types::{Frontend, LocalNode, Port, Protocol};
+use super::types::{Backend, ClientScope, Frontend, LocalNode, Port, Protocol, Route};
 
 /// Whether the load balancer of a service has the addresses of the nodes.
 pub fn uses_node_addresses(service: &Service) -> bool {
@@ -94,4 +94,18 @@ pub(super) fn is_gateway_port(
     let Frontend::NodePort { protocol, port, .. } = frontend else { return false };
     spec.selector.iter().flatten().next().is_none()
         && slices.iter().any(|slice| is_own_endpoint(slice, (protocol, port), here))
+}
+
+/// At the node's own `addresses`, the policy `Local` applies to clients in the cluster too while it
+/// leads to an endpoint. Pods of other nodes arrive there with their own address, so the response of
+/// an endpoint elsewhere would not return through this node.
+pub(super) fn prefer_local(routes: &mut Vec<Route>, addresses: &[IpAddr]) {
+    let is_served_here = |route: &&Route| {
+        route.scope == ClientScope::All
+            && matches!(route.backend, Backend::Endpoints { .. })
+            && matches!(route.frontend, Frontend::Address { address, .. } if addresses.contains(&address))
+    };
+    let served: Vec<Frontend> =
+        routes.iter().filter(is_served_here).map(|one| one.frontend).collect();
+    routes.retain(|route| route.scope == ClientScope::All || !served.contains(&route.frontend));
 }

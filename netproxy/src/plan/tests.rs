@@ -164,6 +164,15 @@ const ROWS: &[(&str, &str, &[&str])] = &[
             "cluster: 192.0.2.7 tcp 80 -> 198.51.100.11:8080,198.51.100.12:8080 masquerade Never",
         ],
     ),
+    // Pods of other nodes come to this node's address, and need their response from here.
+    (
+        "ip=10.43.0.1 etp=Local from=nodes lb=198.51.100.12",
+        "10.42.1.2@n1 10.42.2.2@n2",
+        &[
+            "10.43.0.1 tcp 80 -> 10.42.1.2:8080,10.42.2.2:8080 masquerade OutsideCluster",
+            "198.51.100.11 tcp 80 -> 10.42.1.2:8080 masquerade Never",
+        ],
+    ),
     // Without local endpoints, packets of external clients are dropped, not rejected.
     (
         "ip=10.43.0.1 nodeport=30080 etp=Local",

@@ -285,7 +285,9 @@ fn hooks(text: &mut String, networks: &Networks) {
         base_chain("nat-postrouting", "nat", "postrouting", "srcnat", &masquerades(networks)),
         base_chain("filter-input", "filter", "input", "-110", &new),
         base_chain("filter-forward", "filter", "forward", "-110", &new),
-        base_chain("filter-output", "filter", "output", "-110", &[check, new].concat()),
+        base_chain("filter-output", "filter", "output", "-110", &check),
+        // After nat, or the node's own connections would be refused although they have a route.
+        base_chain("filter-output-post-dnat", "filter", "output", "-90", &new),
     ];
     let _ = writeln!(text, "{}", parts.join("\n"));
 }

@@ -86,7 +86,9 @@ fn local_traffic_policy_preserves_client_address() {
         world.apply("web", &local, &["10.42.0.4@elsewhere"]);
         let refused = world.ask("outside", NODE_PORT).expect_err("no endpoint here");
         assert_eq!(refused.kind(), std::io::ErrorKind::TimedOut, "others may still have one");
-        assert_eq!(pods(&world.ask_many("pod1", NODE_PORT, 5)), ["pod3"]);
+        for from in ["pod1", "node"] {
+            assert_eq!(pods(&world.ask_many(from, NODE_PORT, 5)), ["pod3"], "from {from}");
+        }
     });
 }
 

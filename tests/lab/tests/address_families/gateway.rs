@@ -68,9 +68,10 @@ impl Fixture {
         for to in ["::10.99.0.202:", "::[fd99::202]:"] {
             let curl = ["curl", "-sSfm2", "--noproxy", "*", "--cacert", &roots, "--connect-to", to];
             let curl = [&curl[..], &["https://shop.example/hostname"][..]].concat();
-            let answer =
-                cluster.eventually_blocking(to, STEP_MAX, || cluster.lab().lan().run(&curl))?;
-            ensure!(answer.trim() == "web", "{to}: {answer}");
+            for client in [cluster.lab().lan(), cluster.lab().host(&cluster.workers()[0])?] {
+                let answer = cluster.eventually_blocking(to, STEP_MAX, || client.run(&curl))?;
+                ensure!(answer.trim() == "web", "{to}: {answer}");
+            }
         }
         cluster.kontiki(&["delete", "gateways", "edge"])?;
         cluster.eventually_blocking("the Gateway's Service is gone", STEP_MAX, || {
