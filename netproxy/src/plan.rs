@@ -46,7 +46,7 @@ pub fn routes(service: &Service, slices: &[Arc<EndpointSlice>], here: LocalNode<
     let in_use = ports_in_use(service, slices, here);
     routes.retain(|route| !balancer::is_at_port_in_use(route.frontend, &in_use, here));
     routes.retain(|route| !balancer::is_gateway_port(route.frontend, spec, slices, here));
-    if balancer::uses_node_addresses(service) {
+    if uses_node_addresses(service) {
         balancer::prefer_local(&mut routes, &balancer);
     }
     for route in &mut routes {

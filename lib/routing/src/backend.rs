@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kontiki_client::ObjectKey;
 
-use crate::listener::BackendTls;
+use crate::backend_tls::BackendTls;
 
 /// A port of a Service. Routes with equal keys share connections.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

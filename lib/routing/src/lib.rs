@@ -6,6 +6,7 @@
 pub mod access;
 pub mod action;
 mod backend;
+pub mod backend_tls;
 pub mod challenges;
 mod hosts;
 pub mod listener;

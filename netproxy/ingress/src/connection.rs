@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kontiki_base::tls::{self, insecure};
 use kontiki_routing::{
     action::Protocol,
-    listener::{Authorities, BackendTls, TlsVersion, Verification},
+    backend_tls::{Authorities, BackendTls, TlsVersion, Verification},
 };
 use rustls::{
     ClientConfig, RootCertStore,

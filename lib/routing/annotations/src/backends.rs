@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kontiki_api::ingress;
 use kontiki_routing::{
     BackendKey, Host, ObjectKey, Protocol,
-    listener::{Authorities, BackendTls, SubjectName, TlsVersion, Verification},
+    backend_tls::{Authorities, BackendTls, SubjectName, TlsVersion, Verification},
 };
 
 use crate::{reader::Reader, values};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
-use kontiki_routing::{BackendKey, Protocol, action::Destination, listener};
+use kontiki_routing::{
+    BackendKey, Protocol, action::Destination, backend_tls::BackendTls, listener,
+};
 
 use crate::{
     cluster::{self, Cluster},
@@ -115,11 +117,7 @@ impl<'a> Backends<'a> {
         })
     }
 
-    fn tls(
-        &self,
-        service: &ObjectKey,
-        port: &str,
-    ) -> Result<Option<listener::BackendTls>, Problem> {
+    fn tls(&self, service: &ObjectKey, port: &str) -> Result<Option<BackendTls>, Problem> {
         let Some(policy) = self.gateways.policies.find(service, port) else { return Ok(None) };
         let unmet = |why: &str| {
             let message = format!("BackendTLSPolicy {} of Service {service}: {why}", policy.name());
@@ -134,7 +132,7 @@ impl<'a> Backends<'a> {
             }
         };
         let tls = policies::tls(policy).map_err(|problem| unmet(&problem.message))?;
-        Ok(Some(listener::BackendTls { client_certificate, ..tls }))
+        Ok(Some(BackendTls { client_certificate, ..tls }))
     }
 
     /// For streams it only says whether there is TLS.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
-use kontiki_routing::listener::{Authorities, BackendTls, SubjectName, Verification};
+use kontiki_routing::backend_tls::{Authorities, BackendTls, SubjectName, Verification};
 
 use crate::{
     cluster::oldest_first,

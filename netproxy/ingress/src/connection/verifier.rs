@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use kontiki_base::tls::{self, ChainVerifier, Roots};
-use kontiki_routing::listener::SubjectName;
+use kontiki_routing::backend_tls::SubjectName;
 use rustls::{
     CertificateError, OtherError, RootCertStore,
     pki_types::{CertificateDer, ServerName, UnixTime},

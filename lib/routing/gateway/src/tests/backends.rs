@@ -3,7 +3,7 @@
 use kontiki_routing::{
     BackendKey, Protocol,
     action::Destination,
-    listener::{Authorities, SubjectName},
+    backend_tls::{Authorities, SubjectName},
 };
 
 use super::world::{World, key, listeners, unusual, yaml};

@@ -1,0 +1,63 @@
+//! TLS from the proxy to a backend.
+
+use kontiki_client::ObjectKey;
+
+/// TLS to a backend. The default verifies nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct BackendTls {
+    /// The name that is sent in the handshake.
+    pub server_name: Option<String>,
+    pub verification: Option<Verification>,
+    /// A Secret with the proxy's certificate. One that has only `ca.crt` stands for none.
+    pub client_certificate: Option<ObjectKey>,
+    /// Otherwise both versions are offered.
+    pub only_version: Option<TlsVersion>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum TlsVersion {
+    Tls12,
+    Tls13,
+}
+
+/// Which certificates of a backend are accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Verification {
+    pub authorities: Authorities,
+    /// The certificate needs one of these.
+    pub names: Vec<SubjectName>,
+    /// How many intermediate authorities there may be.
+    pub depth: Option<usize>,
+}
+
+/// Where trusted authorities come from. Objects have them in `ca.crt`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Authorities {
+    System,
+    ConfigMaps(Vec<ObjectKey>),
+    Secret(ObjectKey),
+}
+
+/// A subject alternative name.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum SubjectName {
+    Dns(String),
+    Uri(String),
+}
+
+impl BackendTls {
+    pub fn secrets(&self) -> impl Iterator<Item = &ObjectKey> {
+        let authorities = match &self.verification {
+            Some(Verification { authorities: Authorities::Secret(key), .. }) => Some(key),
+            _ => None,
+        };
+        self.client_certificate.iter().chain(authorities)
+    }
+
+    pub fn config_maps(&self) -> &[ObjectKey] {
+        match &self.verification {
+            Some(Verification { authorities: Authorities::ConfigMaps(keys), .. }) => keys,
+            _ => &[],
+        }
+    }
+}
