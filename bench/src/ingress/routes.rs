@@ -55,9 +55,13 @@ pub(super) async fn run(
             }
         };
         tokio::time::sleep(PAUSE).await;
+        let report = &mut reports[report].1;
+        if matches!(source, Source::HttpRoutes | Source::Ingresses) {
+            let services = add_services(&mut proxy, args.routes + args.rounds, pod).await?;
+            report.add(&format!("{case}_rss_of_services"), mebibytes(services), "MiB");
+        }
         add(source, &mut proxy, 0..args.routes, directory, pod).await?;
         proxy.serves(&host(args.routes - 1)).await?;
-        let report = &mut reports[report].1;
         report.add(&format!("{case}_unused_rss"), mebibytes(proxy.process.usage()?.rss), "MiB");
         // A route that has had a request has metrics and a connection to its pod.
         for index in 0..args.routes {
@@ -99,27 +103,53 @@ async fn add(
         Source::Nginx => proxy.reload(directory, pod, &all(host)),
         Source::Traefik => route_traefik(directory, pod, &all(rule), false),
         Source::HttpRoutes | Source::Ingresses => {
-            let input = proxy.child.stdin.as_mut().context("the proxy has no input")?;
-            for (plural, object) in new.flat_map(|index| objects(source, index, pod.http)) {
-                input.write_all(format!("{plural} {object}\n").as_bytes()).await?;
-            }
-            Ok(())
+            send(proxy, new.map(|index| route(source, index))).await
         }
     }
 }
 
-fn objects(source: Source, index: u32, port: u16) -> [(&'static str, Value); 3] {
-    let name = format!("app-{index}");
-    let metadata = json!({
-        "namespace": "default", "name": name, "uid": format!("{index:036}"), "generation": 1,
+/// Returns the memory that Services and their slices take, which a node has without any route too.
+async fn add_services(proxy: &mut Server, count: u32, pod: &Server) -> Result<u64> {
+    let before = proxy.process.usage()?.rss;
+    send(proxy, (0..count).flat_map(|index| service(index, pod.http))).await?;
+    tokio::time::sleep(PAUSE).await;
+    Ok(proxy.process.usage()?.rss.saturating_sub(before))
+}
+
+async fn send(
+    proxy: &mut Server,
+    objects: impl Iterator<Item = (&'static str, Value)>,
+) -> Result<()> {
+    let input = proxy.child.stdin.as_mut().context("the proxy has no input")?;
+    for (plural, object) in objects {
+        input.write_all(format!("{plural} {object}\n").as_bytes()).await?;
+    }
+    Ok(())
+}
+
+fn name(index: u32) -> String {
+    format!("app-{index}")
+}
+
+fn metadata(index: u32) -> Value {
+    json!({
+        "namespace": "default", "name": name(index), "uid": format!("{index:036}"), "generation": 1,
         "resourceVersion": (index + 2).to_string(), "creationTimestamp": "2026-01-01T00:00:00Z",
-    });
-    let service = json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}});
+    })
+}
+
+fn service(index: u32, port: u16) -> [(&'static str, Value); 2] {
+    let service = json!({"metadata": metadata(index), "spec": {"ports": [{"port": 80}]}});
     let mut slice = json!({
-        "metadata": metadata, "addressType": "IPv4", "ports": [{"name": "", "port": port}],
-        "endpoints": [{"addresses": ["127.0.0.1"]}],
+        "metadata": metadata(index), "addressType": "IPv4",
+        "ports": [{"name": "", "port": port}], "endpoints": [{"addresses": ["127.0.0.1"]}],
     });
-    slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": name});
+    slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": name(index)});
+    [("services", service), ("endpointslices", slice)]
+}
+
+fn route(source: Source, index: u32) -> (&'static str, Value) {
+    let name = name(index);
     let (plural, spec) = if source == Source::Ingresses {
         let backend = json!({"service": {"name": name, "port": {"number": 80}}});
         let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
@@ -134,6 +164,5 @@ fn objects(source: Source, index: u32, port: u16) -> [(&'static str, Value); 3] 
             json!([{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "web"}]);
         ("httproutes", json!({"parentRefs": parents, "hostnames": [host(index)], "rules": rules}))
     };
-    let route = json!({"metadata": metadata, "spec": spec});
-    [("services", service), ("endpointslices", slice), (plural, route)]
+    (plural, json!({"metadata": metadata(index), "spec": spec}))
 }

@@ -193,8 +193,13 @@ async fn apply_events<T: Object>(body: Body, store: &Store<T>, path: &str) -> Re
     Ok(())
 }
 
+#[expect(clippy::redundant_clone, reason = "the copy is smaller")]
 fn decode<T: Object>(json: &[u8]) -> Result<T, DecodeError> {
-    T::decode(&without_managers(json))
+    let object = T::decode(&without_managers(json))?;
+    // Every node keeps all of these. Decoded lists have room for at least four items, which is more
+    // than a third of such an object; those of a copy have none to spare.
+    let is_on_all_nodes = matches!(T::RESOURCE, "endpointslices" | "ingresses" | "services");
+    Ok(if is_on_all_nodes { object.clone() } else { object })
 }
 
 /// Applies one event. An object that cannot be decoded is skipped.

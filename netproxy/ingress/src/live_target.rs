@@ -57,7 +57,7 @@ impl LiveTarget {
         let backends = action.backend_keys().map(|key| resolver.backend(key)).collect();
         let shares = action.backends.len() + usize::from(action.canary.is_some());
         let metrics =
-            (0..shares.max(1)).map(|share| resolver.metrics(source, service(&action, share).1));
+            (0..shares.max(1)).map(|share| Requests::for_route(source, service(&action, share).1));
         LiveTarget {
             metrics: metrics.collect(),
             gate: action.access.as_ref().map(|access| resolver.gate(access)),

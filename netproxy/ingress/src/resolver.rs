@@ -9,7 +9,7 @@ use std::{
 
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, ObjectKey};
-use kontiki_routing::{BackendKey, Source, access::Access};
+use kontiki_routing::{BackendKey, access::Access};
 
 use crate::{
     access::{Gate, Gates},
@@ -17,7 +17,7 @@ use crate::{
     connection::Connector,
     endpoints,
     material::Material,
-    metrics::{Labels, Requests},
+    metrics::Requests,
     observed::{Changes, Input},
     usage::Usage,
 };
@@ -28,7 +28,6 @@ pub(crate) struct Resolver {
     pub(crate) material: Material,
     /// By Service.
     backends: HashMap<ObjectKey, Vec<Known>>,
-    metrics: HashMap<Labels, Arc<Requests>>,
     pub(crate) gates: Gates,
 }
 
@@ -52,7 +51,6 @@ impl Resolver {
             changes,
             usage,
             backends: HashMap::new(),
-            metrics: HashMap::new(),
             gates: Gates::default(),
         }
     }
@@ -78,11 +76,6 @@ impl Resolver {
         all.reserve_exact(1);
         all.push(Known { key: key.clone(), backend: Arc::downgrade(&backend), inputs });
         backend
-    }
-
-    pub(crate) fn metrics(&mut self, source: &Source, service: &str) -> Arc<Requests> {
-        let known = self.metrics.entry(Labels::new(source, service));
-        known.or_insert_with_key(|labels| Arc::new(Requests::new(labels.clone()))).clone()
     }
 
     pub(crate) fn gate(&mut self, access: &Arc<Access>) -> Arc<Gate> {
@@ -131,7 +124,7 @@ impl Resolver {
             all.retain(|known| known.backend.upgrade().inspect(|one| one.close_idle()).is_some());
             !all.is_empty()
         });
-        self.metrics.retain(|_, metrics| Arc::strong_count(metrics) > 1);
+        Requests::forget_unused();
         self.gates.sweep();
         self.usage.forget_unused();
     }
