@@ -28,7 +28,7 @@ mod tls;
 mod values;
 
 pub use backends::Sources;
-pub use names::{aliases, hosts};
+pub use names::hosts;
 pub use problems::{conflicts, may_conflict, problems};
 pub use reader::Problem;
 pub use references::{config_maps, default_backend, secrets};

@@ -18,12 +18,6 @@ pub fn hosts(ingress: &Ingress) -> BTreeSet<Host> {
     paths::hosts(ingress).chain(certified.map(|host| Host::parse(host))).chain(others).collect()
 }
 
-/// The hosts that serve the same as the first host of an Ingress.
-pub fn aliases(ingress: &Ingress) -> Vec<Host> {
-    let all = other_names(&mut Reader::new(ingress)).into_iter();
-    all.filter(|other| !other.redirects).map(|other| other.name).collect()
-}
-
 pub(crate) fn tls_sections(ingress: &Ingress) -> impl Iterator<Item = &IngressTLS> {
     ingress.spec.iter().flat_map(|spec| &spec.tls).flatten()
 }

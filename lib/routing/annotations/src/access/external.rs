@@ -10,7 +10,7 @@ use kontiki_routing::{
 };
 
 use super::require;
-use crate::reader::Reader;
+use crate::{reader::Reader, values};
 
 const METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"];
 const DEFAULT_DURATIONS: &str = "200 202 401 5m";
@@ -79,21 +79,18 @@ fn with_return_address(page: &str, parameter: &str) -> String {
 }
 
 fn headers(text: &str) -> Option<Vec<HeaderName>> {
-    let mut names: Vec<HeaderName> =
-        entries(text).map(|name| name.parse().ok().filter(may_change)).collect::<Option<_>>()?;
+    let mut names: Vec<HeaderName> = values::list(text)
+        .map(|name| name.parse().ok().filter(may_change))
+        .collect::<Option<_>>()?;
     names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
     names.dedup();
     Some(names)
 }
 
-fn entries(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
-}
-
 /// Each entry has statuses, 200 if it names none, and then times that add up.
 fn durations(text: &str) -> Option<Vec<(u16, Duration)>> {
     let mut all = Vec::new();
-    for entry in entries(text) {
+    for entry in values::list(text) {
         let status = |word: &str| word.parse().ok().filter(|code| (100..600).contains(code));
         let mut statuses: Vec<u16> = entry.split_whitespace().map_while(status).collect();
         let times = entry.split_whitespace().skip(statuses.len()).map(time);
