@@ -26,6 +26,8 @@ pub struct Options {
     pub service_cidrs: Vec<IpNet>,
     /// Whether nodes serve Ingresses, and so have an IngressClass.
     pub has_ingress: bool,
+    /// Whether nodes provide volumes, and so have a StorageClass.
+    pub has_local_volumes: bool,
     pub node_ports: RangeInclusive<u16>,
     /// Address under which this server is reached, for the `kubernetes` Service.
     pub advertise_address: IpAddr,
@@ -90,6 +92,7 @@ impl Options {
             name: name.to_owned(),
             prefix: crate::storage::DEFAULT_PREFIX.to_owned(),
             has_ingress: true,
+            has_local_volumes: true,
             service_cidrs: vec!["10.43.0.0/16".parse().expect("a range")],
             node_ports: 30000..=32767,
             advertise_address,

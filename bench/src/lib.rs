@@ -8,13 +8,15 @@
 //! as objects; [`kubelets`] report their pods. Each simulated client has its own [`connection`].
 //! Results are in a [`report`]. [`store`] measures a store by etcd's API, [`tunnels`] what idle
 //! tunnels of agents cost, [`scrape`] what metrics cost, and [`node`] an agent with real containers.
-//! [`addresses`] measures how long an address takes to move to another host.
+//! [`addresses`] measures how long an address takes to move to another host, and [`envtest`] the
+//! test suites of operators.
 
 pub mod addresses;
 pub mod admission;
 pub mod api;
 pub mod connection;
 pub mod custom;
+pub mod envtest;
 mod grpc_framing;
 pub mod idle;
 pub mod ingress;

@@ -17,6 +17,7 @@ use kontiki_bench::{
         servers::{self, ServerArgs},
     },
     custom::{self, CustomArgs},
+    envtest::{self, EnvtestArgs},
     idle::{self, IdleArgs},
     ingress::{self, IngressArgs},
     node::{self, NodeArgs},
@@ -65,6 +66,8 @@ enum Verb {
         #[command(flatten)]
         args: CustomArgs,
     },
+    /// The start under envtest, and times and results of Go suites, beside etcd and kube-apiserver
+    Envtest(EnvtestArgs),
     /// What a cluster without pods writes to the device of a server; needs root
     Idle(IdleArgs),
     /// Requests per second, latency and memory of the Ingress compared with nginx and Traefik
@@ -164,6 +167,7 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Custom { target, args } => {
             custom::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
+        Verb::Envtest(args) => envtest::run(&args).await,
         Verb::Idle(args) => idle::run(&args).await,
         Verb::Ingress(args) => ingress::run(&args).await,
         Verb::Node { args } => node::run(&args, &tasks).await?.print(),

@@ -15,6 +15,7 @@ use kontiki_command::{
     output::{Closed, Output},
 };
 use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, uncordon, version};
+use kontiki_envtest as envtest;
 use kontiki_explain::{plan, why};
 use kontiki_host::{doctor, reset, support, tools};
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
@@ -89,6 +90,14 @@ enum Verb {
     Ctr(tools::Arguments),
     /// Run the host's crictl with this node's containerd
     Crictl(tools::Arguments),
+    /// Fill a folder for KUBEBUILDER_ASSETS, so that the tests of operators run on Kontiki
+    Envtest(envtest::assets::Arguments),
+    /// Stand in for etcd under envtest
+    #[command(hide = true)]
+    EnvtestEtcd(envtest::etcd::Arguments),
+    /// Stand in for kube-apiserver under envtest
+    #[command(hide = true)]
+    EnvtestKubeApiserver(Box<envtest::apiserver::Arguments>),
     /// Print the versions of this binary and of the server
     Version(version::Arguments),
     /// Print a completion script for a shell
@@ -149,6 +158,9 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Kubectl(arguments) => tools::kubectl(&arguments),
         Verb::Ctr(arguments) => tools::ctr(&arguments),
         Verb::Crictl(arguments) => tools::crictl(&arguments),
+        Verb::Envtest(arguments) => done(envtest::assets::run(&arguments)),
+        Verb::EnvtestEtcd(arguments) => done(block_on(envtest::etcd::run(arguments))),
+        Verb::EnvtestKubeApiserver(arguments) => done(envtest::apiserver::run(&arguments)),
         Verb::Version(arguments) => done(block_on(version::run(arguments))),
         Verb::Completions(arguments) => done(completions::run(&arguments)),
         Verb::ManPages(arguments) => done(man_pages::run(&arguments)),

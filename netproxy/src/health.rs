@@ -1,7 +1,7 @@
 //! `/healthz`, `/livez` and `/metrics` on kube-proxy's health port, and the health checks of load
 //! balancers for services ([`services`]).
 
-mod http;
+pub mod http;
 pub mod metrics;
 pub mod services;
 

@@ -5,6 +5,7 @@
 
 pub mod cluster;
 pub mod command;
+pub mod envtest;
 pub mod etcd;
 pub mod etcdctl;
 pub mod server;

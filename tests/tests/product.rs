@@ -5,6 +5,7 @@ mod bad_input;
 mod controllers;
 mod custom_scale;
 mod demonstration;
+mod envtest;
 mod informers;
 mod manifests;
 mod node_names;

@@ -48,7 +48,7 @@ fn measure(product: &Path, arguments: &[String]) -> Result<()> {
             run_command(generator().args(arguments).arg("--proxy").arg(proxy))
         }
         Some(("store", rest)) => run_command(generator().args(store_arguments(rest, &path))),
-        Some((verb @ ("addresses" | "api" | "idle" | "node"), rest)) => {
+        Some((verb @ ("addresses" | "api" | "envtest" | "idle" | "node"), rest)) => {
             run_command(generator().args(with_product(verb, rest, &path)))
         }
         Some(("admission" | "custom" | "workloads", _)) if !names_target(arguments) => {

@@ -28,7 +28,9 @@ pub(super) fn all(
     }
     all.push(("networking.k8s.io", "servicecidrs", service_range(options)));
     all.extend(authentication_reader());
-    all.push(("storage.k8s.io", "storageclasses", storage_class(default_class)));
+    if options.has_local_volumes {
+        all.push(("storage.k8s.io", "storageclasses", storage_class(default_class)));
+    }
     if options.has_ingress {
         all.push(("networking.k8s.io", "ingressclasses", ingress_class(!has_ingress)));
     }

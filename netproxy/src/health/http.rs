@@ -21,10 +21,10 @@ const CONNECTIONS_MAX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(90);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-pub(super) type HealthResponse = Response<Full<Bytes>>;
+pub type HealthResponse = Response<Full<Bytes>>;
 
 /// Serves requests until cancelled.
-pub(super) async fn serve(
+pub async fn serve(
     listener: &TcpListener,
     tasks: &Tasks,
     answer: impl Fn(&str) -> HealthResponse + Clone + Send + Sync + 'static,
@@ -57,7 +57,7 @@ pub(super) async fn serve(
 }
 
 /// A response with this content type.
-pub(super) fn response(status: StatusCode, kind: &'static str, text: String) -> HealthResponse {
+pub fn response(status: StatusCode, kind: &'static str, text: String) -> HealthResponse {
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));

@@ -16,6 +16,7 @@ mod common;
 mod components;
 #[cfg(test)]
 mod defaults;
+mod envtest;
 mod eviction;
 mod ingress;
 mod layers;
@@ -35,6 +36,7 @@ mod worker;
 pub use cluster::{CLUSTER_ATTACHMENT, ClusterSettings};
 pub use common::{AgentSettings, Common, CommonSettings, agent, node_name};
 pub use components::Component;
+pub use envtest::EnvtestSettings;
 pub use layers::read as read_layers;
 pub use logging::start_logging;
 pub use network::{PortRange, is_subdomain, nth_address};

@@ -10,7 +10,7 @@ use crate::common::CommonSettings;
 const OPENRAFT_LOG: &str = "openraft=error,openraft::core::heartbeat=off";
 
 /// The given filter, with openraft's warnings off unless it names openraft.
-fn log_filter(filter: &str) -> String {
+pub(crate) fn log_filter(filter: &str) -> String {
     if filter.contains("openraft") {
         return filter.to_owned();
     }

@@ -1,0 +1,27 @@
+//! Turns the syncs of a process off from outside, as `systemd-nspawn --suppress-sync` does. So the
+//! store needs no setting with which a real cluster could lose data.
+
+use std::io;
+
+use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter, sock_fprog};
+
+/// Lets syncs succeed without effect, in this thread and those that it starts later.
+#[expect(unsafe_code, reason = "rustix cannot install a seccomp filter")]
+pub(crate) fn suppress() -> io::Result<()> {
+    let instruction = |code: u32, k| sock_filter { code: code as u16, jt: 0, jf: 0, k };
+    let mut filter = vec![instruction(BPF_LD | BPF_W | BPF_ABS, 0)];
+    for call in [libc::SYS_fsync, libc::SYS_fdatasync] {
+        filter.push(sock_filter { jf: 1, ..instruction(BPF_JMP | BPF_JEQ | BPF_K, call as u32) });
+        // With the error number 0.
+        filter.push(instruction(BPF_RET | BPF_K, libc::SECCOMP_RET_ERRNO));
+    }
+    filter.push(instruction(BPF_RET | BPF_K, libc::SECCOMP_RET_ALLOW));
+    let program = sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    rustix::thread::set_no_new_privs(true)?;
+    let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
+    // SAFETY: the program and its instructions outlive the call, which copies them.
+    match unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
