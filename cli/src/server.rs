@@ -300,5 +300,8 @@ fn api_options(
         ..kontiki_apiserver::Options::new(&config.common.node_name, api_address.ip(), secrets)
     };
     config.access.apply(&mut options)?;
+    config.authorization.apply(&mut options)?;
+    config.admission.apply(&mut options)?;
+    config.audit.apply(&mut options)?;
     Ok(options)
 }

@@ -1,13 +1,9 @@
-//! Flags for authentication, authorization, admission and audit, with kube-apiserver's names.
+//! Flags for authentication and for limits of requests, with kube-apiserver's names.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_access::{
-    audit,
-    authn::{oidc, static_token::StaticTokens},
-    authz::Mode,
-};
+use kontiki_access::authn::{oidc, static_token::StaticTokens};
 use kontiki_base::tls::system_roots;
 use kontiki_files::text;
 
@@ -19,8 +15,6 @@ settings! {
         token_auth_file: PathBuf, "FILE";
         /// Accept requests without credentials as the user system:anonymous
         anonymous_auth: bool, default "true";
-        /// Authorizers in their order: Node, RBAC, AlwaysAllow, AlwaysDeny
-        authorization_mode: Vec<String>, "MODES", default "Node,RBAC";
         /// OpenID Connect issuer whose ID tokens are accepted (https)
         oidc_issuer_url: String, "URL";
         /// Client ID that ID tokens must be issued for
@@ -46,20 +40,6 @@ settings! {
         max_mutating_requests_inflight: usize, "NUMBER", default "200";
         /// Use API priority and fairness: flow schemas and priority levels
         enable_priority_and_fairness: bool, default "true";
-        /// Admission plugins to run in addition to the default ones
-        enable_admission_plugins: Vec<String>, "NAMES";
-        /// Default admission plugins not to run
-        disable_admission_plugins: Vec<String>, "NAMES";
-        /// File with the audit policy
-        audit_policy_file: PathBuf, "FILE";
-        /// File of the audit log; - is standard output
-        audit_log_path: PathBuf, "FILE";
-        /// Megabytes after which the audit log begins a new file
-        audit_log_maxsize: u64, "MB", default "100";
-        /// Old files of the audit log to keep
-        audit_log_maxbackup: usize, "NUMBER", prose "all";
-        /// Days to keep old files of the audit log
-        audit_log_maxage: u32, "DAYS", prose "no limit";
     }
 }
 
@@ -67,10 +47,6 @@ settings! {
 pub struct Access {
     token_auth_file: Option<PathBuf>,
     anonymous_auth: bool,
-    modes: Vec<Mode>,
-    enable_admission_plugins: Vec<String>,
-    disable_admission_plugins: Vec<String>,
-    audit: Option<Audit>,
     inflight: Inflight,
     oidc: Option<oidc::Settings>,
     oidc_ca_file: Option<PathBuf>,
@@ -84,26 +60,8 @@ struct Inflight {
     by_priority: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Audit {
-    policy_file: PathBuf,
-    log_path: PathBuf,
-    rotation: audit::Rotation,
-}
-
 impl Access {
     pub(super) fn from_settings(settings: &AccessSettings) -> Result<Access> {
-        let modes = list::non_empty(settings, AccessSettings::authorization_mode)
-            .iter()
-            .map(|mode| mode.parse().map_err(anyhow::Error::msg))
-            .collect::<Result<Vec<Mode>>>()?;
-        let rotation = audit::Rotation {
-            bytes_max: settings.audit_log_maxsize() << 20,
-            backups_max: settings.audit_log_maxbackup.unwrap_or(0),
-            age_max: Duration::from_secs(
-                u64::from(settings.audit_log_maxage.unwrap_or(0)) * 86_400,
-            ),
-        };
         let inflight = Inflight {
             reading: settings.max_requests_inflight(),
             mutating: settings.max_mutating_requests_inflight(),
@@ -116,21 +74,9 @@ impl Access {
             "--max-requests-inflight and --max-mutating-requests-inflight must be positive \
              together, and a million at most"
         );
-        ensure!(
-            settings.audit_policy_file.is_some() == settings.audit_log_path.is_some(),
-            "--audit-policy-file and --audit-log-path go together"
-        );
-        let audit = settings.audit_policy_file.clone().zip(settings.audit_log_path.clone());
         Ok(Access {
             token_auth_file: settings.token_auth_file.clone(),
             anonymous_auth: settings.anonymous_auth(),
-            modes,
-            enable_admission_plugins: settings.enable_admission_plugins.clone().unwrap_or_default(),
-            disable_admission_plugins: settings
-                .disable_admission_plugins
-                .clone()
-                .unwrap_or_default(),
-            audit: audit.map(|(policy_file, log_path)| Audit { policy_file, log_path, rotation }),
             inflight,
             oidc,
             oidc_ca_file: settings.oidc_ca_file.clone(),
@@ -144,12 +90,6 @@ impl Access {
                 .map_err(anyhow::Error::msg)
                 .with_context(|| format!("--token-auth-file {}", path.display()))?;
         }
-        if let Some(audit) = &self.audit {
-            let policy = audit::Policy::parse(&text::read(&audit.policy_file)?)
-                .with_context(|| format!("--audit-policy-file {}", audit.policy_file.display()))?;
-            let (path, rotation) = (audit.log_path.clone(), audit.rotation);
-            options.audit = Some(audit::Options { policy, path, rotation });
-        }
         if let Some(oidc) = &self.oidc {
             let file = self.oidc_ca_file.clone().or_else(system_roots);
             let file = file.context("this system has no CA bundle: --oidc-ca-file is needed")?;
@@ -159,9 +99,6 @@ impl Access {
         options.max_mutating_inflight = self.inflight.mutating;
         options.priority_and_fairness = self.inflight.by_priority;
         options.anonymous_auth = self.anonymous_auth;
-        options.authorization_modes.clone_from(&self.modes);
-        options.enable_admission_plugins.clone_from(&self.enable_admission_plugins);
-        options.disable_admission_plugins.clone_from(&self.disable_admission_plugins);
         Ok(())
     }
 }

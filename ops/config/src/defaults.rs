@@ -82,6 +82,9 @@ fn the_api_server_has_the_same_defaults() {
     let own = kontiki_apiserver::Options::new("a", server.bind_address, secrets);
     let mut applied = own.clone();
     server.access.apply(&mut applied).unwrap();
+    server.authorization.apply(&mut applied).unwrap();
+    server.admission.apply(&mut applied).unwrap();
+    server.audit.apply(&mut applied).unwrap();
     assert_eq!(applied.anonymous_auth, own.anonymous_auth);
     assert_eq!(applied.authorization_modes, own.authorization_modes);
     assert_eq!(applied.max_inflight, own.max_inflight);

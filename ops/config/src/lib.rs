@@ -9,6 +9,9 @@
 
 mod access;
 mod acme;
+mod admission;
+mod audit;
+mod authorization;
 mod autoscaler;
 pub mod backups;
 mod cluster;
