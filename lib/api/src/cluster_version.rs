@@ -46,6 +46,7 @@ features! {
     Witness               5 "a witness among the servers",
     PodNetworkModes       5 "the pod network `none`, and changes of the pod network",
     GatewayApi            5 "Gateway API",
+    TokenIssuer           5 "service account tokens have the configured issuer, audiences and key",
 }
 
 /// The version that this release announces.

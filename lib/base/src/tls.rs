@@ -9,8 +9,8 @@ pub mod peer;
 use std::{path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
-    crypto::aws_lc_rs,
+    ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite,
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
@@ -126,12 +126,27 @@ pub fn server_config(
     clients: ClientCertificates,
     alpn: &[&[u8]],
 ) -> Result<ServerConfig, Error> {
+    server_config_with(aws_lc_rs::DEFAULT_CIPHER_SUITES, identity, client_roots, clients, alpn)
+}
+
+/// The same with only these cipher suites, and so only with their versions of TLS.
+pub fn server_config_with(
+    suites: &[SupportedCipherSuite],
+    identity: impl Into<Credentials>,
+    client_roots: &Roots,
+    clients: ClientCertificates,
+    alpn: &[&[u8]],
+) -> Result<ServerConfig, Error> {
     install_provider();
     let credentials: Credentials = identity.into();
     let verifier =
         Arc::new(trust::RotatingClientVerifier::new(credentials.trust(client_roots)?, clients)?);
     credentials.key()?;
-    let mut config = ServerConfig::builder()
+    let provider =
+        CryptoProvider { cipher_suites: suites.to_vec(), ..aws_lc_rs::default_provider() };
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .map_err(|e| Error::Config(e.to_string()))?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(credentials));
     config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -58,7 +58,8 @@ impl Credentials {
         Ok(Trust { initial: initial.store()?, replaced: self.roots.subscribe() })
     }
 
-    pub(super) fn key(&self) -> Result<Arc<CertifiedKey>, Error> {
+    /// The current identity, parsed.
+    pub fn key(&self) -> Result<Arc<CertifiedKey>, Error> {
         let current = self.current.load();
         if let Some(key) = current.key.get() {
             return Ok(key.clone());
