@@ -66,7 +66,7 @@ pub(super) struct Extension {
     pub(super) extension: Value,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(super) struct User {
     pub(super) client_certificate: Option<PathBuf>,
@@ -86,6 +86,7 @@ pub(super) struct User {
     pub(super) impersonate_extra: BTreeMap<String, Vec<String>>,
     pub(super) exec: Option<Exec>,
     pub(super) username: Option<String>,
+    pub(super) password: Option<String>,
     pub(super) auth_provider: Option<Value>,
 }
 
@@ -97,7 +98,7 @@ impl std::fmt::Debug for User {
 }
 
 /// An exec credential plugin.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Exec {
     pub(super) api_version: String,
@@ -112,7 +113,7 @@ pub(super) struct Exec {
     pub(super) interactive_mode: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub(super) struct Variable {
     pub(super) name: String,
     pub(super) value: String,
@@ -174,6 +175,16 @@ impl Kubeconfig {
         add(&mut self.contexts, other.contexts);
         add(&mut self.clusters, other.clusters);
         add(&mut self.users, other.users);
+    }
+
+    /// The cluster and user of the current context, or the only ones of a file without contexts.
+    pub(super) fn current(&self) -> Result<(&Cluster, Option<&User>)> {
+        if let ([], [only], [] | [_]) = (&*self.contexts, &*self.clusters, &*self.users) {
+            return Ok((&only.cluster, self.users.first().map(|named| &named.user)));
+        }
+        let context = self.context(&self.current_context)?;
+        let user = (!context.user.is_empty()).then(|| self.user(&context.user));
+        Ok((self.cluster(&context.cluster)?, user.transpose()?))
     }
 
     pub(super) fn context(&self, name: &str) -> Result<&ContextEntry> {

@@ -7,6 +7,7 @@ mod address;
 mod exec;
 mod file;
 mod validity;
+mod webhook;
 
 use std::path::{Path, PathBuf};
 
@@ -23,6 +24,7 @@ use self::file::{Cluster, Kubeconfig, User};
 pub use self::{
     address::{API_PORT, with_port},
     validity::check_validity,
+    webhook::load_webhook,
 };
 
 /// Name of the cluster extension that lists all servers.
@@ -57,12 +59,19 @@ fn access(config: &Kubeconfig, context: Option<&str>) -> Result<Access> {
         "" => &anonymous,
         name => config.user(name)?,
     };
+    let (path, servers) = servers(cluster)?;
+    let access = access_to(cluster, user)?;
+    let namespace = context.namespace.clone().filter(|namespace| !namespace.is_empty());
+    Ok(Access { servers, route: Route { path, ..access.route }, namespace, ..access })
+}
+
+/// Everything but the servers, the path and the namespace.
+fn access_to(cluster: &Cluster, user: &User) -> Result<Access> {
     let roots = pem(
         "certificate-authority",
         cluster.certificate_authority_data.as_deref(),
         cluster.certificate_authority.as_deref(),
     )?;
-    let (path, servers) = servers(cluster)?;
     let proxy = cluster.proxy_url.as_deref().filter(|url| !url.is_empty()).map(|url| {
         let proxy = Proxy::parse(url);
         proxy.with_context(|| {
@@ -70,7 +79,7 @@ fn access(config: &Kubeconfig, context: Option<&str>) -> Result<Access> {
         })
     });
     let mut route = Route {
-        path,
+        path: String::new(),
         server_name: cluster.tls_server_name.clone().filter(|name| !name.is_empty()),
         unverified: cluster.insecure_skip_tls_verify,
         proxy: proxy.transpose()?,
@@ -79,11 +88,11 @@ fn access(config: &Kubeconfig, context: Option<&str>) -> Result<Access> {
     let identity = authenticate(user, cluster, roots.as_deref(), &mut route.headers)?;
     impersonate(user, &mut route.headers)?;
     Ok(Access {
-        servers,
+        servers: Vec::new(),
         roots: roots.map(|pem| Roots { pem }),
         identity,
         route,
-        namespace: context.namespace.clone().filter(|namespace| !namespace.is_empty()),
+        namespace: None,
     })
 }
 

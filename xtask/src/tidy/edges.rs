@@ -10,10 +10,12 @@ use super::SourceFile;
 const ALLOWED: &[(&str, &str)] = &[
     ("apiserver",              "apiserver raft lib/api lib/base lib/cel lib/json"),
     ("apiserver/access",       "lib/api lib/base lib/client lib/json lib/routing"),
+    ("apiserver/admission",    "apiserver/webhook lib/api lib/base lib/files lib/json"),
     ("apiserver/grpc",         "lib"),
     ("apiserver/resources",    "apiserver/structural lib/api lib/base lib/cel lib/json"),
     ("apiserver/statemetrics", "lib"),
     ("apiserver/structural",   "lib/api lib/cel lib/json"),
+    ("apiserver/webhook",      "lib"),
     ("bench",                  "chaos lib tests"),
     ("chaos",                  "chaos lib tests"),
     ("cli",                    "apiserver controllers kubelet lib netproxy ops raft scheduler ui"),

@@ -49,7 +49,7 @@ impl Proxy {
     }
 
     /// A connection to a server through the proxy.
-    pub(super) async fn connect(&self, target: Uri) -> Result<TcpStream, BoxError> {
+    pub async fn connect(&self, target: Uri) -> Result<TcpStream, BoxError> {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);

@@ -1,0 +1,126 @@
+//! Posts JSON to the server of a kubeconfig file, with a time limit and retries.
+
+#[cfg(test)]
+mod tests;
+mod transport;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{sync::Semaphore, time::Instant};
+
+pub use self::transport::Error;
+use self::transport::Transport;
+
+/// Attempts of a call and the growth of the delay between them, as in kube-apiserver.
+const ATTEMPTS: u32 = 5;
+const BACKOFF_FACTOR: f64 = 1.5;
+/// Each request has a connection, and a webhook that hangs must not take all file descriptors.
+const REQUESTS_MAX: usize = 256;
+/// How often the files are read again, for renewed tokens and certificates.
+const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// The limit of one attempt.
+    pub timeout: Duration,
+    /// The delay before the second attempt.
+    pub initial_backoff: Duration,
+    /// Whether to retry also when no server is reached, for callers that nobody waits for.
+    pub retry_unreachable: bool,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            timeout: Duration::from_secs(30),
+            initial_backoff: Duration::from_millis(500),
+            retry_unreachable: false,
+        }
+    }
+}
+
+/// The client of a webhook. Clones share connections.
+#[derive(Clone)]
+pub struct Webhook(Arc<Shared>);
+
+struct Shared {
+    path: PathBuf,
+    options: Options,
+    requests: Semaphore,
+    /// With the time when the files were last read.
+    transport: Mutex<(Arc<Transport>, Instant)>,
+}
+
+impl std::fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Webhook").field(&self.0.path).finish()
+    }
+}
+
+impl Webhook {
+    /// Reads a kubeconfig file. It does not connect, and needs no runtime.
+    pub fn load(path: &Path, options: Options) -> anyhow::Result<Webhook> {
+        Ok(Webhook(Arc::new(Shared {
+            path: path.to_owned(),
+            options,
+            requests: Semaphore::new(REQUESTS_MAX),
+            transport: Mutex::new((Arc::new(Transport::load(path)?), Instant::now())),
+        })))
+    }
+
+    /// Sends a review and returns the answer.
+    pub async fn review<T: DeserializeOwned>(&self, review: &impl Serialize) -> Result<T, Error> {
+        // The parser's own message may quote the text, and so a token.
+        let invalid = |error: serde_json::Error| Error::Json(error.line(), error.column());
+        let body = serde_json::to_vec(review).map_err(invalid)?;
+        serde_json::from_slice(&self.post(body.into()).await?).map_err(invalid)
+    }
+
+    /// Sends JSON and returns the body of a successful answer.
+    pub async fn post(&self, body: Bytes) -> Result<Bytes, Error> {
+        let Options { initial_backoff: mut delay, retry_unreachable, .. } = self.0.options;
+        for _ in 1..ATTEMPTS {
+            match self.attempt(body.clone()).await {
+                Err(Error::Interrupted(_) | Error::Status { is_transient: true, .. }) => {}
+                Err(Error::Unreachable(_) | Error::Timeout(_)) if retry_unreachable => {}
+                outcome => return outcome,
+            }
+            tokio::time::sleep(delay.mul_f64(rand::random_range(1.0..1.2))).await;
+            delay = delay.mul_f64(BACKOFF_FACTOR);
+        }
+        self.attempt(body).await
+    }
+
+    async fn attempt(&self, body: Bytes) -> Result<Bytes, Error> {
+        let limit = self.0.options.timeout;
+        let sending = Box::pin(async {
+            let _permit = self.0.requests.acquire().await;
+            self.transport().await.post(body).await
+        });
+        tokio::time::timeout(limit, sending).await.unwrap_or(Err(Error::Timeout(limit)))
+    }
+
+    async fn transport(&self) -> Arc<Transport> {
+        {
+            let (transport, read) = &mut *self.0.transport.lock();
+            if read.elapsed() < REFRESH_INTERVAL {
+                return transport.clone();
+            }
+            *read = Instant::now();
+        }
+        let shared = self.0.clone();
+        let refresh = move || match Transport::load(&shared.path) {
+            Ok(transport) => shared.transport.lock().0 = Arc::new(transport),
+            Err(error) => tracing::warn!("a webhook keeps its former settings: {error:#}"),
+        };
+        drop(tokio::task::spawn_blocking(refresh).await);
+        self.0.transport.lock().0.clone()
+    }
+}

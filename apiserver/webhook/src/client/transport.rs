@@ -1,0 +1,191 @@
+//! One request to a webhook, on a pool of HTTP/1.1 connections.
+//!
+//! The client of the API server does not fit: it needs TLS and probes its connection twice a second.
+
+use std::{
+    io,
+    path::Path,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper_util::{
+    client::legacy::{
+        self,
+        connect::{Connected, Connection},
+    },
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+};
+use kontiki_base::{errors::error_chain, https_proxy::Proxies, tls};
+use kontiki_client::Proxy;
+use kontiki_kubeconfig::{Access, public_roots};
+use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::TlsConnector;
+use tower::BoxError;
+
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Idle connections that are kept, as client-go.
+const IDLE_MAX: usize = 25;
+
+/// Why a call has no answer. The text has neither the URL nor the body, which may hold secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("cannot connect to the webhook: {0}")]
+    Unreachable(String),
+    #[error("the connection to the webhook broke: {0}")]
+    Interrupted(String),
+    #[error("the webhook did not answer within {0:?}")]
+    Timeout(Duration),
+    #[error("the webhook answered {code}")]
+    Status { code: StatusCode, is_transient: bool },
+    #[error("the webhook's answer has more than {ANSWER_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error("the webhook's answer is not the expected JSON, at line {0}, column {1}")]
+    Json(usize, usize),
+}
+
+pub(super) struct Transport {
+    url: Uri,
+    headers: HeaderMap,
+    pool: legacy::Client<Connector, Full<Bytes>>,
+}
+
+impl Transport {
+    pub(super) fn load(path: &Path) -> anyhow::Result<Transport> {
+        let (url, access) = kontiki_kubeconfig::load_webhook(path)?;
+        let tls = (url.scheme_str() == Some("https")).then(|| secure(&url, &access));
+        let tls = tls.transpose().with_context(|| format!("kubeconfig {}", path.display()))?;
+        let proxies = Arc::new(Proxies::from_env());
+        let pool = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_max_idle_per_host(IDLE_MAX)
+            .build(Connector { tls, proxy: access.route.proxy, proxies });
+        let mut headers = access.route.headers;
+        headers.insert(header::ACCEPT, HeaderValue::from_static("application/json, */*"));
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(header::USER_AGENT, HeaderValue::from_static("kube-apiserver"));
+        Ok(Transport { url, headers, pool })
+    }
+
+    pub(super) async fn post(&self, body: Bytes) -> Result<Bytes, Error> {
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = self.url.clone();
+        *request.headers_mut() = self.headers.clone();
+        let response = self.pool.request(request).await.map_err(|error| {
+            let cause = error_chain(std::error::Error::source(&error).unwrap_or(&error));
+            if error.is_connect() { Error::Unreachable(cause) } else { Error::Interrupted(cause) }
+        })?;
+        let code = response.status();
+        if !code.is_success() {
+            // Kubernetes takes every server error but 503 for an internal error or a time-out.
+            let is_transient = matches!(code.as_u16(), 429 | 500..=502 | 504..)
+                || response.headers().contains_key(header::RETRY_AFTER);
+            return Err(Error::Status { code, is_transient });
+        }
+        match Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await {
+            Ok(answer) => Ok(answer.to_bytes()),
+            Err(error) if error.is::<LengthLimitError>() => Err(Error::TooLarge),
+            Err(error) => Err(Error::Interrupted(error_chain(&*error))),
+        }
+    }
+}
+
+fn secure(url: &Uri, access: &Access) -> anyhow::Result<(TlsConnector, ServerName<'static>)> {
+    let Access { roots, identity, route, .. } = access;
+    let mut config = if route.unverified && identity.is_none() {
+        tls::install_provider();
+        ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
+    } else {
+        let roots = roots.clone().map_or_else(public_roots, Ok)?;
+        tls::client_config(&roots, identity.as_ref(), &[b"http/1.1"])?
+    };
+    if route.unverified {
+        tls::insecure::skip_verification(&mut config);
+    }
+    let name = route.server_name.as_deref().or(url.host()).unwrap_or_default();
+    let parsed = ServerName::try_from(name.trim_matches(['[', ']']).to_owned());
+    Ok((Arc::new(config).into(), parsed.with_context(|| format!("server name {name:?}"))?))
+}
+
+#[derive(Clone)]
+struct Connector {
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+    /// That of the kubeconfig, which overrides those of the environment.
+    proxy: Option<Proxy>,
+    proxies: Arc<Proxies>,
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<Stream>;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<TokioIo<Stream>, BoxError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Connector { tls, proxy, proxies } = self.clone();
+        Box::pin(async move {
+            let tcp = match proxy {
+                Some(proxy) => proxy.connect(uri).await?,
+                None => proxies.connect(&uri).await?,
+            };
+            tcp.set_nodelay(true)?;
+            Ok(TokioIo::new(match tls {
+                Some((tls, name)) => Stream(Box::pin(tls.connect(name, tcp).await?)),
+                None => Stream(Box::pin(tcp)),
+            }))
+        })
+    }
+}
+
+trait Io: AsyncRead + AsyncWrite + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
+
+/// A connection with or without TLS.
+struct Stream(Pin<Box<dyn Io>>);
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
