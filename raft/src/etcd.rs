@@ -36,18 +36,24 @@ mod server;
 mod tests;
 mod watch;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use kontiki_base::tls::{Credentials, Roots};
 
 pub use self::server::serve;
+use crate::backup::Attachment;
 
 /// The version of etcd whose API this is: clients derive the available features from it.
 pub const API_VERSION: &str = "3.6.0";
 
+/// Returns the attachments of a snapshot, or why none may be taken.
+pub type SnapshotAttachments =
+    Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<Attachment>, String>> + Send + Sync>;
+
 /// The options of the API.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Options {
     pub identity: Credentials,
     /// The authorities for client certificates. A certificate is required, and gives full access.
@@ -57,6 +63,7 @@ pub struct Options {
     pub read_only: Option<Bytes>,
     /// How often idle watches with `progress_notify` are notified.
     pub progress_notify_interval: Duration,
+    pub snapshot_attachments: Option<SnapshotAttachments>,
 }
 
 /// Generated from `proto/etcd/`.

@@ -46,6 +46,7 @@ features! {
     Witness               5 "a witness among the servers",
     PodNetworkModes       5 "the pod network `none`, and changes of the pod network",
     GatewayApi            5 "Gateway API",
+    FixedSettings         5 "a new cluster's domain, node masks and encryption from the start",
     TokenIssuer           5 "service account tokens have the configured issuer, audiences and key",
 }
 

@@ -84,11 +84,11 @@ pub(crate) async fn save(
 }
 
 /// Writes a backup of a stopped member's directory to a file, durably: all entries that it knows to be
-/// committed, and no others.
+/// committed, and no others. `attachments` gets a store that has exactly that state.
 pub fn save_directory(
     store: &Path,
     target: &Path,
-    attachments: Vec<Attachment>,
+    attachments: impl FnOnce(&Path) -> io::Result<Vec<Attachment>>,
 ) -> Result<Manifest, BackupError> {
     let copy = directory::sibling(store, "saving");
     directory::remove(&copy).map_err(BackupError::io("remove", &copy))?;
@@ -100,6 +100,7 @@ pub fn save_directory(
     let manifest = manifest(&state, survivor.member, cluster).map_err(|error| {
         BackupError::Store { path: store.to_owned(), reason: error.to_string() }
     })?;
+    let attachments = attachments(&copy).map_err(&unusable)?;
     let files = directory::files(&state).map_err(&unusable)?;
     let plan = Plan::new(manifest.clone(), files, attachments).map_err(&unusable)?;
     let write = || -> io::Result<()> {

@@ -5,7 +5,7 @@ use futures::{Stream, StreamExt};
 use kontiki_base::CancellationToken;
 use tonic::{Request, Status, metadata::MetadataMap};
 
-use super::{errors, proto::etcdserverpb::ResponseHeader};
+use super::{SnapshotAttachments, errors, proto::etcdserverpb::ResponseHeader};
 use crate::{
     store::Store,
     types::{KeyRange, Op, Revision, Txn},
@@ -21,11 +21,17 @@ pub(super) struct Api {
     /// Ends streams when the member stops.
     pub(super) shutdown: CancellationToken,
     read_only: Option<KeyRange>,
+    pub(super) snapshot_attachments: Option<SnapshotAttachments>,
 }
 
 impl Api {
     pub(super) fn new(store: Store, read_only: Option<Bytes>, shutdown: CancellationToken) -> Api {
-        Api { store, shutdown, read_only: read_only.map(KeyRange::prefix) }
+        Api {
+            store,
+            shutdown,
+            read_only: read_only.map(KeyRange::prefix),
+            snapshot_attachments: None,
+        }
     }
 
     /// The header of a response with this revision.

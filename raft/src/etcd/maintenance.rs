@@ -117,8 +117,11 @@ impl Maintenance for MaintenanceService {
         &self,
         _: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        // Without attachments: keys and certificates are not for clients of this API.
-        let backup = self.0.store.backup(Vec::new()).await.map_err(status)?;
+        let attachments = match &self.0.snapshot_attachments {
+            Some(attachments) => attachments().await.map_err(Status::failed_precondition)?,
+            None => Vec::new(),
+        };
+        let backup = self.0.store.backup(attachments).await.map_err(status)?;
         let (api, mut remaining) = (self.0.clone(), backup.bytes);
         let pieces = backup.map(move |piece| {
             let blob = piece.map_err(|error| errors::CORRUPT.with_reason(error))?;

@@ -93,7 +93,8 @@ pub fn serve(
     .map_err(|error| refused(error.to_string()))?;
     let trust =
         options.identity.trust(&options.roots).map_err(|error| refused(error.to_string()))?;
-    let api = Api::new(store.clone(), options.read_only, tasks.shutdown());
+    let mut api = Api::new(store.clone(), options.read_only, tasks.shutdown());
+    api.snapshot_attachments = options.snapshot_attachments;
     let progress_every = options.progress_notify_interval;
     let reporter = HealthReporter::new();
     let services = Services::new(api.clone(), progress_every, reporter.clone(), tasks)

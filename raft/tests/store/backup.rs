@@ -98,7 +98,7 @@ async fn backup_of_a_stopped_directory_does_not_change_it() {
     first.crash();
     drop(first);
     let path = store_of(&directory, "backup");
-    let manifest = when_free(|| backup::save_directory(&one, &path, vec![])).await;
+    let manifest = when_free(|| backup::save_directory(&one, &path, |_| Ok(vec![]))).await;
     assert_eq!((manifest.keys, manifest.revision), (2, Revision(3)));
     assert_eq!(backup::inspect(&path).unwrap().manifest, manifest);
     let first = reopen(&lab, &one).await;
