@@ -20,6 +20,7 @@ mod confirmations;
 mod controller_history;
 mod damage;
 mod foundation;
+mod manifests;
 mod services;
 mod store_only;
 mod vip;
@@ -30,7 +31,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use anyhow::{Context, Result};
 use kontiki_api::user::UserInfo;
 use kontiki_apiserver::ApiServer;
-use kontiki_base::{tasks::Tasks, tls, tls::ClientCertificates};
+use kontiki_base::{tasks::Tasks, tls};
 use kontiki_client::Client;
 use kontiki_config::Server;
 use kontiki_heartbeat::agent::Heartbeats;
@@ -137,6 +138,8 @@ impl Running {
             directory.save_state(&prepared.state)?;
         }
         let options = api_options(config, prepared, &base.identities, base.api_address)?;
+        let roots = &options.cluster_roots;
+        let tls = options.tls.server_config(&base.identities.api, roots, &base.api_tasks)?;
         base.clients.protect(&options.prefix);
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
@@ -145,15 +148,9 @@ impl Running {
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
-        let tls = tls::server_config(
-            &base.identities.api,
-            &prepared.secrets.cluster.roots(),
-            ClientCertificates::Requested,
-            &[b"h2", b"http/1.1"],
-        )?;
         let component_tasks = tasks.child();
         let tasks = &component_tasks;
-        services::start(config, &prepared.state, &base, &api, tasks)?;
+        services::start(config, &prepared.state, &mut base, &api, tasks)?;
         metrics_ports::serve_components(&config.common, &api, &tls, &base.api_tasks)?;
         let liveness = Liveness::start(&base.store, api.agents(), &base.api_tasks);
         liveness.follow_nodes(api.node_names(), &base.api_tasks);
@@ -174,6 +171,9 @@ impl Running {
         self.base.go_live(config, prepared).await?;
         let (keys, discard) = (&self.base.keys, config.discard_encrypted_secrets);
         rotation::start(keys, own_client(&self.api), discard, &self.component_tasks).await?;
+        if config.common.is_cis && !keys.encrypts_secrets() {
+            tracing::warn!("--profile cis: run `kontiki rotate encryption-key` to encrypt Secrets");
+        }
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
         components::start(
@@ -190,6 +190,7 @@ impl Running {
             let fingerprint = keys.secrets().await.fingerprint()?;
             tokens::ensure(&own_client(&self.api), directory, &fingerprint).await?;
         }
+        manifests::start(config, &self.api, store, tasks);
         tokens::hash_when_possible(own_client(&self.api), store.clone(), tasks);
         if let Some(given) = config.pod_network {
             let initial = prepared.state.cluster.pod_network;
@@ -253,7 +254,7 @@ impl Running {
     }
 
     fn client(&self, user: &str, groups: &[&str]) -> Client {
-        Client::in_process(self.api.in_process(UserInfo::new(user, groups)))
+        Client::in_process(self.api.for_component(UserInfo::new(user, groups)))
     }
 
     /// Components first, then requests, then the store, which hands leadership over.
@@ -295,10 +296,14 @@ fn api_options(
         is_worker: config.with_agent,
         advertise_port: api_address.port(),
         cluster_domain: cluster.cluster_domain.clone(),
+        service_account_issuer: cluster.fixed.service_account_issuer.clone(),
         default_not_ready_toleration: config.not_ready_toleration,
         default_unreachable_toleration: config.unreachable_toleration,
+        service_accounts: config.service_accounts.load()?,
+        tls: config.tls.load()?,
         ..kontiki_apiserver::Options::new(&config.common.node_name, api_address.ip(), secrets)
     };
+    config.timeouts.apply(&mut options);
     config.access.apply(&mut options)?;
     config.authorization.apply(&mut options)?;
     config.admission.apply(&mut options)?;

@@ -2,11 +2,13 @@
 
 mod backups;
 mod bad_input;
+mod cluster_settings;
 mod controllers;
 mod custom_scale;
 mod demonstration;
 mod informers;
 mod manifests;
+mod manifests_dir;
 mod node_names;
 mod one_server;
 mod operator;

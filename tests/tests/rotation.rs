@@ -3,6 +3,7 @@
 mod authorities;
 mod calls;
 mod encryption;
+mod last_backup;
 mod load;
 mod restores;
 mod tokens;

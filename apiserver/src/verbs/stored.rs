@@ -230,7 +230,10 @@ async fn write(
         value: stored,
         reserve: &reserve,
         release,
-        time_to_live: strategy.time_to_live().map(|_| state.options.event_ttl),
+        time_to_live: strategy
+            .time_to_live()
+            .map(|_| state.options.event_ttl)
+            .filter(|ttl| !ttl.is_zero()),
         fence: writer.fence,
         quota: None,
     };

@@ -19,6 +19,7 @@ pub(super) struct Clients {
     listener: Mutex<Option<TcpListener>>,
     read_only: Option<String>,
     progress_notify_interval: Duration,
+    pub(super) snapshot_attachments: Option<etcd::SnapshotAttachments>,
 }
 
 impl Clients {
@@ -31,6 +32,7 @@ impl Clients {
         Ok(Clients {
             listener: Mutex::new(listener),
             read_only: None,
+            snapshot_attachments: None,
             progress_notify_interval: config.watch_progress_notify_interval,
         })
     }
@@ -55,6 +57,7 @@ impl Clients {
             roots: roots.clone(),
             read_only: self.read_only.clone().map(Into::into),
             progress_notify_interval: self.progress_notify_interval,
+            snapshot_attachments: self.snapshot_attachments.clone(),
         };
         etcd::serve(store, listener, options, tasks).map_err(|error| anyhow!(error_chain(&error)))
     }

@@ -36,10 +36,14 @@ pub(super) fn start(
     tasks: &Tasks,
 ) {
     let fence = fence(store, tasks);
-    let client = |user: &str| Client::in_process(api.in_process(UserInfo::new(user, &[])));
+    let client = |user: &str| Client::in_process(api.for_component(UserInfo::new(user, &[])));
     if !config.disabled.contains(&Component::Scheduler) {
         let service = kontiki_scheduler::Service::new(
-            kontiki_scheduler::Options { renewals: renewals(store), ..Default::default() },
+            kontiki_scheduler::Options {
+                config: config.scheduler.clone(),
+                renewals: renewals(store),
+                ..Default::default()
+            },
             client("system:kube-scheduler"),
             fence.clone(),
         );
@@ -106,10 +110,12 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
             ..early
         }),
         cluster_cidrs: cluster.cluster_cidr.clone(),
+        node_cidr_mask_size_ipv4: cluster.fixed.node_cidr_mask_size_ipv4,
+        node_cidr_mask_size_ipv6: cluster.fixed.node_cidr_mask_size_ipv6,
         service_cluster_ip_ranges: cluster.service_cidr.clone(),
         load_balancer_pool: config.load_balancer_pool.clone(),
         signing_duration: config.signing_duration,
-        ..kontiki_controllers::Options::default()
+        ..config.lifecycle.clone()
     }
 }
 

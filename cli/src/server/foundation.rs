@@ -24,7 +24,7 @@ use kontiki_membership::{
     server::{
         bootstrap::Prepared,
         certificates::Certificates,
-        membership,
+        fixed, membership,
         operations::{self, Operations},
         rotation::ServerKeys,
     },
@@ -80,7 +80,9 @@ impl BaseServer {
         let options = store_options(config, directory, prepared, &identities, advertised);
         let store = Store::open(options, &store_tasks).await?;
         damage::rejoin_if_corrupt(&store, &prepared.rejoin, &api_tasks);
-        let keys = ServerKeys::new(store.clone(), certificates.clone(), directory.path.clone());
+        let encrypts = prepared.state.cluster.fixed.encrypts_secrets;
+        let keys =
+            ServerKeys::new(store.clone(), certificates.clone(), directory.path.clone(), encrypts);
         let base = BaseServer {
             store,
             clients,
@@ -134,6 +136,7 @@ impl BaseServer {
         }
         self.store.ready().await.context("the store did not become ready")?;
         rejoin.record_member(self.store.id());
+        fixed::exclude_older_servers(config, &prepared.state.cluster.fixed, &self.store).await?;
         if config.is_witness {
             return Ok(());
         }

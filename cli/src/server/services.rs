@@ -16,13 +16,15 @@ use super::{foundation::BaseServer, own_client};
 pub(super) fn start(
     config: &Server,
     state: &State,
-    base: &BaseServer,
+    base: &mut BaseServer,
     api: &ApiServer,
     tasks: &Tasks,
 ) -> Result<()> {
     let (name, store) = (&state.node_name, &base.store);
-    kontiki_backup::server::start(config, &state.cluster, store, api, tasks)?;
-    kontiki_explain::server::start(api, own_client(api));
+    let attachments = kontiki_backup::server::start(config, &state.cluster, store, api, tasks)?;
+    base.clients.snapshot_attachments = Some(attachments);
+    kontiki_explain::server::start(api, own_client(api), config.scheduler.profiles.clone());
+    kontiki_images::server::start(api);
     // Calls of the gRPC API end with the API, after the components.
     grpc::start(api, &base.api_tasks);
     state_metrics::start(api, store, tasks);

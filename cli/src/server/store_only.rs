@@ -46,8 +46,9 @@ async fn start(
     prepared: &Prepared,
     tasks: &Tasks,
 ) -> Result<BaseServer> {
+    ensure!(!config.common.is_cis, "--profile cis has nothing to set with --store-only; remove it");
     ensure!(
-        config.backups.schedule.is_none(),
+        config.backups.schedule.is_none() && config.backups.passphrase_file.is_none(),
         "--store-only schedules no backups; remove the --backup-* flags, and run `kontiki snapshot \
          save` from a timer"
     );
@@ -56,6 +57,7 @@ async fn start(
     let (base, listener) = BaseServer::start(config, directory, prepared, tasks).await?;
     let endpoint = Arc::new(Endpoint::new(base.operations(directory, prepared, None), &token));
     let roots = prepared.secrets.cluster.roots();
-    endpoint.serve(listener, &base.identities.api, &roots, &base.api_tasks)?;
+    let suites = &config.tls.cipher_suites;
+    endpoint.serve(listener, suites, &base.identities.api, &roots, &base.api_tasks)?;
     Ok(base)
 }

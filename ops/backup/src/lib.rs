@@ -2,6 +2,7 @@
 //! and restores one, and [`recover`] continues from the last server that is left.
 
 mod encrypted_keys;
+mod protection;
 pub mod recover;
 pub mod server;
 pub mod snapshot;

@@ -21,33 +21,32 @@ mod scheduler;
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_config::{ClusterSettings, Server};
-use kontiki_pki::Directory;
-use kontiki_raft::Store;
-use kontiki_routes::paths::BACKUPS_PATH;
+use kontiki_raft::{Store, etcd::SnapshotAttachments};
+use kontiki_routes::paths::{BACKUPS_PATH, SNAPSHOT_PATH};
 
 use self::{
     contents::Contents, destination::Destination, endpoint::Endpoint, scheduler::Scheduler,
 };
-use crate::encrypted_keys;
 
 const SCHEDULER: TaskKind = TaskKind::logged("scheduled backups");
 
 /// Adds the endpoint, and starts the schedule if there is one. `cluster` has the settings of the first
-/// server, which can differ from those in `config`.
+/// server, which can differ from those in `config`. Returns what etcd's API adds to its snapshots.
 pub fn start(
     config: &Server,
     cluster: &ClusterSettings,
     store: &Store,
     api: &ApiServer,
     tasks: &Tasks,
-) -> Result<()> {
+) -> Result<SnapshotAttachments> {
     let server = &config.common.node_name;
-    let pki = Directory::new(&config.common.data_dir);
-    let contents = Arc::new(Contents::new(store.clone(), cluster, pki)?);
+    let contents = Arc::new(Contents::new(store.clone(), cluster, config));
+    // Files are read for each backup. A mistake should show now, not when this server leads.
+    contents.passphrase()?;
     let mut endpoint = Endpoint {
         store: store.clone(),
         server: server.clone(),
@@ -55,16 +54,21 @@ pub fn start(
         destination: None,
     };
     if let Some(schedule) = &config.backups.schedule {
-        // Files are read for each backup. A mistake should show now, not when this server leads.
-        if let Some(path) = &schedule.passphrase_file {
-            encrypted_keys::read_passphrase(path).context("--backup-passphrase-file")?;
-        }
         let destination = Arc::new(Destination::new(&schedule.location)?);
         endpoint.destination = Some(destination.clone());
-        let scheduler =
-            Scheduler::new(store.clone(), server.clone(), schedule.clone(), contents, destination);
+        let scheduler = Scheduler::new(
+            store.clone(),
+            server.clone(),
+            schedule.clone(),
+            contents.clone(),
+            destination,
+        );
         tasks.spawn_infallible(SCHEDULER, scheduler.run(tasks.shutdown()));
     }
+    kontiki_routes::mount(api, SNAPSHOT_PATH, endpoint.clone());
     kontiki_routes::mount(api, BACKUPS_PATH, endpoint);
-    Ok(())
+    Ok(Arc::new(move || {
+        let contents = contents.clone();
+        Box::pin(async move { contents.for_etcd().await.map_err(|error| format!("{error:#}")) })
+    }))
 }

@@ -18,7 +18,8 @@ settings! {
         backup_interval: Duration, "TIME", default "1h";
         /// Scheduled backups to keep
         backup_retention: usize, "NUMBER", default "24";
-        /// File with the passphrase for the cluster's keys in scheduled backups
+        /// File with the passphrase for the cluster's keys in backups; a cluster that is created
+        /// with it encrypts its Secrets
         backup_passphrase_file: PathBuf, "FILE", prose "keys are left out";
         /// S3 bucket for scheduled backups
         backup_s3_bucket: String, "NAME", prose "no scheduled backups";
@@ -40,6 +41,7 @@ settings! {
 pub struct Backups {
     /// `None` if no backups are scheduled.
     pub schedule: Option<Schedule>,
+    pub passphrase_file: Option<PathBuf>,
 }
 
 /// When and where backups are written.
@@ -47,7 +49,6 @@ pub struct Backups {
 pub struct Schedule {
     pub interval: Duration,
     pub retention: NonZeroUsize,
-    pub passphrase_file: Option<PathBuf>,
     pub location: Location,
 }
 
@@ -72,6 +73,7 @@ pub struct S3Location {
 
 impl Backups {
     pub(crate) fn from_settings(settings: &BackupSettings) -> Result<Backups> {
+        let passphrase_file = settings.backup_passphrase_file.clone();
         let location = match (&settings.backup_dir, &settings.backup_s3_bucket) {
             (Some(_), Some(_)) => bail!("give --backup-dir or --backup-s3-bucket, not both"),
             (Some(directory), None) => {
@@ -87,11 +89,12 @@ impl Backups {
             }
             (None, Some(bucket)) => Location::S3(Box::new(s3_location(settings, bucket)?)),
             (None, None) => {
+                let others = BackupSettings { backup_passphrase_file: None, ..settings.clone() };
                 ensure!(
-                    *settings == BackupSettings::default(),
+                    others == BackupSettings::default(),
                     "--backup-* flags need a destination: give --backup-dir or --backup-s3-bucket"
                 );
-                return Ok(Backups { schedule: None });
+                return Ok(Backups { schedule: None, passphrase_file });
             }
         };
         let interval = settings.backup_interval();
@@ -102,8 +105,7 @@ impl Backups {
         );
         let retention = NonZeroUsize::new(settings.backup_retention())
             .context("--backup-retention 0 would keep no backup; it must be positive")?;
-        let passphrase_file = settings.backup_passphrase_file.clone();
-        Ok(Backups { schedule: Some(Schedule { interval, retention, passphrase_file, location }) })
+        Ok(Backups { schedule: Some(Schedule { interval, retention, location }), passphrase_file })
     }
 }
 

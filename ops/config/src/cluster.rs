@@ -12,7 +12,7 @@ use crate::{components::Component, network::PortRange};
 /// The file in a backup that holds the cluster's networks and names.
 pub const CLUSTER_ATTACHMENT: &str = "cluster.json";
 
-/// Size of a node's range of IPv6 addresses for pods.
+/// Default size of a node's range of IPv6 addresses for pods.
 const NODE_MASK_SIZE_IPV6: u8 = 64;
 
 /// Networks and names that all nodes of a cluster share. Joining nodes get those of the first server.
@@ -33,6 +33,49 @@ pub struct ClusterSettings {
     /// Components that no node runs. `None` if `--disable` has never named any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disabled: Option<Vec<Component>>,
+    #[serde(default, skip_serializing_if = "Fixed::is_default")]
+    pub fixed: Fixed,
+}
+
+/// What was chosen when the cluster was created. Servers of release 0.2.0 act as if it had the
+/// defaults, so any other value needs a cluster version that keeps them out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Fixed {
+    /// The issuer of tokens unless a flag names another.
+    pub service_account_issuer: String,
+    pub node_cidr_mask_size_ipv4: u8,
+    pub node_cidr_mask_size_ipv6: u8,
+    /// Whether no Secret is ever stored unencrypted.
+    pub encrypts_secrets: bool,
+}
+
+impl Default for Fixed {
+    fn default() -> Fixed {
+        Fixed::in_domain("cluster.local")
+    }
+}
+
+impl Fixed {
+    pub(crate) fn in_domain(domain: &str) -> Fixed {
+        Fixed {
+            service_account_issuer: format!("https://kubernetes.default.svc.{domain}"),
+            node_cidr_mask_size_ipv4: 24,
+            node_cidr_mask_size_ipv6: NODE_MASK_SIZE_IPV6,
+            encrypts_secrets: false,
+        }
+    }
+
+    pub fn is_default(&self) -> bool {
+        *self == Fixed::default()
+    }
+
+    pub(crate) fn mask_size(&self, range: &IpNet) -> u8 {
+        match range {
+            IpNet::V4(_) => self.node_cidr_mask_size_ipv4,
+            IpNet::V6(_) => self.node_cidr_mask_size_ipv6,
+        }
+    }
 }
 
 impl ClusterSettings {
@@ -128,13 +171,17 @@ pub(super) fn check_ranges(cluster_cidr: &[IpNet], service_cidr: &[IpNet]) -> Re
         list(cluster_cidr),
         list(service_cidr)
     );
-    let small = cluster_cidr
-        .iter()
-        .find(|cidr| matches!(cidr, IpNet::V6(_)) && cidr.prefix_len() > NODE_MASK_SIZE_IPV6);
+    Ok(())
+}
+
+/// Checks the ranges of pods for which no size of a node's part is given.
+pub(super) fn check_default_size<'a>(mut ranges: impl Iterator<Item = &'a IpNet>) -> Result<()> {
+    let small =
+        ranges.find(|cidr| matches!(cidr, IpNet::V6(_)) && cidr.prefix_len() > NODE_MASK_SIZE_IPV6);
     if let Some(small) = small {
         bail!(
             "--cluster-cidr {small} is too small: every node gets a /{NODE_MASK_SIZE_IPV6} of it; \
-             give a /56 or larger"
+             give a /56 or larger, or --node-cidr-mask-size-ipv6"
         );
     }
     Ok(())

@@ -9,9 +9,11 @@ use kontiki_kubelet::pod::admission::sysctl::Allowlist;
 
 use crate::{
     eviction::{Eviction, EvictionSettings},
+    features,
     ingress::{Ingress, IngressSettings},
     network::{self, is_subdomain},
     node_ip::NodeIp,
+    profile::{self, Profile},
     resources::{ResourceSettings, Resources},
     table::{settings, value::Words},
     worker::{Worker, WorkerSettings},
@@ -21,6 +23,8 @@ settings! {
     pub struct CommonSettings {
         /// Folder for everything this host keeps
         data_dir: PathBuf, "DIR";
+        /// A set of defaults below all other settings: cis for the CIS Kubernetes Benchmark
+        profile: Profile, "NAME", prose "none";
         /// Any server of the cluster to join
         join: String, "HOST[:PORT]";
         /// Token for joining the cluster
@@ -54,6 +58,8 @@ settings! {
         disable_network_policy: bool;
         /// How often the kubelet reports its node
         node_status_update_frequency: Duration, "TIME", default "10s";
+        /// Feature gates of Kubernetes; only values that equal Kontiki's behaviour are accepted
+        feature_gates: Vec<String>, "NAME=BOOL";
         /// What is logged, as in info,kontiki_raft=debug
         log: String, "FILTER", default "info", prose "and openraft=error";
         /// How log lines look: text or json
@@ -74,6 +80,12 @@ settings! {
     }
 }
 
+impl CommonSettings {
+    pub(crate) fn is_cis(&self) -> bool {
+        self.profile == Some(Profile::Cis)
+    }
+}
+
 /// Validated settings of both servers and agents.
 #[derive(Clone, Debug)]
 pub struct Common {
@@ -81,6 +93,8 @@ pub struct Common {
     pub resources: Resources,
     pub ingress: Ingress,
     pub worker: Worker,
+    /// Whether `--profile cis` is given.
+    pub is_cis: bool,
     pub data_dir: PathBuf,
     pub join: Option<String>,
     pub token: Option<String>,
@@ -111,6 +125,7 @@ impl Common {
         server_ports: &[u16],
     ) -> Result<Common> {
         let node_name = node_name(settings.node_name.clone())?;
+        features::check_gates(settings.feature_gates.as_deref())?;
         let eviction = Eviction::from_settings(eviction)?;
         let joined = settings.join.as_deref().map(|host| with_port(host, API_PORT));
         let joined = joined.and_then(|server| server.rsplit_once(':')?.1.parse::<u16>().ok());
@@ -120,6 +135,7 @@ impl Common {
             eviction,
             ingress: Ingress::from_settings(ingress, own_ports)?,
             worker: Worker::from_settings(worker, settings.container_runtime_endpoint.as_deref())?,
+            is_cis: settings.is_cis(),
             kubelet_port: settings.kubelet_port(),
             pod_logs_dir: settings.pod_logs_dir(),
             cgroup_root: settings.cgroup_root(),
@@ -144,6 +160,7 @@ impl Common {
 
 /// Validates an agent's settings.
 pub fn agent(settings: AgentSettings) -> Result<Common> {
+    let settings = profile::below_agent(settings)?;
     Common::from_settings(
         settings.common,
         &settings.eviction,

@@ -70,16 +70,19 @@ fn the_kubelet_has_the_same_defaults() {
     assert_eq!(common.cgroup_root, own.cgroup_root);
 }
 
-#[test]
-fn the_api_server_has_the_same_defaults() {
-    let server = server("");
+pub(crate) fn api_options() -> kontiki_apiserver::Options {
     let secrets = Secrets {
         service_account_key: String::new(),
         cluster_roots: roots(),
         kubelet_client: identity().into(),
         front_proxy: FrontProxy { client: identity().into(), roots: roots() },
     };
-    let own = kontiki_apiserver::Options::new("a", server.bind_address, secrets);
+    kontiki_apiserver::Options::new("a", [127, 0, 0, 1].into(), secrets)
+}
+
+#[test]
+fn the_api_server_has_the_same_defaults() {
+    let (server, own) = (server(""), api_options());
     let mut applied = own.clone();
     server.access.apply(&mut applied).unwrap();
     server.authorization.apply(&mut applied).unwrap();
@@ -96,6 +99,30 @@ fn the_api_server_has_the_same_defaults() {
     assert_eq!(server.cluster.service_cidr, own.service_cidrs);
     let PortRange { first, last } = server.cluster.service_node_port_range;
     assert_eq!(first..=last, own.node_ports);
+    let times = |of: &kontiki_apiserver::Options| {
+        [of.event_ttl, of.request_timeout, of.min_request_timeout].map(|time| time.as_secs())
+    };
+    server.timeouts.apply(&mut applied);
+    assert_eq!(times(&applied), times(&own));
+    self::server("event-ttl: 2h\nrequest-timeout: 5s\nmin-request-timeout: 7")
+        .timeouts
+        .apply(&mut applied);
+    assert_eq!(times(&applied), [7200, 5, 7]);
+}
+
+#[test]
+fn profile_is_below_the_settings_of_the_user() {
+    let keys = |yaml: &str| {
+        let given: ServerSettings = serde_saphyr::from_str(yaml).unwrap();
+        kontiki_json::to_value(crate::profile::below_server(given).unwrap()).unwrap()
+    };
+    assert_eq!(keys("{}").to_string(), "{}");
+    let merged = keys("{profile: cis, data-dir: /d, audit-log-maxage: 7, seccomp-default: false}");
+    let names = ["audit-log-path", "audit-log-maxage", "audit-log-maxbackup", "seccomp-default"];
+    assert_eq!(
+        names.map(|key| merged[key].to_string()),
+        ["\"/d/cis-audit/audit.log\"", "7", "10", "false"]
+    );
 }
 
 #[test]
@@ -111,7 +138,7 @@ fn oidc_has_the_same_defaults() {
         signing_algs: settings.oidc_signing_algs(),
         ..own.clone()
     };
-    assert_eq!(applied.check().unwrap(), own.check().unwrap());
+    assert_eq!(format!("{:?}", applied.check().unwrap()), format!("{:?}", own.check().unwrap()));
 }
 
 #[test]

@@ -20,24 +20,34 @@ mod components;
 #[cfg(test)]
 mod defaults;
 mod eviction;
+mod features;
+mod fixed;
 mod ingress;
 mod layers;
+mod lifecycle;
 mod list;
 mod load_balancer;
 mod logging;
+mod manifests;
 mod network;
 mod node_ip;
 mod own_address;
+mod profile;
 #[cfg(test)]
 mod reference;
 mod resources;
+mod scheduler;
 mod server;
+mod service_accounts;
 mod table;
+mod tls;
+mod timeouts;
 mod worker;
 
-pub use cluster::{CLUSTER_ATTACHMENT, ClusterSettings};
+pub use cluster::{CLUSTER_ATTACHMENT, ClusterSettings, Fixed};
 pub use common::{AgentSettings, Common, CommonSettings, agent, node_name};
 pub use components::Component;
+pub use features::check_runtime_config;
 pub use layers::read as read_layers;
 pub use logging::start_logging;
 pub use network::{PortRange, is_subdomain, nth_address};

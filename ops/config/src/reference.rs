@@ -21,19 +21,25 @@ const TOPICS: &[(&str, &str)] = &[
         "Addresses and ports",
         "advertise- bind- api-port store-port peer-port kubelet-port node-ip tls-san vip",
     ),
+    ("TLS", "tls- client-ca-"),
+    ("Service account tokens", "service-account- api-audiences"),
     (
         "Network",
-        "cluster-cidr cluster-dns service- pod-network load-balancer- ingress- cni- disable-network-",
+        "cluster-cidr cluster-dns cluster-domain node-cidr- service- pod-network load-balancer- ingress- cni- disable-network-",
     ),
     (
         "Users, admission and audit",
-        "anonymous- authorization- oidc- token-auth- cluster-signing- audit- enable-admission- disable-admission-",
+        "profile anonymous- authentication- authorization- oidc- token-auth- cluster-signing- audit- enable-admission- disable-admission-",
     ),
     ("Certificates for Ingresses and Gateways", "acme"),
     ("Clouds", "cloud-provider node-external-ip provider-id"),
-    ("Limits of the API", "enable-priority- max-mutating- max-requests-"),
+    (
+        "Limits of the API",
+        "enable-priority- max-mutating- event-ttl request-timeout min-request- max-requests-",
+    ),
     ("Store", "cluster-version discard- election- heartbeat- retention- snapshot- watch-"),
     ("Backups", "backup-"),
+    ("Manifests", "manifests-"),
     ("Lost nodes", "node-monitor- node-status- default-not- default-unreachable-"),
     ("Controllers and scheduler", "controllers disable= horizontal-"),
     (

@@ -25,13 +25,22 @@ use crate::{
     common::{Common, CommonSettings},
     components::{self, Component},
     eviction::EvictionSettings,
+    features,
+    fixed::FixedSettings,
     ingress::IngressSettings,
+    lifecycle::LifecycleSettings,
     list,
     load_balancer::LoadBalancerSettings,
+    manifests::ManifestSettings,
     network::{PortRange, nth_address},
     own_address::{own_address, present_addresses},
+    profile,
     resources::ResourceSettings,
+    scheduler::SchedulerSettings,
+    service_accounts::ServiceAccountSettings,
     table::settings,
+    timeouts::TimeoutSettings,
+    tls::{Tls, TlsSettings},
     worker::WorkerSettings,
 };
 
@@ -45,13 +54,20 @@ settings! {
             ingress: IngressSettings,
             worker: WorkerSettings,
             access: AccessSettings,
+            service_accounts: ServiceAccountSettings,
+            tls: TlsSettings,
             authorization: AuthorizationSettings,
             admission: AdmissionSettings,
             audit: AuditSettings,
             autoscaler: AutoscalerSettings,
+            scheduler: SchedulerSettings,
+            lifecycle: LifecycleSettings,
             load_balancer: LoadBalancerSettings,
             backups: BackupSettings,
+            fixed: FixedSettings,
+            timeouts: TimeoutSettings,
             acme: AcmeSettings,
+            manifests: ManifestSettings,
         }
         /// Address to listen on
         bind_address: IpAddr, "IP", prose "all of the host's";
@@ -117,6 +133,8 @@ settings! {
         /// Components that another installation provides: scheduler, controllers and gateway of this
         /// server; proxy, dns and ingress of all nodes, which none enables again
         disable: Vec<String>, "NAMES";
+        /// API versions that are on or off; only values that equal what Kontiki serves are accepted
+        runtime_config: Vec<String>, "API=BOOL";
         /// Controllers to run: * for all, NAME for one, -NAME for all but one
         controllers: Vec<String>, "NAMES", default "*", with allow_hyphen_values;
     }
@@ -142,6 +160,8 @@ pub struct Server {
     pub with_agent: bool,
     pub is_witness: bool,
     pub cluster: ClusterSettings,
+    pub fixed: FixedSettings,
+    pub timeouts: TimeoutSettings,
     /// `--pod-network`, if it is given.
     pub pod_network: Option<PodNetworkMode>,
     pub signing_duration: Duration,
@@ -155,28 +175,38 @@ pub struct Server {
     pub disabled: Vec<Component>,
     pub controllers: Vec<String>,
     pub access: Access,
+    pub service_accounts: kontiki_access::authn::service_account::Flags,
+    pub tls: Tls,
     pub authorization: Authorization,
     pub admission: Admission,
     pub audit: Audit,
+    pub scheduler: kontiki_scheduler::Config,
     pub autoscaler: AutoscalerOptions,
+    /// The controllers' defaults, with the settings for unhealthy nodes and ended pods.
+    pub lifecycle: kontiki_controllers::Options,
     pub load_balancer_pool: Vec<AddressRange>,
     pub vip: Option<IpAddr>,
     pub backups: Backups,
     pub acme: Option<kontiki_acme::Options>,
+    pub manifests: kontiki_manifests::Options,
 }
 
 impl Server {
     pub fn from_settings(settings: ServerSettings) -> Result<Server> {
+        let mut server = Server::validate(profile::below_server(settings)?)?;
+        // These are no plain keys, because the user's files may override a part of them.
+        if server.common.is_cis {
+            server.access.refuse_anonymous_by_default();
+            server.admission = server.admission.with_built_in(profile::CIS_ADMISSION);
+        }
+        Ok(server)
+    }
+
+    fn validate(settings: ServerSettings) -> Result<Server> {
+        let audit_policy = settings.common.is_cis().then_some(profile::CIS_AUDIT_POLICY);
         let cluster = cluster_settings(&settings)?;
         let retention = retention(&settings)?;
         let seconds = |value: u32| Duration::from_secs(value.into());
-        let heartbeat_interval = settings.heartbeat_interval();
-        let election_timeout = settings.election_timeout();
-        ensure!(
-            election_timeout >= heartbeat_interval * 2,
-            "--election-timeout {election_timeout:?} must be at least twice --heartbeat-interval \
-             {heartbeat_interval:?}, or a healthy leader is voted out"
-        );
         let [api_port, store_port, peer_port] = ports(&settings)?;
         let watch_progress_notify_interval = settings.watch_progress_notify_interval();
         ensure!(
@@ -201,10 +231,13 @@ impl Server {
             vip: settings.load_balancer.vip(&cluster)?,
             backups: Backups::from_settings(&settings.backups)?,
             acme: settings.acme.options(&cluster)?,
+            manifests: settings.manifests.options(!cluster.store_only && !is_witness)?,
             load_balancer_pool: settings.load_balancer.pool(&cluster)?,
             with_agent: !settings.no_agent.unwrap_or(false) && !cluster.store_only && !is_witness,
             is_witness,
             cluster,
+            fixed: settings.fixed.clone(),
+            timeouts: settings.timeouts.checked()?,
             pod_network: settings.pod_network,
             signing_duration: settings.cluster_signing_duration(),
             node_monitor_grace_period: settings.node_monitor_grace_period(),
@@ -212,13 +245,17 @@ impl Server {
             early_eviction: early_eviction(&settings),
             not_ready_toleration: seconds(settings.default_not_ready_toleration_seconds()),
             unreachable_toleration: seconds(settings.default_unreachable_toleration_seconds()),
-            heartbeat_interval,
-            election_timeout,
+            heartbeat_interval: settings.heartbeat_interval(),
+            election_timeout: settings.election_timeout(),
             access: Access::from_settings(&settings.access)?,
+            service_accounts: settings.service_accounts.flags()?,
+            tls: Tls::from_settings(&settings.tls)?,
             authorization: Authorization::from_settings(&settings.authorization)?,
             admission: Admission::from_settings(&settings.admission)?,
-            audit: Audit::from_settings(&settings.audit)?,
+            audit: Audit::from_settings(&settings.audit, audit_policy)?,
+            scheduler: settings.scheduler.config()?,
             autoscaler: settings.autoscaler.options()?,
+            lifecycle: settings.lifecycle.options()?,
             disabled: components::parse(settings.disable.as_deref())?.own,
             controllers: controllers(settings.controllers())?,
             common: Common::from_settings(
@@ -309,6 +346,14 @@ fn ports(settings: &ServerSettings) -> Result<[u16; 3]> {
 
 /// Refuses values that their types allow.
 fn check_values(settings: &ServerSettings) -> Result<()> {
+    let heartbeat_interval = settings.heartbeat_interval();
+    let election_timeout = settings.election_timeout();
+    ensure!(
+        election_timeout >= heartbeat_interval * 2,
+        "--election-timeout {election_timeout:?} must be at least twice --heartbeat-interval \
+             {heartbeat_interval:?}, or a healthy leader is voted out"
+    );
+    features::check_apis(settings.runtime_config.as_deref())?;
     ensure!(
         settings.snapshot_rate != Some(0),
         "--snapshot-rate 0 would stop snapshots to other servers; it must be positive"
@@ -333,6 +378,8 @@ pub(crate) fn cluster_settings(settings: &ServerSettings) -> Result<ClusterSetti
     let cluster_cidr = list::non_empty(settings, ServerSettings::cluster_cidr);
     let service_cidr = list::non_empty(settings, ServerSettings::service_cidr);
     cluster::check_ranges(&cluster_cidr, &service_cidr)?;
+    let unsized_ranges = cluster_cidr.iter().filter(|one| settings.fixed.mask_size(one).is_none());
+    cluster::check_default_size(unsized_ranges)?;
     let cluster_dns = match &settings.cluster_dns {
         Some(addresses) if !addresses.is_empty() => addresses.clone(),
         _ => service_cidr.iter().map(|cidr| nth_address(cidr, 10)).collect(),
@@ -346,7 +393,9 @@ pub(crate) fn cluster_settings(settings: &ServerSettings) -> Result<ClusterSetti
         cluster_cidr,
         service_cidr,
         cluster_dns,
-        cluster_domain: "cluster.local".to_owned(),
+        cluster_domain: settings.fixed.domain()?,
+        // It depends on the ranges, which only the first server has among its settings.
+        fixed: cluster::Fixed::default(),
         service_node_port_range: settings.service_node_port_range(),
         pod_network: settings.pod_network(),
         store_only: settings.store_only.unwrap_or(false),
@@ -460,6 +509,8 @@ mod tests {
             ("witness: true\nstore-only: true", "--witness and --store-only exclude each other"),
             ("acme-ca-file: ca.pem", "--acme-ca-file goes with --acme"),
             ("acme: letsencrypt\ndisable: [ingress]", "--acme needs the built-in Ingress"),
+            ("request-timeout: 0", "--request-timeout 0ns must be between 1s and 366d"),
+            ("event-ttl: 400d", "--event-ttl 34560000s must be between"),
             ("disable: [kubelet]", "--disable \"kubelet\" is unknown"),
             ("election-timeout: 60ms", "--election-timeout 60ms must be at least twice"),
         ];

@@ -2,6 +2,7 @@
 
 pub mod bootstrap;
 pub mod certificates;
+pub mod fixed;
 pub mod membership;
 mod node_names;
 pub mod operations;

@@ -61,6 +61,11 @@ pub enum Progress {
 }
 
 impl Encryption {
+    /// The encryption of a store that has no Secrets yet, and so none to rewrite or erase.
+    pub fn initial() -> Encryption {
+        Encryption { keys: [(1, rand::random())].into(), progress: Progress::Done { revision: 0 } }
+    }
+
     /// The ids of the keys, in ascending order.
     pub fn ids(&self) -> Vec<u32> {
         self.keys.keys().copied().collect()
@@ -170,11 +175,14 @@ fn key(root: &Root) -> LessSafeKey {
     LessSafeKey::new(expanded.into())
 }
 
-/// Whether a stopped store has encrypted Secrets that a server with these secrets could not read.
-pub fn lacks_keys(store: &Path, secrets: &Secrets) -> Result<bool> {
-    let value = kontiki_raft::backup::value_in(store, &Keys::default().keyring())?;
-    let error = value.and_then(|value| Keyring::open(&value, secrets).err());
-    Ok(error == Some(OpenError::OtherKeys { encrypts_secrets: true }))
+/// The keyring of a stopped store, as it is stored.
+pub fn stored_in(store: &Path) -> Result<Option<Vec<u8>>> {
+    Ok(kontiki_raft::backup::value_in(store, &Keys::default().keyring())?.map(Vec::from))
+}
+
+/// Whether a stored keyring has encryption keys.
+pub fn encrypts_secrets(value: &[u8]) -> bool {
+    serde_json::from_slice::<Stored>(value).is_ok_and(|stored| stored.encrypts_secrets)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 
 pub mod keyring;
 pub mod renewal;
+pub mod restored_keyring;
 pub mod restored_tokens;
 mod secrets;
 pub mod token;

@@ -3,6 +3,7 @@
 mod acme;
 mod address_families;
 mod bundle;
+mod cis;
 mod diagnosis;
 mod host_ports;
 mod install_script;

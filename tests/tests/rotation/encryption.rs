@@ -52,7 +52,7 @@ async fn check_list(server: &Server, query: &str) -> Result<String> {
 }
 
 /// The ids of the keys that the stored Secrets have.
-async fn stored_key_ids(server: &Server) -> Result<Vec<u32>> {
+pub(crate) async fn stored_key_ids(server: &Server) -> Result<Vec<u32>> {
     let (key, range_end) = ("/registry/secrets/".into(), "/registry/secrets0".into());
     let request = RangeRequest { key, range_end, ..RangeRequest::default() };
     let stored = KvClient::new(server.store()?).range(request).await?.into_inner().kvs;

@@ -15,12 +15,12 @@ use super::{
 
 const AUDIT_POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: RequestResponse, users: [admin]}]}";
 
-fn text(directory: &Path, name: &str) -> String {
+pub(crate) fn text(directory: &Path, name: &str) -> String {
     directory.join(name).display().to_string()
 }
 
 /// A server that is not started, with a restored data directory, and what the command has noted.
-fn restore(backup: &str, flags: &[&str]) -> Result<(Server, String)> {
+pub(crate) fn restore(backup: &str, flags: &[&str]) -> Result<(Server, String)> {
     let server = Server::new("one")?;
     let data = server.data_dir().display().to_string();
     let words = ["snapshot", "restore", backup, "--node-name=one", "--data-dir", &data];
@@ -45,6 +45,8 @@ async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()
     rotate(&server, &["ca", "--retire"])?;
     server.kontiki(&["snapshot", "save", &plain])?.success()?;
     rotate(&server, &["encryption-key"])?;
+    let saved = server.kontiki(&["snapshot", "save", &text(directory.path(), "keyless")])?;
+    ensure!(saved.stderr.contains("are lost without a copy"), "{}", saved.stderr);
     let with_passphrase = ["--passphrase-file", &passphrase];
     server
         .kontiki(&[&["snapshot", "save", &encrypted][..], &with_passphrase].concat())?

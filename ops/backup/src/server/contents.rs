@@ -1,50 +1,148 @@
-//! Takes a backup with the attachments of `kontiki snapshot save`.
+//! Takes a backup, with the cluster's settings and the keys that its Secrets need.
 
-use anyhow::{Context, Result};
+use std::{path::PathBuf, sync::Once, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use kontiki_apiserver::storage::Keys;
 use kontiki_base::digest::sha256;
-use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings};
-use kontiki_pki::Directory;
+use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, Server};
+use kontiki_pki::{Directory, restored_keyring};
 use kontiki_raft::{
-    Store,
+    Consistency, KeyRange, RangeRequest, Store,
     backup::{Attachment, Backup},
 };
 use tokio::sync::Mutex;
 
-use crate::{encrypted_keys, encrypted_keys::SECRETS};
+use crate::{encrypted_keys, encrypted_keys::SECRETS, protection, protection::Protection};
+
+/// How often a checkpoint is made again because a rotation has changed the keys meanwhile.
+const ATTEMPTS_MAX: usize = 4;
+const RESTORE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What goes into the backups of one server.
 pub(super) struct Contents {
     store: Store,
-    cluster: Bytes,
-    pki: Directory,
+    cluster: ClusterSettings,
+    data_dir: PathBuf,
+    passphrase_file: Option<PathBuf>,
     /// The keys as they were last encrypted, with a hash of keys and passphrase. Encrypting them
     /// takes 64 MiB, so it is done one at a time, and again only after a change.
     sealed: Mutex<Option<([u8; 32], Bytes)>>,
+    warning: Once,
 }
 
 impl Contents {
-    pub(super) fn new(store: Store, cluster: &ClusterSettings, pki: Directory) -> Result<Contents> {
-        let cluster = serde_json::to_vec(cluster)?.into();
-        Ok(Contents { store, cluster, pki, sealed: Mutex::default() })
+    pub(super) fn new(store: Store, cluster: &ClusterSettings, config: &Server) -> Contents {
+        Contents {
+            store,
+            cluster: cluster.clone(),
+            data_dir: config.common.data_dir.clone(),
+            passphrase_file: config.backups.passphrase_file.clone(),
+            sealed: Mutex::default(),
+            warning: Once::new(),
+        }
+    }
+
+    /// This server's passphrase. Its file may be replaced at any time.
+    pub(super) fn passphrase(&self) -> Result<Option<String>> {
+        let read = self.passphrase_file.as_deref().map(encrypted_keys::read_passphrase);
+        read.transpose().context("--backup-passphrase-file")
     }
 
     /// A backup of what this member has applied. With a passphrase it has the cluster's keys.
     pub(super) async fn take(&self, passphrase: Option<String>) -> Result<Backup> {
-        let mut attachments = vec![Attachment {
-            name: CLUSTER_ATTACHMENT.to_owned(),
-            contents: self.cluster.clone(),
-        }];
-        if let Some(passphrase) = passphrase {
-            let contents = self.sealed_keys(passphrase).await?;
-            attachments.push(Attachment { name: SECRETS.to_owned(), contents });
+        let (backup, protection) = self.take_with(&[], passphrase).await?;
+        match (protection, protection.caveat()) {
+            (Protection::KeysMissing, Some(caveat)) => {
+                self.warning.call_once(|| tracing::warn!("{caveat}"))
+            }
+            (_, Some(caveat)) => tracing::info!("{caveat}"),
+            (_, None) => {}
         }
-        self.store.backup(attachments).await.context("cannot make a checkpoint of the store")
+        Ok(backup)
+    }
+
+    /// Like [`take`](Self::take), for a client that adds files and tells its user of caveats.
+    pub(super) async fn take_with(
+        &self,
+        given: &[Attachment],
+        passphrase: Option<String>,
+    ) -> Result<(Backup, Protection)> {
+        for _ in 0..ATTEMPTS_MAX {
+            let keyring = self.keyring().await?;
+            let attachments =
+                self.attachments(given, passphrase.clone(), keyring.as_deref()).await?;
+            let protection = Protection::of(&attachments);
+            let backup = self.store.backup(attachments).await;
+            let backup = backup.context("cannot make a checkpoint of the store")?;
+            if self.keyring().await? == keyring {
+                return Ok((backup, protection));
+            }
+        }
+        bail!("rotations keep changing the cluster's keys; try again when they are done")
+    }
+
+    /// The attachments for a client of etcd's API. It must not be able to read encrypted Secrets, and
+    /// cannot show a caveat.
+    pub(super) async fn for_etcd(&self) -> Result<Vec<Attachment>> {
+        if self.cluster.fixed.is_default() {
+            return Ok(Vec::new());
+        }
+        ensure!(
+            !self.cluster.fixed.encrypts_secrets || self.passphrase_file.is_some(),
+            "the Secrets in this snapshot could not be decrypted: use `kontiki snapshot save`, or \
+             start this server with --backup-passphrase-file"
+        );
+        self.attachments(&[], None, self.keyring().await?.as_deref()).await
+    }
+
+    async fn attachments(
+        &self,
+        given: &[Attachment],
+        mut passphrase: Option<String>,
+        keyring: Option<&[u8]>,
+    ) -> Result<Vec<Attachment>> {
+        let contents = serde_json::to_vec(&self.cluster)?.into();
+        let mut all = vec![Attachment { name: CLUSTER_ATTACHMENT.to_owned(), contents }];
+        all.extend_from_slice(given);
+        if Protection::of(given) == Protection::Passphrase {
+            return Ok(all);
+        }
+        let is_from_start = self.cluster.fixed.encrypts_secrets;
+        if is_from_start && passphrase.is_none() {
+            passphrase = self.passphrase()?;
+        }
+        match passphrase {
+            Some(passphrase) => {
+                let contents = self.sealed_keys(passphrase).await?;
+                all.push(Attachment { name: SECRETS.to_owned(), contents });
+            }
+            None => {
+                all.extend(protection::without_passphrase(keyring, is_from_start, &self.data_dir)?)
+            }
+        }
+        Ok(all)
+    }
+
+    /// The keyring that this member has applied.
+    async fn keyring(&self) -> Result<Option<Bytes>> {
+        // A restored server replaces the keyring as it starts. Its own keys do not open the old one.
+        let wait = async {
+            while restored_keyring::exists(&self.data_dir) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(RESTORE_WAIT_MAX, wait).await.context(protection::RESTORE_PENDING)?;
+        let mut request = RangeRequest::new(KeyRange::key(Keys::default().keyring()));
+        request.consistency = Consistency::Serializable;
+        Ok(self.store.range(request).await?.kvs.pop().map(|kv| kv.value))
     }
 
     async fn sealed_keys(&self, passphrase: String) -> Result<Bytes> {
         let mut last = self.sealed.lock().await;
-        let secrets = self.pki.load()?.context("the data folder has no keys")?;
+        let secrets =
+            Directory::new(&self.data_dir).load()?.context("the data folder has no keys")?;
         let hash = sha256(serde_json::to_vec(&(&secrets, &passphrase))?);
         if let Some((known, sealed)) = &*last
             && *known == hash

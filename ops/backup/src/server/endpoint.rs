@@ -1,4 +1,5 @@
 //! `/kontiki/v1/backups`: GET lists the scheduled backups, POST takes a backup and sends it.
+//! `/kontiki/v1/snapshot` sends one with the files of the request.
 
 use std::sync::Arc;
 
@@ -10,14 +11,16 @@ use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::Body;
 use kontiki_base::query::Query;
 use kontiki_grpc::PASSPHRASE_HEADER;
+use kontiki_membership::join::wire::SnapshotRequest;
 use kontiki_raft::Store;
-use kontiki_routes::{Handler, HandlerResult, Route, json};
+use kontiki_routes::{Handler, HandlerResult, Route, decode, json};
 use serde::Serialize;
 
 use super::{contents::Contents, destination::Destination, name::Summary, record, record::Record};
 use crate::encrypted_keys;
 
 /// The endpoint of one server.
+#[derive(Clone)]
 pub(super) struct Endpoint {
     pub(super) store: Store,
     pub(super) server: String,
@@ -46,6 +49,7 @@ impl Handler for Endpoint {
         match route {
             Route::ListBackups => self.list().await,
             Route::TakeBackup => self.take(user, request).await.map(Response::new),
+            Route::Snapshot => self.snapshot(user, decode(request)?).await.map(Response::new),
             _ => Err(Status::no_such_resource()),
         }
     }
@@ -65,6 +69,18 @@ impl Endpoint {
             backups: stored.into_iter().map(Summary::from).collect(),
             last: record::read(&self.store).await.map_err(unavailable)?.0,
         })
+    }
+
+    async fn snapshot(&self, user: &UserInfo, request: SnapshotRequest) -> Result<Body, Status> {
+        let given = request.decoded_attachments()?;
+        if !request.stale {
+            self.store.read_index().await.map_err(unavailable)?;
+        }
+        let (backup, protection) =
+            self.contents.take_with(&given, None).await.map_err(unavailable)?;
+        let revision = backup.manifest.revision;
+        tracing::info!(%revision, ?protection, "sending a backup to {}", user.name);
+        Ok(Body::stream(backup.map_err(Into::into)))
     }
 
     async fn take(&self, user: &UserInfo, request: &Request<Bytes>) -> Result<Body, Status> {

@@ -19,7 +19,6 @@ use super::{
     plan, record,
     record::Record,
 };
-use crate::encrypted_keys;
 
 /// Pauses after failures, unless the interval is shorter.
 const RETRY_FIRST: Duration = Duration::from_secs(30);
@@ -126,8 +125,7 @@ impl Scheduler {
 
     async fn take(&self, failures: &IntCounter, cancel: &CancellationToken) -> Result<()> {
         let began = Instant::now();
-        let file = self.schedule.passphrase_file.as_deref();
-        let passphrase = file.map(encrypted_keys::read_passphrase).transpose()?;
+        let passphrase = self.contents.passphrase()?;
         let stored = self.destination.list().await?;
         self.store.read_index().await.context("the store has no quorum")?;
         let backup = self.contents.take(passphrase).await?;

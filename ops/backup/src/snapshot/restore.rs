@@ -1,6 +1,6 @@
 //! `kontiki snapshot restore`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -8,11 +8,13 @@ use kontiki_command::output::Output;
 use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, node_name};
 use kontiki_files::DATA_DIR;
 use kontiki_membership::join::state::{DataDirectory, Origin, State};
-use kontiki_pki::{Directory, Secrets, keyring, restored_tokens};
+use kontiki_pki::{
+    Directory, Secrets, keyring, keyring::Keyring, restored_keyring, restored_tokens,
+};
 use kontiki_raft::{backup, backup::Inspection};
 
 use super::SECRETS;
-use crate::{encrypted_keys, encrypted_keys::PassphraseArguments};
+use crate::{encrypted_keys, encrypted_keys::PassphraseArguments, protection::DATA_KEYS};
 
 #[derive(Args, Debug)]
 pub struct Arguments {
@@ -42,9 +44,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
     let inspection = backup::inspect(&arguments.path)?;
     let pki = Directory::new(&directory.path);
     let secrets = secrets(arguments, &inspection, &pki)?;
+    let own = secrets.clone().or(pki.load()?);
+    // Opened first, so that a wrong passphrase leaves no store behind.
+    let former = if arguments.new_keys { sealed_secrets(arguments, &inspection)? } else { None };
     restored_tokens::mark(&directory.path)?;
     let (inspection, restored) =
         backup::restore(&arguments.path, &directory.path.join("store"), &node_name)?;
+    let lacks_keys = match &own {
+        Some(own) => !keep_data_keys(&directory.path, &inspection, own, former.as_ref())?,
+        None => false,
+    };
     if let Some(secrets) = &secrets {
         pki.save(secrets)?;
     }
@@ -66,17 +75,19 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
              defaults.",
         ),
     }
-    if secrets.is_none() && pki.load()?.is_none() {
+    if own.is_none() {
         Output.note(&format!(
             "The cluster's keys are not in this backup: before the server is started, put the \
-             `pki` folder of a former server at {}.",
+             `pki` folder of a former server at {}. If none is left, restore into another folder \
+             with --new-keys.",
             directory.path.join("pki").display()
         ));
     }
-    if let Some(secrets) = pki.load()?
-        && keyring::lacks_keys(&directory.path.join("store"), &secrets)?
-    {
+    if lacks_keys {
         Output.note(&format!("The server will not start yet: {}.", keyring::OTHER_KEYS));
+        if attachment(&inspection, SECRETS).is_some() {
+            Output.note("To keep the Secrets, restore into another folder with --passphrase-file.");
+        }
     }
     Output.line(&format!(
         "restored revision {} as generation {} of cluster {:016x} in {at}, which goes on at \
@@ -97,14 +108,44 @@ fn secrets(
     if arguments.new_keys {
         return Secrets::generate().map(Some);
     }
-    let Some(sealed) = attachment(inspection, SECRETS) else { return Ok(None) };
-    let Some(passphrase) = arguments.passphrase.read()? else {
+    let secrets = sealed_secrets(arguments, inspection)?;
+    if secrets.is_none() && attachment(inspection, SECRETS).is_some() {
         bail!(
             "the cluster's keys are in this backup: give --passphrase-file to open them, or \
              --new-keys to create new ones"
         );
+    }
+    Ok(secrets)
+}
+
+/// The keys in the backup, if it has them and a passphrase is given.
+fn sealed_secrets(arguments: &Arguments, inspection: &Inspection) -> Result<Option<Secrets>> {
+    let Some(sealed) = attachment(inspection, SECRETS) else { return Ok(None) };
+    let passphrase = arguments.passphrase.read()?;
+    passphrase.map(|passphrase| encrypted_keys::open(sealed, &passphrase)).transpose()
+}
+
+/// Hands the keys of Secrets to a server whose `own` keys do not open the restored keyring. Returns
+/// whether it can read the Secrets.
+fn keep_data_keys(
+    data_dir: &Path,
+    inspection: &Inspection,
+    own: &Secrets,
+    former: Option<&Secrets>,
+) -> Result<bool> {
+    let Some(stored) = keyring::stored_in(&data_dir.join("store"))? else { return Ok(true) };
+    if !keyring::encrypts_secrets(&stored) || Keyring::open(&stored, own).is_ok() {
+        return Ok(true);
+    }
+    let encryption = match (attachment(inspection, DATA_KEYS), former) {
+        (Some(keys), _) => {
+            serde_json::from_slice(keys).context("the keys in the backup are damaged")?
+        }
+        (None, Some(former)) => Keyring::open(&stored, former)?.encryption,
+        (None, None) => return Ok(false),
     };
-    encrypted_keys::open(sealed, &passphrase).map(Some)
+    restored_keyring::save(data_dir, &Keyring { encryption, ..Keyring::new(own.clone()) })?;
+    Ok(true)
 }
 
 fn attachment<'a>(inspection: &'a Inspection, name: &str) -> Option<&'a [u8]> {

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 use http::Method;
@@ -23,15 +23,17 @@ use kontiki_membership::join::{
     wire,
     wire::{SecretsReply, SnapshotRequest},
 };
-use kontiki_pki::{Directory, Secrets};
+use kontiki_pki::{Directory, Secrets, keyring, restored_keyring};
 use kontiki_raft::{
     backup,
-    backup::{Attachment, Manifest},
+    backup::{Attachment, Inspection, Manifest},
 };
 use kontiki_routes::paths::{SECRETS_PATH, SNAPSHOT_PATH};
 
 use super::SECRETS;
-use crate::{encrypted_keys, encrypted_keys::PassphraseArguments};
+use crate::{
+    encrypted_keys, encrypted_keys::PassphraseArguments, protection, protection::Protection,
+};
 
 #[derive(Args, Debug)]
 pub struct Arguments {
@@ -65,14 +67,25 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
         let session = arguments.connection.open()?;
         online(&session, passphrase.as_deref(), arguments.stale, &partial).await
     };
+    let checked = written.and_then(|()| Ok(backup::inspect(&partial)?));
     // What is left of it may have filled the disk.
-    let manifest = written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    let Inspection { manifest, attachments, .. } =
+        checked.inspect_err(|_| drop(fs::remove_file(&partial)))?;
     kontiki_base::fs::rename(&partial, path)
         .with_context(|| format!("cannot write {}", path.display()))?;
-    if passphrase.is_none() {
+    let protection = Protection::of(&attachments);
+    if let Some(caveat) = protection.caveat() {
+        Output.note(caveat);
+    }
+    if protection != Protection::Passphrase {
         Output.note(
             "The cluster's keys are not in this backup: give --passphrase-file to put them in, or \
              keep a copy of a server's `pki` folder somewhere safe.",
+        );
+    } else if passphrase.is_none() {
+        Output.note(
+            "The cluster's keys are in this backup, encrypted with the server's \
+             --backup-passphrase-file. Keep that passphrase elsewhere too: a restore needs it.",
         );
     }
     let Manifest { revision, keys, .. } = manifest;
@@ -85,7 +98,7 @@ async fn online(
     passphrase: Option<&str>,
     stale: bool,
     path: &Path,
-) -> Result<Manifest> {
+) -> Result<()> {
     let mut attachments = Vec::new();
     if let Some(passphrase) = passphrase {
         let answer = session.client.call(Method::GET, SECRETS_PATH, None).await?;
@@ -109,15 +122,15 @@ async fn online(
             file.write_all(&piece).with_context(failed)?;
         }
     }
-    file.sync_all().with_context(failed)?;
-    // Verifies the checksums.
-    Ok(backup::inspect(path)?.manifest)
+    file.sync_all().with_context(failed)
 }
 
-fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<Manifest> {
+fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<()> {
     let directory = DataDirectory::open(directory)?;
     let mut attachments = Vec::new();
-    if let Some(state) = directory.state()? {
+    ensure!(!restored_keyring::exists(&directory.path), protection::RESTORE_PENDING);
+    let state = directory.state()?;
+    if let Some(state) = &state {
         let contents = serde_json::to_vec_pretty(&state.cluster)?.into();
         attachments.push(Attachment { name: CLUSTER_ATTACHMENT.to_owned(), contents });
     }
@@ -128,8 +141,17 @@ fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<Ma
         let contents = encrypted_keys::seal(&secrets, passphrase)?.into();
         attachments.push(Attachment { name: SECRETS.to_owned(), contents });
     }
-    let manifest = backup::save_directory(&directory.path.join("store"), path, attachments)?;
+    let is_from_start = state.is_some_and(|state| state.cluster.fixed.encrypts_secrets);
+    let data_keys = |saved: &Path| {
+        let stored = keyring::stored_in(saved)?;
+        protection::without_passphrase(stored.as_deref(), is_from_start, &directory.path)
+    };
+    backup::save_directory(&directory.path.join("store"), path, |saved| {
+        if passphrase.is_none() {
+            attachments.extend(data_keys(saved).map_err(std::io::Error::other)?);
+        }
+        Ok(attachments)
+    })?;
     fs::set_permissions(path, Permissions::from_mode(0o600))
-        .with_context(|| format!("cannot restrict {}", path.display()))?;
-    Ok(manifest)
+        .with_context(|| format!("cannot restrict {}", path.display()))
 }

@@ -11,7 +11,7 @@ use kontiki_command::{
 use kontiki_json::{Value, json};
 use kontiki_raft::{backup, backup::Inspection};
 
-use super::SECRETS;
+use crate::protection::Protection;
 
 #[derive(Args, Debug)]
 pub struct Arguments {
@@ -37,6 +37,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
         Some(Format::Yaml) => yaml(&value)?,
         None => columns(&table(&inspection)),
     };
+    if let Some(caveat) = Protection::of(&inspection.attachments).caveat() {
+        Output.note(caveat);
+    }
     Output.data(&text)
 }
 
@@ -46,7 +49,7 @@ fn taken_at(inspection: &Inspection) -> String {
 }
 
 fn has_keys(inspection: &Inspection) -> bool {
-    inspection.attachments.iter().any(|attachment| attachment.name == SECRETS)
+    Protection::of(&inspection.attachments) == Protection::Passphrase
 }
 
 fn value(inspection: &Inspection) -> Value {

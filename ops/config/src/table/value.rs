@@ -8,7 +8,7 @@ use kontiki_command::duration;
 use kontiki_netproxy::pod_network;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
-use crate::{network::PortRange, node_ip::NodeIp};
+use crate::{network::PortRange, node_ip::NodeIp, profile::Profile};
 
 pub(crate) trait Value:
     Clone + Send + Sync + Serialize + DeserializeOwned + 'static
@@ -41,7 +41,7 @@ macro_rules! scalar_values {
 }
 
 scalar_values!(u16, u32, u64, usize, i64, f64, NonZeroU16, String, PathBuf);
-scalar_values!(IpAddr, IpNet, NodeIp, PortRange, pod_network::Mode);
+scalar_values!(IpAddr, IpNet, NodeIp, PortRange, Profile, pod_network::Mode);
 
 /// A switch takes `=false`, so that a flag can turn off what a file turns on.
 impl Value for bool {
@@ -75,6 +75,21 @@ impl<T: Value> Value for Vec<T> {
 
     fn from_matches(matches: &ArgMatches, id: &str) -> Option<Self> {
         Some(matches.get_many::<T>(id)?.cloned().collect())
+    }
+}
+
+/// A list whose items have commas, so that each needs a flag of its own.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Repeated(pub(crate) Vec<String>);
+
+impl Value for Repeated {
+    fn configure(flag: Arg) -> Arg {
+        String::configure(flag).action(ArgAction::Append)
+    }
+
+    fn from_matches(matches: &ArgMatches, id: &str) -> Option<Self> {
+        Vec::from_matches(matches, id).map(Repeated)
     }
 }
 

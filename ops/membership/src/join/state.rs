@@ -126,6 +126,7 @@ mod tests {
                 service_cidr: vec![],
                 cluster_dns: vec![],
                 disabled: None,
+                fixed: kontiki_config::Fixed::default(),
                 cluster_domain: "cluster.local".to_owned(),
                 service_node_port_range: kontiki_config::PortRange::default(),
                 pod_network: kontiki_netproxy::pod_network::Mode::Wireguard,

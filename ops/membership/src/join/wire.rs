@@ -4,8 +4,11 @@ pub mod rotation;
 
 use std::net::IpAddr;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
+use kontiki_api::Status;
 use kontiki_config::ClusterSettings;
 use kontiki_pki::Secrets;
+use kontiki_raft::backup;
 use serde::{Deserialize, Serialize};
 
 /// Options of a backup.
@@ -15,6 +18,16 @@ pub struct SnapshotRequest {
     pub attachments: Vec<Attachment>,
     /// Whether to read the server's own state, which may be behind.
     pub stale: bool,
+}
+
+impl SnapshotRequest {
+    pub fn decoded_attachments(&self) -> Result<Vec<backup::Attachment>, Status> {
+        let decode = |Attachment { name, contents }: &Attachment| match STANDARD.decode(contents) {
+            Ok(bytes) => Ok(backup::Attachment { name: name.clone(), contents: bytes.into() }),
+            Err(error) => Err(Status::bad_request(format!("attachment {name}: {error}"))),
+        };
+        self.attachments.iter().map(decode).collect()
+    }
 }
 
 /// A file in a backup.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::cluster_version::Feature;
-use kontiki_config::Server;
+use kontiki_config::{ClusterSettings, Server};
 use kontiki_pki::{Directory, Secrets, fingerprints};
 use kontiki_routes::paths::JOIN_SERVER_PATH;
 
-use super::rejoin::Rejoin;
+use super::{fixed, rejoin::Rejoin};
 use crate::join::{
     call,
     state::{DataDirectory, Origin, State},
@@ -61,6 +61,7 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
     let extended = state.cluster.with_second_family(&config.cluster);
     let adds_family = extended.is_some();
     state.cluster = extended.unwrap_or(state.cluster);
+    config.fixed.check(&state.cluster)?;
     if let Some(warning) = state.cluster.ignored(&config.cluster) {
         tracing::warn!("{warning}");
     }
@@ -97,6 +98,7 @@ fn create(config: &Server, saved: Option<Secrets>) -> Result<(Secrets, State)> {
     );
     // Ranges of a family that this host lacks must not be saved: they are there for good.
     config.advertised(&config.cluster)?;
+    let cluster = ClusterSettings { fixed: fixed::choose(config)?, ..config.cluster.clone() };
     let secrets = match saved {
         Some(secrets) => secrets,
         None => Secrets::generate()?,
@@ -105,7 +107,7 @@ fn create(config: &Server, saved: Option<Secrets>) -> Result<(Secrets, State)> {
     let state = State {
         origin: Origin::Founder,
         node_name: config.common.node_name.clone(),
-        cluster: config.cluster.clone(),
+        cluster,
         servers: Vec::new(),
     };
     Ok((secrets, state))

@@ -5,7 +5,6 @@ mod members;
 
 use std::{path::PathBuf, sync::Arc};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use http::{Request, Response};
@@ -103,19 +102,14 @@ impl Operations {
         }
     }
 
-    /// Streams a backup.
+    /// Streams a backup of a cluster that is a store only. With an API, `kontiki_backup` serves it.
     async fn snapshot(&self, user: &UserInfo, request: &Request<Bytes>) -> Result<Body, Status> {
         let wanted: wire::SnapshotRequest = decode(request)?;
         let mut attachments = vec![Attachment {
             name: CLUSTER_ATTACHMENT.to_owned(),
             contents: encode(&self.cluster)?.into(),
         }];
-        for wire::Attachment { name, contents } in wanted.attachments {
-            let contents = STANDARD
-                .decode(contents)
-                .map_err(|error| Status::bad_request(format!("attachment {name}: {error}")))?;
-            attachments.push(Attachment { name, contents: contents.into() });
-        }
+        attachments.extend(wanted.decoded_attachments()?);
         if !wanted.stale {
             self.store.read_index().await.map_err(|error| store_status(&error))?;
         }

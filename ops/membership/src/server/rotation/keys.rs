@@ -19,6 +19,7 @@ use kontiki_controllers::ClusterKeys;
 use kontiki_pki::{
     Secrets,
     keyring::{Encryption, Keyring, OpenError},
+    restored_keyring,
 };
 use kontiki_raft::{
     Compare, Consistency, KeyRange, KeyValue, Op, Put, RangeRequest, Revision, Store, Txn,
@@ -64,6 +65,8 @@ pub struct ServerKeys {
     pub(super) layout: Keys,
     pub(super) certificates: Arc<Certificates>,
     pub(super) directory: PathBuf,
+    /// Whether no Secret may be stored unencrypted.
+    must_encrypt: bool,
     /// `None` until the keyring has been read.
     pub(super) loaded: watch::Sender<Option<Arc<Loaded>>>,
     /// Why the keyring is not in use, or not saved. Locked while it is put to use.
@@ -74,13 +77,19 @@ pub struct ServerKeys {
 
 impl ServerKeys {
     /// The keys of the `pki` directory, until the keyring has been read.
-    pub fn new(store: Store, certificates: Arc<Certificates>, directory: PathBuf) -> ServerKeys {
+    pub fn new(
+        store: Store,
+        certificates: Arc<Certificates>,
+        directory: PathBuf,
+        must_encrypt: bool,
+    ) -> ServerKeys {
         ServerKeys {
             controller_keys: watch::Sender::new(controller_keys(&certificates.secrets())),
             store,
             layout: Keys::default(),
             certificates,
             directory,
+            must_encrypt,
             loaded: watch::Sender::new(None),
             problem: Mutex::default(),
             token_keys: OnceLock::new(),
@@ -135,7 +144,7 @@ impl ServerKeys {
         let own = self.certificates.secrets();
         let keyring = match found {
             Some(kv) => {
-                let keyring = Keyring::open(&kv.value, &own)?;
+                let keyring = restored_keyring::open(&kv.value, &own, &self.directory)?;
                 *problem = self.apply(&keyring);
                 keyring
             }
@@ -182,6 +191,16 @@ impl ServerKeys {
     /// Reads the latest keyring, for a request.
     pub(super) async fn current(&self) -> Result<Arc<Loaded>, Status> {
         Ok(self.read(Consistency::Linearizable).await.map_err(BackendError::from)?)
+    }
+
+    /// Whether Secrets are encrypted, as far as the keyring has been read.
+    pub fn encrypts_secrets(&self) -> bool {
+        self.must_encrypt
+            || self.loaded.borrow().as_ref().is_some_and(|one| !one.data.keys.is_empty())
+    }
+
+    fn lacks_first_key(&self, data: &DataKeys) -> bool {
+        self.must_encrypt && data.keys.is_empty()
     }
 
     /// Changes the latest keyring. An error of `change` is a refusal, and nothing is written.
@@ -241,12 +260,22 @@ impl KeySource for ServerKeys {
     async fn known(&self) -> Result<Arc<DataKeys>, BackendError> {
         let known = self.loaded.borrow().as_ref().map(|loaded| loaded.data.clone());
         match known {
-            Some(known) => Ok(known),
-            None => self.latest().await,
+            Some(known) if !self.lacks_first_key(&known) => Ok(known),
+            _ => self.latest().await,
         }
     }
 
     async fn latest(&self) -> Result<Arc<DataKeys>, BackendError> {
+        let data = self.read(Consistency::Linearizable).await?.data.clone();
+        if !self.lacks_first_key(&data) {
+            return Ok(data);
+        }
+        // Every write of a Secret passes here first, so none precedes the key, even after a crash.
+        let added = self.update(|keyring| {
+            keyring.encryption.get_or_insert_with(Encryption::initial);
+            Ok(())
+        });
+        added.await.map_err(|status| BackendError::Unavailable(status.message))?;
         Ok(self.read(Consistency::Linearizable).await?.data.clone())
     }
 }

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use kontiki_base::backoff::Backoff;
-use kontiki_pki::keyring::{OTHER_KEYS, OpenError, Progress};
+use kontiki_pki::{
+    keyring::{OTHER_KEYS, OpenError, Progress},
+    restored_keyring,
+};
 use kontiki_raft::{Consistency, Delete, KeyRange, Op, Revision, Txn, WatchRequest};
 
 use super::{
@@ -29,6 +32,13 @@ pub(super) async fn open(keys: &ServerKeys, discard: bool) -> Result<()> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
     loop {
         match keys.read(Consistency::Linearizable).await {
+            Ok(loaded) if restored_keyring::exists(&keys.directory) => {
+                match keys.replace(&loaded, &loaded.keyring).await {
+                    Ok(true) => restored_keyring::remove(&keys.directory)?,
+                    Ok(false) => {}
+                    Err(status) => backoff.failed("write the keyring", status.message).await,
+                }
+            }
             Ok(_) => return Ok(()),
             Err(ReadError::Store(error)) => {
                 keys.store.may_serve()?;
@@ -79,7 +89,8 @@ async fn watch(keys: &ServerKeys, backoff: &mut Backoff) -> Result<std::convert:
 
 /// The revision before which history has yet to be erased from this server's files.
 pub(super) fn to_erase(keys: &ServerKeys, loaded: &Loaded) -> Option<Revision> {
-    let Progress::Done { revision } = loaded.keyring.encryption.as_ref()?.progress else {
+    let Progress::Done { revision: revision @ 1.. } = loaded.keyring.encryption.as_ref()?.progress
+    else {
         return None;
     };
     let erased = kontiki_files::read_if_exists(&keys.directory.join(ERASED)).ok().flatten();

@@ -1,0 +1,80 @@
+//! What it takes to read the Secrets in a backup.
+//!
+//! Nobody told the operator of a cluster that encrypts from its start to keep a copy of `pki`. So where
+//! no passphrase is at hand, its backups carry the keys of Secrets unencrypted, and reveal what a backup
+//! of an unencrypted cluster does. They never carry the keys of CAs and service accounts in that form.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use kontiki_pki::{Directory, keyring, keyring::Keyring};
+use kontiki_raft::backup::Attachment;
+
+use crate::encrypted_keys::SECRETS;
+
+/// The file in a backup with the unencrypted keys of Secrets.
+pub(crate) const DATA_KEYS: &str = "encryption-keys.json";
+/// An empty file in a backup whose Secrets are encrypted with keys that it lacks.
+const KEYS_MISSING: &str = "encryption-keys.missing";
+
+pub(crate) const RESTORE_PENDING: &str =
+    "a server that was restored with other keys has to start once before it is backed up";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protection {
+    /// The backup has all keys, encrypted.
+    Passphrase,
+    /// It has only the keys of Secrets, unencrypted.
+    OpenDataKeys,
+    /// Its Secrets need a server's `pki` directory.
+    KeysMissing,
+    /// It has no keys, and is not known to need any.
+    None,
+}
+
+impl Protection {
+    pub(crate) fn of(attachments: &[Attachment]) -> Protection {
+        let known = attachments.iter().find_map(|one| match one.name.as_str() {
+            SECRETS => Some(Protection::Passphrase),
+            DATA_KEYS => Some(Protection::OpenDataKeys),
+            KEYS_MISSING => Some(Protection::KeysMissing),
+            _ => None,
+        });
+        known.unwrap_or(Protection::None)
+    }
+
+    /// What the holder of such a backup has to be told.
+    pub(crate) fn caveat(self) -> Option<&'static str> {
+        match self {
+            Protection::OpenDataKeys => Some(
+                "This backup has the key of its Secrets unencrypted, so whoever has the file can \
+                 read them. A passphrase prevents that: --backup-passphrase-file of servers, or \
+                 --passphrase-file of `snapshot save`.",
+            ),
+            Protection::KeysMissing => Some(
+                "The Secrets in this backup are encrypted, and are lost without a copy of a \
+                 server's `pki` folder. A passphrase prevents that: --backup-passphrase-file for \
+                 scheduled backups, or --passphrase-file of `snapshot save`.",
+            ),
+            Protection::Passphrase | Protection::None => None,
+        }
+    }
+}
+
+/// The attachment of a backup without a passphrase, whose store has the keyring `stored`.
+pub(crate) fn without_passphrase(
+    stored: Option<&[u8]>,
+    is_encrypted_from_start: bool,
+    data_dir: &Path,
+) -> Result<Option<Attachment>> {
+    let Some(stored) = stored.filter(|value| keyring::encrypts_secrets(value)) else {
+        return Ok(None);
+    };
+    if !is_encrypted_from_start {
+        return Ok(Some(Attachment { name: KEYS_MISSING.to_owned(), contents: Bytes::new() }));
+    }
+    let own = Directory::new(data_dir).load()?.context("the data folder has no keys")?;
+    let keys = serde_json::to_vec(&Keyring::open(stored, &own)?.encryption)?;
+    Ok(Some(Attachment { name: DATA_KEYS.to_owned(), contents: keys.into() }))
+}
