@@ -241,6 +241,7 @@ async fn open_directly(address: SocketAddr) -> Result<Stream, Failure> {
 pub fn without_credentials(headers: &HeaderMap) -> HeaderMap {
     let mut passed = headers.clone();
     passed.remove(header::AUTHORIZATION);
+    // Kubelets rely on this: a header with this prefix opens their archives of images.
     let impersonation: Vec<_> =
         passed.keys().filter(|name| name.as_str().starts_with("impersonate-")).cloned().collect();
     for name in impersonation {

@@ -17,6 +17,7 @@ use kontiki_command::{
 use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, uncordon, version};
 use kontiki_explain::{plan, why};
 use kontiki_host::{doctor, reset, support, tools};
+use kontiki_images::command as image;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
@@ -45,6 +46,9 @@ enum Verb {
     Node(node::Verb),
     /// Show or change how pods of different nodes reach each other
     PodNetwork(pod_network::Arguments),
+    /// Archives of images on the nodes
+    #[command(subcommand)]
+    Image(image::Verb),
     /// Backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
@@ -128,6 +132,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Member(verb) => done(block_on(member::run(verb))),
         Verb::Node(verb) => done(block_on(node::run(verb))),
         Verb::PodNetwork(arguments) => done(block_on(pod_network::run(arguments))),
+        Verb::Image(verb) => done(block_on(image::run(verb))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
         Verb::Upgrade(arguments) => upgrade::run(arguments),

@@ -20,7 +20,11 @@ use crate::{
 };
 
 /// The controller. Its keys are volumes, so no two nodes get one at the same time.
-pub(crate) struct AttachDetach;
+#[derive(Default)]
+pub(crate) struct AttachDetach {
+    /// `--disable-force-detach-on-timeout`.
+    pub(crate) never_times_out: bool,
+}
 
 impl Controller for AttachDetach {
     fn name(&self) -> &'static str {
@@ -86,7 +90,8 @@ impl Controller for AttachDetach {
         let volume = cache.persistent_volumes.get(key);
         match volume.and_then(|volume| volume.csi().map(|csi| (volume, csi))) {
             Some((volume, (driver, handle))) => {
-                let volume = CsiVolume { volume, driver, handle };
+                let volume =
+                    CsiVolume { volume, driver, handle, never_times_out: self.never_times_out };
                 attachment::plan(cache, &volume, context)
             }
             None => Plan::nothing("it is not a volume of a CSI driver"),
@@ -99,6 +104,7 @@ struct CsiVolume<'a> {
     volume: &'a PersistentVolume,
     driver: &'a str,
     handle: &'a str,
+    never_times_out: bool,
 }
 
 impl CsiVolume<'_> {

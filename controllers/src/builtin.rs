@@ -35,7 +35,9 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(namespace::NamespaceController),
         Box::new(nodeipam::NodeIpamController::new(options)),
         Box::new(nodelifecycle::NodeLifecycleController::new(options)),
-        Box::new(attachdetach::AttachDetach),
+        Box::new(attachdetach::AttachDetach {
+            never_times_out: options.disable_force_detach_on_timeout,
+        }),
         Box::new(persistentvolume::ClaimBinder),
         Box::new(persistentvolume::VolumeBinder),
         Box::new(volumeexpansion::VolumeExpander),

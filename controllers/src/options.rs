@@ -37,6 +37,8 @@ pub struct Options {
     pub unhealthy_zone_threshold: f64,
     /// `--large-cluster-size-threshold`: smaller disrupted zones are not evicted at all.
     pub large_cluster_size_threshold: usize,
+    /// `--disable-force-detach-on-timeout`: time alone detaches no mounted volume.
+    pub disable_force_detach_on_timeout: bool,
     /// `--allocate-node-cidrs`.
     pub allocate_node_cidrs: bool,
     /// `--cluster-cidr`: at most one range per family.
@@ -84,6 +86,7 @@ impl Default for Options {
             secondary_node_eviction_rate: 0.01,
             unhealthy_zone_threshold: 0.55,
             large_cluster_size_threshold: 50,
+            disable_force_detach_on_timeout: false,
             allocate_node_cidrs: true,
             cluster_cidrs: vec!["10.42.0.0/16".parse().expect("a valid range")],
             node_cidr_mask_size_ipv4: 24,

@@ -45,6 +45,8 @@ pub struct Options {
     pub container_log_dir: PathBuf,
     /// Directory of static pod manifests; `None` for no static pods.
     pub manifest_dir: Option<PathBuf>,
+    /// The folder with archives of images.
+    pub image_archive_dir: PathBuf,
     /// Release 0.2.0 or an earlier one has run this node, and may take it over again with its pods.
     /// Meanwhile the node does nothing that they do not know.
     pub may_roll_back: bool,
@@ -202,6 +204,7 @@ impl Options {
             version: kontiki_api::GIT_VERSION.to_owned(),
             log_size_max: 10 << 20,
             log_files_max: 5,
+            image_archive_dir: data_dir.join("images"),
             data_dir,
         }
     }

@@ -7,6 +7,7 @@ mod authorization;
 mod configz;
 mod health;
 mod host_logs;
+mod image_archives;
 mod logs;
 mod metrics;
 mod new_container;
@@ -39,6 +40,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
+    images::archives,
     metrics::node::{observe_request, request_labels},
     node::context::Context,
     stats::{DiskUsages, Usages},
@@ -150,6 +152,10 @@ async fn answer(
         authorization::authorize(context, caller, request.method(), &path).await
     {
         return text(status, problem);
+    }
+    if path == archives::KUBELET_PATH {
+        let uploads = &context.images.archives.uploads;
+        return Box::pin(image_archives::handle(uploads, caller, request)).await;
     }
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     if let Some(asked) =

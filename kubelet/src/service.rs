@@ -108,6 +108,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     run("log rotation", Box::pin(log_rotation::follow(context.clone())));
     run("container counts", Box::pin(housekeeping::count_containers_periodically(context.clone())));
     run("images", Box::pin(context.images.clone().collect_periodically()));
+    run("image archives", Box::pin(context.images.archives.clone().follow()));
     run("pinning", Box::pin(pinning::follow(context.clone())));
     run("evictions", Box::pin(eviction::monitor(context.clone())));
     run("volume expansion", Box::pin(context.volumes.clone().expand_periodically()));

@@ -136,6 +136,7 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
     kontiki_kubelet::Options {
         fencing_deadlines: Some(fencing_deadlines(identity)),
         manifest_dir: Some(config.data_dir.join("manifests")),
+        image_archive_dir: config.data_dir.join("images"),
         well_known_dir: Some("/var/lib/kubelet".into()),
         containerd_endpoint: config
             .container_runtime_endpoint

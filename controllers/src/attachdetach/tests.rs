@@ -21,7 +21,7 @@ const LISTED: &str =
     r#"{"status": {"volumesAttached": [{"name": "kubernetes.io/csi/d^h", "devicePath": ""}]}}"#;
 
 fn plan(fake: &Fake) -> Plan {
-    AttachDetach.plan(&fake.cache, &Key::new("", "v"), context_at(fake.moment()))
+    AttachDetach::default().plan(&fake.cache, &Key::new("", "v"), context_at(fake.moment()))
 }
 
 fn check(text: &str, expected: &Expect) {
@@ -115,6 +115,22 @@ fn volume_is_detached_once_it_is_unmounted() {
         status Node n1 {status:{volumesAttached:null}}
         because d detaches it from n1"#]],
     );
+}
+
+#[test]
+fn without_the_timeout_only_the_taint_forces_a_detach() {
+    let lost = format!("node n1 ready=Unknown {IN_USE}");
+    let off = lost.replace("Unknown", "Unknown taints=node.kubernetes.io/out-of-service:NoExecute");
+    let (stays, leaves) = ("because it is still mounted on n1", "delete VolumeAttachment x");
+    for (node, expected) in [(&*lost, stays), ("", stays), (&off, leaves)] {
+        let mut fake =
+            Fake::new(&format!("{VOLUME}\n{node}\nattachment x volume=v node=n1 attached"));
+        fake.cache.leading_since = Some(fake.moment().instant);
+        fake.now += jiff::SignedDuration::from_secs(1000);
+        let controller = AttachDetach { never_times_out: true };
+        let plan = controller.plan(&fake.cache, &Key::new("", "v"), context_at(fake.moment()));
+        assert_eq!(render(&plan), expected, "{node}");
+    }
 }
 
 #[test]

@@ -66,6 +66,7 @@ pub(super) fn departure(
         Some(node) if nodes::is_out_of_service(node) => return Departure::Forced("out-of-service"),
         Some(node) if fencing::has_released(node, &claim) => return Departure::Forced("fenced"),
         Some(node) if nodes::is_ready(node) => return Departure::Mounted(None),
+        _ if volume.never_times_out => return Departure::Mounted(None),
         Some(_) => cache.unused_for(&claim, node, context.instant),
         None => cache.missing_for(node, context.instant),
     };

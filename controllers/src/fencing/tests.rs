@@ -64,7 +64,15 @@ fn step(fake: &mut Fake, finding: Finding) -> String {
 }
 
 fn detach(fake: &Fake, volume: &str) -> String {
-    render(&AttachDetach.plan(&fake.cache, &Key::new("", volume), context()))
+    let [usual, without_timeout] = [false, true].map(|never_times_out| {
+        render(&AttachDetach { never_times_out }.plan(
+            &fake.cache,
+            &Key::new("", volume),
+            context(),
+        ))
+    });
+    assert_eq!(usual.lines().next(), without_timeout.lines().next(), "fencing is no timeout");
+    usual
 }
 
 fn pod_version(fake: &Fake) -> u64 {

@@ -17,7 +17,7 @@ use kontiki_api::{
 use tokio::time::Instant;
 
 use crate::{
-    EarlyEviction,
+    EarlyEviction, Options,
     cluster_cache::{Cached, CachedPod, ClusterCache, Key, declines_early_eviction},
     pods,
 };
@@ -36,6 +36,8 @@ const LEADERSHIP_MIN: Duration = Duration::from_secs(6);
 const ELECTION: Duration = Duration::from_secs(5);
 /// When to look again whether another silent node has returned.
 const RETRY: Duration = Duration::from_millis(250);
+/// Machines that are lost at a higher rate count as lost together, and keep their pods.
+const NODES_PER_SECOND: f64 = 1.0 / 30.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
@@ -43,6 +45,11 @@ pub(super) enum Decision {
     In(Duration),
     /// Its tolerations decide, for this reason.
     Never(&'static str),
+}
+
+/// `None` if early eviction is off, or could exceed `--node-eviction-rate`.
+pub(super) fn options(options: &Options) -> Option<EarlyEviction> {
+    options.early_eviction.filter(|_| options.node_eviction_rate >= NODES_PER_SECOND)
 }
 
 /// When a pod is deleted. `bound` is the time since its binding.

@@ -26,7 +26,7 @@ pub(crate) struct TaintEvictionController {
 
 impl TaintEvictionController {
     pub(crate) fn new(options: &Options) -> TaintEvictionController {
-        TaintEvictionController { early: options.early_eviction }
+        TaintEvictionController { early: early::options(options) }
     }
 }
 

@@ -44,6 +44,8 @@ pub(super) enum Eviction {
     AfterGrace(Duration),
     /// Not while so many nodes are unhealthy.
     Halted,
+    /// Not with an eviction rate of zero.
+    Disabled,
 }
 
 /// Updates a node's taints to match its conditions, and whether its machine is lost.
@@ -70,6 +72,7 @@ pub(super) fn plan(
                 plan.because("a new grace period has begun for all nodes");
                 plan.recheck(remaining);
             }
+            Eviction::Disabled => plan.because("--node-eviction-rate is 0"),
             Eviction::Halted => plan.because("too many nodes are unhealthy to evict pods"),
         }
     }

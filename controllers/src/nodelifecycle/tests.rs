@@ -204,6 +204,45 @@ fn no_eviction_if_most_of_a_small_zone_is_unhealthy() {
 }
 
 #[test]
+fn rates_and_thresholds_decide_about_the_next_node_of_a_zone() {
+    let cache = testing::cache(
+        "
+        node n1 ready=Unknown
+        lease n1 renewed=60
+        node n2 ready=Unknown taints=node.kubernetes.io/unreachable:NoExecute@4
+        lease n2 renewed=60
+        node n3 ready=Unknown
+        lease n3 renewed=60
+        node n4 ready
+        lease n4 renewed=1
+        ",
+    );
+    let large = || Options { large_cluster_size_threshold: 3, ..Options::default() };
+    let healthy = || Options { unhealthy_zone_threshold: 0.8, ..Options::default() };
+    let (waits, evicted) = ("other nodes of the zone are being evicted", "effect:NoExecute");
+    for (options, expected) in [
+        (Options { node_eviction_rate: 1.0, ..large() }, waits),
+        (Options { secondary_node_eviction_rate: 1.0, ..large() }, evicted),
+        (Options { secondary_node_eviction_rate: 1.0, ..healthy() }, waits),
+        (Options { node_eviction_rate: 1.0, ..healthy() }, evicted),
+    ] {
+        let plan = testing::render(&plan(&options, &cache, &Key::new("", "n1"), context()));
+        assert!(plan.contains(expected), "{expected}: {plan}");
+    }
+}
+
+#[test]
+fn early_eviction_does_not_exceed_the_eviction_rate() {
+    for (rate, expected) in [(0.05, [false, true]), (0.01, [true, true]), (0.0, [false, false])] {
+        let mut timeline = timeline::Timeline::new("");
+        timeline.options.node_eviction_rate = rate;
+        let outcome = timeline.power_off(&[0]).outcome();
+        let reached = ["NoExecute", "deleted"].map(|state| outcome.contains(state));
+        assert_eq!(reached, expected, "{rate}: {outcome}");
+    }
+}
+
+#[test]
 fn pods_are_deleted_when_their_toleration_expires() {
     let check = |attributes: &str, expected: &Expect| {
         let cache = testing::cache(&format!(

@@ -72,7 +72,11 @@ impl EvictionRateLimiter {
         }
         let rate = zone.rate(options);
         if rate <= 0.0 {
-            return Eviction::Halted;
+            return if options.node_eviction_rate > 0.0 {
+                Eviction::Halted
+            } else {
+                Eviction::Disabled
+            };
         }
         let Some(latest) = zone.latest_eviction else { return Eviction::Now };
         let interval = Duration::from_secs_f64(1.0 / rate);

@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn lasting_state_is_reported_once_until_it_ends() {
-        let controller = ControllerLoop::new(Box::new(AttachDetach));
+        let controller = ControllerLoop::new(Box::new(AttachDetach::default()));
         let note = |name: &str, message: &str| {
             let mut pod = k8s_openapi::api::core::v1::Pod::default();
             pod.metadata.name = Some(name.to_owned());

@@ -81,6 +81,7 @@ impl ImageManager {
         let mut kept: BTreeSet<String> =
             BUILTIN_IMAGES.iter().map(|image| image.name.to_owned()).collect();
         kept.extend(sandbox_image(self).await);
+        kept.extend(self.archives.kept());
         let now = Timestamp::now();
         let removable = {
             let mut records = self.gc.records.lock();

@@ -7,6 +7,7 @@
 //!
 //! The pull policy (`policy`), `keyring` and [`records`] are pure.
 
+pub mod archives;
 mod builtin;
 mod credentials;
 mod gc;
@@ -25,6 +26,7 @@ use std::{
     sync::Arc,
 };
 
+use archives::Archives;
 pub use gc::GcPolicy;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
@@ -126,6 +128,7 @@ impl Request<'_> {
 
 /// The state of all pulls.
 pub struct ImageManager {
+    pub archives: Arc<Archives>,
     /// Each image is pulled once at a time.
     pulls: Locks,
     /// The built-in images that this process has imported.
@@ -148,6 +151,7 @@ impl ImageManager {
     pub fn open(
         options: &Options,
         gc: GcPolicy,
+        archives: archives::Options,
         data_dir: &Path,
         node: NodeHandle,
         runtime: Runtime,
@@ -156,6 +160,7 @@ impl ImageManager {
         let records_file = StateFile::new(data_dir.join("image-pulls.json"));
         let records = std::fs::read(records_file.path()).map(|bytes| Records::decode(&bytes));
         ImageManager {
+            archives: Arc::new(Archives::open(archives, node.clone(), runtime.clone())),
             pulls: Locks::default(),
             imported: Default::default(),
             slots: Semaphore::new(options.parallel_pulls_max.get().into()),
@@ -183,6 +188,13 @@ impl ImageManager {
             return Box::pin(builtin::ensure(self, request, image)).await;
         }
         let policy = policy(request.policy, image);
+        // An archive may be about to bring it, and a failed pull would cost a back-off.
+        if policy != PullPolicy::Always
+            && self.archives.is_starting()
+            && status(&self.runtime, image).await?.is_none()
+        {
+            self.archives.wait_for_start().await;
+        }
         if let Some(present) = usable(self, request, policy).await? {
             return Ok(present);
         }

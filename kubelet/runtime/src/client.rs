@@ -57,6 +57,7 @@ pub struct ExecOutput {
 /// A connection to the runtime. Cheap to clone; reconnects by itself.
 #[derive(Clone)]
 pub struct Runtime {
+    pub(crate) socket: std::sync::Arc<Path>,
     channel: Channel,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
@@ -122,6 +123,7 @@ impl Runtime {
     pub fn new(socket: &Path) -> Runtime {
         let channel = grpc::connect(socket);
         Runtime {
+            socket: socket.into(),
             runtime: RuntimeServiceClient::new(channel.clone())
                 .max_decoding_message_size(MESSAGE_SIZE_MAX),
             images: ImageServiceClient::new(channel.clone())

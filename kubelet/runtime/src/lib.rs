@@ -10,6 +10,7 @@ pub mod cni_options;
 pub mod cni_plugins;
 pub mod config;
 pub mod containerd;
+pub mod ctr;
 pub mod events;
 pub mod features;
 pub mod handlers;

@@ -15,10 +15,10 @@ use kontiki_kubelet_devices::{DeviceManager, dra::ClaimManager};
 
 use crate::{
     fencing::{self, Fencing},
-    images::{GcPolicy, ImageManager},
+    images::{GcPolicy, ImageManager, archives},
     node::{
         allocation::WaitingPods, containers::Containers, host_ports::HostPorts, machine::Machine,
-        pinning::Pinning, state::NodeState,
+        pinning::Pinning, pressure::Signal, state::NodeState,
     },
     options::Options,
     pod::workers::Workers,
@@ -111,6 +111,7 @@ impl Context {
         let images = ImageManager::open(
             &options.images,
             gc,
+            archive_options(&options),
             data_dir,
             node.clone(),
             runtime.clone(),
@@ -162,6 +163,20 @@ impl Context {
 
     pub(crate) fn allocatable(&self) -> Allocatable {
         allocatable(&self.options, &self.machine)
+    }
+}
+
+fn archive_options(options: &Options) -> archives::Options {
+    let soft = options.eviction_soft.iter().map(|soft| soft.threshold);
+    let mut thresholds = Vec::from_iter(soft.chain(options.eviction_hard.iter().copied()));
+    thresholds
+        .retain(|one| matches!(one.signal, Signal::NodeFsAvailable | Signal::ImageFsAvailable));
+    archives::Options {
+        directory: options.image_archive_dir.clone(),
+        records_file: options.data_dir.join("image-archives.json"),
+        reserve: Box::new(move |capacity| {
+            thresholds.iter().map(|one| one.amount(capacity)).max().unwrap_or(0)
+        }),
     }
 }
 

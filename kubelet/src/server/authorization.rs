@@ -2,7 +2,8 @@
 //!
 //! Members of `system:masters`, such as the API server, may do everything. Other requests need a
 //! SubjectAccessReview with the same attributes as in Kubernetes: the resource is `nodes/NODE`, the
-//! subresource follows from the path, and the verb from the method. `nodes/proxy` allows all paths.
+//! subresource follows from the path, and the verb from the method. `nodes/proxy` allows all paths
+//! but that of image archives.
 
 use http::{Method, StatusCode};
 use kontiki_json::{Value, json};
@@ -47,7 +48,7 @@ impl Caller {
         Some(Caller { name, uid: String::new(), groups, extra: Value::Null })
     }
 
-    fn is_superuser(&self) -> bool {
+    pub(super) fn is_superuser(&self) -> bool {
         self.groups.iter().any(|group| group == MASTERS)
     }
 }

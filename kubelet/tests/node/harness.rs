@@ -250,6 +250,17 @@ impl TestNode {
         unchunk(body)
     }
 
+    /// Sends `METHOD /PATH` with further lines of headers, and returns the body of the response.
+    pub(crate) async fn send(&self, request: &str, headers: &str, body: &[u8]) -> String {
+        let mut stream = self.connect(Some(&self.admin)).await;
+        let head = format!("{request} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n", body.len());
+        stream.write_all(&[head.as_bytes(), body].concat()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer).await;
+        String::from_utf8_lossy(&answer).split_once("\r\n\r\n").unwrap().1.to_owned()
+    }
+
     /// A connection on which a log arrives.
     pub(crate) async fn follow(&self, what: &str) -> TlsStream<TcpStream> {
         self.open(&format!("containerLogs/{what}")).await

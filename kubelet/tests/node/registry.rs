@@ -28,7 +28,7 @@ use tokio::net::TcpListener;
 
 use crate::harness::TestNode;
 
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 #[derive(Clone, Default)]
 pub(crate) struct Registry {
@@ -110,11 +110,11 @@ impl Registry {
     }
 }
 
-fn digest(bytes: &[u8]) -> String {
+pub(crate) fn digest(bytes: &[u8]) -> String {
     format!("sha256:{}", sha256_hex(bytes))
 }
 
-fn layer(files: &[(&str, &[u8])]) -> Vec<u8> {
+pub(crate) fn layer(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     for (path, contents) in files {
         let mut header = tar::Header::new_gnu();
@@ -126,7 +126,7 @@ fn layer(files: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 /// The manifest of an image, its configuration and its layers.
-fn blobs(name: &str) -> Vec<Vec<u8>> {
+pub(crate) fn blobs(name: &str) -> Vec<Vec<u8>> {
     let mut program = BUILTIN_IMAGES[1].program.to_vec();
     if name.starts_with("slow") {
         program.resize(8_000_000, 0);

@@ -18,6 +18,7 @@ pub const ROTATION_PATH: &str = "/kontiki/v1/rotation";
 pub const ROTATION_SERVER_PATH: &str = "/kontiki/v1/rotation/server";
 
 pub const ORDER_PATH: &str = "/kontiki/upgrade/v1/order";
+pub const IMAGES_PATH: &str = "/kontiki/images";
 pub const HISTORY_PATH: &str = "/kontiki/history";
 pub const PLACEMENT_PATH: &str = "/kontiki/placement";
 pub const CONTROLLERS_PATH: &str = "/debug/controllers";

@@ -61,6 +61,8 @@ routes! {
         "takes the heartbeat of a node that announces addresses of load balancers",
     UpgradeOrder      "GET"    Exact(ORDER_PATH)           Nodes
         "returns the order of an upgrade for the node that asks",
+    ImageArchives     "*"      Exact(IMAGES_PATH)          Administrators
+        "sends a piece of an image archive to nodes, asks about the archive, or deletes it",
     ObjectHistory     "GET"    Prefix(HISTORY_PATH)        RightsOnObjects
         "lists the versions of the object whose path follows",
     PlaceWorkloads    "POST"   Exact(PLACEMENT_PATH)       RightsOnObjects

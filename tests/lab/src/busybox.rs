@@ -35,6 +35,14 @@ pub fn import_into(lab: &Lab, hosts: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Makes the image, and brings it to all nodes with `kontiki image import`; returns what that prints.
+pub fn distribute(cluster: &Cluster) -> Result<String> {
+    let directory = tempfile::tempdir_in(cluster.lab().directory())?;
+    let archive = directory.path().join("busybox.tar");
+    make_image(directory.path(), &archive)?;
+    cluster.kontiki(&["image", "import", &archive.to_string_lossy()])
+}
+
 /// Runs a shell script in a container of a host; returns what it prints.
 pub fn run(cluster: &Cluster, host: &str, container: &str, script: &str) -> Result<String> {
     static NUMBER: AtomicU32 = AtomicU32::new(0);

@@ -1,4 +1,5 @@
-//! Host ports of real pods, on a node whose rules are flushed and whose server is gone.
+//! Host ports of real pods, on a node whose rules are flushed and whose server is gone. Their
+//! image comes from an archive, without a registry.
 
 use std::{fs, time::Duration};
 
@@ -30,6 +31,20 @@ metadata: {name: deny, namespace: default}
 spec: {podSelector: {}, policyTypes: [Ingress, Egress]}
 ";
 
+fn only_administrators_bring_images(cluster: &Cluster) -> Result<()> {
+    assert_eq!(busybox::distribute(cluster)?, "w1: imported kontiki.dev/busybox:1\n");
+    let client = cluster.client(&["s1"])?;
+    let request = http::Request::delete("/api/v1/nodes/w1/proxy/imageArchives?name=busybox.tar")
+        .header("impersonate-kontiki-administrator", "true")
+        .body(kontiki_client::Body::empty())?;
+    let status = cluster.run(async |_| {
+        Ok(client.send_request(request).await.map_err(anyhow::Error::from_boxed)?.status())
+    })?;
+    assert_eq!(status, 403, "nodes/proxy leads to the archives");
+    assert_eq!(cluster.kontiki(&["image", "remove", "busybox.tar"])?, "w1: removed\n");
+    Ok(())
+}
+
 #[test]
 fn host_ports_need_no_iptables_and_no_server() -> Result<()> {
     let cluster = Cluster::builder().workers(1).start()?;
@@ -37,7 +52,7 @@ fn host_ports_need_no_iptables_and_no_server() -> Result<()> {
     let wget = |to: &str| format!("timeout 1 busybox wget -qO- http://{to}/hostname");
     let ask = |port: u16| lan.run(&["sh", "-c", &wget(&format!("{}:{port}", node.addresses()[0]))]);
     let answer = |port| cluster.eventually_blocking("the port answers", STEP_MAX, || ask(port));
-    busybox::import(&cluster, &["w1"])?;
+    only_administrators_bring_images(&cluster)?;
     let manifests = cluster.data("w1")?.join("manifests");
     fs::create_dir_all(&manifests)?;
     fs::write(manifests.join("web.yaml"), WITH_SIDECAR.replace("8081", "8082"))?;
@@ -57,9 +72,10 @@ fn host_ports_need_no_iptables_and_no_server() -> Result<()> {
     })?;
 
     let runtime = tokio::runtime::Runtime::new()?;
-    for host in ["w1", "s1"] {
-        runtime.block_on(cluster.stop_service(host, STEP_MAX))?;
-    }
+    runtime.block_on(cluster.stop_service("w1", STEP_MAX))?;
+    let missed = busybox::distribute(&cluster).unwrap_err().to_string();
+    ensure!(missed.contains("w1: failed: it is unreachable"), "{missed}");
+    runtime.block_on(cluster.stop_service("s1", STEP_MAX))?;
     node.run(&["nft", "flush", "ruleset"])?;
     cluster.start_again("w1")?;
     assert_eq!(answer(8081)?.trim(), "web");

@@ -9,7 +9,7 @@ use kontiki_json::{Value, json};
 use crate::{
     Options,
     cluster_cache::{Key, Kind},
-    nodelifecycle::{conditions, eviction, plan, taints::evicting},
+    nodelifecycle::{conditions, early, eviction, plan, taints::evicting},
     testing::{self, Fake, key},
 };
 
@@ -124,7 +124,10 @@ impl Timeline {
         for name in ["n0", "n0", "n1", "n2"] {
             fake.apply(plan(options, &fake.cache, &Key::new("", name), context), |_| {});
         }
-        fake.apply(eviction::plan(options.early_eviction, &fake.cache, &key("p"), context), |_| {});
+        fake.apply(
+            eviction::plan(early::options(options), &fake.cache, &key("p"), context),
+            |_| {},
+        );
         let node = fake.cache.nodes.get(&Key::new("", "n0")).unwrap();
         let states = [
             ("deleted", fake.cache.pods.get(&key("p")).is_none_or(|pod| pod.is_deleting())),

@@ -48,7 +48,7 @@ impl Stage {
         let directory = tempfile::Builder::new().prefix("kontiki-kubectl-").tempdir()?;
         let drivers = offer_gpus(&cluster)?;
         let stage = Stage { _drivers: drivers, cluster, directory };
-        busybox::import(&stage.cluster, &[SERVER, WORKER])?;
+        busybox::distribute(&stage.cluster)?;
         Ok(stage)
     }
 

@@ -1,0 +1,80 @@
+//! Archives of images in a folder of the node, which are imported and kept.
+//!
+//! ```text
+//! a new or changed file ------.
+//!                              >-- contents: names, room? -> ctr -> sync -> record
+//! uploads -> checksum --------'                                        '-> into the folder
+//! ```
+//!
+//! One task imports, one archive at a time. The record comes last, so an import that a crash has
+//! interrupted is repeated.
+
+mod contents;
+mod error;
+mod folder;
+mod protocol;
+mod uploads;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use kontiki_base::CancellationToken;
+use kontiki_kubelet_core::NodeHandle;
+use kontiki_kubelet_runtime::Runtime;
+use tokio::time::{Instant, timeout};
+
+use self::folder::Folder;
+pub use self::{
+    error::Error,
+    folder::Options,
+    protocol::{ADMINISTRATOR_HEADER, ArchiveName, KUBELET_PATH, PIECE_BYTES, Progress, Upload},
+    uploads::Uploads,
+};
+
+/// inotify would miss the targets of links, and a disk that is mounted at the folder.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often failed imports are repeated, and missing images are noticed.
+const RECHECK_INTERVAL: Duration = Duration::from_mins(5);
+/// How long a pod with a missing image waits for the imports at the start.
+const START_MAX: Duration = Duration::from_mins(5);
+
+pub struct Archives {
+    folder: Arc<Folder>,
+    pub uploads: Uploads,
+    /// Cancelled once the files that were there at the start are done.
+    started: CancellationToken,
+}
+
+impl Archives {
+    pub fn open(options: Options, node: NodeHandle, runtime: Runtime) -> Archives {
+        let folder = Arc::new(Folder::open(options, node, runtime));
+        Archives { uploads: Uploads::new(folder.clone()), folder, started: Default::default() }
+    }
+
+    /// Imports files and uploads until the task is stopped.
+    pub async fn follow(self: Arc<Self>) {
+        let mut recheck_at = Instant::now();
+        loop {
+            if Instant::now() >= recheck_at {
+                self.folder.recheck().await;
+                self.uploads.remove_abandoned().await;
+                recheck_at = Instant::now() + RECHECK_INTERVAL;
+            }
+            Box::pin(self.folder.sync()).await;
+            self.started.cancel();
+            Box::pin(self.uploads.import_completed(POLL_INTERVAL)).await;
+        }
+    }
+
+    /// The images that garbage collection has to leave.
+    pub(crate) fn kept(&self) -> BTreeSet<String> {
+        self.folder.kept()
+    }
+
+    pub(crate) fn is_starting(&self) -> bool {
+        !self.started.is_cancelled()
+    }
+
+    pub(crate) async fn wait_for_start(&self) {
+        let _ = timeout(START_MAX, self.started.cancelled()).await;
+    }
+}

@@ -1,0 +1,125 @@
+//! The requests by which an archive reaches a kubelet. Each can be repeated, and is answered with a
+//! [`Progress`].
+//!
+//! | method | query | what it does |
+//! |---|---|---|
+//! | `POST` | [`Upload::query`] | begins an upload, unless the node has that file and its images |
+//! | `PUT` | the same, and `offset` | writes a piece; the last one starts the import |
+//! | `GET` | the same | reports on it |
+//! | `DELETE` | `name` | deletes an archive |
+
+use std::{fmt, fs::File, io, path::Path, str::FromStr};
+
+use kontiki_base::{digest::Sha256, query::Query};
+use serde::{Deserialize, Serialize};
+
+use super::error::Error;
+
+pub const KUBELET_PATH: &str = "/imageArchives";
+/// Tells a request that a server makes for an administrator from one through `nodes/proxy`, which
+/// has the same certificate. Servers of all releases drop headers with this prefix when they proxy.
+pub const ADMINISTRATOR_HEADER: &str = "impersonate-kontiki-administrator";
+pub const PIECE_BYTES: usize = 1 << 20;
+
+/// Hidden files are those that rsync and editors have not finished.
+pub(super) fn is_archive(name: &str) -> bool {
+    !name.starts_with('.')
+        && [".tar", ".tar.gz", ".tgz", ".tar.zst"].iter().any(|ending| name.ends_with(ending))
+}
+
+/// The name of an archive, which is safe in a path and in a query.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ArchiveName(pub(super) String);
+
+impl FromStr for ArchiveName {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<ArchiveName, Error> {
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        if !is_plain || name.len() > 128 || !is_archive(name) {
+            return Err(Error::Name(name.to_owned()));
+        }
+        Ok(ArchiveName(name.to_owned()))
+    }
+}
+
+impl fmt::Display for ArchiveName {
+    fn fmt(&self, output: &mut fmt::Formatter<'_>) -> fmt::Result {
+        output.write_str(&self.0)
+    }
+}
+
+/// A file on its way to a node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Upload {
+    pub(super) name: ArchiveName,
+    pub size: u64,
+    pub(super) sha256: String,
+}
+
+impl Upload {
+    /// Reads the whole file.
+    pub fn of(path: &Path) -> Result<Upload, Error> {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().parse()?;
+        match measure(path).map_err(|error| Error::Unreadable(path.to_owned(), error))? {
+            (0, _) => Err(Error::Invalid("it is empty".to_owned())),
+            (size, sha256) => Ok(Upload { name, size, sha256 }),
+        }
+    }
+
+    pub fn query(&self) -> String {
+        format!("name={}&size={}&sha256={}", self.name, self.size, self.sha256)
+    }
+
+    pub fn from_query(query: &Query) -> Result<Upload, Error> {
+        let is_hash = |text: &&str| text.len() == 64 && text.chars().all(|c| c.is_ascii_hexdigit());
+        let size = query.get("size").and_then(|size| size.parse().ok());
+        Ok(Upload {
+            name: query.get("name").unwrap_or_default().parse()?,
+            size: size.ok_or(Error::Parameter("size"))?,
+            sha256: query.get("sha256").filter(is_hash).ok_or(Error::Parameter("sha256"))?.into(),
+        })
+    }
+}
+
+/// The size and the checksum of a file.
+pub(super) fn measure(path: &Path) -> io::Result<(u64, String)> {
+    let mut hash = Sha256::default();
+    let size = io::copy(&mut File::open(path)?, &mut hash)?;
+    Ok((size, hex::encode(hash.finalize())))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "state", content = "detail")]
+pub enum Progress {
+    Incomplete,
+    Importing,
+    /// With the names of the images.
+    Imported(Vec<String>),
+    Removed,
+    /// There was nothing to remove.
+    Absent,
+    Failed(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uploads_name_nothing_outside_the_folder() {
+        let valid = format!("name=app_1.tar.zst&size=1&sha256={}", "0".repeat(64));
+        let parse = |query: &str| Upload::from_query(&Query::parse(query));
+        assert_eq!(parse(&valid).unwrap().query(), valid);
+        for (part, other) in [
+            ("app", "..%2Fa"),
+            ("app", "/a"),
+            ("app", "."),
+            ("zst", "xz"),
+            ("=000", "=../"),
+            ("=1", "=-1"),
+        ] {
+            assert!(parse(&valid.replace(part, other)).is_err(), "{other}");
+        }
+    }
+}
