@@ -4,15 +4,17 @@ use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     ops::RangeInclusive,
+    sync::Arc,
     time::Duration,
 };
 
 use ipnet::IpNet;
 use kontiki_access::{
     audit,
-    authn::{oidc, static_token::StaticTokens},
-    authz::Mode,
+    authn::{self, oidc, static_token::StaticTokens},
+    authz::{self, Mode},
 };
+pub use kontiki_access::{authn::service_account, serving};
 use kontiki_base::tls::{Credentials, Roots};
 
 /// Settings of an API server.
@@ -35,8 +37,12 @@ pub struct Options {
     pub cluster_domain: String,
     /// Private key, PKCS#8 PEM, that signs service account tokens.
     pub service_account_key: String,
-    /// Issuer of service account tokens, and their audience unless another is asked for.
+    /// The cluster's own issuer of service account tokens, and their audience.
     pub service_account_issuer: String,
+    /// Other issuers, audiences and keys, from [`service_account::Flags::load`].
+    pub service_accounts: service_account::Settings,
+    /// TLS of the API's port, and further CAs of users.
+    pub tls: serving::Settings,
     /// The cluster's CA, for the `kube-root-ca.crt` ConfigMaps and for kubelets.
     pub cluster_roots: Roots,
     /// How this server shows itself to kubelets.
@@ -53,17 +59,24 @@ pub struct Options {
     pub default_unreachable_toleration: Duration,
     /// The authorizers, in order.
     pub authorization_modes: Vec<Mode>,
+    /// The file that they are from, which is read again when it changes.
+    pub authorization_file: Option<authz::config::File>,
     /// Whether requests without credentials are served at all.
     pub anonymous_auth: bool,
     /// Users by fixed tokens.
     pub static_tokens: StaticTokens,
     /// The OpenID Connect issuer whose tokens are believed.
     pub oidc: Option<oidc::Settings>,
+    /// Takes the place of `oidc`, and may take that of `anonymous_auth`.
+    pub authentication_config: Option<authn::config::Config>,
+    pub token_webhook: Option<authn::webhook::Settings>,
     pub audit: Option<audit::Options>,
     /// Admission plugins to enable in addition to the default ones.
     pub enable_admission_plugins: Vec<String>,
     /// Default admission plugins to disable.
     pub disable_admission_plugins: Vec<String>,
+    /// Settings of admission plugins.
+    pub admission: Arc<kontiki_admission::Configuration>,
     /// How long Events live.
     pub event_ttl: Duration,
     /// Longest duration of an ordinary request.
@@ -97,6 +110,8 @@ impl Options {
             cluster_domain: "cluster.local".to_owned(),
             service_account_key: secrets.service_account_key,
             service_account_issuer: "https://kubernetes.default.svc.cluster.local".to_owned(),
+            service_accounts: service_account::Settings::default(),
+            tls: serving::Settings::default(),
             cluster_roots: secrets.cluster_roots,
             kubelet_client: secrets.kubelet_client,
             front_proxy: secrets.front_proxy,
@@ -105,12 +120,16 @@ impl Options {
             default_not_ready_toleration: Duration::from_secs(300),
             default_unreachable_toleration: Duration::from_secs(300),
             authorization_modes: Mode::DEFAULT.to_vec(),
+            authorization_file: None,
             anonymous_auth: true,
             static_tokens: StaticTokens::default(),
             oidc: None,
+            authentication_config: None,
+            token_webhook: None,
             audit: None,
             enable_admission_plugins: Vec::new(),
             disable_admission_plugins: Vec::new(),
+            admission: Arc::default(),
             event_ttl: Duration::from_secs(3600),
             request_timeout: Duration::from_secs(60),
             min_request_timeout: Duration::from_secs(1800),

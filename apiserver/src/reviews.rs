@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
-use kontiki_access::authz::Attributes;
+use kontiki_access::{
+    authn::webhook::Accepted,
+    authz::{Attributes, Verdict, selectors},
+};
 use kontiki_api::{Status, field, user::UserInfo};
 use kontiki_json::{Map, Value, json};
 use kontiki_resources::{reviews::Review, schema::GroupVersionKind};
@@ -19,7 +22,7 @@ const AUTHENTICATION: &str = "authentication.k8s.io";
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
 /// The status of a review.
-fn status_of(
+async fn status_of(
     state: &ServerState,
     context: &RequestContext,
     review: &Review,
@@ -29,19 +32,19 @@ fn status_of(
         (AUTHENTICATION, "selfsubjectreviews") => {
             Ok(json!({"userInfo": user_value(&context.user)}))
         }
-        (AUTHENTICATION, "tokenreviews") => review_token(state, context, object),
+        (AUTHENTICATION, "tokenreviews") => review_token(state, context, object).await,
         (AUTHORIZATION, "localsubjectaccessreviews") => {
             validate(object, true)?;
-            Ok(access(state, &subject(object), &object["spec"]))
+            Ok(access(state, &subject(object), &object["spec"]).await)
         }
         (AUTHORIZATION, "selfsubjectaccessreviews") => {
             validate(object, false)?;
-            Ok(access(state, &context.user, &object["spec"]))
+            Ok(access(state, &context.user, &object["spec"]).await)
         }
         (AUTHORIZATION, "selfsubjectrulesreviews") => review_rules(state, context, object),
         (AUTHORIZATION, "subjectaccessreviews") => {
             validate(object, false)?;
-            Ok(access(state, &subject(object), &object["spec"]))
+            Ok(access(state, &subject(object), &object["spec"]).await)
         }
         _ => Err(Status::no_such_resource()),
     }
@@ -62,14 +65,7 @@ pub async fn serve(
     if namespaced {
         metadata::match_namespace(&mut value, &context.info.namespace)?;
     }
-    let mut status = status_of(state, context, review, &value)?;
-    if kind == "TokenReview" && status["authenticated"] != true {
-        let token = value["spec"]["token"].as_str().unwrap_or_default();
-        if state.authenticator.has_issued(token, context.now) {
-            state.catch_up().await?;
-            status = status_of(state, context, review, &value)?;
-        }
-    }
+    let status = status_of(state, context, review, &value).await?;
     if value["metadata"].is_null() {
         value["metadata"] = json!({"creationTimestamp": null});
     }
@@ -91,7 +87,7 @@ fn user_value(user: &UserInfo) -> Value {
     Value::Object(value)
 }
 
-fn review_token(
+async fn review_token(
     state: &ServerState,
     context: &RequestContext,
     review: &Value,
@@ -103,20 +99,25 @@ fn review_token(
     let asked = review["spec"]["audiences"].as_array().filter(|list| !list.is_empty());
     let audiences: Option<Vec<String>> =
         asked.map(|list| list.iter().filter_map(Value::as_str).map(str::to_owned).collect());
-    let found = state.authenticator.authenticate_token(
-        token,
-        audiences.as_deref(),
-        context.now,
-        &*state.caches,
-    );
-    Ok(match found {
+    let (authenticator, audiences) = (&state.authenticator, audiences.as_deref());
+    let find = || authenticator.authenticate_token(token, audiences, context.now, &*state.caches);
+    let mut user = find();
+    if user.is_none() && authenticator.has_issued(token, context.now) {
+        state.catch_up().await?;
+        user = find();
+    } else if user.is_none() && authenticator.fetch_missing_key(token).await {
+        user = find();
+    }
+    let accepted = match user {
         Some(user) => {
-            let own = vec![state.authenticator.tokens.issuer().to_owned()];
-            json!({
-            "authenticated": true,
-            "user": user_value(&user),
-            "audiences": audiences.unwrap_or(own),
-            })
+            let own = || authenticator.tokens.audiences_of(token);
+            Some(Accepted { user, audiences: audiences.map_or_else(own, <[String]>::to_vec) })
+        }
+        None => authenticator.ask_webhook(token, audiences).await,
+    };
+    Ok(match accepted {
+        Some(Accepted { user, audiences }) => {
+            json!({"authenticated": true, "user": user_value(&user), "audiences": audiences})
         }
         None => json!({"user": {}, "error": "[invalid bearer token, token lookup failed]"}),
     })
@@ -189,7 +190,7 @@ fn subject(review: &Value) -> UserInfo {
     UserInfo { name: text("user"), uid: text("uid"), groups: strings(&spec["groups"]), extra }
 }
 
-fn access(state: &ServerState, user: &UserInfo, spec: &Value) -> Value {
+async fn access(state: &ServerState, user: &UserInfo, spec: &Value) -> Value {
     let resource = &spec["resourceAttributes"];
     let text = |value: &Value, field: &str| value[field].as_str().unwrap_or_default().to_owned();
     let is_resource = resource.is_object();
@@ -207,20 +208,26 @@ fn access(state: &ServerState, user: &UserInfo, spec: &Value) -> Value {
         is_resource,
         namespace: &namespace,
         group: &group,
+        version: resource["version"].as_str().filter(|given| !given.is_empty()).unwrap_or("*"),
         resource: &kind,
         subresource: &subresource,
         name: &name,
-        label_selector: "",
-        field_selector: "",
+        label_selector: &selectors::label_text(&resource["labelSelector"]),
+        field_selector: &selectors::field_text(&resource["fieldSelector"]),
         path: &path,
     };
-    if !state.allows(&attributes) {
-        return json!({"allowed": false});
+    let decision = state.authorize(&attributes).await;
+    let mut status = json!({"allowed": decision.is_allowed()});
+    if decision.verdict == Verdict::Deny {
+        status["denied"] = true.into();
     }
-    match state.authorizer.load().reason(&attributes) {
-        reason if reason.is_empty() => json!({"allowed": true}),
-        reason => json!({"allowed": true, "reason": reason}),
+    if !decision.reason.is_empty() {
+        status["reason"] = decision.reason.into();
     }
+    if let Some(error) = decision.error {
+        status["evaluationError"] = error.into();
+    }
+    status
 }
 
 fn review_rules(
@@ -237,8 +244,7 @@ fn review_rules(
         resources.push(json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}));
         paths.push(json!({"verbs": ["*"], "nonResourceURLs": ["*"]}));
     }
-    let authorizer = state.authorizer.load();
-    for rule in authorizer.rbac.rules_for(&context.user, namespace) {
+    for rule in state.authorizer.rbac.load().rules_for(&context.user, namespace) {
         if let Some(urls) = &rule.non_resource_urls {
             paths.push(json!({"verbs": rule.verbs, "nonResourceURLs": urls}));
             continue;
@@ -251,5 +257,12 @@ fn review_rules(
         }
         resources.push(shown);
     }
-    Ok(json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false}))
+    let mut status =
+        json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false});
+    if state.authorizer.has_webhooks() {
+        status["incomplete"] = true.into();
+        status["evaluationError"] =
+            "webhook authorizer does not support user rule resolution".into();
+    }
+    Ok(status)
 }

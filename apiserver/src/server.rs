@@ -11,7 +11,6 @@ use std::{
     task::{Context, Poll},
 };
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Either};
@@ -20,6 +19,7 @@ use kontiki_access::{
     authn::{self, Authenticator, KeyError, certificate, service_account::TokenKeys},
     authz::{Authorizer, Mode},
     flowcontrol::FlowControl,
+    serving::{ClientCa, ExternalCertificate},
 };
 use kontiki_api::{Catalogue, Status, user::UserInfo};
 use kontiki_base::{
@@ -71,7 +71,6 @@ const REGISTRATIONS: TaskKind = TaskKind::vital("registrations of API groups");
 const CUSTOM_RESOURCES: TaskKind = TaskKind::vital("custom resources");
 const QUOTAS: TaskKind = TaskKind::vital("resource quotas");
 const FLOW_CONTROL: TaskKind = TaskKind::vital("priority and fairness");
-const OIDC: TaskKind = TaskKind::logged("OIDC keys");
 const BOOTSTRAP: TaskKind = TaskKind::vital("API bootstrap");
 
 /// Most connections, if the process may open that many files. Half of the files are left to the
@@ -86,6 +85,9 @@ pub enum Error {
     /// The service account key is not usable.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// The file for authentication contradicts other settings.
+    #[error("--authentication-config: {0}")]
+    Authentication(String),
     /// The admission plugin flags are invalid.
     #[error(transparent)]
     Admission(#[from] admission::PluginError),
@@ -128,21 +130,18 @@ impl ApiServer {
         let caches = Arc::new(Caches::new(&catalogue, storage.keys()));
         let (enable, disable) =
             (&options.enable_admission_plugins, &options.disable_admission_plugins);
-        let admission = admission::Chain::select(enable, disable)?;
-        let log = options.audit.clone().map(audit::Log::open).transpose().map_err(Error::Audit)?;
+        let admission = admission::Chain::select(enable, disable, &options.admission)?;
+        let log = options.audit.clone().map(|options| audit::Log::open(options, tasks));
         let client_roots = options.kubelet_client.trust(&options.cluster_roots)?;
         let tunnels = Arc::new(Tunnels::new(options.is_worker, caches.clone(), tasks));
         let dialer = Dialer::new(&options.cluster_roots, &options.kubelet_client, tunnels, tasks)?;
         let network = Network { caches: caches.clone(), dialer: Arc::new(dialer) };
         let state = Arc::new(ServerState {
-            audit: log.map(Arc::new),
+            audit: log.transpose().map_err(Error::Audit)?.map(Arc::new),
             quotas: Quotas::new(admission.charges_quotas(), caches.clone(), storage.clone()),
             admission,
             authenticator: Authenticator::new(authentication(&options))?,
-            authorizer: ArcSwap::from_pointee(Authorizer {
-                modes: options.authorization_modes.clone(),
-                ..Authorizer::default()
-            }),
+            authorizer: Authorizer::new(options.authorization_modes.clone()),
             aggregated: aggregation::Servers::default(),
             dialer: network.dialer.clone(),
             converters: Arc::new(Converters::new(network)),
@@ -163,9 +162,13 @@ impl ApiServer {
             caches,
             options,
         });
+        state.authenticator.start(tasks).map_err(|why| Error::Authentication(why.to_string()))?;
         let (caches, storage) = (state.caches.clone(), state.storage.clone());
         tasks.spawn_infallible(FEED, reflector::run(caches, storage, tasks.shutdown()));
         tasks.spawn_infallible(COMPACTION, compaction::run(state.clone(), tasks.shutdown()));
+        if let Some(file) = state.options.authorization_file.clone() {
+            state.authorizer.follow(file, tasks);
+        }
         tasks.spawn_infallible(POLICY, sync::rbac::run(state.clone(), tasks.shutdown()));
         tasks.spawn_infallible(
             ADMISSION,
@@ -184,9 +187,6 @@ impl ApiServer {
             sync::custom_resources::run(state.clone(), tasks.shutdown()),
         );
         tasks.spawn_infallible(QUOTAS, sync::resource_quota::run(state.clone(), tasks.shutdown()));
-        if let Some(oidc) = &state.authenticator.oidc {
-            tasks.spawn_infallible(OIDC, oidc.keys.clone().run(tasks.shutdown()));
-        }
         tasks.spawn_infallible(
             FLOW_CONTROL,
             sync::flow_control::run(state.clone(), tasks.shutdown()),
@@ -261,6 +261,11 @@ impl ApiServer {
         InProcess { state: self.state.clone(), user: Arc::new(user) }
     }
 
+    /// The same for a component of the server, which does not depend on authorization webhooks.
+    pub fn for_component(&self, user: UserInfo) -> InProcess {
+        InProcess { state: self.state.clone(), user: self.state.authorizer.component(user) }
+    }
+
     /// Serves a listener until the tasks are stopped.
     pub fn serve(&self, listener: TcpListener, config: rustls::ServerConfig, tasks: &Tasks) {
         let limits = Limits::new(CONNECTION, open_files::share(2, CONNECTIONS_MAX));
@@ -315,21 +320,34 @@ struct Port {
 
 struct Connection {
     peer: Peer,
-    /// The user of its certificate, and its validity, once it has been verified.
-    verified: OnceLock<(Arc<UserInfo>, Validity)>,
+    verified: OnceLock<Verified>,
+}
+
+/// A client certificate that has been verified.
+struct Verified {
+    user: Arc<UserInfo>,
+    validity: Validity,
+    /// Whether its CA is not the cluster's.
+    is_external: bool,
 }
 
 impl Connection {
     /// The user of its certificate, if that is valid now. A failed verification is repeated: this
     /// server's clock may have been wrong.
-    fn user(&self, roots: &RootCertStore, now: UnixTime) -> Option<Arc<UserInfo>> {
-        let (user, validity) = match self.verified.get() {
+    fn user(
+        &self,
+        roots: &RootCertStore,
+        further: Option<&ClientCa>,
+        now: UnixTime,
+    ) -> Option<Arc<UserInfo>> {
+        let Verified { user, validity, .. } = match self.verified.get() {
             Some(verified) => verified,
             None => {
                 let chain = &self.peer.certificates.as_ref()?.0;
-                let validity = verify_client(chain, roots, now).ok()?;
+                let own = verify_client(chain, roots, now).ok();
+                let validity = own.or_else(|| verify_client(chain, &further?.store, now).ok())?;
                 let user = Arc::new(certificate::user_of(chain.first()?)?);
-                self.verified.get_or_init(|| (user, validity))
+                self.verified.get_or_init(|| Verified { user, validity, is_external: own.is_none() })
             }
         };
         crate::metrics::observe_client_certificate(validity.not_after, now);
@@ -341,9 +359,12 @@ impl Port {
     /// Marks a request as one of this connection.
     fn source<B>(&self, connection: &Connection, request: &mut Request<B>) -> Source {
         connection.peer.introduce(request.extensions_mut());
-        Source::Network {
-            certificate: connection.user(&self.client_roots.store(), UnixTime::now()),
+        let further = self.state.options.tls.client_ca.as_ref();
+        let certificate = connection.user(&self.client_roots.store(), further, UnixTime::now());
+        if connection.verified.get().is_some_and(|verified| verified.is_external) {
+            request.extensions_mut().insert(ExternalCertificate);
         }
+        Source::Network { certificate }
     }
 }
 
@@ -416,8 +437,11 @@ fn authentication(options: &Options) -> authn::Settings<'_> {
     authn::Settings {
         service_account_key: &options.service_account_key,
         service_account_issuer: &options.service_account_issuer,
+        service_accounts: options.service_accounts.clone(),
         static_tokens: options.static_tokens.clone(),
         oidc: options.oidc.clone(),
+        config: options.authentication_config.clone(),
+        webhook: options.token_webhook.clone(),
         // With AlwaysAllow an anonymous user could do everything, so anonymous requests are off, as
         // upstream.
         anonymous: options.anonymous_auth
@@ -452,7 +476,7 @@ mod tests {
         let now = Duration::from_secs(UnixTime::now().as_secs());
         let later = now + 2 * LEAF_LIFETIME;
         for (time, expected) in [(later, None), (now, Some("ann")), (later, None)] {
-            let user = connection.user(&roots, UnixTime::since_unix_epoch(time));
+            let user = connection.user(&roots, None, UnixTime::since_unix_epoch(time));
             assert_eq!(user.as_ref().map(|user| user.name.as_str()), expected);
         }
     }

@@ -1,19 +1,22 @@
-//! Authentication by client certificate, service account token, bootstrap token, static token or ID
-//! token of an OpenID Connect issuer.
+//! Authentication by client certificate, service account token, bootstrap token, static token, ID
+//! token of an OpenID Connect issuer, or token webhook.
 //!
 //! The TLS handshake proves that a client has the key of its certificate; the certificate itself is
 //! verified for each request. A request whose credentials are all invalid gets 401. A request
 //! without credentials is anonymous; by default anonymous users may read health and version.
 
+mod anonymous;
 pub mod bearer;
 pub mod bootstrap_token;
 pub mod certificate;
+pub mod config;
 pub mod legacy_token;
 pub mod oidc;
 pub mod openid_metadata;
 pub mod service_account;
 pub mod static_token;
 pub mod token_cache;
+pub mod webhook;
 
 use std::sync::Arc;
 
@@ -21,14 +24,20 @@ use http::HeaderMap;
 use jiff::Timestamp;
 use kontiki_api::{
     Status,
-    user::{AUTHENTICATED, UserInfo},
+    user::{AUTHENTICATED, UNAUTHENTICATED, UserInfo},
 };
-use kontiki_base::tls::{Trust, peer::PeerCertificates};
+use kontiki_base::{
+    tasks::Tasks,
+    tls::{Trust, peer::PeerCertificates},
+};
 
 use crate::ObjectReader;
-use oidc::Oidc;
+use anonymous::Anonymous;
+use config::Config;
+use oidc::Issuers;
 use service_account::TokenKeys;
 use static_token::StaticTokens;
+use webhook::{Accepted, TokenWebhook};
 
 /// Why the authenticators could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -41,12 +50,17 @@ pub struct Settings<'a> {
     pub service_account_key: &'a str,
     /// Issuer of service account tokens, and their default audience.
     pub service_account_issuer: &'a str,
+    /// Further issuers, audiences and keys.
+    pub service_accounts: service_account::Settings,
     /// The users of the static token file.
     pub static_tokens: StaticTokens,
-    /// The OpenID Connect issuer whose ID tokens are accepted.
+    /// The issuer of the `--oidc-*` flags.
     pub oidc: Option<oidc::Settings>,
     /// Whether a request without credentials is served as `system:anonymous`.
     pub anonymous: bool,
+    /// Takes the place of `oidc`, and may take that of `anonymous`.
+    pub config: Option<Config>,
+    pub webhook: Option<webhook::Settings>,
     /// The certificate authorities of client certificates; without them, none is accepted.
     pub client_roots: Option<Trust>,
 }
@@ -59,6 +73,8 @@ pub struct Credentials<'a> {
     pub peer_certificates: Option<&'a PeerCertificates>,
     /// Its headers, which may contain a token.
     pub headers: &'a HeaderMap,
+    /// The path of its URL.
+    pub path: &'a str,
     /// The time at which the credentials must be valid.
     pub now: Timestamp,
 }
@@ -68,9 +84,11 @@ pub struct Authenticator {
     /// Signs and verifies service account tokens.
     pub tokens: TokenKeys,
     static_tokens: StaticTokens,
-    /// The OpenID Connect issuer whose ID tokens are accepted.
-    pub oidc: Option<Oidc>,
-    anonymous: bool,
+    issuers: Arc<Issuers>,
+    webhook: Option<TokenWebhook>,
+    anonymous: Anonymous,
+    /// As it was at the start.
+    config: Option<Config>,
     /// The certificate authorities of client certificates; without them, none is accepted.
     client_roots: Option<Trust>,
 }
@@ -79,13 +97,38 @@ impl Authenticator {
     /// Sets up all authenticators.
     pub fn new(settings: Settings<'_>) -> Result<Authenticator, KeyError> {
         let issuer = settings.service_account_issuer;
+        let tokens = TokenKeys::with_settings(
+            settings.service_account_key,
+            issuer,
+            settings.service_accounts,
+        )?;
+        let (issuers, anonymous) = match settings.config.clone() {
+            Some(config) => (config.issuers, config.anonymous),
+            None => (Vec::from_iter(settings.oidc), None),
+        };
+        let by_flag = if settings.anonymous { Anonymous::Everywhere } else { Anonymous::Nowhere };
+        let audiences = tokens.audiences().to_vec();
         Ok(Authenticator {
-            tokens: TokenKeys::new(settings.service_account_key, issuer)?,
+            tokens,
             static_tokens: settings.static_tokens,
-            oidc: settings.oidc.map(Oidc::new),
-            anonymous: settings.anonymous,
+            issuers: Arc::new(Issuers::new(issuers)),
+            webhook: settings.webhook.map(|webhook| TokenWebhook::new(webhook, audiences)),
+            anonymous: anonymous.unwrap_or(by_flag),
+            config: settings.config,
             client_roots: settings.client_roots,
         })
+    }
+
+    /// Starts to fetch the keys of issuers and to follow the file.
+    ///
+    /// # Errors
+    /// If the file has the issuer of service accounts.
+    pub fn start(&self, tasks: &Tasks) -> anyhow::Result<()> {
+        if let Some(config) = self.config.clone() {
+            config.watch(self.issuers.clone(), self.tokens.issuers().to_vec(), tasks)?;
+        }
+        self.issuers.start(tasks);
+        Ok(())
     }
 
     /// The user of a request, by its certificate or its token. One valid credential is enough;
@@ -108,7 +151,7 @@ impl Authenticator {
             return Ok(Arc::new(user));
         }
         match token? {
-            None if self.anonymous => Ok(Arc::new(UserInfo::anonymous())),
+            None if self.anonymous.allows(credentials.path) => Ok(Arc::new(UserInfo::anonymous())),
             _ => Err(Status::unauthorized()),
         }
     }
@@ -123,9 +166,31 @@ impl Authenticator {
         })
     }
 
-    /// The issuer whose keys should be fetched again before this token is rejected.
-    pub fn issuer_lacking_key(&self, token: &str) -> Option<&Oidc> {
-        self.oidc.as_ref().filter(|oidc| oidc.lacks_key(token))
+    /// Fetches the keys of a token's issuer if it names an unknown one, and tells whether it does.
+    pub async fn fetch_missing_key(&self, token: &str) -> bool {
+        self.issuers.fetch_missing_key(token).await
+    }
+
+    /// Asks the webhook about a token for which [`Authenticator::authenticate_token`] has no user.
+    pub async fn ask_webhook(&self, token: &str, audiences: Option<&[String]>) -> Option<Accepted> {
+        let webhook = self.webhook.as_ref()?;
+        // The cluster's own credentials may be valid for another audience, or a moment later.
+        if bootstrap_token::split(token).is_some()
+            || self.static_tokens.user_of(token).is_some()
+            || self.tokens.read(token).is_some()
+            || self.tokens.verify_legacy(token).is_some()
+        {
+            return None;
+        }
+        let mut accepted = webhook.review(token, audiences).await?;
+        let user = &mut accepted.user;
+        if !user.in_group(AUTHENTICATED)
+            && !user.in_group(UNAUTHENTICATED)
+            && user.name != UserInfo::anonymous().name
+        {
+            user.groups.push(AUTHENTICATED.to_owned());
+        }
+        Some(accepted)
     }
 
     /// Whether this cluster issued a token and it has not expired. If
@@ -146,7 +211,7 @@ impl Authenticator {
         objects: &dyn ObjectReader,
     ) -> Option<UserInfo> {
         let for_api_server =
-            audiences.is_none_or(|all| all.iter().any(|one| one == self.tokens.issuer()));
+            audiences.is_none_or(|all| all.iter().any(|one| self.tokens.audiences().contains(one)));
         let static_user = if for_api_server { self.static_tokens.user_of(token) } else { None };
         // The id of a bootstrap token may begin as a JWT does.
         let known = static_user.or_else(|| bootstrap_token::user_of(token, now, objects));
@@ -156,7 +221,7 @@ impl Authenticator {
             match self.tokens.verify(token, audiences, now) {
                 Some(claims) => service_account::user_of(&claims, now, objects)?,
                 None if for_api_server => legacy_token::user_of(&self.tokens, token, objects)
-                    .or_else(|| self.oidc.as_ref()?.user_of(token, now))?,
+                    .or_else(|| self.issuers.user_of(token, now))?,
                 None => return None,
             }
         } else {

@@ -4,6 +4,7 @@
 //! ```text
 //! request_info  verb, resource, namespace and name of a request
 //! upgrade       whether a request asks to switch protocols
+//! serving       TLS of the API's port
 //! authn         authentication: certificates, tokens, OpenID Connect
 //! authz         authorization: RBAC and the node authorizer
 //! audit         the audit log and its policy
@@ -16,6 +17,7 @@ pub mod authz;
 pub mod flowcontrol;
 mod object_reader;
 pub mod request_info;
+pub mod serving;
 pub mod upgrade;
 
 pub use object_reader::ObjectReader;

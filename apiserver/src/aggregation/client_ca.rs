@@ -28,8 +28,9 @@ const LISTS: [(&str, &str); 5] = [
 pub(crate) fn data(current: &Value, options: &Options, now: i64) -> Value {
     let text = |key: &str| current[key].as_str().unwrap_or_default();
     let (mut data, front_proxy) = (Map::new(), &options.front_proxy);
+    let cluster = options.kubelet_client.roots_or(&options.cluster_roots);
     for (key, own) in [
-        ("client-ca-file", options.kubelet_client.roots_or(&options.cluster_roots)),
+        ("client-ca-file", options.tls.user_roots(&cluster)),
         ("requestheader-client-ca-file", front_proxy.client.roots_or(&front_proxy.roots)),
     ] {
         data.insert(key.to_owned(), combine(text(key), &own.pem, now).into());

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use kontiki_access::authn::openid_metadata;
+use kontiki_access::{authn::openid_metadata, serving::ExternalCertificate};
 use kontiki_api::{Status, cluster_version::Feature};
 use kontiki_base::tunnel;
 
@@ -144,6 +144,9 @@ async fn serve_fixed_path(
         *request.method_mut() = context.parts.method.clone();
         *request.uri_mut() = context.parts.uri.clone();
         *request.headers_mut() = context.parts.headers.clone();
+        if let Some(mark) = context.parts.extensions.get::<ExternalCertificate>() {
+            request.extensions_mut().insert(*mark);
+        }
         // For extensions that read the caches or ask the authorizer.
         request.extensions_mut().insert(state.clone());
         return Ok(extension.call(&context.user, request).await);

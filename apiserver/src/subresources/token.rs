@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use kontiki_access::authn::service_account::{Bound, Claims, Reference};
-use kontiki_api::{Status, field, meta, status::ConflictReason, user::SERVICE_ACCOUNT_PREFIX};
+use kontiki_access::authn::service_account::{Bound, Claims, Reference, Signer};
+use kontiki_api::{
+    Status, cluster_version::Feature, field, meta, status::ConflictReason,
+    user::SERVICE_ACCOUNT_PREFIX,
+};
 use kontiki_json::{Value, json};
 use kontiki_resources::schema::GroupVersionKind;
 
@@ -50,7 +53,7 @@ async fn run(
         |request: &Value| request["spec"]["expirationSeconds"].as_i64().unwrap_or(SECONDS_DEFAULT);
     validate(seconds_of(&request), &name)?;
     policies::check(state, context, Operation::Create, false, &mut request).await?;
-    let seconds = seconds_of(&request);
+    let seconds = shorten(state, context, seconds_of(&request));
     if let Some(node) = context.user.node_name() {
         check_node_request(state, context, &request, node).await?;
     }
@@ -59,15 +62,18 @@ async fn run(
         .as_array()
         .map(|list| list.iter().filter_map(Value::as_str).map(str::to_owned).collect())
         .unwrap_or_default();
-    let issuer = state.authenticator.tokens.issuer().to_owned();
-    let audiences = if requested.is_empty() { vec![issuer.clone()] } else { requested };
+    let (tokens, signer) = (&state.authenticator.tokens, signer(state).await);
+    let audiences = if requested.is_empty() { signer.audiences.to_vec() } else { requested };
     let now = context.now.as_second();
-    let extended = seconds == EXTENDED_FOR && pod.is_some() && audiences == [issuer.clone()];
+    let extended = seconds == EXTENDED_FOR
+        && pod.is_some()
+        && !tokens.flags().has_strict_expiration
+        && audiences.iter().all(|audience| tokens.audiences().contains(audience));
     let claims = Claims {
         aud: audiences.clone(),
         exp: now + if extended { EXTENDED_SECONDS } else { seconds },
         iat: now,
-        iss: issuer,
+        iss: signer.issuer.to_owned(),
         jti: uuid::Uuid::new_v4().to_string(),
         bound: Bound {
             namespace: namespace.clone(),
@@ -80,10 +86,9 @@ async fn run(
         nbf: now,
         sub: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
     };
-    let token =
-        state.authenticator.tokens.sign(&claims).map_err(|error| {
-            Status::internal_error(&format!("failed to generate token: {error}"))
-        })?;
+    let token = signer
+        .sign(&claims)
+        .map_err(|error| Status::internal_error(&format!("failed to generate token: {error}")))?;
     let expires = Timestamp::from_second(now + seconds)
         .map_err(|error| Status::internal_error(&error.to_string()))?;
     request["metadata"] = json!({"name": name, "namespace": namespace, "creationTimestamp": null});
@@ -91,6 +96,30 @@ async fn run(
     request["spec"]["expirationSeconds"] = seconds.into();
     request["status"] = json!({"token": token, "expirationTimestamp": meta::time(expires)});
     Ok(response::value(StatusCode::CREATED, &request))
+}
+
+/// The configured issuer and key, once no server is left that would refuse their tokens.
+async fn signer(state: &ServerState) -> Signer<'_> {
+    let (tokens, storage) = (&state.authenticator.tokens, &state.storage);
+    let Some(configured) = tokens.configured_signer() else { return tokens.built_in_signer() };
+    // A new cluster is about to raise its version. One in an upgrade has a version, and must not wait.
+    let is_allowed = if storage.allows(Feature::CustomResources) {
+        storage.allows(Feature::TokenIssuer)
+    } else {
+        storage.require(Feature::TokenIssuer, "other issuers are used").await.is_ok()
+    };
+    if is_allowed { configured } else { tokens.built_in_signer() }
+}
+
+/// Applies `--service-account-max-token-expiration`.
+fn shorten(state: &ServerState, context: &mut RequestContext, seconds: i64) -> i64 {
+    let limit = state.authenticator.tokens.flags().max_expiration.as_secs().cast_signed();
+    if limit == 0 || seconds <= limit {
+        return seconds;
+    }
+    let text = format!("requested expiration of {seconds} seconds shortened to {limit} seconds");
+    context.warnings.push(text);
+    limit
 }
 
 /// Checks name and namespace in the body against the URL.

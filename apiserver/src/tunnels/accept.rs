@@ -1,6 +1,7 @@
 //! Accepts an agent's tunnel.
 
 use http::Response;
+use kontiki_access::serving::ExternalCertificate;
 use kontiki_api::Status;
 use kontiki_base::{tls::peer::PeerCertificates, tunnel::server::AcceptError};
 
@@ -15,6 +16,7 @@ pub(crate) fn accept(
     tunnels: &Tunnels,
     context: &mut RequestContext,
 ) -> Result<Response<Body>, Status> {
+    ExternalCertificate::refuse(&context.parts.extensions)?;
     let node = node_of(&context.source)?.to_owned();
     let certificates = context.parts.extensions.get::<PeerCertificates>().cloned();
     match tunnels.agents.accept(&node, certificates.as_ref(), &mut context.parts) {

@@ -4,9 +4,12 @@
 
 mod access;
 mod admission;
+mod admission_settings;
 mod aggregation;
 mod answers;
 mod audit;
+mod authorization_webhooks;
+mod client_ca;
 mod conflicts;
 mod conformance_regressions;
 mod custom_conversion;
@@ -37,6 +40,7 @@ mod repetition;
 mod resource_metrics;
 mod server_keys;
 mod server_side_apply;
+mod service_account_tokens;
 mod sockets;
 mod startup;
 mod status_subresources;
@@ -44,6 +48,7 @@ mod streams;
 mod support;
 mod test_kubelet;
 mod test_webhook;
+mod token_webhook;
 mod tunnels;
 mod unstored_kinds;
 mod watches;

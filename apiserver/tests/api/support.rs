@@ -16,7 +16,7 @@ use kontiki_apiserver::{
 use kontiki_base::{
     pki::{Authority, CertificateRequest, Usage},
     tasks::Tasks,
-    tls::{self, ClientCertificates, Roots},
+    tls::{self, Roots},
 };
 use kontiki_json::{Value, json};
 use kontiki_raft::{PeerTls, Start, Store, Timing};
@@ -87,6 +87,10 @@ impl Cluster {
         Caller(self.server.in_process(UserInfo::new(name, groups)))
     }
 
+    pub(crate) fn component(&self, name: &str) -> Caller {
+        Caller(self.server.for_component(UserInfo::new(name, &[])))
+    }
+
     /// The administrator, at another API server on the same store.
     pub(crate) async fn another(&self) -> Caller {
         self.another_on(Arc::new(self.store.clone())).await
@@ -116,9 +120,7 @@ impl Cluster {
         );
         let identity = self.authority.issue(&request).unwrap();
         let roots = Roots { pem: self.authority.certificate_pem.clone() };
-        let alpn: [&[u8]; 2] = [b"h2", b"http/1.1"];
-        let config =
-            tls::server_config(&identity, &roots, ClientCertificates::Requested, &alpn).unwrap();
+        let config = self.options.tls.server_config(&identity.into(), &roots, &self.tasks).unwrap();
         let listener = tokio::net::TcpListener::bind((local, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         self.server.serve(listener, config, &self.tasks);

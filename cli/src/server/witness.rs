@@ -35,7 +35,8 @@ pub(super) async fn run(
     let endpoint =
         Arc::new(Endpoint { operations: base.operations(directory, prepared, None), agents });
     let roots = prepared.secrets.cluster.roots();
-    endpoint.serve(listener, &base.identities.api, &roots, &base.api_tasks)?;
+    let suites = &config.tls.cipher_suites;
+    endpoint.serve(listener, suites, &base.identities.api, &roots, &base.api_tasks)?;
     let outcome =
         match signals.unless_stopped(tasks, go_live(&base, config, directory, prepared)).await {
             Ok(Some(())) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Request;
-use kontiki_access::{authz::Attributes, request_info::RequestInfo};
+use kontiki_access::{authz::Attributes, request_info::RequestInfo, serving::ExternalCertificate};
 use kontiki_api::{
     Status,
     user::{MASTERS, UserInfo},
@@ -31,7 +31,14 @@ pub(crate) enum Access {
 }
 
 impl Access {
-    pub(crate) fn check(self, user: &UserInfo, request: &Request<Bytes>) -> Result<(), Status> {
+    pub(crate) async fn check(
+        self,
+        user: &UserInfo,
+        request: &Request<Bytes>,
+    ) -> Result<(), Status> {
+        if !matches!(self, Access::RightOnUrl | Access::RightsOnObjects) {
+            ExternalCertificate::refuse(request.extensions())?;
+        }
         let (agent, server) = (Role::Agent.group(), Role::Server.group());
         match self {
             Access::Administrators => require_group(user, &[MASTERS]),
@@ -50,10 +57,7 @@ impl Access {
                 let info =
                     RequestInfo::parse(request.method(), request.uri().path(), &Query::default());
                 let attributes = Attributes::from_request(user, &info);
-                if server_state(request)?.allows(&attributes) {
-                    return Ok(());
-                }
-                Err(Status::forbidden("", "", "", &attributes.forbidden_message()))
+                server_state(request)?.authorize(&attributes).await.require(&attributes)
             }
             Access::RightsOnObjects => Ok(()),
         }

@@ -22,6 +22,14 @@ fn example(row: &Row) -> Request<Bytes> {
     request(&row.method.replace('*', "POST"), &example_path(row))
 }
 
+/// Without an API server no check has to wait.
+fn authorize(user: &UserInfo, request: &Request<Bytes>) -> Result<Route, Status> {
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let outcome = std::pin::pin!(super::authorize(user, request)).poll(&mut context);
+    let std::task::Poll::Ready(outcome) = outcome else { panic!("the check waits") };
+    outcome
+}
+
 #[test]
 fn no_row_hides_another() {
     for row in ROWS {
@@ -48,6 +56,18 @@ fn users_who_are_no_administrators_reach_only_their_routes() {
         // The handlers of these three use the caller's own rights.
         assert_eq!(reached, [own, &[ObjectHistory, PlaceWorkloads, PlacePod]].concat(), "{group}");
     }
+}
+
+#[test]
+fn certificates_of_further_cas_reach_no_route_of_members_or_administrators() {
+    let user = UserInfo::new("system:node:w1", &[MASTERS, "system:nodes", Role::Server.group()]);
+    let reach = |row| {
+        let mut request = example(row);
+        request.extensions_mut().insert(kontiki_access::serving::ExternalCertificate);
+        authorize(&user, &request).ok()
+    };
+    let reached: Vec<Route> = ROWS.iter().filter_map(reach).collect();
+    assert_eq!(reached, [Route::ObjectHistory, Route::PlaceWorkloads, Route::PlacePod]);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use super::SourceFile;
 #[rustfmt::skip]
 const ALLOWED: &[(&str, &str)] = &[
     ("apiserver",              "apiserver raft lib/api lib/base lib/cel lib/json"),
-    ("apiserver/access",       "lib/api lib/base lib/client lib/json lib/routing"),
-    ("apiserver/admission",    "apiserver/webhook lib/api lib/base lib/files lib/json"),
+    ("apiserver/access",       "apiserver/webhook lib/api lib/base lib/cel lib/client lib/files lib/json lib/routing"),
+    ("apiserver/admission",    "apiserver/webhook lib"),
     ("apiserver/grpc",         "lib"),
     ("apiserver/resources",    "apiserver/structural lib/api lib/base lib/cel lib/json"),
     ("apiserver/statemetrics", "lib"),

@@ -2,63 +2,17 @@
 //! (OpenID Connect Discovery 1.0, RFC 7517). Other systems, such as cloud providers, verify service
 //! account tokens with them.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeSet, net::SocketAddr};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use kontiki_base::digest::sha256;
 use kontiki_json::{Value, json};
 
-use super::{KeyError, service_account::TokenKeys};
+use super::service_account::TokenKeys;
 
 /// Path of the JSON Web Key Set.
 const KEYS_PATH: &str = "/openid/v1/jwks";
-/// The signature algorithm of all service account tokens.
-const ALGORITHM: &str = "ES256";
-/// An uncompressed point of the curve P-256: a tag byte and two coordinates.
-const POINT_BYTES: usize = 1 + 2 * COORDINATE_BYTES;
-const COORDINATE_BYTES: usize = 32;
-
-/// The public key of service account tokens.
-#[derive(Clone)]
-pub struct PublicKey {
-    /// The key ID in tokens: the hash of its DER encoding, as in kube-apiserver.
-    pub id: String,
-    x: String,
-    y: String,
-}
-
-impl PublicKey {
-    /// The public key of a P-256 key pair.
-    pub fn from_key_pair(pair: &rcgen::KeyPair) -> Result<PublicKey, KeyError> {
-        use rcgen::PublicKeyData as _;
-
-        let point = pair.der_bytes();
-        if point.len() != POINT_BYTES {
-            return Err(KeyError("it is not a P-256 key".to_owned()));
-        }
-        let (x, y) = point[1..].split_at(COORDINATE_BYTES);
-        Ok(PublicKey {
-            id: URL_SAFE_NO_PAD.encode(sha256(pair.subject_public_key_info())),
-            x: URL_SAFE_NO_PAD.encode(x),
-            y: URL_SAFE_NO_PAD.encode(y),
-        })
-    }
-
-    fn to_value(&self) -> Value {
-        json!({
-            "use": "sig",
-            "kty": "EC",
-            "kid": self.id,
-            "crv": "P-256",
-            "alg": ALGORITHM,
-            "x": self.x,
-            "y": self.y,
-        })
-    }
-}
 
 /// One of the two documents with its media type, by the segments of its path. `server` is the
-/// address in the URL of the key set.
+/// address in the default URL of the key set.
 pub fn document(
     tokens: &TokenKeys,
     server: SocketAddr,
@@ -66,23 +20,25 @@ pub fn document(
 ) -> Option<(&'static str, Value)> {
     match path {
         [".well-known", "openid-configuration"] => {
-            let keys = format!("https://{server}{KEYS_PATH}");
-            Some(("application/json", configuration(tokens.issuer(), &keys)))
+            Some(("application/json", configuration(tokens, server)))
         }
         ["openid", "v1", "jwks"] => {
-            let keys: Vec<Value> = tokens.published().iter().map(PublicKey::to_value).collect();
+            let keys: Vec<Value> = tokens.published().into_iter().map(|key| key.jwk).collect();
             Some(("application/jwk-set+json", json!({"keys": keys})))
         }
         _ => None,
     }
 }
 
-fn configuration(issuer: &str, keys: &str) -> Value {
+fn configuration(tokens: &TokenKeys, server: SocketAddr) -> Value {
+    let keys = tokens.flags().jwks_uri.clone();
+    let keys = keys.unwrap_or_else(|| format!("https://{server}{KEYS_PATH}"));
+    let algorithms: BTreeSet<_> = tokens.published().iter().map(|key| key.algorithm).collect();
     json!({
-        "issuer": issuer,
+        "issuer": tokens.issuers()[0],
         "jwks_uri": keys,
         "response_types_supported": ["id_token"],
         "subject_types_supported": ["public"],
-        "id_token_signing_alg_values_supported": [ALGORITHM],
+        "id_token_signing_alg_values_supported": Vec::from_iter(algorithms),
     })
 }

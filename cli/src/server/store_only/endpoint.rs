@@ -52,12 +52,14 @@ impl Endpoint {
     pub(super) fn serve(
         self: Arc<Self>,
         listener: TcpListener,
+        suites: &[rustls::SupportedCipherSuite],
         identity: &Credentials,
         roots: &Roots,
         tasks: &Tasks,
     ) -> Result<()> {
         let optional = ClientCertificates::Optional;
-        let config = tls::server_config(identity, roots, optional, &[b"h2", b"http/1.1"])?;
+        let config =
+            tls::server_config_with(suites, identity, roots, optional, &[b"h2", b"http/1.1"])?;
         let limits = Limits::new(TaskKind::logged("operations"), CONNECTIONS_MAX);
         let defaults = https::Options::new(limits);
         let http2 = Http2 { streams_max: STREAMS_MAX, ..defaults.http2 };

@@ -1,0 +1,90 @@
+//! TLS of the API's port: versions, cipher suites, certificates by name, and further client CAs.
+
+mod cipher_suites;
+mod named;
+#[cfg(test)]
+mod tests;
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use kontiki_api::Status;
+use kontiki_base::{
+    tasks::{TaskKind, Tasks},
+    tls::{self, ClientCertificates, Credentials, Roots},
+};
+use kontiki_files::text;
+use rustls::{RootCertStore, ServerConfig};
+
+pub use self::{cipher_suites::CipherSuites, named::NamedCertKey};
+
+const RELOAD: TaskKind = TaskKind::logged("certificates by name");
+
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    pub cipher_suites: CipherSuites,
+    pub named: Vec<NamedCertKey>,
+    pub client_ca: Option<ClientCa>,
+}
+
+/// CAs besides the cluster's whose certificates are those of users of the API, and of nothing else.
+#[derive(Clone, Debug)]
+pub struct ClientCa {
+    pub roots: Roots,
+    pub store: Arc<RootCertStore>,
+}
+
+/// An extension of requests whose client certificate is of a [`ClientCa`].
+#[derive(Clone, Copy, Debug)]
+pub struct ExternalCertificate;
+
+impl ExternalCertificate {
+    /// Guards what is for the cluster's members and administrators. Another CA can give a user any
+    /// name and group, theirs too.
+    pub fn refuse(request: &http::Extensions) -> Result<(), Status> {
+        let why = "certificates of --client-ca-file are only for the Kubernetes API; use one of the \
+                   cluster's CA, such as that in admin.kubeconfig";
+        request.get::<Self>().map_or(Ok(()), |_| Err(Status::forbidden("", "", "", why)))
+    }
+}
+
+impl ClientCa {
+    pub fn load(path: &Path) -> Result<ClientCa> {
+        let flag = || format!("--client-ca-file {}", path.display());
+        let roots = Roots { pem: text::read(path).with_context(flag)? };
+        Ok(ClientCa { store: roots.store().with_context(flag)?, roots })
+    }
+}
+
+impl Settings {
+    /// The CAs of all users' certificates.
+    pub fn user_roots(&self, cluster: &Roots) -> Roots {
+        let further = self.client_ca.as_ref().map_or("", |ca| &ca.roots.pem);
+        Roots { pem: format!("{}\n{further}", cluster.pem) }
+    }
+
+    /// The configuration of a port of the API server, which verifies client certificates itself.
+    /// Certificates by name are reloaded until the tasks are stopped.
+    pub fn server_config(
+        &self,
+        identity: &Credentials,
+        cluster: &Roots,
+        tasks: &Tasks,
+    ) -> Result<ServerConfig> {
+        // Go's clients send a certificate only if the handshake names its CA.
+        let hints = self.user_roots(cluster);
+        let mut config = tls::server_config_with(
+            &self.cipher_suites,
+            identity,
+            &hints,
+            ClientCertificates::Requested,
+            &[b"h2", b"http/1.1"],
+        )?;
+        if !self.named.is_empty() {
+            let resolver = Arc::new(named::Resolver::load(identity, &self.named)?);
+            tasks.spawn_infallible(RELOAD, resolver.clone().run(tasks.shutdown()));
+            config.cert_resolver = resolver;
+        }
+        Ok(config)
+    }
+}

@@ -1,0 +1,193 @@
+//! Certificates that are chosen by the name that a client asks for (SNI).
+//!
+//! Members and pods trust only the cluster's CA. They use an address, or a name in the cluster's own
+//! certificate, so those always get that certificate.
+
+use std::{net::IpAddr, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use arc_swap::ArcSwap;
+use kontiki_base::{
+    CancellationToken,
+    tls::{Credentials, Identity},
+};
+use kontiki_files::text;
+use rustls::{
+    pki_types::DnsName,
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use x509_parser::extensions::GeneralName;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A value of `--tls-sni-cert-key`: `CERT,KEY` or `CERT,KEY:NAME,NAME`.
+#[derive(Clone, Debug)]
+pub struct NamedCertKey {
+    certificate: PathBuf,
+    key: PathBuf,
+    names: Vec<String>,
+}
+
+impl FromStr for NamedCertKey {
+    type Err = anyhow::Error;
+
+    fn from_str(value: &str) -> Result<NamedCertKey> {
+        let (files, names) = match value.split_once(':') {
+            Some((files, names)) => {
+                (files, names.split(',').map(|name| name.trim().to_ascii_lowercase()).collect())
+            }
+            None => (value, Vec::new()),
+        };
+        let [certificate, key] = files.split(',').map(str::trim).collect::<Vec<_>>()[..] else {
+            bail!("{value:?} must be CERT,KEY or CERT,KEY:NAME,NAME");
+        };
+        for name in &names {
+            ensure!(
+                name.parse::<IpAddr>().is_err(),
+                "remove the address {name}: nodes and pods connect by address, and need the \
+                 cluster's certificate"
+            );
+            ensure!(is_pattern(name), "{name:?} in {value:?} is no DNS name");
+        }
+        Ok(NamedCertKey { certificate: certificate.into(), key: key.into(), names })
+    }
+}
+
+/// A certificate with its DNS names in lower case.
+#[derive(Debug)]
+struct Loaded {
+    key: Arc<CertifiedKey>,
+    common_name: Option<String>,
+    alternative_names: Vec<String>,
+}
+
+impl Loaded {
+    fn new(credentials: &Credentials) -> Result<Loaded> {
+        let key = credentials.key()?;
+        let (_, leaf) = x509_parser::parse_x509_certificate(&key.cert[0])?;
+        let common_name = leaf.subject().iter_common_name().find_map(|name| name.as_str().ok());
+        let common_name = common_name.filter(|name| is_pattern(name)).map(str::to_ascii_lowercase);
+        let extension = leaf.subject_alternative_name()?;
+        let names = extension.iter().flat_map(|extension| &extension.value.general_names);
+        let alternative_names = names
+            .filter_map(|name| match name {
+                GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+                _ => None,
+            })
+            .collect();
+        Ok(Loaded { key, common_name, alternative_names })
+    }
+
+    fn names(&self) -> impl Iterator<Item = &String> {
+        self.common_name.iter().chain(&self.alternative_names)
+    }
+
+    fn is_valid_for(&self, name: &str) -> bool {
+        patterns(name).iter().any(|pattern| self.alternative_names.contains(pattern))
+    }
+}
+
+impl NamedCertKey {
+    fn load(&self, own: &Loaded) -> Result<Arc<Loaded>> {
+        self.read(own).with_context(|| {
+            format!("--tls-sni-cert-key {},{}", self.certificate.display(), self.key.display())
+        })
+    }
+
+    fn read(&self, own: &Loaded) -> Result<Arc<Loaded>> {
+        let (chain_pem, key_pem) = (text::read(&self.certificate)?, text::read(&self.key)?);
+        let loaded = Loaded::new(&Identity { chain_pem, key_pem }.into())?;
+        let mut taken = self.names.iter().find(|name| own.is_valid_for(name));
+        if self.names.is_empty() && loaded.names().all(|name| own.is_valid_for(name)) {
+            let first = loaded.names().next();
+            taken = Some(first.context("the certificate has no DNS name; append :NAME")?);
+        }
+        if let Some(name) = taken {
+            bail!(
+                "{name} is in the cluster's own certificate, which nodes and pods need; use another \
+                 name, or remove it from --tls-san"
+            );
+        }
+        Ok(Arc::new(loaded))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Resolver {
+    own: Credentials,
+    /// For its names, which a renewal keeps.
+    own_at_start: Loaded,
+    named: Vec<(NamedCertKey, ArcSwap<Loaded>)>,
+}
+
+impl Resolver {
+    pub(super) fn load(own: &Credentials, flags: &[NamedCertKey]) -> Result<Resolver> {
+        let own_at_start = Loaded::new(own)?;
+        let named = flags.iter().map(|flag| Ok((flag.clone(), flag.load(&own_at_start)?.into())));
+        Ok(Resolver { own: own.clone(), named: named.collect::<Result<_>>()?, own_at_start })
+    }
+
+    pub(super) async fn run(self: Arc<Self>, shutdown: CancellationToken) {
+        let mut failures = vec![0_u64; self.named.len()];
+        while shutdown.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
+            for (index, failures) in failures.iter_mut().enumerate() {
+                let resolver = self.clone();
+                let outcome = tokio::task::spawn_blocking(move || resolver.reload(index)).await;
+                let Ok(Err(error)) = outcome else {
+                    *failures = 0;
+                    continue;
+                };
+                *failures += 1;
+                // One failure is normal: a renewal writes certificate and key one after the other.
+                if *failures == 2 {
+                    tracing::warn!("{error:#}; the previous certificate stays in use");
+                }
+            }
+        }
+    }
+
+    fn reload(&self, index: usize) -> Result<()> {
+        let (flag, current) = &self.named[index];
+        let loaded = flag.load(&self.own_at_start)?;
+        if loaded.key.cert != current.load().key.cert {
+            tracing::info!("loaded the renewed certificate {}", flag.certificate.display());
+            current.store(loaded);
+        }
+        Ok(())
+    }
+
+    /// As in kube-apiserver: a whole name before a wildcard, then names in flags before those in
+    /// certificates, then the first flag. Last comes any certificate that is valid for the name.
+    fn find(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        if self.own_at_start.is_valid_for(name) {
+            return None;
+        }
+        let all = || self.named.iter().map(|(flag, loaded)| (&flag.names, loaded.load()));
+        let found = patterns(name).iter().find_map(|pattern| {
+            all().find(|(given, _)| given.contains(pattern)).or_else(|| {
+                all().find(|(given, loaded)| {
+                    given.is_empty() && loaded.names().any(|name| name == pattern)
+                })
+            })
+        });
+        let (_, loaded) = found.or_else(|| all().find(|(_, loaded)| loaded.is_valid_for(name)))?;
+        Some(loaded.key.clone())
+    }
+}
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        hello.server_name().and_then(|name| self.find(name)).or_else(|| self.own.key().ok())
+    }
+}
+
+/// The name itself, and with a wildcard for its first label.
+fn patterns(name: &str) -> [String; 2] {
+    let rest = name.find('.').map_or("", |dot| &name[dot..]);
+    [name.to_owned(), format!("*{rest}")]
+}
+
+fn is_pattern(name: &str) -> bool {
+    name == "*" || DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok()
+}
