@@ -75,6 +75,11 @@ impl Expression {
         self.checked.uses(variable)
     }
 
+    /// Whether `variable.field` or `variable.?field` occurs.
+    pub fn selects(&self, variable: &str, field: &str) -> bool {
+        self.checked.tree.root.selects(variable, field)
+    }
+
     /// Makes a program of it. Fails if a constant in it has no value.
     pub fn program(&self) -> Result<Program, String> {
         program::plan(&self.checked, true)

@@ -139,6 +139,23 @@ impl Expr {
         }
     }
 
+    /// Whether `variable.field` or `variable.?field` occurs.
+    pub(crate) fn selects(&self, variable: &str, field: &str) -> bool {
+        let is_variable =
+            |expr: &Expr| matches!(&expr.kind, Kind::Ident(name) if &**name == variable);
+        let mut found = match &self.kind {
+            Kind::Select(select) => is_variable(&select.operand) && &*select.field == field,
+            Kind::Call(call) if &*call.function == operator::OPTIONAL_SELECT => matches!(
+                call.args.as_slice(),
+                [operand, Expr { kind: Kind::Literal(Literal::String(name)), .. }]
+                    if is_variable(operand) && &**name == field
+            ),
+            _ => false,
+        };
+        self.for_each_child(|child| found = found || child.selects(variable, field));
+        found
+    }
+
     /// Calls `visit` for every node directly below this one.
     pub(crate) fn for_each_child<'a>(&'a self, mut visit: impl FnMut(&'a Expr)) {
         match &self.kind {

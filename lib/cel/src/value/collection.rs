@@ -28,6 +28,8 @@ pub enum Map<'a> {
     Owned(Arc<IndexMap<Key<'a>, Value<'a>>>),
     /// Maps by name: selecting one that is missing gives an empty map.
     Groups(Arc<IndexMap<Key<'a>, Value<'a>>>),
+    /// Found by escaped names too: `a__dot__b` is the key `a.b`.
+    Escaped(Arc<IndexMap<Key<'a>, Value<'a>>>),
 }
 
 /// The key of a map. Numbers of different types are the same key if they are equal.
@@ -96,7 +98,7 @@ impl<'a> Map<'a> {
                 Some(_) => self.keys().count(),
                 None => fields.len(),
             },
-            Map::Owned(entries) | Map::Groups(entries) => entries.len(),
+            Map::Owned(entries) | Map::Groups(entries) | Map::Escaped(entries) => entries.len(),
         }
     }
 
@@ -109,6 +111,10 @@ impl<'a> Map<'a> {
         match (self, key) {
             (Map::Json { .. }, Value::String(name)) => self.field(name),
             (Map::Json { .. }, _) => None,
+            (Map::Escaped(entries), _) => {
+                let name = escape::unescape(key.as_str()?).map_or_else(|| key.clone(), Value::text);
+                entries.get(&Key::new(&name)?).cloned()
+            }
             (Map::Owned(entries) | Map::Groups(entries), _) => {
                 entries.get(&Key::new(key)?).cloned()
             }
@@ -156,7 +162,9 @@ impl<'a> Map<'a> {
                 });
                 Box::new(names)
             }
-            Map::Owned(entries) | Map::Groups(entries) => Box::new(entries.keys().map(Key::value)),
+            Map::Owned(entries) | Map::Groups(entries) | Map::Escaped(entries) => {
+                Box::new(entries.keys().map(Key::value))
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kontiki_json::Value as Json;
 
-use super::{Key, List, Map, Object, Value, time::Moment};
+use super::{Key, List, Map, Object, Text, Value, time::Moment};
 use crate::{
     types::Type,
     types::declared::{Declared, Shape},
@@ -34,6 +34,22 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The claims of a token, which have no schema: all numbers are doubles, and any name may be
+    /// escaped.
+    pub fn from_claims(json: &'a Json) -> Value<'a> {
+        match json {
+            Json::Number(number) => Value::Double(number.as_f64().unwrap_or(f64::NAN)),
+            Json::Array(items) => Value::list(items.iter().map(Value::from_claims).collect()),
+            Json::Object(fields) => {
+                let entries = fields.iter().map(|(name, value)| {
+                    (Key::String(Text::Borrowed(name)), Value::from_claims(value))
+                });
+                Value::Map(Map::Escaped(Arc::new(entries.collect())))
+            }
+            _ => Value::from_json(json, None),
+        }
+    }
+
     /// The value as JSON; `None` if JSON has nothing like it.
     pub fn to_json(&self) -> Option<Json> {
         Some(match self {
@@ -48,7 +64,7 @@ impl<'a> Value<'a> {
             Value::List(List::Json { items, .. }) => Json::from(items.to_vec()),
             Value::List(list) => list.iter().map(|item| item.to_json()).collect::<Option<_>>()?,
             Value::Map(Map::Json { fields, .. }) => Json::Object((*fields).clone()),
-            Value::Map(Map::Owned(entries)) => {
+            Value::Map(Map::Owned(entries) | Map::Escaped(entries)) => {
                 let entry = |(key, value): (&Key<'_>, &Value<'_>)| match key {
                     Key::String(name) => Some((name.to_string(), value.to_json()?)),
                     _ => None,
