@@ -41,13 +41,14 @@ fn authenticate(state: &ServerState, context: &RequestContext) -> Result<Arc<Use
         certificate,
         peer_certificates: context.parts.extensions.get(),
         headers: &context.parts.headers,
+        path: context.parts.uri.path(),
         now: context.now,
     };
     state.authenticator.authenticate(&credentials, &*state.caches)
 }
 
-/// Authenticates again with the latest objects and keys before it answers 401. Clients take a 401
-/// as final, so it must not result from a cache that is behind.
+/// Authenticates again with the latest objects and keys, then by the webhook, before it answers 401.
+/// Clients take a 401 as final, so it must not result from a cache that is behind.
 async fn authenticate_after_catch_up(
     state: &ServerState,
     context: &RequestContext,
@@ -57,12 +58,16 @@ async fn authenticate_after_catch_up(
     if !*state.ready.borrow() {
         return Err(super::server_starting());
     }
-    if let Some(oidc) = state.authenticator.issuer_lacking_key(&token) {
-        oidc.keys.refresh().await;
-    } else if state.authenticator.has_issued(&token, context.now) {
+    let authenticator = &state.authenticator;
+    if authenticator.has_issued(&token, context.now) {
         state.catch_up().await?;
-    } else {
-        return Err(refusal);
+        return authenticate(state, context);
     }
-    authenticate(state, context)
+    if authenticator.fetch_missing_key(&token).await
+        && let Ok(user) = authenticate(state, context)
+    {
+        return Ok(user);
+    }
+    let accepted = authenticator.ask_webhook(&token, None).await.ok_or(refusal)?;
+    Ok(Arc::new(accepted.user))
 }

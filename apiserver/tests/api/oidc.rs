@@ -1,35 +1,22 @@
 //! ID tokens of a test OpenID Connect issuer.
 
-use std::{
-    convert::Infallible,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    sync::Arc,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use http::{Request, Response, StatusCode};
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use http::StatusCode;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
-use kontiki_access::authn::oidc::Flags;
-use kontiki_base::{
-    pki::{Authority, CertificateRequest, Usage},
-    tasks::{TaskKind, Tasks},
-    tls::{self, ClientCertificates, Roots},
-};
+use kontiki_access::authn::{config::Config, oidc::Flags};
 use kontiki_json::{Value, json};
+use kontiki_testkit::eventually;
+use kontiki_webhook::mock::{Call, Mock};
 use parking_lot::Mutex;
 
 use crate::{sockets::ask, support::Cluster};
 
-const TASK: TaskKind = TaskKind::logged("test issuer");
-
 /// An issuer with one key at a time.
 struct Issuer {
-    url: String,
-    authority: Authority,
+    server: Mock,
     keys: Arc<Mutex<Value>>,
-    tasks: Tasks,
 }
 
 struct Key {
@@ -52,52 +39,25 @@ fn key(id: &'static str) -> Key {
 
 impl Issuer {
     async fn start() -> Issuer {
-        tls::install_provider();
-        let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let authority = Authority::generate("issuer").unwrap();
-        let request = CertificateRequest::serving("issuer", Vec::new(), vec![local], Usage::Server);
-        let roots = Roots { pem: authority.certificate_pem.clone() };
-        let identity = authority.issue(&request).unwrap();
-        let config =
-            tls::server_config(&identity, &roots, ClientCertificates::Optional, &[b"http/1.1"]);
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
-        let listener = tokio::net::TcpListener::bind((local, 0)).await.unwrap();
-        let url = format!("https://{}", listener.local_addr().unwrap());
-        let tasks = Tasks::new();
         let keys = Arc::new(Mutex::new(json!({"keys": []})));
-        let (served, own, children) = (keys.clone(), url.clone(), tasks.child());
-        let stop = tasks.shutdown();
-        tasks.spawn_infallible(TASK, async move {
-            loop {
-                let accepted = tokio::select! {
-                    () = stop.cancelled() => break,
-                    accepted = listener.accept() => accepted,
-                };
-                let (acceptor, served, own) = (acceptor.clone(), served.clone(), own.clone());
-                children.spawn_infallible(TASK, async move {
-                    let stream = acceptor.accept(accepted.unwrap().0).await.unwrap();
-                    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-                        let text = match request.uri().path() {
-                            "/.well-known/openid-configuration" => {
-                                json!({"issuer": own, "jwks_uri": format!("{own}/keys")})
-                                    .to_string()
-                            }
-                            _ => served.lock().to_string(),
-                        };
-                        async move { Ok::<_, Infallible>(Response::new(text)) }
-                    });
-                    let http = hyper::server::conn::http1::Builder::new();
-                    let _ = http.serve_connection(TokioIo::new(stream), service).await;
-                });
-            }
+        let served = keys.clone();
+        let server = Mock::start(move |call: Call| {
+            let own = format!("https://{}", call.headers["host"].to_str().unwrap());
+            let document = match call.path.as_str() {
+                "/.well-known/openid-configuration" => {
+                    json!({"issuer": own, "jwks_uri": format!("{own}/keys")})
+                }
+                _ => served.lock().clone(),
+            };
+            async { (200, document) }
         });
-        Issuer { url, authority, keys, tasks }
+        Issuer { server: server.await, keys }
     }
 
     fn token(&self, key: &Key, change: impl FnOnce(&mut Value)) -> String {
         let now = jiff::Timestamp::now().as_second();
         let mut claims = json!({
-            "iss": self.url, "aud": "kontiki", "sub": "jane", "exp": now + 600,
+            "iss": self.server.url, "aud": "kontiki", "sub": "jane", "exp": now + 600,
             "groups": ["dev"],
         });
         change(&mut claims);
@@ -117,7 +77,7 @@ async fn oidc_tokens_authenticate_and_keys_rotate() {
     let (first, second) = (key("first"), key("second"));
     *issuer.keys.lock() = json!({"keys": [first.public]});
     let flags = Flags {
-        issuer_url: Some(issuer.url.clone()),
+        issuer_url: Some(issuer.server.url.clone()),
         client_id: Some("kontiki".to_owned()),
         username_prefix: Some("oidc:".to_owned()),
         groups_claim: Some("groups".to_owned()),
@@ -125,7 +85,7 @@ async fn oidc_tokens_authenticate_and_keys_rotate() {
         ..Flags::default()
     };
     let mut settings = flags.check().unwrap().unwrap();
-    settings.roots.clone_from(&issuer.authority.certificate_pem);
+    settings.source.roots = Some(issuer.server.authority.certificate_pem.clone());
     let cluster = Cluster::start_with(|options| options.oidc = Some(settings)).await;
     let address = cluster.listen().await;
     let token = issuer.token(&first, |_| {});
@@ -159,5 +119,60 @@ async fn oidc_tokens_authenticate_and_keys_rotate() {
     assert_eq!(who(&cluster, address, &issuer.token(&second, |_| {})).await.0, 403);
     assert_eq!(who(&cluster, address, &token).await.0, 401);
     cluster.stop().await;
-    issuer.tasks.stop().await;
+}
+
+/// A file for issuers with their prefixes of names.
+fn configuration(issuers: &[(&Issuer, &str)]) -> String {
+    let jwt = issuers.iter().map(|(Issuer { server, .. }, prefix)| {
+        json!({
+            "issuer": {
+                "url": server.url, "audiences": ["kontiki"],
+                "certificateAuthority": server.authority.certificate_pem,
+            },
+            "claimMappings": {"username": {"expression": format!("'{prefix}' + claims.sub")}},
+        })
+    });
+    let file = json!({
+        "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration",
+        "jwt": jwt.collect::<Vec<_>>(),
+        "anonymous": {"enabled": true, "conditions": [{"path": "/livez"}, {"path": "/api"}]},
+    });
+    file.to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_has_issuers_and_anonymous_paths_and_is_reloaded() {
+    let (staff, robots) = (Issuer::start().await, Issuer::start().await);
+    let (staff_key, robot_key) = (key("same"), key("same"));
+    *staff.keys.lock() = json!({"keys": [staff_key.public]});
+    *robots.keys.lock() = json!({"keys": [robot_key.public]});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = configuration(&[(&staff, "staff:"), (&robots, "robot:")]);
+    std::fs::write(&file, &text).unwrap();
+    let config = Config::parse(file.path().to_owned(), text).unwrap();
+    let cluster = Cluster::start_with(|options| options.authentication_config = Some(config)).await;
+    let address = cluster.listen().await;
+    for (path, code) in
+        [("/livez?verbose", 200), ("/livez/ping", 401), ("/version", 401), ("/api", 403)]
+    {
+        assert_eq!(ask(&cluster, address, None, path, None).await.0, code, "{path}");
+    }
+    let is = async |token: &str, name: &str| who(&cluster, address, token).await.1.contains(name);
+    let (person, robot) = (staff.token(&staff_key, |_| {}), robots.token(&robot_key, |_| {}));
+    assert!(is(&person, "staff:jane").await && is(&robot, "robot:jane").await);
+    assert_eq!(who(&cluster, address, &staff.token(&robot_key, |_| {})).await.0, 401);
+
+    let limit = Duration::from_secs(30);
+    std::fs::write(&file, configuration(&[(&staff, "unbalanced'")])).unwrap();
+    let has_failed = async || {
+        let metrics = prometheus::TextEncoder.encode_to_string(&prometheus::gather()).unwrap();
+        metrics.contains("authentication_config_controller_automatic_reloads_total{status=\"fail")
+    };
+    eventually("the file is refused", limit, has_failed).await.unwrap();
+    assert!(is(&person, "staff:jane").await && is(&robot, "robot:jane").await);
+
+    std::fs::write(&file, configuration(&[(&staff, "new:")])).unwrap();
+    eventually("the file applies", limit, async || is(&person, "new:jane").await).await.unwrap();
+    assert_eq!(who(&cluster, address, &robot).await.0, 401);
+    cluster.stop().await;
 }

@@ -51,16 +51,15 @@ fn data(object: &Value, key: &str) -> String {
 
 /// The user of a bootstrap token that exists, has not expired and may be used to authenticate.
 pub fn user_of(token: &str, now: Timestamp, objects: &dyn ObjectReader) -> Option<UserInfo> {
-    let (id, secret) = token.split_once('.')?;
-    if id.len() != 6
-        || secret.len() != 16
-        || !is_lowercase_alphanumeric(id)
-        || !is_lowercase_alphanumeric(secret)
-    {
-        return None;
-    }
+    let (id, secret) = split(token)?;
     let name = format!("bootstrap-token-{id}");
     user_of_secret(&read(objects, "secrets", "kube-system", &name), id, secret, now)
+}
+
+/// The id and the secret of a token that has the form of a bootstrap token.
+pub(super) fn split(token: &str) -> Option<(&str, &str)> {
+    let fits = |part: &str, length| part.len() == length && is_lowercase_alphanumeric(part);
+    token.split_once('.').filter(|(id, secret)| fits(id, 6) && fits(secret, 16))
 }
 
 fn is_lowercase_alphanumeric(text: &str) -> bool {

@@ -15,8 +15,13 @@ use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use jsonwebtoken::{DecodingKey, jwk::JwkSet};
 use kontiki_base::{
-    CancellationToken, backoff::Backoff, errors::error_chain, http1::send_once,
-    https_proxy::Proxies, tls,
+    CancellationToken,
+    backoff::Backoff,
+    errors::error_chain,
+    http1::send_once,
+    https_proxy::Proxies,
+    tasks::{TaskKind, Tasks},
+    tls,
 };
 use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use serde::Deserialize;
@@ -26,7 +31,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use super::Settings;
+const TASK: TaskKind = TaskKind::logged("OIDC keys");
 
 /// How long one fetch may take.
 const FETCH_MAX: Duration = Duration::from_secs(10);
@@ -42,10 +47,20 @@ const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How long a request waits for keys.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// Where the keys of an issuer come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeySource {
+    pub issuer_url: String,
+    /// The discovery document, if it is not at its usual path below the issuer.
+    pub discovery_url: Option<String>,
+    /// The certificate authorities of the HTTPS servers as PEM, if not the system's.
+    pub roots: Option<String>,
+}
+
 /// The keys of an issuer as of the last successful fetch.
-pub struct Keys {
-    issuer_url: String,
-    roots: String,
+pub(super) struct Keys {
+    source: KeySource,
+    stopped: CancellationToken,
     proxies: Proxies,
     current: ArcSwap<Vec<(Option<String>, DecodingKey)>>,
     epoch: AtomicU64,
@@ -63,7 +78,7 @@ struct Discovery {
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
-enum FetchError {
+pub(super) enum FetchError {
     #[error("timed out")]
     TimedOut,
     #[error("{url}")]
@@ -75,16 +90,16 @@ enum FetchError {
 }
 
 impl Keys {
-    pub(super) fn new(settings: &Settings) -> Keys {
-        Keys {
-            issuer_url: settings.issuer_url.clone(),
-            roots: settings.roots.clone(),
+    pub(super) fn new(source: KeySource) -> Arc<Keys> {
+        Arc::new(Keys {
+            source,
+            stopped: CancellationToken::new(),
             proxies: Proxies::from_env(),
             current: ArcSwap::default(),
             epoch: AtomicU64::new(0),
             requested: Notify::new(),
             fetched: watch::Sender::new(0),
-        }
+        })
     }
 
     /// Counts replacements of the keys. Read it before the keys, so that a signature that was
@@ -110,31 +125,47 @@ impl Keys {
     }
 
     /// Requests another fetch and waits for it for a limited time.
-    pub async fn refresh(&self) {
+    pub(super) async fn refresh(&self) {
         let mut fetched = self.fetched.subscribe();
         fetched.mark_unchanged();
         self.requested.notify_one();
         let _ = timeout(WAIT_MAX, fetched.changed()).await;
     }
 
-    /// Fetches the keys periodically until `shutdown`.
-    pub async fn run(self: Arc<Keys>, shutdown: CancellationToken) {
+    /// Fetches the keys periodically until [`Keys::stop`] or the shutdown.
+    pub(super) fn start(self: &Arc<Keys>, tasks: &Tasks) {
+        let (keys, shutdown) = (self.clone(), tasks.shutdown());
+        tasks.spawn_infallible(TASK, async move {
+            tokio::select! { biased;
+                () = shutdown.cancelled() => {}
+                () = keys.stopped.cancelled() => {}
+                () = keys.run() => {}
+            }
+        });
+    }
+
+    pub(super) fn stop(&self) {
+        self.stopped.cancel();
+    }
+
+    /// Fetches the keys once.
+    pub(super) async fn update(&self) -> Result<(), FetchError> {
+        let keys = timeout(FETCH_MAX, self.fetch()).await.map_err(|_| FetchError::TimedOut)??;
+        self.current.store(Arc::new(keys));
+        self.epoch.fetch_add(1, Ordering::Release);
+        Ok(())
+    }
+
+    async fn run(&self) {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
         loop {
-            let fetch = timeout(FETCH_MAX, self.fetch());
-            let fetched = tokio::select! { biased;
-                () = shutdown.cancelled() => return,
-                fetched = fetch => fetched.unwrap_or(Err(FetchError::TimedOut)),
-            };
-            let pause = match fetched {
-                Ok(keys) => {
+            let pause = match self.update().await {
+                Ok(()) => {
                     backoff.reset();
-                    self.current.store(Arc::new(keys));
-                    self.epoch.fetch_add(1, Ordering::Release);
                     sleep(FETCH_INTERVAL)
                 }
                 Err(error) => {
-                    let action = format!("fetch OIDC keys of {}", self.issuer_url);
+                    let action = format!("fetch OIDC keys of {}", self.source.issuer_url);
                     backoff.failed(action, error_chain(&error))
                 }
             };
@@ -145,7 +176,6 @@ impl Keys {
                 sleep_until(earliest).await;
             };
             tokio::select! { biased;
-                () = shutdown.cancelled() => return,
                 () = requested => {}
                 () = pause => {}
             }
@@ -153,10 +183,11 @@ impl Keys {
     }
 
     async fn fetch(&self) -> Result<Vec<(Option<String>, DecodingKey)>, FetchError> {
-        let base = self.issuer_url.trim_end_matches('/');
-        let document = self.get(&format!("{base}/.well-known/openid-configuration")).await?;
+        let base = self.source.issuer_url.trim_end_matches('/');
+        let usual = format!("{base}/.well-known/openid-configuration");
+        let document = self.get(self.source.discovery_url.as_ref().unwrap_or(&usual)).await?;
         let discovery: Discovery = serde_json::from_slice(&document)?;
-        if discovery.issuer != self.issuer_url {
+        if discovery.issuer != self.source.issuer_url {
             return Err(FetchError::OtherIssuer(discovery.issuer));
         }
         read_keys(&self.get(&discovery.jwks_uri).await?)
@@ -173,7 +204,7 @@ impl Keys {
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let stream = self.proxies.connect(&uri).await?;
         let name = ServerName::try_from(bare.to_owned())?;
-        let stream = self.connector()?.connect(name, stream).await?;
+        let stream = self.connector().await?.connect(name, stream).await?;
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let authority = uri.authority().map_or(host, |authority| authority.as_str());
         let request = Request::get(path)
@@ -189,10 +220,16 @@ impl Keys {
         Ok(body.collect().await?.to_bytes())
     }
 
-    fn connector(&self) -> Result<TlsConnector, tls::Error> {
+    async fn connector(&self) -> Result<TlsConnector, BoxError> {
         tls::install_provider();
         let mut store = RootCertStore::empty();
-        let roots = tls::certificates(&self.roots)?;
+        let roots = match &self.source.roots {
+            Some(pem) => tls::certificates(pem)?,
+            None => {
+                let bundle = tls::system_roots().ok_or("this system has no CA bundle")?;
+                tls::certificates(&tokio::fs::read_to_string(bundle).await?)?
+            }
+        };
         // A system bundle may contain certificates that cannot be parsed.
         store.add_parsable_certificates(roots);
         let config = ClientConfig::builder().with_root_certificates(store).with_no_client_auth();

@@ -1,0 +1,19 @@
+//! Which requests without credentials are served, as those of `system:anonymous`.
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Anonymous {
+    Nowhere,
+    Everywhere,
+    /// Whole paths, not prefixes.
+    At(Vec<String>),
+}
+
+impl Anonymous {
+    pub(super) fn allows(&self, path: &str) -> bool {
+        match self {
+            Anonymous::Nowhere => false,
+            Anonymous::Everywhere => true,
+            Anonymous::At(paths) => paths.iter().any(|allowed| allowed == path),
+        }
+    }
+}

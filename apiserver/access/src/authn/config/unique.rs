@@ -1,0 +1,20 @@
+//! Fields that must differ among the items of a list.
+
+use std::collections::HashSet;
+
+use kontiki_api::field::{Error, Errors, Path};
+
+/// `values` has the `field` of each item, and is empty where it is not set.
+pub(super) fn check<'a>(
+    errors: &mut Errors,
+    list: &Path,
+    field: &str,
+    values: impl Iterator<Item = &'a String>,
+) {
+    let mut seen = HashSet::new();
+    for (index, value) in values.enumerate() {
+        if !value.is_empty() && !seen.insert(value) {
+            errors.push(Error::duplicate(&list.index(index).child(field), value.as_str()));
+        }
+    }
+}

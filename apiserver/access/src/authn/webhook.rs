@@ -1,0 +1,153 @@
+//! Authentication of tokens by another server, which answers TokenReviews.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use k8s_openapi::api::authentication::v1::TokenReviewStatus;
+use kontiki_api::user::UserInfo;
+use kontiki_base::digest::sha256;
+use kontiki_json::json;
+use kontiki_webhook::{TtlCache, Webhook};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::{sync::OnceCell, time::Instant};
+
+/// Most accepted tokens in the cache, and most refused ones.
+const CACHED_MAX: usize = 8192;
+/// Most tokens under review. Anybody can cause a review, and flow control comes later.
+const PENDING_MAX: usize = 1024;
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub webhook: Webhook,
+    /// The version of TokenReviews: `v1` or `v1beta1`.
+    pub version: String,
+    pub cache_ttl: Duration,
+}
+
+/// What the webhook says of a valid token.
+#[derive(Clone, Debug)]
+pub struct Accepted {
+    pub user: UserInfo,
+    /// Those of the requested audiences that the token is meant for.
+    pub audiences: Vec<String>,
+}
+
+/// A review in progress, which all requests with its token share.
+type Pending = OnceCell<Option<Accepted>>;
+/// The digest of a token and the requested audiences.
+type Key = [u8; 32];
+
+pub(super) struct TokenWebhook {
+    settings: Settings,
+    /// The audiences of this API server, which are meant if an answer names none.
+    own_audiences: Vec<String>,
+    accepted: TtlCache<Accepted>,
+    /// Kept apart, so that made-up tokens cannot evict valid ones.
+    refused: TtlCache<()>,
+    pending: Mutex<HashMap<Key, Weak<Pending>>>,
+    warned: Mutex<Option<Instant>>,
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    status: Option<TokenReviewStatus>,
+}
+
+impl TokenWebhook {
+    pub(super) fn new(settings: Settings, own_audiences: Vec<String>) -> TokenWebhook {
+        TokenWebhook {
+            settings,
+            own_audiences,
+            accepted: TtlCache::new(CACHED_MAX),
+            refused: TtlCache::new(CACHED_MAX),
+            pending: Mutex::default(),
+            warned: Mutex::default(),
+        }
+    }
+
+    /// Without `audiences` the token must be meant for this API server.
+    pub(super) async fn review(
+        &self,
+        token: &str,
+        audiences: Option<&[String]>,
+    ) -> Option<Accepted> {
+        let audiences = audiences.unwrap_or(&self.own_audiences);
+        let key = sha256(serde_json::to_vec(&(token, audiences)).ok()?);
+        if let Some(accepted) = self.accepted.get(key) {
+            return Some(accepted);
+        }
+        if token.len() > TOKEN_BYTES_MAX || self.refused.get(key).is_some() {
+            return None;
+        }
+        self.pending(key)?.get_or_init(|| Box::pin(self.ask(key, token, audiences))).await.clone()
+    }
+
+    fn pending(&self, key: Key) -> Option<Arc<Pending>> {
+        let mut all = self.pending.lock();
+        let running = all.get(&key).and_then(Weak::upgrade);
+        if let Some(running) = running.filter(|review| !review.initialized()) {
+            return Some(running);
+        }
+        all.retain(|_, review| review.strong_count() > 0);
+        if all.len() >= PENDING_MAX {
+            self.warn("too many tokens wait for an answer");
+            return None;
+        }
+        let review = Arc::default();
+        all.insert(key, Arc::downgrade(&review));
+        Some(review)
+    }
+
+    /// Answers are cached, failures are not.
+    async fn ask(&self, key: Key, token: &str, audiences: &[String]) -> Option<Accepted> {
+        let Settings { webhook, version, cache_ttl } = &self.settings;
+        let review = json!({
+            "apiVersion": format!("authentication.k8s.io/{version}"),
+            "kind": "TokenReview",
+            "metadata": {},
+            "spec": {"token": token, "audiences": audiences},
+        });
+        let answer = webhook.review::<Answer>(&review).await;
+        let answer = answer.inspect_err(|error| self.warn(&error.to_string()));
+        let status = answer.ok()?.status.unwrap_or_default();
+        let has_failed = status.error.as_ref().is_some_and(|error| !error.is_empty());
+        let accepted = self.accepted_by(status, audiences);
+        match &accepted {
+            Some(accepted) => self.accepted.insert(key, accepted.clone(), *cache_ttl),
+            None if has_failed => {}
+            None => self.refused.insert(key, (), *cache_ttl),
+        }
+        accepted
+    }
+
+    fn accepted_by(&self, status: TokenReviewStatus, requested: &[String]) -> Option<Accepted> {
+        let user = status.user.filter(|_| status.authenticated == Some(true))?;
+        let user = UserInfo {
+            name: user.username.filter(|name| !name.is_empty())?,
+            uid: user.uid.unwrap_or_default(),
+            groups: user.groups.unwrap_or_default(),
+            extra: user.extra.unwrap_or_default(),
+        };
+        let named = status.audiences.filter(|named| !named.is_empty());
+        let mut audiences = requested.to_vec();
+        audiences.retain(|one| named.as_ref().unwrap_or(&self.own_audiences).contains(one));
+        (!audiences.is_empty()).then_some(Accepted { user, audiences })
+    }
+
+    fn warn(&self, why: &str) {
+        let mut warned = self.warned.lock();
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned = Some(Instant::now());
+            tracing::warn!("tokens are refused because the token webhook fails: {why}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
