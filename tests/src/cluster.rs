@@ -28,14 +28,23 @@ impl Cluster {
     }
 
     async fn start_with(flags: &[&str], of_third: &[&str]) -> Result<Cluster> {
-        let mut first = Server::new("one")?.with(flags);
+        Cluster::start_customized(|server| {
+            let own = if server.name() == "three" { of_third } else { &[] };
+            server.with(flags).with(own)
+        })
+        .await
+    }
+
+    /// Starts three servers, each of which gets its flags from a function.
+    pub async fn start_customized(customize: impl Fn(Server) -> Server) -> Result<Cluster> {
+        let mut first = customize(Server::new("one")?);
         first.start_ready().await?;
         let token = first.token("server").await?;
         let mut servers = vec![first];
-        for (name, own) in [("two", &[][..]), ("three", of_third)] {
+        for name in ["two", "three"] {
             let join = servers[0].address();
             let joining = ["--join", &join, "--token", &token];
-            let mut server = Server::new(name)?.with(flags).with(own).with(&joining);
+            let mut server = customize(Server::new(name)?).with(&joining);
             server.start_ready().await?;
             servers.push(server);
         }

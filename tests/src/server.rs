@@ -74,6 +74,11 @@ impl Server {
         self.directory.path().join("data")
     }
 
+    /// A path for `--manifests-dir`.
+    pub fn manifests_dir(&self) -> PathBuf {
+        self.directory.path().join("manifests")
+    }
+
     /// The administrator's kubeconfig.
     pub fn kubeconfig(&self) -> PathBuf {
         self.data_dir().join("admin.kubeconfig")

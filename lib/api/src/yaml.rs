@@ -83,5 +83,28 @@ pub fn documents(text: &str) -> impl Iterator<Item = Result<Document, Error>> {
     })
 }
 
+/// Reads a file as `kubectl apply` does: empty documents are skipped, a List stands for its items,
+/// and JSON objects may follow one another without anything in between.
+pub fn manifests(text: &str) -> Result<Vec<Document>, Error> {
+    let plain = |value| Document { value, ..Document::default() };
+    let json = serde_json::Deserializer::from_str(text).into_iter().map(|value| value.map(plain));
+    let all: Vec<Document> = match text.trim_start().starts_with('{').then(|| json.collect()) {
+        Some(Ok(all)) => all,
+        _ => documents(text).collect::<Result<_, _>>()?,
+    };
+    let mut manifests = Vec::new();
+    for mut document in all.into_iter().filter(|document| !document.value.is_null()) {
+        let is_list = document.value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
+        match document.value["items"].as_array() {
+            Some(items) if is_list => manifests.extend(items.iter().map(|item| Document {
+                value: item.clone(),
+                duplicate_keys: std::mem::take(&mut document.duplicate_keys),
+            })),
+            _ => manifests.push(document),
+        }
+    }
+    Ok(manifests)
+}
+
 #[cfg(test)]
 mod tests;

@@ -75,34 +75,11 @@ fn expand(file: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The documents of a text. JSON objects may follow one another without anything in between.
-fn documents(text: &str) -> Result<Vec<Value>, yaml::Error> {
-    if text.trim_start().starts_with('{') {
-        let objects = serde_json::Deserializer::from_str(text).into_iter();
-        if let Ok(objects) = objects.collect() {
-            return Ok(objects);
-        }
-    }
-    yaml::documents(text).map(|document| Ok(document?.value)).collect()
-}
-
 /// All objects of a text in order, with the items of Lists.
 fn parse(text: &str, source: &str) -> Result<Vec<Manifest>> {
-    let documents = documents(text)
+    let documents = yaml::manifests(text)
         .with_context(|| format!("error parsing {source}: error converting YAML to JSON"))?;
-    let mut manifests = Vec::new();
-    for document in documents.into_iter().filter(|document| !document.is_null()) {
-        let kind = document["kind"].as_str().unwrap_or_default();
-        match document["items"].as_array() {
-            Some(items) if kind.ends_with("List") => {
-                for item in items {
-                    manifests.push(checked(item.clone(), source)?);
-                }
-            }
-            _ => manifests.push(checked(document, source)?),
-        }
-    }
-    Ok(manifests)
+    documents.into_iter().map(|document| checked(document.value, source)).collect()
 }
 
 fn checked(object: Value, source: &str) -> Result<Manifest> {

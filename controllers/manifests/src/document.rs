@@ -1,0 +1,100 @@
+//! From the text of a file to the objects that it asks for.
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use kontiki_api::{names, yaml};
+use kontiki_base::digest::sha256_hex;
+use kontiki_json::Value;
+
+use crate::id::Id;
+
+const PRUNE_ANNOTATION: &str = "kontiki.dev/prune";
+const NAME_BYTES_MAX: usize = 253;
+/// The output of `kubectl get` has these, and they belong to the cluster that it came from.
+const SERVER_FIELDS: [&str; 6] =
+    ["creationTimestamp", "generation", "managedFields", "resourceVersion", "selfLink", "uid"];
+
+/// One object of a file.
+pub(crate) struct Document {
+    pub(crate) id: Id,
+    pub(crate) api_version: String,
+    /// JSON without the namespace, which the path of a request has.
+    pub(crate) body: Vec<u8>,
+    /// The same for all spellings of the object.
+    pub(crate) digest: String,
+    /// The value of the annotation.
+    pub(crate) prune: Option<bool>,
+    /// Whether this server has yet to try it since it read the file.
+    pub(crate) is_new: bool,
+}
+
+pub(crate) struct Contents {
+    pub(crate) documents: Vec<Document>,
+    /// Whether the text shows where it ends. Otherwise it may be the first half of a file.
+    pub(crate) is_closed: bool,
+}
+
+/// Errors quote no values: they are shown to users who may not read Secrets.
+pub(crate) fn parse(text: &str) -> Result<Contents> {
+    let all = yaml::manifests(text).map_err(|error| match error {
+        yaml::Error::Invalid(reason) if reason.contains('`') => {
+            anyhow!("yaml: a value does not have the type that its tag, such as !!int, names")
+        }
+        error => error.into(),
+    })?;
+    let numbered = |(source, number)| read(source).with_context(|| format!("object {number}"));
+    let documents = all.into_iter().zip(1_usize..).map(numbered).collect::<Result<_>>()?;
+    let is_closed = text.trim_end().lines().next_back() == Some("...")
+        || serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+    Ok(Contents { documents, is_closed })
+}
+
+fn read(source: yaml::Document) -> Result<Document> {
+    // Other keys may repeat, as kubectl allows and many charts need.
+    if let Some(repeated) = source.duplicate_keys.0.iter().find(|it| it.contains("key \"kind\"")) {
+        bail!("{repeated}; put a line `---` between two objects");
+    }
+    let mut object = source.value;
+    ensure!(object.is_object(), "it is no map with apiVersion, kind and metadata");
+    let api_version = required(&object["apiVersion"], "apiVersion")?.to_owned();
+    ensure!(
+        api_version.splitn(2, '/').all(|part| names::dns1123_subdomain(part).is_empty()),
+        "apiVersion must be like v1 or apps/v1"
+    );
+    let kind = segment(&object["kind"], "kind")?;
+    ensure!(!kind.contains('.'), "kind must not have a dot; the group belongs in apiVersion");
+    let metadata = &object["metadata"];
+    let namespace = match &metadata["namespace"] {
+        none if none.is_null() || *none == "" => "",
+        given => segment(given, "metadata.namespace")?,
+    };
+    let id = Id::new(&api_version, kind, namespace, segment(&metadata["name"], "metadata.name")?);
+    let prune = match &metadata["annotations"][PRUNE_ANNOTATION] {
+        Value::Null => None,
+        value => Some(value.as_str().and_then(|text| text.parse().ok()).with_context(|| {
+            format!("the annotation {PRUNE_ANNOTATION} must be \"true\" or \"false\", with quotes")
+        })?),
+    };
+    if let Some(metadata) = object["metadata"].as_object_mut() {
+        for field in SERVER_FIELDS.into_iter().chain(["namespace"]) {
+            metadata.remove(field);
+        }
+    }
+    object.sort_all_objects();
+    let body = object.to_vec();
+    let digest = sha256_hex(&body)[..16].to_owned();
+    Ok(Document { id, api_version, body, digest, prune, is_new: true })
+}
+
+fn required<'a>(value: &'a Value, field: &str) -> Result<&'a str> {
+    ensure!(!value.is_null() && *value != "", "{field} is not set");
+    let text = value.as_str().with_context(|| format!("{field} must be text; put it in quotes"))?;
+    ensure!(text.len() <= NAME_BYTES_MAX, "{field} has more than {NAME_BYTES_MAX} bytes");
+    Ok(text)
+}
+
+fn segment<'a>(value: &'a Value, field: &str) -> Result<&'a str> {
+    let text = required(value, field)?;
+    let errors = names::path_segment(text);
+    ensure!(errors.is_empty(), "{field} {}", errors.join(", "));
+    Ok(text)
+}

@@ -1,0 +1,231 @@
+//! Reads the folder, and notices changes by the metadata of its files.
+//!
+//! It is polled, because notifications miss mounts, network file systems and the targets of links.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Result, anyhow, ensure};
+
+use crate::document::{self, Contents, Document};
+
+/// These bound the work of a poll, the memory of a server and the size of the ledger.
+const ENTRIES_MAX: usize = 2000;
+const DEPTH_MAX: usize = 8;
+const BYTES_MAX: u64 = 64 << 20;
+const OBJECTS_MAX: usize = 2000;
+
+/// The name of the folder itself, among those of its files.
+const ROOT: &str = ".";
+
+/// What a path below the folder is.
+#[derive(Clone, PartialEq, Eq)]
+enum Entry {
+    File {
+        inode: u64,
+        bytes: u64,
+        changed: (i64, i64),
+    },
+    /// An empty folder or a link without a target: this is how a missing mount looks.
+    Vacant,
+    Unreadable(String),
+}
+
+type Listing = BTreeMap<PathBuf, Entry>;
+
+pub(crate) struct File {
+    pub(crate) contents: Result<Contents>,
+    /// The last text that was valid.
+    text: String,
+    /// What was read. `None` after an error of the disk, which may pass without a change.
+    entry: Option<Entry>,
+}
+
+#[derive(Default)]
+pub(crate) struct Folder {
+    root: PathBuf,
+    seen: Listing,
+    /// Whether `files` are those of `seen`.
+    is_read: bool,
+    /// By their paths below the folder.
+    pub(crate) files: BTreeMap<String, File>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Poll {
+    Unchanged,
+    /// It differs from the last poll, so a program may still be writing.
+    Changing,
+    Changed,
+}
+
+impl Folder {
+    pub(crate) fn new(root: PathBuf) -> Folder {
+        Folder { root, ..Folder::default() }
+    }
+
+    /// Reads the changed files once two polls in a row have found the same. Blocks.
+    pub(crate) fn poll(&mut self) -> Poll {
+        if self.differs() {
+            return Poll::Changing;
+        }
+        let has_read = self.read_files();
+        if !has_read && self.is_read {
+            return Poll::Unchanged;
+        }
+        if self.differs() {
+            return Poll::Changing;
+        }
+        self.is_read = true;
+        Poll::Changed
+    }
+
+    fn differs(&mut self) -> bool {
+        let mut walk = Walk { root: &self.root, listing: Listing::new(), entries: 0, bytes: 0 };
+        let listing = match walk.visit(Path::new("")) {
+            Ok(()) => walk.listing,
+            Err(limit) => Listing::from([(PathBuf::new(), Entry::Unreadable(limit.to_string()))]),
+        };
+        let differs = std::mem::replace(&mut self.seen, listing) != self.seen;
+        self.is_read &= !differs;
+        differs
+    }
+
+    /// Returns whether it has read any.
+    fn read_files(&mut self) -> bool {
+        let (mut known, mut has_read) = (std::mem::take(&mut self.files), false);
+        let mut room = OBJECTS_MAX;
+        for (path, entry) in self.seen.iter().filter(|(_, entry)| **entry != Entry::Vacant) {
+            let name = if path == Path::new("") { ROOT.into() } else { path.to_string_lossy() };
+            let mut file = match known.remove(&*name) {
+                Some(file) if file.entry.as_ref() == Some(entry) => file,
+                former => {
+                    let former = former.map(|file| file.text).unwrap_or_default();
+                    let file = File::read(&self.root.join(path), entry, former);
+                    has_read |= file.entry.is_some();
+                    file
+                }
+            };
+            let count = file.contents.as_ref().map_or(0, |contents| contents.documents.len());
+            if let Some(left) = room.checked_sub(count) {
+                room = left;
+            } else {
+                file.contents = Err(anyhow!(
+                    "the folder has more than {OBJECTS_MAX} objects; remove some and touch this file"
+                ));
+            }
+            self.files.insert(name.into_owned(), file);
+        }
+        has_read
+    }
+
+    /// Makes files invalid that contradict themselves. That depends on the scopes of their kinds.
+    pub(crate) fn refuse_duplicates(&mut self) {
+        for file in self.files.values_mut() {
+            let Ok(Contents { documents, .. }) = &file.contents else { continue };
+            let last = BTreeMap::from_iter(documents.iter().map(|it| (&it.id, &it.digest)));
+            if let Some(first) = documents.iter().find(|it| *last[&it.id] != it.digest) {
+                file.contents = Err(anyhow!("it has two versions of {}; remove one", first.id));
+            }
+        }
+    }
+
+    /// Whether a file that is not there may only be out of sight.
+    pub(crate) fn may_hide(&self, name: &str) -> bool {
+        let mut parents = Path::new(name).ancestors().skip(1);
+        parents.any(|parent| self.seen.contains_key(parent))
+    }
+
+    /// With the names of their files, in the order of these.
+    pub(crate) fn documents(&mut self) -> impl Iterator<Item = (&str, &mut Document)> {
+        self.files.iter_mut().flat_map(|(name, file)| {
+            let documents = file.contents.iter_mut().flat_map(|it| it.documents.iter_mut());
+            documents.map(|document| (name.as_str(), document))
+        })
+    }
+}
+
+impl File {
+    fn read(path: &Path, entry: &Entry, mut text: String) -> File {
+        let read = match entry {
+            Entry::Unreadable(reason) => Err(anyhow!("{reason}")),
+            _ => kontiki_files::text::read(path),
+        };
+        let is_final = !read.as_ref().is_err_and(|error| error.is::<io::Error>());
+        let contents = read.and_then(|new| {
+            let lost = text.strip_prefix(&new).unwrap_or_default();
+            ensure!(
+                lost.trim().is_empty() || new.is_empty() || new.ends_with('\n'),
+                "it looks cut off within a line; if it is complete, end it with a line break"
+            );
+            let contents = document::parse(&new)?;
+            if !contents.documents.is_empty() {
+                text = new;
+            }
+            Ok(contents)
+        });
+        File { contents, text, entry: is_final.then(|| entry.clone()) }
+    }
+}
+
+struct Walk<'a> {
+    root: &'a Path,
+    listing: Listing,
+    entries: usize,
+    bytes: u64,
+}
+
+impl Walk<'_> {
+    /// Follows links. Fails only at a limit.
+    fn visit(&mut self, path: &Path) -> Result<()> {
+        let (full, depth) = (self.root.join(path), path.components().count());
+        ensure!(depth <= DEPTH_MAX, "{} is nested too deeply, or a loop of links", path.display());
+        let extension = path.extension().unwrap_or_default();
+        let is_manifest =
+            ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it));
+        let unreadable =
+            |error| Entry::Unreadable(format!("cannot read {}: {error}", full.display()));
+        let entry = match fs::metadata(&full) {
+            Ok(metadata) if metadata.is_dir() => match names(&full) {
+                Ok(names) if names.is_empty() => Entry::Vacant,
+                Ok(names) => return self.visit_all(path, &names),
+                Err(error) => unreadable(error),
+            },
+            Ok(_) if !is_manifest => return Ok(()),
+            Ok(metadata) if metadata.is_file() => {
+                self.bytes = self.bytes.saturating_add(metadata.len());
+                ensure!(
+                    self.bytes <= BYTES_MAX,
+                    "the files have more than {} MiB",
+                    BYTES_MAX >> 20
+                );
+                let changed = (metadata.ctime(), metadata.ctime_nsec());
+                Entry::File { inode: metadata.ino(), bytes: metadata.len(), changed }
+            }
+            // Reading a pipe would never end.
+            Ok(_) => Entry::Unreadable("it is no regular file".to_owned()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_manifest => Entry::Vacant,
+            Err(error) => unreadable(error),
+        };
+        self.listing.insert(path.to_owned(), entry);
+        Ok(())
+    }
+
+    fn visit_all(&mut self, folder: &Path, names: &[PathBuf]) -> Result<()> {
+        self.entries += names.len();
+        ensure!(self.entries <= ENTRIES_MAX, "it has more than {ENTRIES_MAX} files and folders");
+        let mut visible = names.iter().filter(|name| !name.to_string_lossy().starts_with('.'));
+        visible.try_for_each(|name| self.visit(&folder.join(name)))
+    }
+}
+
+/// Without `lost+found`, so that a new file system counts as empty.
+fn names(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let names = fs::read_dir(folder)?.map(|entry| entry.map(|it| PathBuf::from(it.file_name())));
+    let names = names.filter(|name| !name.as_ref().is_ok_and(|name| name.ends_with("lost+found")));
+    names.take(ENTRIES_MAX + 1).collect()
+}
