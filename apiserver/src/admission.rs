@@ -1,24 +1,31 @@
 //! Admission plugins: they may change or refuse an object before it is written.
 
+mod access_checks;
 mod certificates;
 mod chain;
 mod conversion_gate;
 mod default_ingress_class;
 mod default_toleration_seconds;
 mod device_access;
+mod images;
 mod limit_ranger;
+mod limited_resources;
 mod match_resources;
 mod mirror_pods;
 mod namespace_lifecycle;
 mod node_restriction;
 mod optional;
+mod owner_references;
+mod placement;
 mod pod_network;
+mod pod_resize;
 mod pod_security;
 mod pod_topology_labels;
 mod policies;
 mod policy_params;
 mod priority;
 mod rbac_escalation;
+mod registry;
 mod review;
 mod runtime_class;
 mod server_tokens;
@@ -27,15 +34,21 @@ pub(crate) mod storage;
 mod taint_nodes_by_condition;
 mod webhooks;
 
-pub use chain::{Chain, PluginError};
-
+pub use chain::Chain;
 pub use node_restriction::is_allowed_label as is_allowed_node_label;
+pub use registry::PluginError;
+
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use kontiki_api::{Status, meta};
 use kontiki_json::Value;
 
-use crate::{cache::Resource, cluster_reader::ClusterReader, writer::Writer};
+use crate::{
+    cache::{Resource, object::Object},
+    cluster_reader::ClusterReader,
+    writer::Writer,
+};
 
 /// The operation of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +96,19 @@ impl Attributes<'_> {
             && self.subresource.is_empty()
             && self.resource.row.group == group
             && self.resource.row.resource == resource
+    }
+
+    /// Whether it creates or updates this resource or subresource of the core group.
+    fn writes_core(&self, resource: &str, subresource: &str) -> bool {
+        self.subresource == subresource
+            && matches!(self.operation, Operation::Create | Operation::Update)
+            && self.resource.row.group.is_empty()
+            && self.resource.row.resource == resource
+    }
+
+    async fn find_namespace(&self, cluster: ClusterReader<'_>) -> Result<Arc<Object>, Status> {
+        let found = cluster.get_latest("", "namespaces", "", self.namespace).await?;
+        found.ok_or_else(|| Status::not_found("", "namespaces", self.namespace))
     }
 
     /// A 403 for this object. While it has no name yet, the prefix of its name stands for it.

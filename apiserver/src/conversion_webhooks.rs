@@ -253,7 +253,7 @@ fn connect(config: &Value, network: &Network) -> Result<Webhook, ConfigError> {
         accepted.filter_map(|version| REVIEW_VERSIONS.into_iter().find(|known| version == known));
     Ok(Webhook {
         url: endpoint.url(&path, TIMEOUT),
-        client: Client::new(endpoint, network)?,
+        client: Client::new(endpoint, network, None)?,
         review_version: accepted.next().ok_or(ConfigError::NoReviewVersion)?,
     })
 }

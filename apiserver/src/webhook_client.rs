@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::{client::legacy, rt::TokioTimer};
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
+use kontiki_admission::webhook_users::WebhookUsers;
 use rustls::pki_types::InvalidDnsNameError;
 use serde::Deserialize;
 
@@ -83,6 +84,7 @@ pub(crate) struct CallError {
 /// The connections to a server.
 pub(crate) struct Client {
     pub(crate) endpoint: Endpoint,
+    users: Option<Arc<WebhookUsers>>,
     http: legacy::Client<Connector, Full<Bytes>>,
 }
 
@@ -134,15 +136,19 @@ impl Endpoint {
 }
 
 impl Client {
-    /// A client without connections yet.
-    pub(crate) fn new(endpoint: Endpoint, network: &Network) -> Result<Client, ConfigError> {
-        let connector = Connector::new(&endpoint, network)?;
+    /// A client without connections yet. It has the credentials of the user that matches the server.
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        network: &Network,
+        users: Option<Arc<WebhookUsers>>,
+    ) -> Result<Client, ConfigError> {
+        let connector = Connector::new(&endpoint, network, users.clone())?;
         let http = legacy::Client::builder(Executor(network.dialer.clone()))
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIME)
             .pool_max_idle_per_host(IDLE_MAX)
             .build(connector);
-        Ok(Client { endpoint, http })
+        Ok(Client { endpoint, users, http })
     }
 
     /// Sends a body and returns that of the response. The caller limits the time.
@@ -163,12 +169,16 @@ impl Client {
     async fn send(&self, url: &str, body: Bytes) -> Result<(Parts, Incoming), CallError> {
         let failed =
             |reason: String| CallError { reason: format!("Post {url:?}: {reason}"), code: 503 };
-        let request = Request::post(url)
+        let mut request = Request::post(url)
             .header(header::ACCEPT, "application/json, */*")
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, USER_AGENT)
             .body(Full::from(body))
             .map_err(|error| failed(error.to_string()))?;
+        if let Some(users) = &self.users {
+            let user = users.find(&self.endpoint.host, self.endpoint.port).await;
+            request.headers_mut().extend(user.headers);
+        }
         let response = self.http.request(request).await.map_err(|error| failed(cause(&error)))?;
         Ok(response.into_parts())
     }

@@ -79,6 +79,7 @@ mod webhook_configuration;
 
 use kontiki_api::names;
 
+pub use self::{pod::qos::qos_class, tolerations::validate_toleration_lists};
 use crate::strategy::Strategy;
 
 const ADMISSION: &str = "admissionregistration.k8s.io";

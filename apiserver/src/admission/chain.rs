@@ -1,104 +1,16 @@
-//! The chain of admission plugins: upstream's names and order, switched by flags.
+//! Runs the admission plugins, policies and webhooks on a write.
 
+use kontiki_admission::Configuration;
 use kontiki_api::Status;
 use kontiki_json::Value;
 
 use super::{
-    Attributes, DynPlugin, Operation, certificates, conversion_gate, default_ingress_class,
-    default_toleration_seconds, device_access, limit_ranger, namespace_lifecycle, node_restriction,
-    optional, pod_network, pod_security, pod_topology_labels,
+    Attributes, DynPlugin, Operation, images, limited_resources, pod_topology_labels,
     policies::Policies,
-    policy_params, priority, rbac_escalation, runtime_class, server_tokens, service_account,
-    storage, taint_nodes_by_condition,
+    registry::{self, PluginError, Selection},
     webhooks::{Calls, Webhooks},
 };
 use crate::{cluster_reader::ClusterReader, webhook_client::Network};
-
-/// A plugin in the table.
-struct Registration {
-    /// Upstream's name; empty for plugins that are always on.
-    name: &'static str,
-    /// Whether it is on by default.
-    default: bool,
-    /// `None` if it has no effect here.
-    plugin: Option<&'static dyn DynPlugin>,
-}
-
-const fn enabled(name: &'static str, plugin: &'static dyn DynPlugin) -> Registration {
-    Registration { name, default: true, plugin: Some(plugin) }
-}
-
-const fn disabled(name: &'static str, plugin: &'static dyn DynPlugin) -> Registration {
-    Registration { name, default: false, plugin: Some(plugin) }
-}
-
-/// A plugin that flags may name and that is implemented elsewhere or not at all.
-const fn without_effect(name: &'static str) -> Registration {
-    Registration { name, default: true, plugin: None }
-}
-
-/// Implemented by [`crate::quota`], in the write itself.
-const RESOURCE_QUOTA: &str = "ResourceQuota";
-/// Also concerns Bindings, which plugins do not see.
-const POD_TOPOLOGY_LABELS: &str = "PodTopologyLabels";
-/// Implemented by [`Policies`], which have a state of their own.
-const MUTATING_POLICY: &str = "MutatingAdmissionPolicy";
-const VALIDATING_POLICY: &str = "ValidatingAdmissionPolicy";
-/// Implemented by [`Webhooks`], likewise.
-const MUTATING_WEBHOOK: &str = "MutatingAdmissionWebhook";
-const VALIDATING_WEBHOOK: &str = "ValidatingAdmissionWebhook";
-
-/// All plugins, in upstream's order.
-static PLUGINS: &[Registration] = &[
-    enabled("NamespaceLifecycle", &namespace_lifecycle::NamespaceLifecycle),
-    enabled("LimitRanger", &limit_ranger::LimitRanger),
-    enabled("ServiceAccount", &service_account::ServiceAccount),
-    enabled("NodeRestriction", &node_restriction::NodeRestriction),
-    enabled("", &rbac_escalation::RbacEscalation),
-    enabled("", &policy_params::PolicyParams),
-    enabled("", &device_access::DeviceAccess),
-    enabled("", &conversion_gate::ConversionGate),
-    enabled("", &pod_network::PodNetwork),
-    enabled("", &server_tokens::ServerTokens),
-    enabled("TaintNodesByCondition", &taint_nodes_by_condition::TaintNodesByCondition),
-    disabled("AlwaysPullImages", &optional::AlwaysPullImages),
-    enabled("PodSecurity", &pod_security::PodSecurity),
-    enabled("Priority", &priority::Priority),
-    enabled("DefaultTolerationSeconds", &default_toleration_seconds::DefaultTolerationSeconds),
-    disabled("ExtendedResourceToleration", &optional::ExtendedResourceToleration),
-    enabled("DefaultStorageClass", &storage::DefaultStorageClass),
-    enabled("StorageObjectInUseProtection", &storage::StorageObjectInUseProtection),
-    enabled("PersistentVolumeClaimResize", &storage::PersistentVolumeClaimResize),
-    enabled("RuntimeClass", &runtime_class::RuntimeClass),
-    enabled("CertificateApproval", &certificates::CertificateApproval),
-    enabled("CertificateSigning", &certificates::CertificateSigning),
-    without_effect("ClusterTrustBundleAttest"),
-    enabled("CertificateSubjectRestriction", &certificates::CertificateSubjectRestriction),
-    enabled("DefaultIngressClass", &default_ingress_class::DefaultIngressClass),
-    enabled(POD_TOPOLOGY_LABELS, &pod_topology_labels::PodTopologyLabels),
-    disabled("DenyServiceExternalIPs", &optional::DenyServiceExternalIps),
-    without_effect(MUTATING_POLICY),
-    without_effect(MUTATING_WEBHOOK),
-    without_effect(VALIDATING_POLICY),
-    without_effect(VALIDATING_WEBHOOK),
-    without_effect(RESOURCE_QUOTA),
-    disabled("AlwaysDeny", &optional::AlwaysDeny),
-];
-
-/// An error in the flags.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PluginError {
-    /// No plugin has that name.
-    #[error("{flag} plugin {name:?} is unknown")]
-    Unknown {
-        /// Which flag says it.
-        flag: &'static str,
-        name: String,
-    },
-    /// One name is in both flags.
-    #[error("[{0}] in enable-admission-plugins and disable-admission-plugins overlapped")]
-    Overlap(String),
-}
 
 /// The plugins in use.
 pub struct Chain {
@@ -109,39 +21,34 @@ pub struct Chain {
     validating_webhooks: Option<Webhooks>,
     charges: bool,
     labels_bindings: bool,
+    provisions_namespaces: bool,
 }
 
 impl Chain {
     /// The default plugins, changed by the flags.
-    pub fn select(enable: &[String], disable: &[String]) -> Result<Chain, PluginError> {
-        let flags = [("enable-admission-plugins", enable), ("disable-admission-plugins", disable)];
-        for (flag, names) in flags {
-            let known =
-                |name: &str| !name.is_empty() && PLUGINS.iter().any(|plugin| plugin.name == name);
-            if let Some(name) = names.iter().find(|name| !known(name)) {
-                return Err(PluginError::Unknown { flag, name: name.clone() });
-            }
-        }
-        let both: Vec<&str> =
-            enable.iter().filter(|name| disable.contains(name)).map(String::as_str).collect();
-        if !both.is_empty() {
-            return Err(PluginError::Overlap(both.join(" ")));
-        }
-        let named =
-            |names: &[String], plugin: &Registration| names.iter().any(|name| name == plugin.name);
-        let runs = |plugin: &&Registration| {
-            !named(disable, plugin) && (plugin.default || named(enable, plugin))
-        };
-        let is_enabled = |wanted: &str| !disable.iter().any(|name| name == wanted);
+    pub fn select(
+        enable: &[String],
+        disable: &[String],
+        settings: &Configuration,
+    ) -> Result<Chain, PluginError> {
+        let on = Selection::new(enable, disable, settings)?;
+        let mutating = || Webhooks::mutating(settings.mutating_users.clone());
+        let validating = || Webhooks::validating(settings.validating_users.clone());
         Ok(Chain {
-            plugins: PLUGINS.iter().filter(runs).filter_map(|plugin| plugin.plugin).collect(),
-            mutating: is_enabled(MUTATING_POLICY).then(Policies::mutating),
-            mutating_webhooks: is_enabled(MUTATING_WEBHOOK).then(Webhooks::mutating),
-            validating: is_enabled(VALIDATING_POLICY).then(Policies::validating),
-            validating_webhooks: is_enabled(VALIDATING_WEBHOOK).then(Webhooks::validating),
-            charges: is_enabled(RESOURCE_QUOTA),
-            labels_bindings: is_enabled(POD_TOPOLOGY_LABELS),
+            plugins: on.plugins(),
+            mutating: on.has(registry::MUTATING_POLICY).then(Policies::mutating),
+            mutating_webhooks: on.has(registry::MUTATING_WEBHOOK).then(mutating),
+            validating: on.has(registry::VALIDATING_POLICY).then(Policies::validating),
+            validating_webhooks: on.has(registry::VALIDATING_WEBHOOK).then(validating),
+            charges: on.has(registry::RESOURCE_QUOTA),
+            labels_bindings: on.has(registry::POD_TOPOLOGY_LABELS),
+            provisions_namespaces: on.has(registry::AUTO_PROVISION),
         })
+    }
+
+    /// Whether the namespace of a new object is created if it is missing.
+    pub(crate) fn provisions_namespaces(&self) -> bool {
+        self.provisions_namespaces
     }
 
     /// Whether writes are charged to resource quotas.
@@ -205,7 +112,7 @@ impl Chain {
     pub async fn validate(
         &self,
         cluster: ClusterReader<'_>,
-        attributes: &Attributes<'_>,
+        attributes: &mut Attributes<'_>,
     ) -> Result<(), Status> {
         if attributes.operation == Operation::Delete
             && let Some(webhooks) = &self.mutating_webhooks
@@ -214,7 +121,9 @@ impl Chain {
             webhooks.mutate(cluster, attributes, &mut Calls::default()).await?;
         }
         self.validate_built_in(cluster, attributes).await?;
-        self.validate_extensions(cluster, attributes).await
+        images::mark_failed_open(cluster, attributes);
+        self.validate_extensions(cluster, attributes).await?;
+        limited_resources::check(cluster, attributes).await
     }
 
     /// Runs validating admission without policies and webhooks.
@@ -268,31 +177,5 @@ impl Chain {
             Some(webhooks) => webhooks.validate(cluster, attributes).await,
             None => Ok(()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn names(list: &[&str]) -> Vec<String> {
-        list.iter().map(|name| (*name).to_owned()).collect()
-    }
-
-    #[test]
-    fn flags_enable_and_disable_plugins() {
-        let count = |enable: &[&str], disable: &[&str]| {
-            Chain::select(&names(enable), &names(disable)).map(|chain| chain.plugins.len())
-        };
-        let default = count(&[], &[]).unwrap();
-        assert_eq!(count(&["AlwaysPullImages"], &[]), Ok(default + 1));
-        assert_eq!(count(&["LimitRanger"], &["PodSecurity"]), Ok(default - 1));
-        let texts =
-            |enable: &[&str], disable: &[&str]| count(enable, disable).unwrap_err().to_string();
-        assert_eq!(texts(&["X"], &[]), "enable-admission-plugins plugin \"X\" is unknown");
-        assert_eq!(
-            texts(&["PodSecurity"], &["PodSecurity"]),
-            "[PodSecurity] in enable-admission-plugins and disable-admission-plugins overlapped"
-        );
     }
 }

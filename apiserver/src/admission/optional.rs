@@ -1,38 +1,50 @@
 //! Small plugins that are off by default.
 
+use std::time::Instant;
+
 use kontiki_api::Status;
 use kontiki_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
 
-/// Sets `imagePullPolicy: Always`, so that private images need their credentials on every start.
-pub(super) struct AlwaysPullImages;
+/// Refuses all writes in namespaces that do not exist.
+pub(super) struct NamespaceExists;
 
-impl Plugin for AlwaysPullImages {
-    async fn mutate(
+impl Plugin for NamespaceExists {
+    async fn validate(
         &self,
-        _: ClusterReader<'_>,
-        attributes: &mut Attributes<'_>,
+        cluster: ClusterReader<'_>,
+        attributes: &Attributes<'_>,
     ) -> Result<(), Status> {
-        let pods =
-            attributes.resource.row.resource == "pods" && attributes.resource.row.group.is_empty();
-        let applies = pods
-            && attributes.subresource.is_empty()
-            && matches!(attributes.operation, Operation::Create | Operation::Update);
-        if applies {
-            pull_always(attributes.object);
+        if !attributes.namespace.is_empty() {
+            attributes.find_namespace(cluster).await?;
         }
         Ok(())
     }
 }
 
-fn pull_always(pod: &mut Value) {
-    for field in ["initContainers", "containers", "ephemeralContainers"] {
-        let containers = pod["spec"].get_mut(field).and_then(Value::as_array_mut);
-        for container in containers.into_iter().flatten() {
-            container["imagePullPolicy"] = "Always".into();
+/// Limits the rate of writes of the core group's Events.
+pub(super) struct EventRateLimit;
+
+impl Plugin for EventRateLimit {
+    async fn validate(
+        &self,
+        cluster: ClusterReader<'_>,
+        attributes: &Attributes<'_>,
+    ) -> Result<(), Status> {
+        let Some(limit) = &cluster.options.admission.event_rate_limit else { return Ok(()) };
+        if !attributes.writes_core("events", "") || attributes.writer.dry_run {
+            return Ok(());
         }
+        limit.admit(&attributes.writer.user.name, attributes.object, Instant::now()).map_err(
+            |why| {
+                // Without a time to retry after, clients drop the Event.
+                let mut status = Status::too_many_requests(format!("Too many requests: {why}"), 0);
+                status.details = None;
+                status
+            },
+        )
     }
 }
 
@@ -128,7 +140,5 @@ mod tests {
         }
         let expected = json!([{"key": "example.com/gpu", "operator": "Exists"}]);
         assert_eq!(pod["spec"]["tolerations"], expected);
-        pull_always(&mut pod);
-        assert_eq!(pod["spec"]["containers"][0]["imagePullPolicy"], "Always");
     }
 }

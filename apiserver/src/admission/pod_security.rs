@@ -1,24 +1,21 @@
-//! Enforces the Pod Security Standards that a namespace's labels name.
+//! Enforces the Pod Security Standards that a namespace's labels or the cluster's defaults name.
 //!
 //! `enforce` refuses pods. `audit` and `warn` also check the templates of workloads, so that
 //! authors learn of violations before pods are refused.
 
 mod baseline;
 mod checks;
-mod policy;
 mod restricted;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
+use kontiki_admission::pod_security::{LABELS, Level, LevelVersion, Policy};
 use kontiki_api::{Status, meta};
 use kontiki_json::Value;
 
-use self::{
-    checks::{Pod, detail, evaluate, reason},
-    policy::{Level, LevelVersion, Policy},
-};
+use self::checks::{Pod, detail, evaluate, reason};
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
 
@@ -88,14 +85,21 @@ async fn check_pod(
     pod: Pod<'_>,
     enforce: bool,
 ) -> Result<(), Status> {
+    let (settings, writer) = (&cluster.options.admission.pod_security, attributes.writer);
+    if let Some(why) = settings.exemption(attributes.namespace, &writer.user.name, pod.spec) {
+        writer.annotations.annotate("pod-security.kubernetes.io/exempt", why);
+        return Ok(());
+    }
     let Some(found) = cluster.get_latest("", "namespaces", "", attributes.namespace).await? else {
         let why = format!("failed to lookup namespace {}", attributes.namespace);
         return Err(Status::internal_error(&why));
     };
-    if !found.labels.iter().any(|(key, _)| key.starts_with(policy::LABELS)) {
+    if settings.defaults == Policy::default()
+        && !found.labels.iter().any(|(key, _)| key.starts_with(LABELS))
+    {
         return Ok(());
     }
-    let (policy, errors) = Policy::from_namespace(&found.value());
+    let (policy, errors) = settings.defaults.for_namespace(&found.value());
     if !errors.is_empty() {
         let why = format!("Failed to parse policy: {}", errors.aggregate());
         attributes.writer.annotations.annotate("pod-security.kubernetes.io/error", why);
@@ -178,19 +182,26 @@ fn is_relevant_update(pod: &Value, old: &Value) -> bool {
 
 /// Validates the labels of a namespace, and warns of existing pods that violate a stricter level.
 fn check_namespace(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Result<(), Status> {
-    let (policy, errors) = Policy::from_namespace(attributes.object);
-    let before = attributes.old.map(Policy::from_namespace);
+    let settings = &cluster.options.admission.pod_security;
+    let (policy, errors) = settings.defaults.for_namespace(attributes.object);
+    let before = attributes.old.map(|old| settings.defaults.for_namespace(old));
     let known = before.as_ref().is_some_and(|(_, old)| old.aggregate() == errors.aggregate());
     if !errors.is_empty() && !known {
         return Err(Status::invalid("", "Namespace", attributes.name, &errors));
     }
-    let Some((old, _)) = before else { return Ok(()) };
-    let relaxed =
-        policy.enforce.version == old.enforce.version && policy.enforce.level <= old.enforce.level;
-    if policy.enforce.level == Level::Privileged || relaxed {
-        return Ok(());
-    }
-    for warning in warn_of_existing_pods(cluster, attributes.name, policy.enforce) {
+    let LevelVersion { level, version } = policy.enforce;
+    let is_relaxed = |old: LevelVersion| {
+        level == Level::Privileged || (version == old.version && level <= old.level)
+    };
+    let warnings = match before {
+        Some((old, _)) if is_relaxed(old.enforce) => Vec::new(),
+        _ if settings.exempts_namespace(attributes.name) => {
+            Vec::from_iter(settings.ignored_labels(attributes.object))
+        }
+        Some(_) => warn_of_existing_pods(cluster, attributes.name, policy.enforce),
+        None => Vec::new(),
+    };
+    for warning in warnings {
         attributes.writer.annotations.warn(warning);
     }
     Ok(())
@@ -206,6 +217,9 @@ fn warn_of_existing_pods(
     let mut found: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for pod in pods.iter().take(PODS_MAX) {
         let value = pod.value();
+        if cluster.options.admission.pod_security.exempts_runtime_class(&value["spec"]) {
+            continue;
+        }
         let checked = Pod { metadata: &value["metadata"], spec: &value["spec"] };
         let violations = evaluate(enforce, checked);
         if !violations.is_empty() {

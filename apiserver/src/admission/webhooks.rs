@@ -20,6 +20,7 @@ mod validating;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use kontiki_admission::webhook_users::WebhookUsers;
 use kontiki_api::Status;
 use kontiki_json::Value;
 
@@ -31,24 +32,26 @@ use crate::{cluster_reader::ClusterReader, webhook_client::Network};
 /// The webhooks of one kind, as of the last change.
 pub(super) struct Webhooks {
     resource: &'static str,
+    users: Option<Arc<WebhookUsers>>,
     all: ArcSwap<Vec<Arc<Webhook>>>,
 }
 
 impl Webhooks {
     /// Those that may change objects.
-    pub(super) fn mutating() -> Webhooks {
-        Webhooks { resource: "mutatingwebhookconfigurations", all: ArcSwap::default() }
+    pub(super) fn mutating(users: Option<Arc<WebhookUsers>>) -> Webhooks {
+        Webhooks { resource: "mutatingwebhookconfigurations", users, all: ArcSwap::default() }
     }
 
     /// Those that only refuse requests.
-    pub(super) fn validating() -> Webhooks {
-        Webhooks { resource: "validatingwebhookconfigurations", all: ArcSwap::default() }
+    pub(super) fn validating(users: Option<Arc<WebhookUsers>>) -> Webhooks {
+        Webhooks { resource: "validatingwebhookconfigurations", users, all: ArcSwap::default() }
     }
 
     /// Compiles the configurations in the caches. Webhooks of those that have not changed are kept.
     pub(super) fn refresh(&self, network: &Network) {
         let configurations = network.caches.in_namespace(GROUP, self.resource, "");
-        let all = compiled::compile(&configurations, &self.all.load(), network);
+        let all =
+            compiled::compile(&configurations, &self.all.load(), network, self.users.as_ref());
         self.all.store(Arc::new(all));
     }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use http::Response;
 use kontiki_api::{Status, meta, names};
-use kontiki_json::Value;
+use kontiki_json::{Value, json};
 use kontiki_resources::{schema, strategy::Context};
 
 use super::{
@@ -100,11 +101,34 @@ async fn mutate(
         old: None,
         writer,
     };
+    if state.admission.provisions_namespaces() && !namespace.is_empty() && !writer.dry_run {
+        let provided = provision_namespace(state, &namespace).await;
+        provided.map_err(|status| attributes.forbidden(&status.message))?;
+    }
     state.admission.mutate(state.reader(), &mut attributes).await?;
     metadata::match_namespace(object, &namespace)?;
     metadata::dedup_owner_references_and_warn(object, &writer.annotations, true);
     resource.strategy.set_defaults(object);
     Ok(managed)
+}
+
+/// Creates a namespace that is missing. The future is boxed because creation recurs.
+fn provision_namespace<'a>(
+    state: &'a ServerState,
+    name: &'a str,
+) -> BoxFuture<'a, Result<(), Status>> {
+    Box::pin(async move {
+        if state.caches.get("", "namespaces", "", name).is_some() {
+            return Ok(());
+        }
+        let namespace =
+            json!({"kind": "Namespace", "apiVersion": "v1", "metadata": {"name": name}});
+        let resource = state.caches.builtin("", "namespaces");
+        match create(state, &Writer::server(), resource, namespace).await {
+            Err(status) if status.reason != "AlreadyExists" => Err(status),
+            _ => Ok(()),
+        }
+    })
 }
 
 async fn create_named(
@@ -191,7 +215,7 @@ async fn validate(
     for warning in resource.strategy.warnings(object, None) {
         writer.annotations.warn(warning);
     }
-    let attributes = Attributes {
+    let mut attributes = Attributes {
         operation: Operation::Create,
         resource,
         subresource: "",
@@ -201,5 +225,5 @@ async fn validate(
         old: None,
         writer,
     };
-    state.admission.validate(state.reader(), &attributes).await
+    state.admission.validate(state.reader(), &mut attributes).await
 }

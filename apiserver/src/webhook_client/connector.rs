@@ -14,8 +14,9 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection},
     rt::TokioIo,
 };
+use kontiki_admission::webhook_users::WebhookUsers;
 use kontiki_base::{errors::error_chain, https_proxy::Proxies};
-use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -42,13 +43,18 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
 pub(super) struct Connector {
     endpoint: Arc<Endpoint>,
     name: ServerName<'static>,
-    tls: TlsConnector,
+    tls: Arc<ClientConfig>,
+    users: Option<Arc<WebhookUsers>>,
     proxies: Arc<Proxies>,
     network: Network,
 }
 
 impl Connector {
-    pub(super) fn new(endpoint: &Endpoint, network: &Network) -> Result<Connector, ConfigError> {
+    pub(super) fn new(
+        endpoint: &Endpoint,
+        network: &Network,
+        users: Option<Arc<WebhookUsers>>,
+    ) -> Result<Connector, ConfigError> {
         let name = ServerName::try_from(endpoint.host.clone())
             .map_err(|source| ConfigError::ServerName { host: endpoint.host.clone(), source })?;
         // HTTP/2 would send all requests to one pod of a Service, and those to a webhook that hangs
@@ -57,15 +63,22 @@ impl Connector {
         Ok(Connector {
             endpoint: Arc::new(endpoint.clone()),
             name,
-            tls: TlsConnector::from(Arc::new(config)),
+            tls: Arc::new(config),
+            users,
             proxies: Arc::new(Proxies::from_env()),
             network: network.clone(),
         })
     }
 
-    async fn connect(self, uri: Uri) -> Result<TokioIo<TlsConnection>, BoxError> {
+    async fn connect(mut self, uri: Uri) -> Result<TokioIo<TlsConnection>, BoxError> {
         let stream = self.open(&uri).await?;
-        let secured = self.tls.connect(self.name, stream).await;
+        if let Some(users) = &self.users {
+            let user = users.find(&self.endpoint.host, self.endpoint.port).await;
+            if let Some(certificate) = user.certificate {
+                Arc::make_mut(&mut self.tls).client_auth_cert_resolver = Arc::new(certificate);
+            }
+        }
+        let secured = TlsConnector::from(self.tls).connect(self.name, stream).await;
         Ok(TokioIo::new(TlsConnection(secured.map_err(|error| dial::go_error(&error))?)))
     }
 

@@ -195,6 +195,10 @@ impl Kubeconfig {
         find(&self.clusters, "cluster", name).map(|named| &named.cluster)
     }
 
+    pub(super) fn users(&self) -> impl Iterator<Item = (&str, &User)> {
+        self.users.iter().map(|named| (named.name.as_str(), &named.user))
+    }
+
     pub(super) fn user(&self, name: &str) -> Result<&User> {
         find(&self.users, "user", name).map(|named| &named.user)
     }

@@ -24,7 +24,7 @@ use self::file::{Cluster, Kubeconfig, User};
 pub use self::{
     address::{API_PORT, with_port},
     validity::check_validity,
-    webhook::load_webhook,
+    webhook::{load_webhook, load_webhook_users},
 };
 
 /// Name of the cluster extension that lists all servers.

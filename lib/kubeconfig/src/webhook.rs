@@ -1,6 +1,6 @@
 //! Kubeconfig files that tell a server how to call a webhook.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -8,7 +8,7 @@ use http::{Uri, header};
 
 use crate::{
     Access, access_to,
-    file::{Kubeconfig, User},
+    file::{Cluster, Kubeconfig, User},
     value,
 };
 
@@ -20,7 +20,6 @@ pub fn load_webhook(path: &Path) -> Result<(Uri, Access)> {
 
 fn webhook(config: &Kubeconfig) -> Result<(Uri, Access)> {
     let (cluster, user) = config.current()?;
-    let mut user: User = user.cloned().unwrap_or_default();
     // The URL is not quoted, because collectors of logs have their keys in it.
     let url = cluster.server.trim().parse::<Uri>().ok();
     let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
@@ -29,6 +28,35 @@ fn webhook(config: &Kubeconfig) -> Result<(Uri, Access)> {
         url.authority().is_some_and(|authority| !authority.as_str().contains('@')),
         "its server has a user in the URL; give username and password to its user instead"
     );
+    let access = credentials(cluster, user.cloned().unwrap_or_default())?;
+    ensure!(
+        !access.route.unverified || access.roots.is_none(),
+        "it has certificate-authority and insecure-skip-tls-verify; remove one"
+    );
+    ensure!(
+        url.scheme_str() == Some("https")
+            || access.identity.is_none() && access.route.headers.is_empty(),
+        "credentials are not sent over http; use https, or remove them"
+    );
+    Ok((url, access))
+}
+
+/// Reads the credentials of all users by their names. The user of the current context also stands
+/// for `*`, unless another has that name.
+pub fn load_webhook_users(path: &Path) -> Result<BTreeMap<String, Access>> {
+    let config = Kubeconfig::read(&[path.to_owned()])?;
+    let current = config.context(&config.current_context).and_then(|one| config.user(&one.user));
+    let mut users = BTreeMap::new();
+    for (name, user) in current.map(|user| ("*", user)).into_iter().chain(config.users()) {
+        let access = credentials(&Cluster::default(), user.clone())
+            .with_context(|| format!("user {name:?} of kubeconfig {}", path.display()))?;
+        users.insert(name.to_owned(), access);
+    }
+    ensure!(!users.is_empty(), "kubeconfig {} has no user", path.display());
+    Ok(users)
+}
+
+fn credentials(cluster: &Cluster, mut user: User) -> Result<Access> {
     ensure!(
         user.exec.is_none() && user.auth_provider.is_none(),
         "exec and auth-provider are not supported for webhooks; use tokenFile or a certificate"
@@ -41,14 +69,5 @@ fn webhook(config: &Kubeconfig) -> Result<(Uri, Access)> {
         let token = access.route.headers.insert(header::AUTHORIZATION, basic);
         ensure!(token.is_none(), "its user has a token and a username; remove one");
     }
-    ensure!(
-        !access.route.unverified || access.roots.is_none(),
-        "it has certificate-authority and insecure-skip-tls-verify; remove one"
-    );
-    ensure!(
-        url.scheme_str() == Some("https")
-            || access.identity.is_none() && access.route.headers.is_empty(),
-        "credentials are not sent over http; use https, or remove them"
-    );
-    Ok((url, access))
+    Ok(access)
 }

@@ -1,6 +1,9 @@
 //! Flags for admission, with kube-apiserver's names.
 
-use anyhow::Result;
+use std::{path::PathBuf, sync::Arc};
+
+use anyhow::{Context, Result};
+use kontiki_admission::Configuration;
 
 use crate::table::settings;
 
@@ -10,6 +13,8 @@ settings! {
         enable_admission_plugins: Vec<String>, "NAMES";
         /// Default admission plugins not to run
         disable_admission_plugins: Vec<String>, "NAMES";
+        /// An AdmissionConfiguration with the settings of admission plugins
+        admission_control_config_file: PathBuf, "FILE";
     }
 }
 
@@ -17,6 +22,8 @@ settings! {
 pub struct Admission {
     enable: Vec<String>,
     disable: Vec<String>,
+    file: Option<PathBuf>,
+    built_in: Option<&'static str>,
 }
 
 impl Admission {
@@ -24,13 +31,31 @@ impl Admission {
         Ok(Admission {
             enable: settings.enable_admission_plugins.clone().unwrap_or_default(),
             disable: settings.disable_admission_plugins.clone().unwrap_or_default(),
+            file: settings.admission_control_config_file.clone(),
+            built_in: None,
         })
+    }
+
+    /// Enables and configures the plugins of an AdmissionConfiguration. Flags and the file override it.
+    pub(crate) fn with_built_in(self, text: &'static str) -> Admission {
+        Admission { built_in: Some(text), ..self }
     }
 
     /// Sets the API server's options.
     pub fn apply(&self, options: &mut kontiki_apiserver::Options) -> Result<()> {
         options.enable_admission_plugins.clone_from(&self.enable);
         options.disable_admission_plugins.clone_from(&self.disable);
+        let mut configuration = match &self.file {
+            Some(file) => Configuration::load(file)
+                .with_context(|| format!("--admission-control-config-file {}", file.display()))?,
+            None => Configuration::default(),
+        };
+        if let Some(text) = self.built_in {
+            options
+                .enable_admission_plugins
+                .extend(configuration.add_defaults(text, &self.disable)?);
+        }
+        options.admission = Arc::new(configuration);
         Ok(())
     }
 }

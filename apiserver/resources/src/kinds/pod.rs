@@ -3,7 +3,7 @@
 mod claim_statuses;
 mod container_statuses;
 mod create;
-mod qos;
+pub(super) mod qos;
 mod status;
 mod subresources;
 mod update;

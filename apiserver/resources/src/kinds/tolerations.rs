@@ -4,10 +4,18 @@ use kontiki_api::{
     field::{Error, Errors},
     names,
 };
+use kontiki_json::Value;
 
 use super::{field::Field, validation::Validate};
 
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
+
+/// Validates a map whose fields are lists of tolerations.
+pub fn validate_toleration_lists(lists: &Value) -> Errors {
+    let (mut errors, lists) = (Errors::new(), Field::root(lists));
+    lists.entries().for_each(|(name, _)| validate(&mut errors, &lists.child(name)));
+    errors
+}
 
 /// Validates a list of tolerations.
 pub(super) fn validate(errors: &mut Errors, tolerations: &Field<'_>) {

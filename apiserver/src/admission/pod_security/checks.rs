@@ -1,13 +1,10 @@
 //! The checks of the levels: one row for each check and range of versions, in upstream's order, so
 //! that messages are the same.
 
+use kontiki_admission::pod_security::{Level, LevelVersion};
 use kontiki_json::Value;
 
-use super::{
-    baseline,
-    policy::{Level, LevelVersion, Version},
-    restricted,
-};
+use super::{baseline, restricted};
 
 /// Metadata and spec of a pod or template.
 #[derive(Clone, Copy)]
@@ -115,19 +112,13 @@ static CHECKS: &[Check] = &[
 pub(super) fn evaluate(policy: LevelVersion, pod: Pod<'_>) -> Vec<Violation> {
     let version = policy.version;
     let holds = |check: &&Check| {
-        let current = version.reaches(check.since) && !version.reaches_before(check.until);
+        let has_ended = check.until != NEVER && version.reaches(check.until);
+        let current = version.reaches(check.since) && !has_ended;
         let covered = policy.level == Level::Restricted && version.reaches(check.covered_since);
         let covered = covered && check.covered_since != NEVER;
         policy.level >= check.level && current && !covered
     };
     CHECKS.iter().filter(holds).filter_map(|check| (check.judge)(pod)).collect()
-}
-
-impl Version {
-    /// Whether a check that ended with a minor version no longer applies.
-    fn reaches_before(self, until: u32) -> bool {
-        until != NEVER && self.reaches(until)
-    }
 }
 
 /// All violations in one text.

@@ -10,7 +10,8 @@ use kontiki_json::json;
 use super::*;
 
 fn policy(labels: Value) -> Policy {
-    let (policy, errors) = Policy::from_namespace(&json!({"metadata": {"labels": labels}}));
+    let (policy, errors) =
+        Policy::default().for_namespace(&json!({"metadata": {"labels": labels}}));
     assert!(errors.is_empty(), "{}", errors.aggregate());
     policy
 }
@@ -173,7 +174,8 @@ fn invalid_labels_enforce_restricted() {
         "pod-security.kubernetes.io/enforce": "x", "pod-security.kubernetes.io/audit": "y",
         "pod-security.kubernetes.io/warn-version": "v1.04",
     });
-    let (policy, errors) = Policy::from_namespace(&json!({"metadata": {"labels": labels}}));
+    let (policy, errors) =
+        Policy::default().for_namespace(&json!({"metadata": {"labels": labels}}));
     assert_eq!(policy.enforce.level, Level::Restricted);
     assert_eq!(policy.audit.level, Level::Privileged);
     let texts: Vec<String> = errors.iter().map(ToString::to_string).collect();

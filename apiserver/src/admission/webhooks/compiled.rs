@@ -9,6 +9,7 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
+use kontiki_admission::webhook_users::WebhookUsers;
 use kontiki_raft::types::Revision;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -62,6 +63,7 @@ pub(super) fn compile(
     configurations: &[Arc<Object>],
     old: &[Arc<Webhook>],
     network: &Network,
+    users: Option<&Arc<WebhookUsers>>,
 ) -> Vec<Arc<Webhook>> {
     let mut all: Vec<Arc<Webhook>> = Vec::new();
     for object in configurations {
@@ -80,7 +82,7 @@ pub(super) fn compile(
         let asked = |webhook: &MutatingWebhook| webhook.rules.iter().flatten().next().is_some();
         for webhook in configuration.webhooks.into_iter().filter(asked) {
             let clients = all.iter().chain(old).filter_map(|webhook| webhook.client.as_ref().ok());
-            let client = client(&webhook.client_config, clients, network);
+            let client = client(&webhook.client_config, clients, network, users);
             all.push(Arc::new(Webhook::new(object, webhook, client)));
         }
     }
@@ -158,12 +160,13 @@ fn client<'a>(
     config: &WebhookClientConfig,
     known: impl Iterator<Item = &'a Arc<Client>>,
     network: &Network,
+    users: Option<&Arc<WebhookUsers>>,
 ) -> Result<(Arc<Client>, String), ConfigError> {
     let (endpoint, path) = Endpoint::new(config)?;
     let mut known = known.filter(|client| client.endpoint == endpoint);
     let client = match known.next() {
         Some(client) => client.clone(),
-        None => Arc::new(Client::new(endpoint, network)?),
+        None => Arc::new(Client::new(endpoint, network, users.cloned())?),
     };
     Ok((client, path))
 }

@@ -7,7 +7,7 @@ const QOS_RESOURCES: [&str; 2] = ["cpu", "memory"];
 
 /// `Guaranteed`, `Burstable` or `BestEffort`. Pod-level resources take precedence over those of
 /// containers.
-pub(super) fn qos_class(spec: &Value) -> &'static str {
+pub fn qos_class(spec: &Value) -> &'static str {
     let lists = ["initContainers", "containers"];
     let containers: Vec<&Value> = if spec["resources"].is_object() {
         vec![spec]

@@ -1,13 +1,16 @@
 //! The policy in the labels of a namespace.
 
-use std::{cmp::Ordering, fmt};
+use std::fmt;
 
-use kontiki_api::field::{Error, Errors, Path};
+use kontiki_api::{
+    field::{Error, Errors, Path},
+    meta,
+};
 use kontiki_json::Value;
 
 /// A level, from the least to the most restricted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub enum Level {
     #[default]
     Privileged,
     Baseline,
@@ -35,7 +38,7 @@ impl Level {
 
 /// The minor version of Kubernetes whose checks apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Version {
+pub enum Version {
     #[default]
     Latest,
     Minor(u32),
@@ -56,7 +59,7 @@ impl Version {
     }
 
     /// Whether a check that started with a minor version applies.
-    pub(super) fn reaches(self, minor: u32) -> bool {
+    pub fn reaches(self, minor: u32) -> bool {
         match self {
             Version::Latest => true,
             Version::Minor(own) => own >= minor,
@@ -65,9 +68,9 @@ impl Version {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LevelVersion {
-    pub(super) level: Level,
-    pub(super) version: Version,
+pub struct LevelVersion {
+    pub level: Level,
+    pub version: Version,
 }
 
 impl fmt::Display for LevelVersion {
@@ -81,52 +84,59 @@ impl fmt::Display for LevelVersion {
 
 /// The policy of a namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Policy {
-    pub(super) enforce: LevelVersion,
-    pub(super) audit: LevelVersion,
-    pub(super) warn: LevelVersion,
+pub struct Policy {
+    pub enforce: LevelVersion,
+    pub audit: LevelVersion,
+    pub warn: LevelVersion,
 }
 
 /// Prefix of the labels.
-pub(super) const LABELS: &str = "pod-security.kubernetes.io/";
+pub const LABELS: &str = "pod-security.kubernetes.io/";
 
 impl Policy {
-    /// Parses the labels of a namespace. An invalid label enforces the strictest level and disables
-    /// audit and warn, as upstream. `warn` defaults to `enforce`.
-    pub(super) fn from_namespace(namespace: &Value) -> (Policy, Errors) {
+    /// This policy as the labels of a namespace change it. A label for `enforce` also raises `warn`,
+    /// unless that has its own.
+    pub fn for_namespace(self, namespace: &Value) -> (Policy, Errors) {
+        let label = |key: &str| meta::label(namespace, &format!("{LABELS}{key}"));
+        let path = |key: &str| Path::new("metadata").child("labels").key(&format!("{LABELS}{key}"));
+        let (mut policy, errors) = self.overridden(label, path);
+        let enforced = label("enforce").and_then(Level::parse);
+        if label("warn").is_none() && enforced > Some(policy.warn.level) {
+            policy.warn.level = policy.enforce.level;
+            if label("warn-version").is_none() {
+                policy.warn.version = policy.enforce.version;
+            }
+        }
+        (policy, errors)
+    }
+
+    /// An invalid level enforces the strictest one and disables audit and warn, as upstream.
+    pub(super) fn overridden<'a>(
+        mut self,
+        lookup: impl Fn(&str) -> Option<&'a str>,
+        path: impl Fn(&str) -> Path,
+    ) -> (Policy, Errors) {
         let mut errors = Errors::new();
-        let mut read = |mode: &str, strict: bool| {
-            let label = |name: String| {
-                namespace["metadata"]["labels"].get(&name).and_then(Value::as_str).map(|value| {
-                    let path = Path::new("metadata").child("labels").key(&name);
-                    (value, path)
-                })
-            };
-            let level = label(format!("{LABELS}{mode}"));
-            let version = label(format!("{LABELS}{mode}-version"));
-            let mut wanted = LevelVersion::default();
-            if let Some((text, path)) = &level {
-                wanted.level = Level::parse(text).unwrap_or_else(|| {
+        for (level, version, mode, fallback) in [
+            ("enforce", "enforce-version", &mut self.enforce, Level::Restricted),
+            ("audit", "audit-version", &mut self.audit, Level::Privileged),
+            ("warn", "warn-version", &mut self.warn, Level::Privileged),
+        ] {
+            if let Some(text) = lookup(level) {
+                mode.level = Level::parse(text).unwrap_or_else(|| {
                     let known = "must be one of privileged, baseline, restricted";
-                    errors.push(Error::invalid(path, *text, known));
-                    if strict { Level::Restricted } else { Level::Privileged }
+                    errors.push(Error::invalid(&path(level), text, known));
+                    fallback
                 });
             }
-            if let Some((text, path)) = &version {
-                wanted.version = Version::parse(text).unwrap_or_else(|| {
+            if let Some(text) = lookup(version) {
+                mode.version = Version::parse(text).unwrap_or_else(|| {
                     let known = "must be \"latest\" or \"v1.x\"";
-                    errors.push(Error::invalid(path, *text, known));
+                    errors.push(Error::invalid(&path(version), text, known));
                     Version::Latest
                 });
             }
-            (wanted, level.is_some())
-        };
-        let (enforce, enforces) = read("enforce", true);
-        let (audit, _) = read("audit", false);
-        let (mut warn, warns) = read("warn", false);
-        if enforces && !warns && enforce.level.cmp(&warn.level) == Ordering::Greater {
-            warn = enforce;
         }
-        (Policy { enforce, audit, warn }, errors)
+        (self, errors)
     }
 }
