@@ -79,7 +79,7 @@ fn place_all(nodes: usize, pods: usize, shape: &str) -> f64 {
     for pod in waiting {
         cluster.snapshot.prepare(&pod);
         let tie_break = u64::try_from(start).expect("an index fits");
-        let input = CycleInput { start, tie_break, ..CycleInput::default() };
+        let input = CycleInput { start, tie_break };
         let output = schedule(&pod, &cluster.snapshot, input);
         start = (start + output.evaluated) % nodes;
         cluster.assume(pod, output.decision.expect("there is room"), Duration::ZERO);

@@ -22,8 +22,6 @@ const PERCENTAGE_MIN: usize = 5;
 /// The input of a cycle, besides the pod and the snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CycleInput {
-    /// `percentageOfNodesToScore`; `None` chooses by the size of the cluster.
-    pub percentage_of_nodes_to_score: Option<usize>,
     /// The first node in the order of nodes.
     pub start: usize,
     /// A random number that decides between equally good nodes.
@@ -55,7 +53,11 @@ impl<'a> Filters<'a> {
         snapshot: &'a Snapshot,
     ) -> Result<Filters<'a>, Box<FitError>> {
         let mut filters = Filters { checks: Vec::new(), node_subset: None, narrowed_by: None };
+        let disabled = &snapshot.profile(pod).disabled_filters;
         for plugin in FILTERS {
+            if disabled.iter().any(|name| *name == plugin.name()) {
+                continue;
+            }
             match plugin.filter(pod, snapshot) {
                 PreFilter::Skip => {}
                 PreFilter::Reject(status) => {
@@ -97,7 +99,8 @@ pub fn schedule(pod: &PodInfo, snapshot: &Snapshot, input: CycleInput) -> CycleO
         Err(error) => return CycleOutput { decision: Err(*error), evaluated: 0, feasible: 0 },
     };
     let candidates = filters.node_subset.as_deref().unwrap_or(snapshot.order());
-    let wanted = num_feasible_nodes_to_find(candidates.len(), input.percentage_of_nodes_to_score);
+    let percentage = snapshot.profile(pod).percentage_of_nodes_to_score;
+    let wanted = num_feasible_nodes_to_find(candidates.len(), percentage);
     let mut error = FitError { nodes, ..FitError::default() };
     let mut feasible = Vec::with_capacity(wanted);
     let mut evaluated = 0;
@@ -160,7 +163,12 @@ fn select_host(pod: &PodInfo, snapshot: &Snapshot, feasible: &[usize], tie_break
 fn score_nodes(pod: &PodInfo, snapshot: &Snapshot, feasible: &[usize]) -> Vec<i64> {
     let mut totals = vec![0; feasible.len()];
     let mut scores = Vec::with_capacity(feasible.len());
-    for (weight, plugin) in SCORES {
+    let weights = &snapshot.profile(pod).weights;
+    for (default, plugin) in SCORES {
+        let weight = *weights.get(plugin.name()).unwrap_or(default);
+        if weight == 0 {
+            continue;
+        }
         let PreScore::Each(score, normalize) = plugin.score(pod, snapshot, feasible) else {
             continue;
         };

@@ -15,6 +15,7 @@
 //! kube-scheduler.
 
 pub mod cache;
+mod config;
 pub mod cycle;
 pub mod deallocation;
 pub mod devices;
@@ -24,6 +25,7 @@ pub mod node;
 pub mod plugins;
 pub mod pod;
 pub mod preemption;
+pub mod profile;
 pub mod query;
 pub mod queue;
 pub mod resources;
@@ -33,4 +35,5 @@ pub mod simulation;
 pub mod snapshot;
 pub mod volumes;
 
+pub use config::Config;
 pub use service::{Options, Service};

@@ -157,13 +157,15 @@ pub(crate) fn pending(pending: Pending) {
 }
 
 /// Reports what the queue has counted.
-pub(crate) fn queue_counts(counts: &mut Counts, profile: &str) {
+pub(crate) fn queue_counts(counts: &mut Counts) {
     for ((queue, event), pods) in std::mem::take(&mut counts.incoming) {
         INCOMING_PODS.with_label_values(&[queue, event]).inc_by(pods);
     }
-    for (plugin, pods) in &counts.rejected {
-        let pods = i64::try_from(*pods).unwrap_or(i64::MAX);
-        UNSCHEDULABLE_PODS.with_label_values(&[*plugin, profile]).set(pods);
+    for (profile, rejected) in &counts.rejected {
+        for (plugin, pods) in rejected {
+            let pods = i64::try_from(*pods).unwrap_or(i64::MAX);
+            UNSCHEDULABLE_PODS.with_label_values(&[*plugin, profile]).set(pods);
+        }
     }
 }
 

@@ -57,7 +57,7 @@ pub static FILTERS: &[&dyn FilterPlugin] = &[
     &DynamicResources,
 ];
 
-/// The scores with their weights.
+/// The scores with their default weights.
 pub static SCORES: &[(i64, &dyn ScorePlugin)] = &[
     (3, &TaintToleration),
     (2, &NodeAffinity),
@@ -71,6 +71,8 @@ pub static SCORES: &[(i64, &dyn ScorePlugin)] = &[
 
 /// The highest score of a plugin before its weight. The lowest is 0.
 pub const SCORE_MAX: i64 = 100;
+/// For [`Normalize::LowestIsBest`]: a node that gets 0 and is not compared with the others.
+const UNRANKED: i64 = i64::MIN;
 
 /// A plugin with the name that it has in kube-scheduler.
 pub trait Plugin: Send + Sync {
@@ -167,7 +169,7 @@ impl Normalize {
     /// Normalizes scores to 0..=100.
     pub fn apply(self, scores: &mut [i64]) {
         let highest = scores.iter().copied().max().unwrap_or_default();
-        let lowest = scores.iter().copied().min().unwrap_or_default();
+        let lowest = scores.iter().copied().filter(|s| *s != UNRANKED).min().unwrap_or_default();
         for score in scores {
             *score = match self {
                 Normalize::None => *score,
@@ -177,6 +179,7 @@ impl Normalize {
                 Normalize::HighestIsWorst => SCORE_MAX - *score * SCORE_MAX / highest,
                 Normalize::Range if highest == lowest => 0,
                 Normalize::Range => (*score - lowest) * SCORE_MAX / (highest - lowest),
+                Normalize::LowestIsBest if *score == UNRANKED => 0,
                 Normalize::LowestIsBest if highest == 0 => SCORE_MAX,
                 Normalize::LowestIsBest => SCORE_MAX * (highest + lowest - *score) / highest,
             };

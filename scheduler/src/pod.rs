@@ -26,6 +26,9 @@ use crate::{
 /// The scheduler name of pods without one.
 pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
+/// The controllers whose pods get a profile's `defaultConstraints`.
+pub const REPLICATING_KINDS: [&str; 3] = ["ReplicaSet", "ReplicationController", "StatefulSet"];
+
 /// Namespace and name of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodKey {
@@ -77,8 +80,8 @@ pub struct AffinityTerm {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpreadConstraint {
-    /// The pods that are counted.
-    pub query: Query,
+    /// The pods that are counted; `None` for those of the pod's controller.
+    pub query: Option<Query>,
     /// The node label that defines the topology domains.
     pub topology_key: Arc<str>,
     /// The largest allowed difference between two domains.
@@ -148,6 +151,8 @@ pub struct PodInfo {
     pub affinity: PodAffinity,
     /// The uid of its controller.
     pub owner: Option<Arc<str>>,
+    /// Whether its controller is one of [`REPLICATING_KINDS`].
+    pub is_replica: bool,
     pub images: Arc<BTreeSet<String>>,
     /// Names of its scheduling gates.
     pub gates: Vec<String>,
@@ -175,6 +180,8 @@ impl PodInfo {
         let scheduler = spec.scheduler_name.as_deref().unwrap_or_default();
         let node_affinity = spec.affinity.as_ref().and_then(|a| a.node_affinity.as_ref());
         let status = pod.status.as_ref();
+        let controller =
+            metadata.owner_references.iter().flatten().find(|o| o.controller == Some(true));
         PodInfo {
             uid: pod.uid().into(),
             node_name: spec.node_name.as_deref().filter(|n| !n.is_empty()).map(Arc::from),
@@ -200,7 +207,8 @@ impl PodInfo {
             spread: spread_constraints(spec, &key.namespace, &labels),
             affinity: pod_affinity(spec.affinity.as_deref(), &key.namespace, &labels),
             generation: pod.metadata.generation.unwrap_or_default(),
-            owner: controller_uid(pod),
+            owner: controller.map(|owner| owner.uid.as_str().into()),
+            is_replica: controller.is_some_and(|owner| REPLICATING_KINDS.contains(&&*owner.kind)),
             images: IMAGES
                 .intern(Some(&containers(spec).filter_map(|c| c.image.clone()).collect())),
             gates: spec.scheduling_gates.iter().flatten().map(|g| g.name.clone()).collect(),
@@ -303,13 +311,13 @@ fn spread_constraints(
             }
         }
         SpreadConstraint {
-            query: Query {
+            query: Some(Query {
                 clauses: vec![Clause {
                     namespaces: Namespaces::Listed(vec![namespace.clone()]),
                     selector,
                 }],
                 terminating: false,
-            },
+            }),
             topology_key: c.topology_key.as_str().into(),
             max_skew: i64::from(c.max_skew),
             min_domains: i64::from(c.min_domains.unwrap_or(1)),
@@ -380,11 +388,6 @@ fn affinity_term(term: &PodAffinityTerm, namespace: &Arc<str>, labels: &Labels) 
         query: Query { clauses: vec![Clause { namespaces, selector }], terminating: true },
         topology_key: term.topology_key.as_str().into(),
     }
-}
-
-fn controller_uid(pod: &Pod) -> Option<Arc<str>> {
-    let owners = pod.metadata().owner_references.iter().flatten();
-    owners.into_iter().find(|o| o.controller == Some(true)).map(|o| o.uid.as_str().into())
 }
 
 fn unschedulable_message(pod: &Pod) -> Option<String> {

@@ -18,9 +18,6 @@ use crate::{
     snapshot::Snapshot,
 };
 
-/// The least number of nodes to try, besides a tenth of all.
-const CANDIDATES_MIN: usize = 100;
-
 /// The result of a preemption plan.
 #[derive(Clone, Debug)]
 pub enum Preemption {
@@ -38,6 +35,9 @@ pub enum Preemption {
 
 /// Plans a preemption for an unschedulable pod. The snapshot is restored.
 pub fn plan(pod: &PodInfo, snapshot: &mut Snapshot, error: &FitError) -> Preemption {
+    let Some(least) = snapshot.profile(pod).preemption else {
+        return Preemption::NotPossible("disabled in the scheduler's profile.".to_owned());
+    };
     if !pod.preempts {
         return Preemption::NotPossible("not eligible due to preemptionPolicy=Never.".to_owned());
     }
@@ -51,7 +51,7 @@ pub fn plan(pod: &PodInfo, snapshot: &mut Snapshot, error: &FitError) -> Preempt
         let reason = Reason::new("Preemption is not helpful for scheduling");
         reasons.insert(reason, unresolvable);
     }
-    let wanted = (error.nodes / 10).max(CANDIDATES_MIN);
+    let wanted = (error.nodes * least.percentage / 100).max(least.absolute).max(1);
     let mut candidates = Vec::new();
     for slot in &error.resolvable {
         match victims(pod, snapshot, *slot) {

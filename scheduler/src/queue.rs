@@ -12,6 +12,7 @@
 //! An unschedulable pod waits until an event could change the result of a filter that rejected it.
 //! Then it waits for the end of its back-off.
 
+mod backoff;
 mod counts;
 
 use std::{
@@ -21,7 +22,10 @@ use std::{
     time::Duration,
 };
 
-pub use self::counts::{Counts, Pending};
+pub use self::{
+    backoff::Backoff,
+    counts::{Counts, Pending},
+};
 use crate::{
     filter_status::FilterStatus,
     plugins::{FilterPlugin, PreFilter, filter_named},
@@ -32,8 +36,6 @@ use crate::{
 /// Time since the scheduler started.
 pub type Moment = Duration;
 
-const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// An unschedulable pod is retried after this time even without an event.
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
 /// If more nodes than this have changed, pods are requeued without checking each node.
@@ -123,9 +125,14 @@ pub struct Queue {
     held: usize,
     sequence: u64,
     counts: Counts,
+    delays: Backoff,
 }
 
 impl Queue {
+    pub fn new(delays: Backoff) -> Queue {
+        Queue { delays, ..Queue::default() }
+    }
+
     /// Adds or updates a pod without a node. A change that is relevant for scheduling activates it.
     pub fn update(&mut self, pod: Arc<PodInfo>, now: Moment) {
         let key = pod.key.clone();
@@ -220,7 +227,7 @@ impl Queue {
         self.claimants.add(entry.pod.claim_keys(), key);
         self.resource_claimants.add(entry.pod.resource_claim_keys(), key);
         self.counts.enter("unschedulable", "ScheduleAttemptFailure");
-        self.counts.reject(&rejected_by);
+        self.counts.reject(&entry.pod.scheduler_name, &rejected_by);
         entry.state = QueueState::Unschedulable { key: timed, rejected_by, is_held };
         self.entries.insert(key.clone(), entry);
     }
@@ -286,7 +293,7 @@ impl Queue {
     pub fn requeue_pod(&mut self, key: &PodKey, now: Moment) {
         let Some(entry) = self.detach(key) else { return };
         let was_held = matches!(entry.state, QueueState::Unschedulable { is_held: true, .. });
-        if was_held || entry.failed_at + backoff(entry.attempts) <= now {
+        if was_held || entry.failed_at + self.delays.after(entry.attempts) <= now {
             self.activate(entry, REQUEUED, now);
         } else {
             self.back_off(entry, false);
@@ -345,7 +352,7 @@ impl Queue {
     fn back_off(&mut self, mut entry: Entry, after_error: bool) {
         self.counts.enter("backoff", if after_error { "ScheduleAttemptFailure" } else { REQUEUED });
         let key = entry.pod.key.clone();
-        let due = entry.failed_at + backoff(entry.attempts);
+        let due = entry.failed_at + self.delays.after(entry.attempts);
         let timed = (due, self.next_sequence(), key.clone());
         self.backoff.insert(timed.clone());
         entry.state = QueueState::BackOff { key: timed, after_error };
@@ -358,7 +365,7 @@ impl Queue {
             QueueState::Active(active) => assert!(self.active.remove(active)),
             QueueState::BackOff { key, .. } => assert!(self.backoff.remove(key)),
             QueueState::Unschedulable { key, is_held, rejected_by } => {
-                self.counts.release(rejected_by);
+                self.counts.release(&entry.pod.scheduler_name, rejected_by);
                 assert!(self.unschedulable.remove(key));
                 self.held -= usize::from(*is_held);
                 self.claimants.remove(entry.pod.claim_keys(), &entry.pod.key);
@@ -381,12 +388,6 @@ fn plugins_of(
     rejected_by: &BTreeSet<&'static str>,
 ) -> impl Iterator<Item = &'static dyn FilterPlugin> {
     rejected_by.iter().filter_map(|name| filter_named(name))
-}
-
-/// The back-off after this number of attempts.
-fn backoff(attempts: u32) -> Duration {
-    let factor = 2u32.saturating_pow(attempts.saturating_sub(1).min(16));
-    BACKOFF_INITIAL.saturating_mul(factor).min(BACKOFF_MAX)
 }
 
 /// Whether changes could alter the result of a filter that rejected the pod.

@@ -21,6 +21,31 @@ pub fn is_extended(resource: &str) -> bool {
     (!is_native && !resource.starts_with("requests.")) || resource.starts_with(CLASS_PREFIX)
 }
 
+/// A resource that a score looks at.
+#[derive(Debug)]
+pub(crate) enum ResourceName {
+    Cpu,
+    Memory,
+    EphemeralStorage,
+    Scalar(String),
+}
+
+impl ResourceName {
+    pub(crate) fn amount(&self, resources: &Resources) -> i64 {
+        match self {
+            ResourceName::Cpu => resources.milli_cpu,
+            ResourceName::Memory => resources.memory,
+            ResourceName::EphemeralStorage => resources.ephemeral_storage,
+            ResourceName::Scalar(name) => resources.scalar(name),
+        }
+    }
+
+    /// Devices and huge pages must not attract or repel pods that ask for none.
+    pub(crate) fn matters_to(&self, requested: &Resources) -> bool {
+        !matches!(self, ResourceName::Scalar(name) if requested.scalar(name) == 0)
+    }
+}
+
 /// Amounts by resource. CPU in thousandths, storage in bytes, the rest in units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {

@@ -8,6 +8,7 @@ mod binder;
 mod binding_cycle;
 mod device_feed;
 mod devices;
+mod events;
 mod evictor;
 mod feed;
 mod observe;
@@ -20,28 +21,25 @@ mod waits;
 use std::sync::Arc;
 
 use kontiki_base::tasks::Tasks;
-use kontiki_client::{
-    Client, Error, EventRecorder, FenceReceiver, Leadership, Term, store::Progress,
-};
+use kontiki_client::{Client, Error, FenceReceiver, Leadership, Term, store::Progress};
 use tokio::{
     sync::{Semaphore, mpsc},
     time::Instant,
 };
 
 use self::{
-    binder::BindingOutcome, devices::DevicesWritten, feed::Feed, reporter::Reporter, waits::Waits,
+    binder::BindingOutcome, devices::DevicesWritten, events::Events, feed::Feed,
+    reporter::Reporter, waits::Waits,
 };
 use crate::{
     cache::SchedulerCache,
+    config::Config,
     devices::plan::PreparedClaims,
     metrics,
-    pod::DEFAULT_SCHEDULER,
     queue::{Attempt, Moment, Queue},
     volumes::plan::VolumePlan,
 };
 
-/// The component name in events, as in kube-scheduler.
-const COMPONENT: &str = DEFAULT_SCHEDULER;
 /// The Lease in kube-system.
 const LEASE: &str = "kube-scheduler";
 /// Most concurrent bindings: enough to fill the store's group commits.
@@ -49,11 +47,8 @@ const BINDINGS_MAX: usize = 128;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `percentageOfNodesToScore`; `None` chooses by the size of the cluster.
-    pub percentage_of_nodes_to_score: Option<usize>,
+    pub config: Config,
     pub bindings_max: usize,
-    /// The `schedulerName` of the pods to schedule.
-    pub profile: String,
     /// Of the scheduler's Lease.
     pub renewals: kontiki_client::Renewals,
 }
@@ -61,9 +56,8 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Options {
         Options {
-            percentage_of_nodes_to_score: None,
+            config: Config::default(),
             bindings_max: BINDINGS_MAX,
-            profile: DEFAULT_SCHEDULER.to_owned(),
             renewals: kontiki_client::Renewals::default(),
         }
     }
@@ -96,7 +90,7 @@ enum Finished {
 struct LeaderContext {
     term: Term,
     reporter: Reporter,
-    events: EventRecorder,
+    events: Events,
     permits: Arc<Semaphore>,
     finished: mpsc::Sender<Finished>,
 }
@@ -125,11 +119,14 @@ impl Service {
         let mut leadership =
             Leadership::new(self.client.clone(), self.leadership.clone(), LEASE, &tasks)
                 .with_renewals(self.options.renewals.clone());
+        let Config { profiles, backoff } = self.options.config.clone();
+        let mut cache = SchedulerCache::default();
+        cache.snapshot.profiles = profiles;
         let mut scheduler = Scheduler {
             options: self.options,
             feed,
-            cache: SchedulerCache::default(),
-            queue: Queue::default(),
+            cache,
+            queue: Queue::new(backoff),
             volume_waits: Waits::default(),
             device_waits: Waits::default(),
             tasks,
@@ -166,7 +163,7 @@ impl Scheduler {
         self.observe();
         self.reset_assumed_pods();
         let (sender, mut finished) = mpsc::channel(self.options.bindings_max);
-        let events = EventRecorder::start(term.client.clone(), COMPONENT, "", &self.tasks);
+        let events = Events::start(&term.client, &self.options.config.profiles, &self.tasks);
         let leader = LeaderContext {
             reporter: Reporter::start(
                 term.client.clone(),
@@ -180,14 +177,14 @@ impl Scheduler {
             term,
         };
         let over = leader.term.over.clone();
-        metrics::start_leading(&self.options.profile);
+        self.options.config.profiles.names().for_each(|name| metrics::start_leading(name));
         while !over.is_cancelled() {
             self.observe();
             self.continue_after_volumes(&leader);
             self.continue_after_devices(&leader);
             let more = self.run_cycles(&leader);
             metrics::pending(self.queue.pending());
-            metrics::queue_counts(self.queue.counts(), &self.options.profile);
+            metrics::queue_counts(self.queue.counts());
             let due = self.next_due();
             tokio::select! { biased;
                 () = over.cancelled() => {}

@@ -21,6 +21,7 @@ use crate::{
     plugins::{PreFilter, filter_named},
     pod::{ClaimKey, PodInfo, ResourceClaimName},
     preemption::{self, Preemption},
+    profile::Profiles,
     queue::Moment,
 };
 
@@ -53,6 +54,15 @@ pub enum Decision {
 }
 
 impl Simulation {
+    pub fn set_profiles(&mut self, profiles: Profiles) {
+        self.cache.snapshot.profiles = profiles;
+    }
+
+    /// Whether the pod is this scheduler's. The results for other pods mean nothing.
+    pub fn has_profile(&self, pod: &PodInfo) -> bool {
+        self.cache.snapshot.profiles.of(pod).is_some()
+    }
+
     /// Selects a node for a pod, and counts the pod there from now on. Of equally good nodes the
     /// first is taken, where the scheduler takes a random one.
     pub fn schedule(&mut self, pod: &PodInfo) -> Decision {
@@ -121,6 +131,8 @@ impl Simulation {
 
     /// The nodes on which a DaemonSet would create this pod, by name.
     pub fn daemon_nodes(&mut self, pod: &PodInfo) -> Vec<Arc<str>> {
+        // The controller knows nothing of a profile's `addedAffinity`.
+        let profiles = std::mem::take(&mut self.cache.snapshot.profiles);
         self.cache.snapshot.prepare(pod);
         let snapshot = &self.cache.snapshot;
         let mut slots = snapshot.order().to_vec();
@@ -136,6 +148,7 @@ impl Simulation {
         let mut names: Vec<_> =
             slots.iter().map(|slot| snapshot.node(*slot).name.clone()).collect();
         names.sort();
+        self.set_profiles(profiles);
         names
     }
 

@@ -23,6 +23,7 @@ use crate::{
     devices::{Devices, Unusable, plan::DevicePlan},
     node::{NodeAttributes, NodeInfo, ZONE},
     pod::{PodInfo, PodKey},
+    profile::{Profile, Profiles},
     query::NamespaceLabels,
     selector::Labels,
     volumes::{Volumes, plan::VolumePlan},
@@ -44,9 +45,18 @@ pub struct Snapshot {
     topologies: Topologies,
     volumes: Volumes,
     devices: Devices,
+    pub(crate) profiles: Profiles,
 }
 
 impl Snapshot {
+    /// The profile of a pod. Callers leave out the pods of other schedulers, which get the first.
+    pub(crate) fn profile(&self, pod: &PodInfo) -> &Profile {
+        match &*self.profiles.0 {
+            [only] => only,
+            all => self.profiles.of(pod).unwrap_or(&all[0]),
+        }
+    }
+
     /// Present nodes in the order in which they are tried, interleaved by zone.
     pub fn order(&self) -> &[usize] {
         debug_assert!(!self.order_is_stale, "prepare() comes before a cycle");
@@ -213,12 +223,12 @@ impl Snapshot {
         let queries = pod
             .spread
             .iter()
-            .map(|c| &c.query)
+            .filter_map(|c| c.query.as_ref())
             .chain(&pod.affinity.required_query)
             .chain(pod.affinity.required_anti.iter().map(|t| &t.query))
             .chain(pod.affinity.preferred.iter().map(|(_, t)| &t.query));
         self.counts.ensure(queries, &self.nodes, &self.namespaces);
-        let own = pod.spread.iter().map(|c| &c.topology_key);
+        let own = self.profile(pod).spread(pod).iter().map(|c| &c.topology_key);
         let own = own.chain(pod.affinity.required.iter().map(|t| &t.topology_key));
         let own = own.chain(pod.affinity.required_anti.iter().map(|t| &t.topology_key));
         let own = own.chain(pod.affinity.preferred.iter().map(|(_, t)| &t.topology_key));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kontiki_command::render::some_of;
 use kontiki_json::Value;
+use kontiki_scheduler::pod::DEFAULT_SCHEDULER;
 use serde::{Deserialize, Serialize};
 
 /// Workloads to schedule, one after the other.
@@ -74,6 +75,9 @@ pub(crate) struct Placement {
     pub(crate) rejections: Option<Vec<Rejection>>,
     /// The number of new pods beyond the limits of a simulation.
     pub skipped: usize,
+    /// Whether the scheduler has a profile for the pods. Servers of earlier releases do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) has_profile: Option<bool>,
 }
 
 /// Why a node rejects a pod.
@@ -81,6 +85,12 @@ pub(crate) struct Placement {
 pub(crate) struct Rejection {
     pub node: String,
     pub reason: String,
+}
+
+/// The name of a pod's scheduler, unless it is the built-in one.
+pub(crate) fn other_scheduler(pod: &Value, has_profile: Option<bool>) -> Option<&str> {
+    let name = pod["spec"]["schedulerName"].as_str().unwrap_or(DEFAULT_SCHEDULER);
+    (!has_profile.unwrap_or(name == DEFAULT_SCHEDULER)).then_some(name)
 }
 
 impl Placement {

@@ -12,12 +12,14 @@ use kontiki_apiserver::ApiServer;
 use kontiki_client::{Client, Error};
 use kontiki_json::Value;
 use kontiki_routes::paths::{HISTORY_PATH, PLACEMENT_PATH};
+use kontiki_scheduler::profile::Profiles;
 
 /// Adds the endpoints. `reader` is an administrator.
-pub fn start(api: &ApiServer, reader: Client) {
+pub fn start(api: &ApiServer, reader: Client, profiles: Profiles) {
     kontiki_routes::mount(api, HISTORY_PATH, history::Endpoint::new(api.clone(), reader));
     let scheduler = client_of(api, &UserInfo::new("system:kube-scheduler", &[]));
-    kontiki_routes::mount(api, PLACEMENT_PATH, placement::Endpoint::new(api.clone(), scheduler));
+    let placement = placement::Endpoint::new(api.clone(), scheduler, profiles);
+    kontiki_routes::mount(api, PLACEMENT_PATH, placement);
 }
 
 /// A client with the permissions of the user of a request.

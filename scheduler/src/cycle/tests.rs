@@ -1,5 +1,6 @@
 //! Cycles as text: a cluster and a pod in, every node's answer and the decision out.
 
+mod profiles;
 mod volumes;
 
 use std::sync::Arc;
@@ -19,7 +20,10 @@ fn check(world: &str, expected: &Expect) {
 }
 
 fn answer(world: &str) -> String {
-    let mut cluster = Snapshot::default();
+    answer_in(Snapshot::default(), world)
+}
+
+fn answer_in(mut cluster: Snapshot, world: &str) -> String {
     let mut answer = String::new();
     for line in world.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (head, json) = line.split_at(line.find('{').unwrap_or(line.len()));
@@ -54,6 +58,7 @@ fn node(name: &str, spec: &Value) -> Arc<NodeAttributes> {
                 "cpu": field("cpu", json!("4")),
                 "memory": field("memory", json!("8Gi")),
                 "pods": field("pods", json!("110")),
+                "example.com/gpu": field("example.com/gpu", json!("0")),
             },
             "images": field("images", json!([])),
         },
@@ -64,13 +69,14 @@ fn node(name: &str, spec: &Value) -> Arc<NodeAttributes> {
 fn pod(name: &str, mut spec: Value) -> PodInfo {
     let fields = spec.as_object_mut().expect("a spec is an object");
     let mut requests = json!({});
-    for resource in ["cpu", "memory"] {
+    for resource in ["cpu", "memory", "example.com/gpu"] {
         if let Some(amount) = fields.remove(resource) {
             requests[resource] = amount;
         }
     }
     let app = fields.remove("app").unwrap_or_else(|| json!("none"));
     let owner = fields.remove("owner");
+    let kind = fields.remove("ownerKind").unwrap_or_else(|| json!("ReplicaSet"));
     let namespace = fields.remove("namespace").unwrap_or_else(|| json!("default"));
     let ports = fields.remove("ports").unwrap_or_else(|| json!([]));
     let image = fields.remove("image").unwrap_or_default();
@@ -87,7 +93,7 @@ fn pod(name: &str, mut spec: Value) -> PodInfo {
         .into_iter()
         .map(|uid| {
             json!({
-                "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": uid, "uid": uid,
+                "apiVersion": "apps/v1", "kind": kind, "name": uid, "uid": uid,
                 "controller": true,
             })
         })

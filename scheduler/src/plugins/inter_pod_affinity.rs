@@ -13,9 +13,6 @@ use crate::{
     },
 };
 
-/// The weight of required affinity terms of existing pods (`hardPodAffinityWeight`).
-const HARD_POD_AFFINITY_WEIGHT: i64 = 1;
-
 pub(super) struct InterPodAffinity;
 
 impl Plugin for InterPodAffinity {
@@ -146,6 +143,10 @@ fn anti_affinity_domains<'a>(pod: &PodInfo, snapshot: &'a Snapshot) -> Vec<Domai
 
 impl ScorePlugin for InterPodAffinity {
     fn score<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
+        let profile = snapshot.profile(pod);
+        if profile.ignore_preferred_terms_of_existing_pods && pod.affinity.preferred.is_empty() {
+            return PreScore::Skip;
+        }
         let mut all = Vec::new();
         for (weight, term) in &pod.affinity.preferred {
             let mut counts_by_domain = DomainCounts::new(snapshot, &term.topology_key);
@@ -155,7 +156,7 @@ impl ScorePlugin for InterPodAffinity {
         for (held, by_slot) in snapshot.counts().existing_terms() {
             let weight = match held {
                 ExistingTerm::Anti(_) => continue,
-                ExistingTerm::Required(_) => HARD_POD_AFFINITY_WEIGHT,
+                ExistingTerm::Required(_) => profile.hard_pod_affinity_weight,
                 ExistingTerm::Preferred(weight, _) => *weight,
             };
             let term = held.term();

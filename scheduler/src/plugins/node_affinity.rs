@@ -1,4 +1,4 @@
-//! NodeAffinity: `nodeSelector`, required and preferred node affinity.
+//! NodeAffinity: `nodeSelector`, required and preferred node affinity, and a profile's `addedAffinity`.
 
 use kontiki_api::selector::NodeTerm;
 
@@ -20,11 +20,17 @@ impl Plugin for NodeAffinity {
 
 impl FilterPlugin for NodeAffinity {
     fn filter<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot) -> PreFilter<'a> {
-        if pod.node_selector.is_empty() && pod.required_node_terms.is_none() {
+        let added = snapshot.profile(pod).required_node_terms.as_ref();
+        if pod.node_selector.is_empty() && pod.required_node_terms.is_none() && added.is_none() {
             return PreFilter::Skip;
         }
         let check = Box::new(move |node: &NodeInfo| {
-            if selects(pod, node) {
+            let matches = |term: &NodeTerm| term.matches(&node.name, &node.attributes().labels);
+            if added.is_some_and(|terms| !terms.iter().any(matches)) {
+                FilterStatus::unresolvable(Reason::new(
+                    "node(s) didn't match scheduler-enforced node affinity",
+                ))
+            } else if selects(pod, node) {
                 FilterStatus::Fits
             } else {
                 FilterStatus::unresolvable(Reason::new(
@@ -46,12 +52,13 @@ impl FilterPlugin for NodeAffinity {
 }
 
 impl ScorePlugin for NodeAffinity {
-    fn score<'a>(&'a self, pod: &'a PodInfo, _: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
-        if pod.preferred_node_terms.is_empty() {
+    fn score<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
+        let added = &snapshot.profile(pod).preferred_node_terms;
+        if pod.preferred_node_terms.is_empty() && added.is_empty() {
             return PreScore::Skip;
         }
         let sum = move |node: &NodeInfo| {
-            let terms = pod.preferred_node_terms.iter();
+            let terms = pod.preferred_node_terms.iter().chain(added);
             let matching = terms.filter(|(_, t)| t.matches(&node.name, &node.attributes().labels));
             matching.map(|(weight, _)| weight).sum()
         };

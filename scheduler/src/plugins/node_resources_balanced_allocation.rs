@@ -1,7 +1,8 @@
-//! NodeResourcesBalancedAllocation: prefers nodes whose CPU and memory usage become balanced.
+//! NodeResourcesBalancedAllocation: prefers nodes whose CPU and memory usage become balanced, or
+//! that of the profile's resources.
 
 use super::{Normalize, Plugin, PreScore, SCORE_MAX, ScorePlugin};
-use crate::{node::NodeInfo, pod::PodInfo, snapshot::Snapshot};
+use crate::{node::NodeInfo, pod::PodInfo, resources::ResourceName, snapshot::Snapshot};
 
 /// The unit of fractions, which are computed as integers.
 const WHOLE: i64 = 1_000_000;
@@ -15,8 +16,23 @@ impl Plugin for NodeResourcesBalancedAllocation {
 }
 
 impl ScorePlugin for NodeResourcesBalancedAllocation {
-    fn score<'a>(&'a self, pod: &'a PodInfo, _: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
+    fn score<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
         let asked = pod.requested();
+        if let Some(listed) = &snapshot.profile(pod).balanced_resources {
+            let listed = listed.iter().filter(|name| name.matters_to(asked));
+            let amounts: Vec<_> = listed.map(|name| (name, name.amount(asked))).collect();
+            if amounts.iter().all(|(_, amount)| *amount == 0) {
+                return PreScore::Skip;
+            }
+            let balance = move |node: &NodeInfo| {
+                let without = amounts.iter().map(|(name, _)| (*name, 0));
+                improvement(
+                    deviation_of(node, without),
+                    deviation_of(node, amounts.iter().copied()),
+                )
+            };
+            return PreScore::Each(Box::new(balance), Normalize::None);
+        }
         if asked.milli_cpu == 0 && asked.memory == 0 {
             return PreScore::Skip;
         }
@@ -29,6 +45,10 @@ fn balance(pod: &PodInfo, node: &NodeInfo) -> i64 {
     let asked = pod.requested();
     let with = deviation(node, asked.milli_cpu, asked.memory);
     let without = deviation(node, 0, 0);
+    improvement(without, with)
+}
+
+fn improvement(without: i64, with: i64) -> i64 {
     let half = WHOLE / 2;
     let score = half + (without - with);
     (score * SCORE_MAX / WHOLE).clamp(0, SCORE_MAX)
@@ -43,6 +63,17 @@ fn deviation(node: &NodeInfo, cpu: i64, memory: i64) -> i64 {
         (Some(cpu), Some(memory)) => (cpu - memory).abs() / 2,
         _ => 0,
     }
+}
+
+/// Standard deviation of the used fractions of any resources, with these amounts added.
+fn deviation_of<'a>(node: &NodeInfo, added: impl Iterator<Item = (&'a ResourceName, i64)>) -> i64 {
+    let fractions = added.filter_map(|(name, amount)| {
+        let used = name.amount(&node.requested).saturating_add(amount);
+        fraction(used, name.amount(&node.summary.allocatable))
+    });
+    let (count, sum, squares) =
+        fractions.fold((0, 0, 0), |(count, sum, squares), x| (count + 1, sum + x, squares + x * x));
+    if count == 0 { 0 } else { (squares / count - (sum / count).pow(2)).max(0).isqrt() }
 }
 
 /// The used fraction, if anything is offered.

@@ -1,12 +1,13 @@
 //! NodeResourcesFit: a node needs enough free resources. Among feasible nodes, those with the most
-//! free resources are preferred (LeastAllocated).
+//! free resources are preferred (LeastAllocated), unless the profile has another strategy.
 
 use super::{FilterPlugin, Normalize, Plugin, PreFilter, PreScore, SCORE_MAX, ScorePlugin};
 use crate::{
     filter_status::{FilterStatus, Reason},
     node::NodeInfo,
     pod::PodInfo,
-    resources::Resources,
+    profile::{Scoring, Strategy},
+    resources::{ResourceName, Resources},
     snapshot::Snapshot,
 };
 
@@ -22,8 +23,12 @@ impl FilterPlugin for NodeResourcesFit {
     fn filter<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot) -> PreFilter<'a> {
         // Devices of DRA drivers are left to DynamicResources.
         let has_class = |name: &str| snapshot.devices().class_of_resource(name).is_some();
+        let ignored = &snapshot.profile(pod).ignored_resources;
+        let is_exempt = move |name: &str, offered: i64| {
+            ignored.contains(name) || (offered == 0 && has_class(name))
+        };
         PreFilter::Check(Box::new(move |node| {
-            fits(pod.requested(), &node.summary.allocatable, &node.requested, &has_class)
+            fits(pod.requested(), &node.summary.allocatable, &node.requested, &is_exempt)
         }))
     }
 }
@@ -34,7 +39,7 @@ fn fits(
     requested: &Resources,
     allocatable: &Resources,
     used: &Resources,
-    has_class: &dyn Fn(&str) -> bool,
+    is_exempt: &dyn Fn(&str, i64) -> bool,
 ) -> FilterStatus {
     let mut reasons = Vec::new();
     let mut unresolvable = false;
@@ -60,7 +65,7 @@ fn fits(
         &|| Reason::new("Insufficient ephemeral-storage"),
     );
     for (name, amount) in &requested.scalars {
-        if allocatable.scalar(name) == 0 && has_class(name) {
+        if is_exempt(name, allocatable.scalar(name)) {
             continue;
         }
         require(*amount, allocatable.scalar(name), used.scalar(name), &|| {
@@ -75,7 +80,13 @@ fn fits(
 }
 
 impl ScorePlugin for NodeResourcesFit {
-    fn score<'a>(&'a self, pod: &'a PodInfo, _: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
+    fn score<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot, _: &[usize]) -> PreScore<'a> {
+        if let Some(scoring) = &snapshot.profile(pod).scoring {
+            return PreScore::Each(
+                Box::new(move |node| by_strategy(scoring, pod, node)),
+                Normalize::None,
+            );
+        }
         PreScore::Each(Box::new(move |node| least_allocated(pod, node)), Normalize::None)
     }
 }
@@ -95,4 +106,48 @@ fn least_allocated(pod: &PodInfo, node: &NodeInfo) -> i64 {
         (sum + left, kinds + 1)
     });
     if kinds == 0 { 0 } else { sum / kinds }
+}
+
+/// The weighted mean of the scores of the resources that the node has.
+fn by_strategy(scoring: &Scoring, pod: &PodInfo, node: &NodeInfo) -> i64 {
+    let (mut sum, mut weights) = (0, 0);
+    for (name, weight) in &scoring.resources {
+        let offered = name.amount(&node.summary.allocatable);
+        if offered <= 0 || !name.matters_to(pod.requested()) {
+            continue;
+        }
+        let (present, new) = match name {
+            ResourceName::Cpu => {
+                (node.non_zero_requested.milli_cpu, pod.requests.non_zero.milli_cpu)
+            }
+            ResourceName::Memory => (node.non_zero_requested.memory, pod.requests.non_zero.memory),
+            _ => (name.amount(&node.requested), name.amount(pod.requested())),
+        };
+        let used = present.saturating_add(new).clamp(0, offered);
+        let percent = |part: i64| part.saturating_mul(SCORE_MAX) / offered;
+        let score = match &scoring.strategy {
+            Strategy::LeastAllocated => percent(offered - used),
+            Strategy::MostAllocated => percent(used),
+            Strategy::RequestedToCapacityRatio(shape) => match interpolate(shape, percent(used)) {
+                // kube-scheduler leaves these out of the mean, and rounds only for this strategy.
+                0 => continue,
+                score => score,
+            },
+        };
+        sum += score * weight;
+        weights += weight;
+    }
+    if matches!(scoring.strategy, Strategy::RequestedToCapacityRatio(_)) {
+        sum += weights / 2;
+    }
+    sum / weights.max(1)
+}
+
+/// The value of the line through the points, which is level before and after them.
+fn interpolate(shape: &[(i64, i64)], utilization: i64) -> i64 {
+    let (before, after) = shape.split_at(shape.partition_point(|(x, _)| *x < utilization));
+    match (before.last(), after.first()) {
+        (Some((x0, y0)), Some((x1, y1))) => y0 + (y1 - y0) * (utilization - x0) / (x1 - x0),
+        (last, first) => last.or(first).map_or(0, |(_, score)| *score),
+    }
 }

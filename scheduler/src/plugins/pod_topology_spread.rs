@@ -1,9 +1,11 @@
 //! PodTopologySpread: spreads pods over topology domains, as a requirement or a preference. Pods of
-//! a controller without constraints are spread over hosts and zones by default.
+//! a controller without constraints are spread over hosts and zones by default, or as the profile lists.
+
+use std::sync::LazyLock;
 
 use super::{
-    FilterPlugin, Normalize, Plugin, PreFilter, PreScore, ScorePlugin, node_affinity::selects,
-    taint_toleration::untolerated,
+    FilterPlugin, Normalize, Plugin, PreFilter, PreScore, ScorePlugin, UNRANKED,
+    node_affinity::selects, taint_toleration::untolerated,
 };
 use crate::{
     filter_status::{FilterStatus, Reason},
@@ -35,7 +37,8 @@ struct Counted<'a> {
 
 impl FilterPlugin for PodTopologySpread {
     fn filter<'a>(&'a self, pod: &'a PodInfo, snapshot: &'a Snapshot) -> PreFilter<'a> {
-        let required: Vec<&SpreadConstraint> = pod.spread.iter().filter(|c| c.required).collect();
+        let all = snapshot.profile(pod).spread(pod);
+        let required: Vec<&SpreadConstraint> = all.iter().filter(|c| c.required).collect();
         if required.is_empty() {
             return PreFilter::Skip;
         }
@@ -65,11 +68,27 @@ impl FilterPlugin for PodTopologySpread {
         other: &PodInfo,
         snapshot: &Snapshot,
     ) -> bool {
-        pod.spread.iter().any(|c| other.matches_labels(&c.query, snapshot.namespaces()))
+        snapshot.profile(pod).spread(pod).iter().any(|c| match &c.query {
+            Some(query) => other.matches_labels(query, snapshot.namespaces()),
+            None => other.owner == pod.owner,
+        })
     }
 
     fn depends_on_other_nodes(&self) -> bool {
         true
+    }
+}
+
+fn counted_pods<'a>(
+    pod: &PodInfo,
+    snapshot: &'a Snapshot,
+    constraint: &SpreadConstraint,
+) -> &'a BySlot {
+    static NONE: LazyLock<BySlot> = LazyLock::new(BySlot::new);
+    let counts = snapshot.counts();
+    match &constraint.query {
+        Some(query) => counts.for_query(query),
+        None => pod.owner.as_ref().and_then(|owner| counts.for_owner(owner)).unwrap_or(&NONE),
     }
 }
 
@@ -82,7 +101,7 @@ fn count<'a>(
     let topologies: Vec<&Topology> =
         all.iter().map(|c| snapshot.topologies().get(&c.topology_key)).collect();
     let topology = snapshot.topologies().get(&constraint.topology_key);
-    let by_slot = snapshot.counts().for_query(&constraint.query);
+    let by_slot = counted_pods(pod, snapshot, constraint);
     let is_eligible_slot = |slot: usize| {
         topologies.iter().all(|t| t.domain(slot).is_some())
             && is_counted(pod, constraint, snapshot.node(slot))
@@ -103,7 +122,8 @@ fn count<'a>(
     let eligible = || by_domain.iter().zip(&is_eligible).filter(|(_, is)| **is).map(|(n, _)| *n);
     let domains = i64::try_from(eligible().count()).unwrap_or(i64::MAX);
     let lowest = if domains < constraint.min_domains { 0 } else { eligible().min().unwrap_or(0) };
-    let own = i64::from(pod.matches(&constraint.query, snapshot.namespaces()));
+    let own =
+        i64::from(constraint.query.as_ref().is_none_or(|q| pod.matches(q, snapshot.namespaces())));
     Counted { constraint, topology, by_domain, lowest, own }
 }
 
@@ -129,8 +149,10 @@ impl ScorePlugin for PodTopologySpread {
         snapshot: &'a Snapshot,
         feasible: &[usize],
     ) -> PreScore<'a> {
+        let profile = snapshot.profile(pod);
+        let is_system = pod.spreads_by_default() && profile.default_constraints.is_none();
         let preferred: Vec<PreferredConstraint<'a>> = if let Some(owner) =
-            pod.owner.as_ref().filter(|_| pod.spreads_by_default())
+            pod.owner.as_ref().filter(|_| is_system)
         {
             let Some(by_slot) = snapshot.counts().for_owner(owner) else { return PreScore::Skip };
             let zones = snapshot.topologies().get(ZONE);
@@ -143,11 +165,11 @@ impl ScorePlugin for PodTopologySpread {
             };
             vec![hosts, by_topology(zones, by_slot, feasible, DEFAULT_ZONE_SKEW, &|_| true)]
         } else {
-            let wished = pod.spread.iter().filter(|c| !c.required);
+            let wished = profile.spread(pod).iter().filter(|c| !c.required);
             wished
                 .map(|c| {
                     let topology = snapshot.topologies().get(&c.topology_key);
-                    let by_slot = snapshot.counts().for_query(&c.query);
+                    let by_slot = counted_pods(pod, snapshot, c);
                     let counted = |slot| {
                         let node = snapshot.node(slot);
                         node.attributes.is_some() && is_counted(pod, c, node)
@@ -161,7 +183,13 @@ impl ScorePlugin for PodTopologySpread {
         }
         PreScore::Each(
             Box::new(move |node| {
-                preferred.iter().map(|constraint| constraint.cost(node.slot)).sum()
+                let costs = preferred.iter().map(|constraint| constraint.cost(node.slot));
+                // The system's constraints also have to spread over hosts without a zone.
+                if is_system {
+                    costs.flatten().sum()
+                } else {
+                    costs.sum::<Option<i64>>().unwrap_or(UNRANKED)
+                }
             }),
             Normalize::LowestIsBest,
         )
@@ -205,17 +233,14 @@ impl PreferredConstraint<'_> {
         clippy::cast_possible_truncation,
         reason = "pod counts are far below 2^52"
     )]
-    fn cost(&self, slot: usize) -> i64 {
+    fn cost(&self, slot: usize) -> Option<i64> {
         let pods = match self.topology {
             None => {
                 let pods = self.by_slot.and_then(|by_slot| by_slot.get(&slot));
                 i64::from(pods.copied().unwrap_or_default())
             }
-            Some(topology) => match topology.domain(slot) {
-                Some(domain) => self.by_domain[domain],
-                None => return 0,
-            },
+            Some(topology) => self.by_domain[topology.domain(slot)?],
         };
-        (pods as f64 * self.weight).round() as i64 + (self.max_skew - 1)
+        Some((pods as f64 * self.weight).round() as i64 + (self.max_skew - 1))
     }
 }

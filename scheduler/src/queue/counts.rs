@@ -1,6 +1,9 @@
 //! What the queue counts for metrics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The number of pods in each part, for `scheduler_pending_pods`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,8 +20,8 @@ pub struct Pending {
 pub struct Counts {
     /// Pods that have entered a part since they were last taken, by part and event.
     pub incoming: BTreeMap<(&'static str, &'static str), u64>,
-    /// Unschedulable pods by the plugins that rejected them. A plugin stays, with 0.
-    pub rejected: BTreeMap<&'static str, usize>,
+    /// Unschedulable pods by profile and the plugins that rejected them. A plugin stays, with 0.
+    pub rejected: BTreeMap<Arc<str>, BTreeMap<&'static str, usize>>,
 }
 
 impl Counts {
@@ -26,15 +29,17 @@ impl Counts {
         *self.incoming.entry((part, event)).or_default() += 1;
     }
 
-    pub(super) fn reject(&mut self, plugins: &BTreeSet<&'static str>) {
+    pub(super) fn reject(&mut self, profile: &Arc<str>, plugins: &BTreeSet<&'static str>) {
+        let rejected = self.rejected.entry(profile.clone()).or_default();
         for plugin in plugins {
-            *self.rejected.entry(plugin).or_default() += 1;
+            *rejected.entry(plugin).or_default() += 1;
         }
     }
 
-    pub(super) fn release(&mut self, plugins: &BTreeSet<&'static str>) {
+    pub(super) fn release(&mut self, profile: &Arc<str>, plugins: &BTreeSet<&'static str>) {
+        let rejected = self.rejected.entry(profile.clone()).or_default();
         for plugin in plugins {
-            self.rejected.entry(plugin).and_modify(|pods| *pods -= 1);
+            rejected.entry(plugin).and_modify(|pods| *pods -= 1);
         }
     }
 }

@@ -261,9 +261,15 @@ fn movements_and_rejections_are_counted() {
     queue.update(pod.clone(), now);
     queue.pop(now);
     queue.mark_unschedulable(&pod.key, ["NodePorts", "TaintToleration"].into(), now);
-    assert_eq!(queue.counts().rejected, [("NodePorts", 1), ("TaintToleration", 1)].into());
+    assert_eq!(
+        queue.counts().rejected["default-scheduler"],
+        [("NodePorts", 1), ("TaintToleration", 1)].into()
+    );
     queue.requeue_pod(&pod.key, now);
-    assert_eq!(queue.counts().rejected, [("NodePorts", 0), ("TaintToleration", 0)].into());
+    assert_eq!(
+        queue.counts().rejected["default-scheduler"],
+        [("NodePorts", 0), ("TaintToleration", 0)].into()
+    );
     let entered = [
         ("active", "UnscheduledPodAdd"),
         ("unschedulable", "ScheduleAttemptFailure"),

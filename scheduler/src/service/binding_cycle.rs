@@ -113,8 +113,8 @@ impl Scheduler {
                 self.queue.remove(&pod.key);
                 let message = format!("Successfully assigned {} to {node}", pod.key);
                 let regarding = reporter::regarding(&pod);
-                leader.events.record(regarding, EventType::Normal, "Scheduled", &message);
-                metrics::attempt(Outcome::Scheduled, &self.options.profile, began.elapsed());
+                leader.events.of(&pod).record(regarding, EventType::Normal, "Scheduled", &message);
+                metrics::attempt(Outcome::Scheduled, &pod.scheduler_name, began.elapsed());
                 metrics::scheduled(attempt.attempts, now.saturating_sub(attempt.since));
             }
             BindingOutcome::PodGone => {
@@ -127,7 +127,7 @@ impl Scheduler {
                 self.unreserve_devices(leader, &pod);
                 self.queue.mark_failed(&pod.key, now);
                 leader.reporter.failed(&pod, problem);
-                metrics::attempt(Outcome::Error, &self.options.profile, began.elapsed());
+                metrics::attempt(Outcome::Error, &pod.scheduler_name, began.elapsed());
             }
         }
     }

@@ -103,7 +103,7 @@ impl Scheduler {
                 let message = format!("waiting for binding conditions for device on node {node}");
                 let reason = "BindingConditionsPending";
                 let regarding = reporter::regarding(&pod);
-                leader.events.record(regarding, EventType::Normal, reason, &message);
+                leader.events.of(&pod).record(regarding, EventType::Normal, reason, &message);
                 let until = self.now() + DEVICES_TIMEOUT;
                 self.device_waits.add(placement, awaited, until);
             }
@@ -122,7 +122,11 @@ impl Scheduler {
     }
 
     fn fail_devices(&mut self, leader: &LeaderContext, placement: Placement, problem: &str) {
-        metrics::pre_bind("Error", &self.options.profile, placement.began.elapsed());
+        metrics::pre_bind(
+            "Error",
+            &placement.attempt.pod.scheduler_name,
+            placement.began.elapsed(),
+        );
         let message = format!("running PreBind plugin \"DynamicResources\": {problem}");
         self.handle_binding_result(leader, placement, BindingOutcome::Failed(message));
     }

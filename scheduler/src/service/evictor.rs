@@ -28,7 +28,7 @@ pub(super) fn start(
     for victim in &victims {
         let message = format!("Preempted by pod {} on node {node}", pod.uid);
         let regarding = reporter::regarding(victim);
-        leader.events.record(regarding, EventType::Normal, "Preempted", &message);
+        leader.events.of(pod).record(regarding, EventType::Normal, "Preempted", &message);
     }
     let pod = pod.clone();
     let (client, over) = (leader.term.client.clone(), leader.term.over.clone());
@@ -44,11 +44,12 @@ pub(super) fn start(
 
 async fn evict(client: &Client, pod: &PodInfo, victim: Arc<PodInfo>) {
     let key = object_key(&victim.key);
+    let profile = &pod.scheduler_name;
     let condition = json!({
         "type": "DisruptionTarget",
         "status": "True",
         "reason": "PreemptionByScheduler",
-        "message": "default-scheduler: preempting to accommodate a higher priority pod",
+        "message": format!("{profile}: preempting to accommodate a higher priority pod"),
         "lastTransitionTime": reporter::now(),
     });
     let body = json!({

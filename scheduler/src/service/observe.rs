@@ -51,7 +51,7 @@ impl Scheduler {
         if !self.cache.is_assumed(&key, &pod.uid) && !self.cache.is_nominated(&pod) {
             self.cache.remove_pod(&key);
         }
-        if pod.deleting || *pod.scheduler_name != *self.options.profile {
+        if pod.deleting || self.cache.snapshot.profiles.of(&pod).is_none() {
             self.queue.remove(&key);
             return self.cache.remove_pod(&key);
         }

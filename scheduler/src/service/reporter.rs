@@ -12,12 +12,12 @@ use kontiki_base::{
     errors::error_chain,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::{Client, EventRecorder, EventType, Patch, Regarding};
+use kontiki_client::{Client, EventType, Patch, Regarding};
 use kontiki_json::{Value, json};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::binder::object_key;
+use super::{binder::object_key, events::Events};
 use crate::pod::{PodInfo, PodKey};
 
 const WRITES_MAX: usize = 16;
@@ -47,7 +47,7 @@ struct PendingReports {
 /// Reports during one leadership term.
 pub(super) struct Reporter {
     waiting: Arc<PendingReports>,
-    events: EventRecorder,
+    events: Events,
 }
 
 /// The reference to a pod for events.
@@ -65,7 +65,7 @@ impl Reporter {
     /// Starts a reporter that ends with the term.
     pub(super) fn start(
         client: Client,
-        events: EventRecorder,
+        events: Events,
         over: CancellationToken,
         tasks: &Tasks,
     ) -> Reporter {
@@ -101,7 +101,12 @@ impl Reporter {
         message: String,
         nomination: Nomination,
     ) {
-        self.events.record(regarding(pod), EventType::Warning, "FailedScheduling", &message);
+        self.events.of(pod).record(
+            regarding(pod),
+            EventType::Warning,
+            "FailedScheduling",
+            &message,
+        );
         let is_reported = pod.unschedulable_message.as_deref() == Some(&message);
         let nomination_is_unchanged = match &nomination {
             Nomination::Keep => true,

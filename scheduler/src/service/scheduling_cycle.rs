@@ -48,11 +48,7 @@ impl Scheduler {
     /// Runs one cycle and, if the pod is unschedulable, plans a preemption.
     fn decide(&mut self, attempt: &Attempt) -> Result<usize, Box<SchedulingFailure>> {
         let began = Instant::now();
-        let input = CycleInput {
-            percentage_of_nodes_to_score: self.options.percentage_of_nodes_to_score,
-            start: self.start,
-            tie_break: rand::random(),
-        };
+        let input = CycleInput { start: self.start, tie_break: rand::random() };
         let pod = &attempt.pod;
         let (evaluated, nodes, decision) = self.cache.with_visible_nominations(pod, |snapshot| {
             snapshot.prepare(pod);
@@ -82,7 +78,7 @@ impl Scheduler {
         if let Some(problem) = error.failure {
             self.queue.mark_failed(&pod.key, now);
             leader.reporter.failed(pod, problem);
-            return metrics::attempt(Outcome::Error, &self.options.profile, began.elapsed());
+            return metrics::attempt(Outcome::Error, &pod.scheduler_name, began.elapsed());
         }
         let claims = match &misplaced {
             Some(_) => "deallocation of ResourceClaim completed",
@@ -112,6 +108,6 @@ impl Scheduler {
         };
         leader.reporter.unschedulable(pod, error.to_string(), nomination);
         self.queue.mark_unschedulable(&pod.key, error.rejected_by, now);
-        metrics::attempt(Outcome::Unschedulable, &self.options.profile, began.elapsed());
+        metrics::attempt(Outcome::Unschedulable, &pod.scheduler_name, began.elapsed());
     }
 }

@@ -6,6 +6,7 @@ mod volumes;
 
 use fake_api::{TestApi, pod_path};
 use kontiki_base::{Fence, tasks::TaskKind};
+use kontiki_json::json;
 use tokio::sync::watch;
 
 use super::*;
@@ -140,5 +141,28 @@ async fn nodes_are_never_overcommitted() {
     assert!(message.starts_with("0/10 nodes are available: 10 Insufficient cpu."), "{message}");
     api.wait("100 bindings", |_| (api.bindings().len() >= 100).then_some(())).await;
     assert_eq!(api.bindings().len(), 100);
+    running.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn pods_get_the_profile_that_they_name() {
+    let api = TestApi::new();
+    api.add_node("small", "2");
+    api.add_node("large", "16");
+    for name in ["foreign", "packer", "default-scheduler"] {
+        let container = json!({"name": "c", "resources": {"requests": {"cpu": "1"}}});
+        let spec = json!({"schedulerName": name, "containers": [container]});
+        let metadata = json!({"name": name, "namespace": "default", "uid": name});
+        api.put(&pod_path(name), json!({"metadata": metadata, "spec": spec}));
+    }
+    let config = Config::parse(crate::config::tests::manual_example()).unwrap();
+    let running = start_with(Options { config, ..Options::default() }, &api, Some(FIRST));
+    assert_eq!(api.node_of("packer").await, "small");
+    assert_eq!(api.node_of("default-scheduler").await, "large");
+    let event = api.wait("the event", |api| {
+        api.list("events").into_iter().find(|event| event["involvedObject"]["name"] == "packer")
+    });
+    assert_eq!(event.await["source"]["component"], "packer");
+    assert_eq!(api.bindings().len(), 2);
     running.tasks.stop().await;
 }

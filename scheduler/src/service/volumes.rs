@@ -70,7 +70,11 @@ impl Scheduler {
         for (placement, result) in self.volume_waits.take_finished(&self.cache.snapshot, now) {
             match result {
                 Ok(()) => {
-                    metrics::pre_bind("Success", &self.options.profile, placement.began.elapsed());
+                    metrics::pre_bind(
+                        "Success",
+                        &placement.attempt.pod.scheduler_name,
+                        placement.began.elapsed(),
+                    );
                     metrics::volumes_bound(placement.began.elapsed());
                     self.bind_devices(leader, placement, None);
                 }
@@ -82,7 +86,11 @@ impl Scheduler {
     }
 
     fn fail_volumes(&mut self, leader: &LeaderContext, placement: Placement, problem: &str) {
-        metrics::pre_bind("Error", &self.options.profile, placement.began.elapsed());
+        metrics::pre_bind(
+            "Error",
+            &placement.attempt.pod.scheduler_name,
+            placement.began.elapsed(),
+        );
         metrics::volume_binding_failed();
         let message = format!("running PreBind plugin \"VolumeBinding\": {problem}");
         self.handle_binding_result(leader, placement, BindingOutcome::Failed(message));

@@ -12,7 +12,7 @@ use kontiki_command::{
 };
 use kontiki_json::{Value, json};
 use kontiki_routes::paths::PLACEMENT_PATH;
-use kontiki_scheduler::{pod::DEFAULT_SCHEDULER, simulation::Simulation};
+use kontiki_scheduler::simulation::Simulation;
 
 use super::{
     dry_run,
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     denial::Denial,
-    placement::{Placement, Request, Workload},
+    placement::{Placement, Request, Workload, other_scheduler},
 };
 
 /// `entries` are those of the planned objects. What cannot be found out becomes a note.
@@ -48,10 +48,7 @@ pub(super) async fn add(
             asking.push(entry);
         }
     }
-    if asking.is_empty() {
-        return;
-    }
-    let placements = match cluster.place(&request).await {
+    let placements = match cluster.place_own(&mut request, &mut asking).await {
         Ok(placements) => placements,
         Err(error) => {
             let note = format!("not known where its pods would run: {error}");
@@ -75,7 +72,7 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Replaces the workload's pod and claims by the results of admission. Returns whether the
+    /// Replaces the workload's pod and claims by the results of admission. Returns whether a
     /// scheduler would get the pods.
     async fn admit(&self, workload: &mut Workload, entry: &mut Entry) -> bool {
         // An object of the kind Pod has been admitted already.
@@ -112,11 +109,32 @@ impl Cluster<'_> {
                 .notes
                 .push(format!("its pods wait for the scheduling gates {}", gates.join(", ")));
         }
-        let scheduler = spec["schedulerName"].as_str().unwrap_or(DEFAULT_SCHEDULER);
-        if scheduler != DEFAULT_SCHEDULER {
-            entry.notes.push(format!("its pods are placed by another scheduler, {scheduler}"));
+        true
+    }
+
+    /// Places the workloads of the built-in scheduler, and removes the others with their entries.
+    async fn place_own(
+        &self,
+        request: &mut Request,
+        entries: &mut Vec<&mut Entry>,
+    ) -> anyhow::Result<Vec<Placement>> {
+        while !entries.is_empty() {
+            let asked = entries.len();
+            let mut placements = self.place(request).await?;
+            for (index, placement) in placements.iter_mut().take(asked).enumerate().rev() {
+                let pod = &request.workloads[index].pod;
+                if let Some(scheduler) = other_scheduler(pod, placement.has_profile.take()) {
+                    let note = format!("its pods are placed by another scheduler, {scheduler}");
+                    entries.remove(index).notes.push(note);
+                    request.workloads.remove(index);
+                }
+            }
+            // Otherwise ask again: a server of an earlier release has given room to the others.
+            if entries.len() == asked {
+                return Ok(placements);
+            }
         }
-        scheduler == DEFAULT_SCHEDULER
+        Ok(Vec::new())
     }
 
     async fn create(&self, object: &Value) -> Result<Value, Error> {

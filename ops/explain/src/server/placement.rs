@@ -14,7 +14,7 @@ use kontiki_json::{Value, json};
 use kontiki_routes::{
     Handler, HandlerResult, Route, decode, forbidden, json, paths::PLACEMENT_PATH,
 };
-use kontiki_scheduler::simulation::Simulation;
+use kontiki_scheduler::{profile::Profiles, simulation::Simulation};
 use tokio::sync::Semaphore;
 
 use super::{client_of, get, object_path, status, workloads::Simulator};
@@ -42,6 +42,7 @@ const VICTIMS_MAX: usize = 20;
 pub(super) struct Endpoint {
     api: ApiServer,
     scheduler: Client,
+    profiles: Profiles,
     /// There is one copy of the cluster at a time. Other requests wait, up to their deadline.
     simulation_slot: Arc<Semaphore>,
 }
@@ -63,8 +64,8 @@ impl Handler for Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn new(api: ApiServer, scheduler: Client) -> Endpoint {
-        Endpoint { api, scheduler, simulation_slot: Arc::new(Semaphore::new(1)) }
+    pub(super) fn new(api: ApiServer, scheduler: Client, profiles: Profiles) -> Endpoint {
+        Endpoint { api, scheduler, profiles, simulation_slot: Arc::new(Semaphore::new(1)) }
     }
 
     async fn place_workloads(
@@ -109,7 +110,8 @@ impl Endpoint {
         work: impl FnOnce(&mut Simulator) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         let simulation_slot = self.simulation_slot.clone().acquire_owned().await;
-        let simulation = Box::pin(Simulation::load(&self.scheduler)).await.map_err(status)?;
+        let mut simulation = Box::pin(Simulation::load(&self.scheduler)).await.map_err(status)?;
+        simulation.set_profiles(self.profiles.clone());
         // The thread keeps the simulation_slot, also if the client has left.
         let thread = tokio::task::spawn_blocking(move || {
             let _turn = simulation_slot;

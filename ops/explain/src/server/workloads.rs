@@ -13,7 +13,7 @@ use kontiki_command::render::count;
 use kontiki_json::{Value, json};
 use kontiki_scheduler::{
     node::NodeInfo,
-    pod::PodInfo,
+    pod::{PodInfo, REPLICATING_KINDS},
     resources::Resources,
     simulation::{Decision, Simulation},
 };
@@ -56,13 +56,20 @@ impl Simulator {
 
     /// Schedules a pod that exists.
     pub(super) fn place_pod(&mut self, pod: &Value) -> Result<Placement, Status> {
-        let mut placement = Placement { rejections: Some(Vec::new()), ..Placement::default() };
-        self.schedule(&read(pod)?, &mut placement);
+        let pod = read(pod)?;
+        let mut placement = self.empty_placement(&pod);
+        if self.simulation.has_profile(&pod) {
+            self.schedule(&pod, &mut placement);
+        }
         Ok(placement)
     }
 
     /// Replaces, adds and deletes the pods of a workload.
     pub(super) fn place(&mut self, workload: &Workload) -> Result<Placement, Status> {
+        let placement = self.empty_placement(&read(&workload.pod)?);
+        if placement.has_profile == Some(false) {
+            return Ok(placement);
+        }
         let mut old = Vec::new();
         if let Some(selector) = &workload.selector {
             let selector = Selector::parse(selector)
@@ -72,7 +79,7 @@ impl Simulator {
         let running = old.len();
         let mut run = Run {
             sibling: old.last().filter(|_| workload.rollout.is_none()).cloned(),
-            placement: Placement { rejections: Some(Vec::new()), ..Placement::default() },
+            placement,
             simulator: self,
             workload,
         };
@@ -85,6 +92,11 @@ impl Simulator {
             Replicas::PerNode => run.per_node(old)?,
         }
         Ok(Placement { kept: running - run.placement.deleted, ..run.placement })
+    }
+
+    fn empty_placement(&self, pod: &PodInfo) -> Placement {
+        let has_profile = Some(self.simulation.has_profile(pod));
+        Placement { has_profile, rejections: Some(Vec::new()), ..Placement::default() }
     }
 
     fn is_exhausted(&self) -> bool {
@@ -268,6 +280,7 @@ impl Run<'_> {
         let owner =
             self.sibling.as_ref().map_or_else(|| Some(new_owner()), |pod| pod.owner.clone());
         pod.owner = owner.filter(|_| kind != "Pod");
+        pod.is_replica = kind == "Deployment" || REPLICATING_KINDS.contains(&kind.as_str());
         Ok(pod)
     }
 }

@@ -3,7 +3,6 @@
 use kontiki_api::meta;
 use kontiki_command::object::{condition, is_true, items, text};
 use kontiki_json::Value;
-use kontiki_scheduler::pod::DEFAULT_SCHEDULER;
 
 use super::{
     claim, container,
@@ -11,6 +10,7 @@ use super::{
     node,
     report::{Cause, Explanation, name, reason_and_message, reference, through},
 };
+use crate::placement::other_scheduler;
 
 /// Kinds of trouble that are explained for the pods of one object.
 const GROUPS_MAX: usize = 4;
@@ -102,8 +102,9 @@ pub(super) fn scheduling_causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
         condition(pod, "PodScheduled").map_or("", |condition| text(&condition["message"]));
     // What follows is about preemption.
     let recorded = recorded.split_once(". ").map_or(recorded, |(filters, _)| filters);
-    let scheduler = spec["schedulerName"].as_str().unwrap_or(DEFAULT_SCHEDULER);
-    if scheduler != DEFAULT_SCHEDULER {
+    let placement = facts.placement(pod);
+    let has_profile = placement.as_ref().and_then(|placement| placement.has_profile);
+    if let Some(scheduler) = other_scheduler(pod, has_profile) {
         let message = format!("its scheduler {scheduler} has not bound it");
         let remedy = "check that this scheduler runs, or remove spec.schedulerName";
         return vec![Cause::new(message, remedy).with([recorded])];
@@ -112,7 +113,7 @@ pub(super) fn scheduling_causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
         let message = format!("it waits for the pods that it has preempted on node {node}");
         return vec![Cause::new(message, "wait for the end of their grace period")];
     }
-    let cause = match facts.placement(pod) {
+    let cause = match placement {
         Some(now) if now.unschedulable > 0 => {
             unschedulable(&now.message).with(now.rejection_lines())
         }

@@ -1,5 +1,8 @@
 use super::*;
-use crate::{placement::Rollout, yaml};
+use crate::{
+    placement::{Rollout, other_scheduler},
+    yaml,
+};
 
 /// Nodes `a` and `b` with two CPUs each, and pods with one CPU as `NAME@NODE`.
 fn cluster(pods: &[&str]) -> Simulator {
@@ -112,4 +115,30 @@ fn pods_beyond_the_limit_are_counted_and_not_scheduled() {
     cluster.pods = PODS_MAX - 1;
     let placement = cluster.place(&workload(Replicas::Count(2_000_000_000), None, "")).unwrap();
     assert_eq!((placement.scheduled(), placement.skipped), (1, 1_999_999_999));
+}
+
+#[test]
+fn workloads_are_placed_by_their_profile() {
+    let config = "
+apiVersion: kubescheduler.config.k8s.io/v1
+kind: KubeSchedulerConfiguration
+profiles:
+- schedulerName: only-b
+  pluginConfig:
+  - name: NodeAffinity
+    args: {addedAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
+      {matchExpressions: [{key: id, operator: In, values: [b]}]}]}}}
+";
+    for (replicas, spec, other, expected) in [
+        (Replicas::Count(2), "schedulerName: only-b", None, "new [bb], unschedulable 0"),
+        (Replicas::PerNode, "schedulerName: only-b", None, "new [b], unschedulable 1"),
+        (Replicas::Count(2), "", Some("default-scheduler"), "new [], unschedulable 0"),
+    ] {
+        let mut simulator = cluster(&[]);
+        let profiles = kontiki_scheduler::Config::parse(config).unwrap().profiles;
+        simulator.simulation.set_profiles(profiles);
+        let placement = simulator.place(&workload(replicas, None, spec)).unwrap();
+        assert_eq!(summary(&placement), format!("kept 0, deleted 0, {expected}"));
+        assert_eq!(other_scheduler(&pod(spec), placement.has_profile), other);
+    }
 }
