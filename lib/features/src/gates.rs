@@ -1,0 +1,58 @@
+//! Feature gates. `gates.tsv` has those of Kubernetes, each with Kontiki's value and Kubernetes' default.
+
+use crate::{Refusal, State, check};
+
+/// One refusal for each item of `A=true,B=false` that differs from Kontiki's behaviour.
+pub fn check_feature_gates(list: &str) -> Vec<Refusal> {
+    // `kube` is the component that gates belong to unless they name another.
+    check(list, None, |name| match name.strip_prefix("kube:").unwrap_or(name) {
+        "AllAlpha" => Some(State::Off),
+        "AllBeta" => Some(State::Mixed),
+        name => {
+            let (_, values) = rows().find(|(gate, _)| *gate == name)?;
+            Some(if values.starts_with("true") { State::On } else { State::Off })
+        }
+    })
+}
+
+fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {
+    include_str!("gates.tsv").lines().skip(1).filter_map(|line| line.split_once('\t'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Reason::*;
+
+    #[test]
+    fn only_the_present_behaviour_is_accepted() {
+        let same =
+            "SidecarContainers=true, kube:WatchList = 1,,AllAlpha=false,ComponentFlagz=False";
+        assert_eq!(check_feature_gates(same), []);
+        let refused = [
+            ("SidecarContainers=false", CannotDisable),
+            ("HPAScaleToZero=true", CannotEnable),
+            ("ComponentFlagz=true", CannotEnable),
+            ("AllBeta=true", CannotEnable),
+            ("AllBeta=false", CannotDisable),
+            ("Sidecars=false", Unknown),
+            ("WatchList", Malformed),
+            ("WatchList=yes", Malformed),
+        ];
+        assert_eq!(
+            check_feature_gates(&refused.map(|(item, _)| item).join(",")),
+            refused.map(|(item, reason)| Refusal { item: item.to_owned(), reason })
+        );
+    }
+
+    #[test]
+    fn manual_lists_the_gates_that_differ_from_kubernetes() {
+        let manual = include_str!("../../../docs/operations/feature-gates.md");
+        let missing = manual.split("\n## ").find(|part| part.starts_with("Missing")).unwrap();
+        assert!(rows().is_sorted_by(|a, b| a.0 < b.0));
+        for (gate, values) in rows() {
+            let differs = !matches!(values, "true\ttrue" | "false\tfalse");
+            assert_eq!(missing.contains(&format!("`{gate}`")), differs, "{gate}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Checks `--feature-gates` and `--runtime-config`.
+//!
+//! Nothing can be switched. An item that describes what Kontiki does anyway is accepted, so that
+//! settings of other clusters can stay; every other item is refused.
+
+mod apis;
+mod gates;
+
+pub use apis::check_runtime_config;
+pub use gates::check_feature_gates;
+
+/// An item that is not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{item}: {reason}")]
+pub struct Refusal {
+    /// As it was given: `NAME=VALUE`.
+    pub item: String,
+    pub reason: Reason,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    #[error("write it as NAME=true or NAME=false")]
+    Malformed,
+    #[error("Kubernetes 1.36 has no such name; correct or remove it")]
+    Unknown,
+    #[error("Kontiki cannot turn this on; remove it")]
+    CannotEnable,
+    #[error("Kontiki cannot turn this off; remove it")]
+    CannotDisable,
+}
+
+/// What Kontiki does about a name.
+#[derive(Clone, Copy)]
+enum State {
+    On,
+    Off,
+    /// The name stands for several, of which only some are on.
+    Mixed,
+}
+
+/// Checks items that are separated by commas. `bare` is the value of a name without one.
+fn check(list: &str, bare: Option<bool>, state: impl Fn(&str) -> Option<State>) -> Vec<Refusal> {
+    let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
+    let refusal = |item: &str| {
+        let (name, value) = item.split_once('=').unwrap_or((item, ""));
+        // The spellings that Kubernetes' programs take.
+        let value = match value.trim() {
+            "true" | "True" | "TRUE" | "t" | "T" | "1" => Some(true),
+            "false" | "False" | "FALSE" | "f" | "F" | "0" => Some(false),
+            "" => bare,
+            _ => None,
+        };
+        let reason = match (state(name.trim()), value) {
+            (Some(State::On), Some(true)) | (Some(State::Off), Some(false)) => return None,
+            (_, None) => Reason::Malformed,
+            (None, _) => Reason::Unknown,
+            (_, Some(true)) => Reason::CannotEnable,
+            (_, Some(false)) => Reason::CannotDisable,
+        };
+        Some(Refusal { item: item.to_owned(), reason })
+    };
+    items.filter_map(refusal).collect()
+}
