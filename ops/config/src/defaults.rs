@@ -46,7 +46,8 @@ fn every_default_parses() {
 fn empty_ranges_and_authorizers_are_the_defaults() {
     let empty = server("cluster-cidr: []\nservice-cidr: []\nauthorization-mode: []");
     let default = server("");
-    assert_eq!((empty.cluster, empty.access), (default.cluster, default.access));
+    assert_eq!(empty.cluster, default.cluster);
+    assert_eq!(format!("{:?}", empty.authorization), format!("{:?}", default.authorization));
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub(crate) const CIS_AUDIT_POLICY: &str = include_str!("profile/cis-audit-policy
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Profile {
+pub(crate) enum Profile {
     Cis,
 }
 

@@ -23,7 +23,8 @@ async fn post(server: &Server, path: &str, object: &Value) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_joins_under_the_profile_and_learns_domain_and_mask() -> Result<()> {
+async fn server_joins_under_the_profile_with_the_mask_and_the_domain_that_kubectl_checks()
+-> Result<()> {
     let flags = ["--profile=cis", "--cluster-domain=k8s.test", "--node-cidr-mask-size=26"];
     let mut one = Server::new("one")?.with(&flags).with(&["--event-ttl=0"]);
     one.start_ready().await?;
