@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
-use kontiki_access::authz::{Attributes, Authorizer};
+use futures::future::BoxFuture;
+use kontiki_access::authz::{Attributes, Authorizer, Decision};
 use kontiki_api::Status;
 use kontiki_raft::types::Revision;
 
@@ -25,7 +25,7 @@ pub struct ClusterReader<'a> {
     pub(crate) converters: &'a Converters,
     /// Objects in the replicated store.
     pub storage: &'a Storage,
-    pub authorizer: &'a ArcSwap<Authorizer>,
+    pub authorizer: &'a Authorizer,
 }
 
 impl ClusterReader<'_> {
@@ -51,7 +51,15 @@ impl ClusterReader<'_> {
     }
 
     /// Whether the access policy allows a request.
-    pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
-        self.authorizer.load().allows(attributes, self.caches)
+    pub async fn allows(&self, attributes: &Attributes<'_>) -> bool {
+        match self.authorizer.allows_locally(attributes, self.caches) {
+            Some(is_allowed) => is_allowed,
+            None => self.authorize(attributes).await.is_allowed(),
+        }
+    }
+
+    /// The same with the reason. It is boxed to keep the futures of its many callers small.
+    pub fn authorize<'a>(&'a self, attributes: &'a Attributes<'_>) -> BoxFuture<'a, Decision> {
+        Box::pin(self.authorizer.decide(attributes, self.caches))
     }
 }

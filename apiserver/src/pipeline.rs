@@ -109,7 +109,8 @@ pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Res
     }
     observe::request(&context, &response, waited);
     let response = fairness::on_response(&state, &mut context, response);
-    let response = audit::on_response(&mut context, response, panicked);
+    let (response, receipt) = audit::on_response(&mut context, response, panicked);
+    receipt.wait().await;
     observe::size(&context, encode_response::on_response(&context, response))
 }
 

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use kontiki_access::{
     audit,
     authn::Authenticator,
-    authz::{Attributes, Authorizer},
+    authz::{Attributes, Authorizer, Decision},
     flowcontrol::FlowControl,
 };
 use kontiki_api::{Catalogue, Status};
@@ -48,7 +47,7 @@ pub struct ServerState {
     pub storage: Arc<Storage>,
     pub caches: Arc<Caches>,
     pub authenticator: Authenticator,
-    pub authorizer: ArcSwap<Authorizer>,
+    pub authorizer: Authorizer,
     /// The audit log, if there is one.
     pub audit: Option<Arc<audit::Log>>,
     /// The admission plugins in use.
@@ -113,9 +112,9 @@ impl ServerState {
         self.reader().get_latest(group, resource, namespace, name).await
     }
 
-    /// See [`ClusterReader::allows`].
-    pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
-        self.reader().allows(attributes)
+    /// See [`ClusterReader::authorize`].
+    pub async fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+        self.reader().authorize(attributes).await
     }
 
     pub fn extension_for(&self, path: &str) -> Option<Arc<dyn DynExtension>> {

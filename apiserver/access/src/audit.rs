@@ -6,11 +6,13 @@
 //! ```
 //!
 //! Every line is an `audit.k8s.io/v1` Event as JSON. It is written before the request proceeds, so
-//! the log contains every request that was answered.
+//! the log contains every request that was answered. A [`webhook`] can get the same events.
 
 mod event;
 mod file;
+mod metrics;
 mod policy;
+pub mod webhook;
 
 use std::{borrow::Cow, collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -18,12 +20,16 @@ use bytes::Bytes;
 use http::request::Parts;
 use jiff::Timestamp;
 use kontiki_api::user::UserInfo;
-use kontiki_base::tls::peer::PeerAddress;
+use kontiki_base::{tasks::Tasks, tls::peer::PeerAddress};
 use kontiki_json::Value;
 
 pub use file::Rotation;
 pub use policy::{Level, Policy, PolicyError, Stage};
 
+use self::{
+    metrics::METRICS,
+    webhook::{Backend, OpenRequest, Receipt},
+};
 use crate::request_info::RequestInfo;
 
 /// The configuration of the audit log.
@@ -31,26 +37,36 @@ use crate::request_info::RequestInfo;
 pub struct Options {
     pub policy: Policy,
     /// The file; `-` is standard output.
-    pub path: PathBuf,
+    pub path: Option<PathBuf>,
     /// When files are rotated and removed.
     pub rotation: Rotation,
+    pub webhook: Option<webhook::Options>,
 }
 
 /// The audit log of one server.
 pub struct Log {
     policy: Policy,
-    file: file::File,
+    file: Option<file::File>,
+    webhook: Option<Backend>,
 }
 
 impl Log {
-    pub fn open(options: Options) -> std::io::Result<Log> {
-        Ok(Log { policy: options.policy, file: file::File::open(options.path, options.rotation)? })
+    pub fn open(options: Options, tasks: &Tasks) -> std::io::Result<Log> {
+        let Options { policy, path, rotation, webhook } = options;
+        let file = path.map(|path| file::File::open(path, rotation)).transpose()?;
+        Ok(Log { policy, file, webhook: webhook.map(|options| Backend::start(options, tasks)) })
     }
 
-    fn write(&self, event: &Value) {
-        if let Err(error) = self.file.write_line(&event.to_string(), Timestamp::now()) {
+    fn write(&self, event: Value) -> Receipt {
+        METRICS.events.inc();
+        let text = event.to_string();
+        if let Some(file) = &self.file
+            && let Err(error) = file.write_line(&text, Timestamp::now())
+        {
+            metrics::lost("log", 1);
             tracing::error!("failed to write the audit log: {error}");
         }
+        self.webhook.as_ref().map(|webhook| webhook.send(event, text)).unwrap_or_default()
     }
 }
 
@@ -74,6 +90,7 @@ pub struct Record {
     log: Arc<Log>,
     config: policy::RequestConfig,
     id: String,
+    open: Option<OpenRequest>,
     /// The authenticated user, before any impersonation.
     user: Arc<UserInfo>,
     /// The request body, if the level includes it.
@@ -85,6 +102,7 @@ impl Record {
     pub fn begin(log: &Arc<Log>, request: &Request<'_>) -> Option<Record> {
         // Components in this process are subject to the policy like all clients.
         let config = log.policy.evaluate(request.user, request.info);
+        METRICS.levels.with_label_values(&[config.level.name()]).inc();
         if config.level == Level::None {
             return None;
         }
@@ -94,7 +112,8 @@ impl Record {
             _ => uuid::Uuid::new_v4().to_string(),
         };
         let user = request.user.clone();
-        Some(Record { log: log.clone(), config, id, user, request_object: None })
+        let open = log.webhook.as_ref().map(Backend::open_request);
+        Some(Record { log: log.clone(), config, id, open, user, request_object: None })
     }
 
     pub fn id(&self) -> &str {
@@ -112,10 +131,18 @@ impl Record {
     }
 
     /// Logs a stage, unless the policy omits it.
-    pub fn log_stage(&self, stage: Stage, request: &Request<'_>, response: Option<&ResponseInfo>) {
-        if !self.config.omits(stage) {
-            self.log.write(&event::build(self, stage, request, response));
+    pub fn log_stage(
+        &self,
+        stage: Stage,
+        request: &Request<'_>,
+        response: Option<&ResponseInfo>,
+    ) -> Receipt {
+        if self.config.omits(stage) {
+            return Receipt::default();
         }
+        let receipt = self.log.write(event::build(self, stage, request, response));
+        // The server's components do not wait for a webhook, which may need them in order to run.
+        if request.in_process { Receipt::default() } else { receipt }
     }
 
     /// Logs `ResponseComplete` of a stream when the returned value is dropped.
@@ -124,7 +151,7 @@ impl Record {
             return None;
         }
         let event = event::build(&self, Stage::ResponseComplete, request, Some(response));
-        Some(End { log: self.log, event })
+        Some(End { log: self.log, event, _open: self.open })
     }
 }
 
@@ -139,12 +166,13 @@ pub struct ResponseInfo {
 pub struct End {
     log: Arc<Log>,
     event: Value,
+    _open: Option<OpenRequest>,
 }
 
 impl Drop for End {
     fn drop(&mut self) {
         self.event["stageTimestamp"] = event::micro_time(Timestamp::now()).into();
-        self.log.write(&self.event);
+        drop(self.log.write(self.event.take()));
     }
 }
 

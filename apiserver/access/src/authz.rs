@@ -1,75 +1,154 @@
-//! Authorization: RBAC and the node authorizer.
+//! Authorization: a chain of the node authorizer, RBAC and webhooks.
 
 pub mod attributes;
 pub mod bootstrap_policy;
+pub mod config;
+mod decision;
+mod mode;
 pub mod node;
 pub mod rbac;
+pub mod selectors;
+pub mod webhook;
 
-use kontiki_api::user::MASTERS;
+use std::sync::{Arc, LazyLock};
 
-pub use attributes::Attributes;
+use arc_swap::ArcSwap;
+use kontiki_api::user::{MASTERS, UserInfo};
+use kontiki_base::tasks::Tasks;
+use kontiki_webhook::reload;
+use parking_lot::RwLock;
 
-use std::str::FromStr;
-
+use self::rbac::Policy;
+pub use self::{
+    attributes::Attributes,
+    decision::{Decision, Verdict},
+    mode::Mode,
+};
 use crate::ObjectReader;
-use rbac::Policy;
 
-/// An authorization mode, with the names of kube-apiserver.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    AlwaysAllow,
-    AlwaysDeny,
-    Rbac,
-    /// Limits nodes to the objects that their pods refer to.
-    Node,
-}
+static RELOADS: LazyLock<reload::Metrics> =
+    LazyLock::new(|| reload::Metrics::register("authorization"));
 
-impl Mode {
-    pub const DEFAULT: [Mode; 2] = [Mode::Node, Mode::Rbac];
-}
-
-impl FromStr for Mode {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Mode, String> {
-        match text {
-            "AlwaysAllow" => Ok(Mode::AlwaysAllow),
-            "AlwaysDeny" => Ok(Mode::AlwaysDeny),
-            "RBAC" => Ok(Mode::Rbac),
-            "Node" => Ok(Mode::Node),
-            _ => Err(format!(
-                "authorization-mode {text:?} is not a valid mode; there are AlwaysAllow, \
-                 AlwaysDeny, Node and RBAC"
-            )),
-        }
-    }
-}
-
-/// All authorizers. Replaced as a whole when RBAC objects change.
-#[derive(Default)]
+/// All authorizers. The first that allows or denies a request decides.
 pub struct Authorizer {
-    /// The modes; one that allows a request is enough.
-    pub modes: Vec<Mode>,
-    pub rbac: Policy,
+    modes: Arc<ArcSwap<Vec<Mode>>>,
+    /// Replaced when RBAC objects change.
+    pub rbac: ArcSwap<Policy>,
+    components: RwLock<Vec<Arc<UserInfo>>>,
 }
 
 impl Authorizer {
-    /// Whether a request is allowed.
-    pub fn allows(&self, attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> bool {
-        attributes.user.in_group(MASTERS)
-            || self.modes.iter().any(|mode| match mode {
-                Mode::AlwaysAllow => true,
-                Mode::AlwaysDeny => false,
-                Mode::Node => node::allows(attributes, objects),
-                Mode::Rbac => self.rbac.allows(attributes),
-            })
+    pub fn new(modes: Vec<Mode>) -> Authorizer {
+        Authorizer {
+            modes: Arc::new(ArcSwap::from_pointee(modes)),
+            rbac: ArcSwap::default(),
+            components: RwLock::default(),
+        }
     }
 
-    /// Why a request is allowed, for the audit log and access reviews; empty if there is no reason
-    /// to report.
-    pub fn reason(&self, attributes: &Attributes<'_>) -> String {
-        let rbac = self.modes.contains(&Mode::Rbac) && !attributes.user.in_group(MASTERS);
-        let reason = rbac.then(|| self.rbac.allowed_by(attributes)).flatten();
-        reason.unwrap_or_default()
+    /// Replaces the chain whenever its file changes.
+    pub fn follow(&self, file: config::File, tasks: &Tasks) {
+        let modes = self.modes.clone();
+        reload::spawn(tasks, file.path, file.text, &RELOADS, move |text| {
+            let modes = modes.clone();
+            let apply = move || {
+                config::parse_change(&text, &modes.load()).map(|next| modes.store(Arc::new(next)))
+            };
+            async { tokio::task::spawn_blocking(apply).await? }
+        });
+    }
+
+    /// The identity of a component of this server. No webhook is asked about what Node or RBAC allow
+    /// it: a webhook may need the scheduler, the controllers and the kubelet in order to run.
+    ///
+    /// It is recognised by its address, so no credential or impersonation can have it.
+    pub fn component(&self, user: UserInfo) -> Arc<UserInfo> {
+        let mut components = self.components.write();
+        components.iter().find(|known| ***known == user).cloned().unwrap_or_else(|| {
+            let user = Arc::new(user);
+            components.push(user.clone());
+            user
+        })
+    }
+
+    pub fn has_webhooks(&self) -> bool {
+        self.modes.load().iter().any(Mode::is_webhook)
+    }
+
+    /// Whether a request is allowed; `None` if that is up to a webhook.
+    pub fn allows_locally(
+        &self,
+        attributes: &Attributes<'_>,
+        objects: &dyn ObjectReader,
+    ) -> Option<bool> {
+        if attributes.user.in_group(MASTERS) {
+            return Some(true);
+        }
+        let modes = self.modes.load();
+        let mut answers = modes.iter().map(|mode| self.ask(mode, attributes, objects));
+        answers.find(|answer| *answer != Some(false)).unwrap_or(Some(false))
+    }
+
+    /// The same with the reason.
+    pub fn decide_locally(
+        &self,
+        attributes: &Attributes<'_>,
+        objects: &dyn ObjectReader,
+    ) -> Option<Decision> {
+        let is_allowed = self.allows_locally(attributes, objects)?;
+        Some(if is_allowed { self.allowed(attributes) } else { Decision::default() })
+    }
+
+    /// Asks the whole chain.
+    pub async fn decide(
+        &self,
+        attributes: &Attributes<'_>,
+        objects: &(dyn ObjectReader + Sync),
+    ) -> Decision {
+        if attributes.user.in_group(MASTERS) {
+            return self.allowed(attributes);
+        }
+        let mut undecided = Decision::default();
+        for mode in self.modes.load_full().iter() {
+            if self.ask(mode, attributes, objects) == Some(true) {
+                return self.allowed(attributes);
+            }
+            if let Mode::Webhook(webhook) = mode {
+                let decision = Box::pin(webhook.decide(attributes)).await;
+                if decision.verdict != Verdict::NoOpinion {
+                    return decision;
+                }
+                undecided.add(decision);
+            }
+        }
+        undecided
+    }
+
+    fn ask(
+        &self,
+        mode: &Mode,
+        attributes: &Attributes<'_>,
+        objects: &dyn ObjectReader,
+    ) -> Option<bool> {
+        match mode {
+            Mode::AlwaysAllow => Some(true),
+            Mode::AlwaysDeny => Some(false),
+            Mode::Node => Some(node::allows(attributes, objects)),
+            Mode::Rbac => Some(self.rbac.load().allows(attributes)),
+            Mode::Webhook(_) => {
+                let is_user =
+                    |component: &Arc<UserInfo>| std::ptr::eq(&**component, attributes.user);
+                let is_component = self.components.read().iter().any(is_user);
+                let allows = |mode| self.ask(mode, attributes, objects) == Some(true);
+                (is_component && (allows(&Mode::Node) || allows(&Mode::Rbac))).then_some(true)
+            }
+        }
+    }
+
+    /// With the binding that allows the request, if one does.
+    fn allowed(&self, attributes: &Attributes<'_>) -> Decision {
+        let rbac = self.modes.load().contains(&Mode::Rbac) && !attributes.user.in_group(MASTERS);
+        let reason = rbac.then(|| self.rbac.load().allowed_by(attributes)).flatten();
+        Decision { verdict: Verdict::Allow, reason: reason.unwrap_or_default(), error: None }
     }
 }

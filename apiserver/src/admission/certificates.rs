@@ -20,39 +20,38 @@ fn is_request(attributes: &Attributes<'_>, operation: Operation, subresource: &s
 }
 
 /// Whether the user has a permission for a signer, or for all signers of its domain.
-fn is_allowed(
+async fn is_allowed(
     cluster: ClusterReader<'_>,
     attributes: &Attributes<'_>,
     verb: &str,
     signer: &str,
 ) -> bool {
-    let has_permission = |name: &str| {
-        cluster.allows(&authz::Attributes {
-            user: &attributes.writer.user,
-            verb,
-            is_resource: true,
-            namespace: "",
-            group: GROUP,
-            resource: "signers",
-            subresource: "",
-            name,
-            label_selector: "",
-            field_selector: "",
-            path: "",
-        })
+    let question = |name| authz::Attributes {
+        user: &attributes.writer.user,
+        verb,
+        is_resource: true,
+        namespace: "",
+        group: GROUP,
+        version: "*",
+        resource: "signers",
+        subresource: "",
+        name,
+        label_selector: "",
+        field_selector: "",
+        path: "",
     };
-    let domain = signer.split('/').next().unwrap_or_default();
-    has_permission(signer) || has_permission(&format!("{domain}/*"))
+    let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
+    cluster.allows(&question(signer)).await || cluster.allows(&question(&domain)).await
 }
 
-fn check_signer(
+async fn check_signer(
     cluster: ClusterReader<'_>,
     attributes: &Attributes<'_>,
     verb: &str,
 ) -> Result<(), Status> {
     let source = attributes.old.unwrap_or(attributes.object);
     let signer = source["spec"]["signerName"].as_str().unwrap_or_default();
-    if is_allowed(cluster, attributes, verb, signer) {
+    if is_allowed(cluster, attributes, verb, signer).await {
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
@@ -69,7 +68,7 @@ impl Plugin for CertificateApproval {
         attributes: &Attributes<'_>,
     ) -> Result<(), Status> {
         if is_request(attributes, Operation::Update, "approval") {
-            check_signer(cluster, attributes, "approve")?;
+            check_signer(cluster, attributes, "approve").await?;
         }
         Ok(())
     }
@@ -92,7 +91,7 @@ impl Plugin for CertificateSigning {
         if unchanged("certificate") && unchanged("conditions") {
             return Ok(());
         }
-        check_signer(cluster, attributes, "sign")
+        check_signer(cluster, attributes, "sign").await
     }
 }
 

@@ -56,8 +56,8 @@ impl Plugin for DeviceAccess {
             errors.push(Error::forbidden(&path, detail));
         }
         if row.resource == CLAIMS && changes_status {
-            check_allocation(cluster, attributes, &mut errors);
-            check_drivers(cluster, attributes, &mut errors);
+            check_allocation(cluster, attributes, &mut errors).await;
+            check_drivers(cluster, attributes, &mut errors).await;
         }
         if errors.is_empty() {
             return Ok(());
@@ -94,14 +94,18 @@ async fn allows_admin_access(cluster: ClusterReader<'_>, namespace: &str) -> Res
 }
 
 /// A client that allocates or reserves a claim must be allowed to write `resourceclaims/binding`.
-fn check_allocation(cluster: ClusterReader<'_>, attributes: &Attributes<'_>, errors: &mut Errors) {
+async fn check_allocation(
+    cluster: ClusterReader<'_>,
+    attributes: &Attributes<'_>,
+    errors: &mut Errors,
+) {
     let Some(old) = attributes.old.map(|old| &old["status"]) else { return };
     let new = &attributes.object["status"];
     if ["allocation", "reservedFor"].iter().all(|field| old[field] == new[field]) {
         return;
     }
     let asked = ["update", "patch"].map(|verb| question(attributes, verb, "binding", "", ""));
-    if asked.iter().any(|question| cluster.allows(question)) {
+    if allows_any(cluster, &asked).await {
         return;
     }
     errors.push(Error::forbidden(
@@ -117,7 +121,11 @@ fn check_allocation(cluster: ClusterReader<'_>, attributes: &Attributes<'_>, err
 /// A client that reports about devices must be allowed to write `resourceclaims/driver` for them:
 /// with the verb `associated-node:update` on the node of the devices, else with
 /// `arbitrary-node:update`.
-fn check_drivers(cluster: ClusterReader<'_>, attributes: &Attributes<'_>, errors: &mut Errors) {
+async fn check_drivers(
+    cluster: ClusterReader<'_>,
+    attributes: &Attributes<'_>,
+    errors: &mut Errors,
+) {
     let new = &attributes.object["status"];
     if new["allocation"].is_null() {
         // Deallocation removes what drivers have reported.
@@ -132,7 +140,8 @@ fn check_drivers(cluster: ClusterReader<'_>, attributes: &Attributes<'_>, errors
     ][usize::from(!is_on_node)..];
     for driver in changed_drivers(new, old) {
         let ask = |verb| question(attributes, verb, "driver", attributes.namespace, driver);
-        if verbs.iter().flatten().any(|verb| cluster.allows(&ask(verb))) {
+        let asked: Vec<_> = verbs.iter().flatten().map(|verb| ask(verb)).collect();
+        if allows_any(cluster, &asked).await {
             continue;
         }
         let shown: Vec<&str> = verbs.iter().map(|[update, _]| *update).collect();
@@ -148,6 +157,15 @@ fn check_drivers(cluster: ClusterReader<'_>, attributes: &Attributes<'_>, errors
     }
 }
 
+async fn allows_any(cluster: ClusterReader<'_>, questions: &[authz::Attributes<'_>]) -> bool {
+    for question in questions {
+        if cluster.allows(question).await {
+            return true;
+        }
+    }
+    false
+}
+
 fn question<'a>(
     attributes: &'a Attributes<'_>,
     verb: &'a str,
@@ -161,6 +179,7 @@ fn question<'a>(
         is_resource: true,
         namespace,
         group: GROUP,
+        version: &attributes.resource.row.version,
         resource: CLAIMS,
         subresource,
         name,

@@ -7,7 +7,6 @@
 //!   policies that mutate       -> mutation
 //! ```
 
-mod access;
 mod compiled;
 mod conditions;
 mod evaluation;
@@ -83,7 +82,7 @@ impl Policies {
         review.prepare_for(&all).await?;
         let mut report = Report::new(attributes);
         for policy in all.iter() {
-            report.apply(policy, &review);
+            report.apply(policy, &review).await;
         }
         report.finish()
     }
@@ -98,11 +97,15 @@ impl Policies {
     ) -> Result<bool, Status> {
         let all = self.all.load_full();
         let Some(review) = review(&all, cluster, attributes).await? else { return Ok(false) };
-        let mutator = loop {
+        let apply_all = || {
             let mut mutator = Mutator::new(&review);
             for policy in all.iter().filter(|policy| !again || policy.definition.reinvoked) {
                 mutator.apply(policy);
             }
+            mutator
+        };
+        let mutator = loop {
+            let mutator = review.access.settle(apply_all).await;
             if !review.complete().await? {
                 break mutator;
             }

@@ -28,21 +28,24 @@ impl Plugin for PolicyParams {
         let policies = match row.resource.as_ref() {
             "mutatingadmissionpolicybindings" => "mutatingadmissionpolicies",
             "validatingadmissionpolicybindings" => "validatingadmissionpolicies",
-            _ => return check_policy(cluster, attributes),
+            _ => return check_policy(cluster, attributes).await,
         };
         let spec = &attributes.object["spec"];
         let name = spec["policyName"].as_str().unwrap_or_default();
         let policy = cluster.get_latest(GROUP, policies, "", name).await?;
         let kind = policy.map(|policy| policy.value()["spec"]["paramKind"].take());
-        check_binding(cluster, attributes, &kind.unwrap_or_default())
+        check_binding(cluster, attributes, &kind.unwrap_or_default()).await
     }
 }
 
 /// A policy may be bound to all objects of its `paramKind`.
-fn check_policy(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Result<(), Status> {
+async fn check_policy(
+    cluster: ClusterReader<'_>,
+    attributes: &Attributes<'_>,
+) -> Result<(), Status> {
     let kind = &attributes.object["spec"]["paramKind"];
     let is_known = attributes.old.is_some_and(|old| old["spec"]["paramKind"] == *kind);
-    if kind.is_null() || is_known || may_read(cluster, attributes, "get", kind, ("*", "*")) {
+    if kind.is_null() || is_known || may_read(cluster, attributes, "get", kind, ("*", "*")).await {
         return Ok(());
     }
     let text = |field: &str| kind[field].as_str().unwrap_or_default();
@@ -56,7 +59,7 @@ fn check_policy(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Resu
     Err(refusal(attributes, "paramKind", &why))
 }
 
-fn check_binding(
+async fn check_binding(
     cluster: ClusterReader<'_>,
     attributes: &Attributes<'_>,
     kind: &Value,
@@ -69,7 +72,7 @@ fn check_binding(
     let text = |field: &str| param[field].as_str().unwrap_or_default();
     let verb = if text("name").is_empty() { "list" } else { "get" };
     let object = (text("namespace"), text("name"));
-    if param.is_null() || is_known || may_read(cluster, attributes, verb, kind, object) {
+    if param.is_null() || is_known || may_read(cluster, attributes, verb, kind, object).await {
         return Ok(());
     }
     let why = format!(
@@ -80,7 +83,7 @@ fn check_binding(
 }
 
 /// Whether the user may read an object of a kind. Of an unknown kind, all kinds are needed.
-fn may_read(
+async fn may_read(
     cluster: ClusterReader<'_>,
     attributes: &Attributes<'_>,
     verb: &str,
@@ -91,19 +94,22 @@ fn may_read(
     let known = cluster.caches.for_kind(text("apiVersion"), text("kind"));
     let (group, resource) =
         known.as_ref().map_or(("*", "*"), |known| (&*known.row.group, &*known.row.resource));
-    cluster.allows(&authz::Attributes {
-        user: &attributes.writer.user,
-        verb,
-        is_resource: true,
-        namespace,
-        group,
-        resource,
-        subresource: "",
-        name,
-        label_selector: "",
-        field_selector: "",
-        path: "",
-    })
+    cluster
+        .allows(&authz::Attributes {
+            user: &attributes.writer.user,
+            verb,
+            is_resource: true,
+            namespace,
+            group,
+            version: known.as_ref().map_or("*", |known| &known.row.version),
+            resource,
+            subresource: "",
+            name,
+            label_selector: "",
+            field_selector: "",
+            path: "",
+        })
+        .await
 }
 
 fn refusal(attributes: &Attributes<'_>, field: &str, why: &str) -> Status {

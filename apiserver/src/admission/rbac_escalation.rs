@@ -23,18 +23,18 @@ impl Plugin for RbacEscalation {
             return Ok(());
         }
         match attributes.resource.row.resource.as_ref() {
-            "roles" | "clusterroles" => check_role(cluster, attributes),
+            "roles" | "clusterroles" => check_role(cluster, attributes).await,
             _ => check_binding(cluster, attributes).await,
         }
     }
 }
 
-fn check_role(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Result<(), Status> {
+async fn check_role(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> Result<(), Status> {
     if changes_only_owners_or_finalizers(attributes) {
         return Ok(());
     }
     let resource = attributes.resource.row.resource.as_ref();
-    if is_allowed(cluster, attributes, "escalate", resource, attributes.name) {
+    if is_allowed(cluster, attributes, "escalate", resource, attributes.name).await {
         return Ok(());
     }
     let aggregates = |role: &Value| role["aggregationRule"].is_object();
@@ -61,7 +61,7 @@ async fn check_binding(
         Some("Role") => ("roles", attributes.namespace),
         _ => ("clusterroles", ""),
     };
-    if is_allowed(cluster, attributes, "bind", resource, name) {
+    if is_allowed(cluster, attributes, "bind", resource, name).await {
         return Ok(());
     }
     let Some(role) = cluster.get_latest(GROUP, resource, namespace, name).await? else {
@@ -92,26 +92,29 @@ fn has_full_authority(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -
     check_rules(cluster, attributes, &rules_of(&everything)).is_ok()
 }
 
-fn is_allowed(
+async fn is_allowed(
     cluster: ClusterReader<'_>,
     attributes: &Attributes<'_>,
     verb: &str,
     resource: &str,
     name: &str,
 ) -> bool {
-    cluster.allows(&authz::Attributes {
-        user: &attributes.writer.user,
-        verb,
-        is_resource: true,
-        namespace: attributes.namespace,
-        group: GROUP,
-        resource,
-        subresource: "",
-        name,
-        label_selector: "",
-        field_selector: "",
-        path: "",
-    })
+    cluster
+        .allows(&authz::Attributes {
+            user: &attributes.writer.user,
+            verb,
+            is_resource: true,
+            namespace: attributes.namespace,
+            group: GROUP,
+            version: "*",
+            resource,
+            subresource: "",
+            name,
+            label_selector: "",
+            field_selector: "",
+            path: "",
+        })
+        .await
 }
 
 fn rules_of(role: &Value) -> Vec<PolicyRule> {
@@ -131,8 +134,8 @@ fn check_rules(
     wanted: &[PolicyRule],
 ) -> Result<(), Status> {
     let user = &attributes.writer.user;
-    let authorizer = cluster.authorizer.load();
-    let own: Vec<&PolicyRule> = authorizer.rbac.rules_for(user, attributes.namespace).collect();
+    let rbac = cluster.authorizer.rbac.load();
+    let own: Vec<&PolicyRule> = rbac.rules_for(user, attributes.namespace).collect();
     let missing: Vec<String> =
         wanted.iter().filter(|rule| !covers(&own, rule)).map(rule_text).collect();
     if missing.is_empty() {
@@ -157,6 +160,7 @@ fn covers(own: &[&PolicyRule], wanted: &PolicyRule) -> bool {
             is_resource: path.is_empty(),
             namespace: "",
             group,
+            version: "*",
             resource: main,
             subresource: sub,
             name,

@@ -11,7 +11,9 @@ use kontiki_api::{
 use kontiki_json::{Value, json};
 use kontiki_resources::conversion;
 
-use super::{Attributes, Operation, match_resources::Request, policies::GROUP};
+use super::{
+    Attributes, Operation, access_checks::AccessChecks, match_resources::Request, policies::GROUP,
+};
 use crate::{
     cache::object::Object,
     cluster_reader::ClusterReader,
@@ -27,6 +29,8 @@ pub(super) struct Review<'a> {
     pub(super) resources: Vec<Arc<ApiResource>>,
     /// The namespace of the object; of a Namespace, its own name.
     pub(super) namespace: &'a str,
+    /// The authorizer of expressions, which are to be evaluated within its `settle`.
+    pub(super) access: AccessChecks<'a>,
     /// The namespace as stored.
     stored_namespace: Option<Arc<Object>>,
 }
@@ -72,6 +76,7 @@ impl<'a> Review<'a> {
             attributes,
             resources: std::iter::once(own.clone()).chain(others).collect(),
             namespace,
+            access: AccessChecks::new(cluster, &attributes.writer.user),
             stored_namespace: None,
         }
     }

@@ -39,7 +39,7 @@ impl Plugin for ServerTokens {
         let is_same = |old: &kontiki_json::Value| old["data"] == attributes.object["data"];
         if !writes_token(attributes)
             || attributes.old.is_some_and(is_same)
-            || is_administrator(cluster, attributes)
+            || is_administrator(cluster, attributes).await
         {
             return Ok(());
         }
@@ -52,20 +52,23 @@ impl Plugin for ServerTokens {
 }
 
 /// Whether the user can get the keys anyway.
-fn is_administrator(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> bool {
+async fn is_administrator(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> bool {
     let user = &attributes.writer.user;
     user.in_group(MASTERS)
-        || cluster.allows(&authz::Attributes {
-            user,
-            verb: "impersonate",
-            is_resource: true,
-            namespace: "",
-            group: "",
-            resource: "groups",
-            subresource: "",
-            name: MASTERS,
-            label_selector: "",
-            field_selector: "",
-            path: "",
-        })
+        || cluster
+            .allows(&authz::Attributes {
+                user,
+                verb: "impersonate",
+                is_resource: true,
+                namespace: "",
+                group: "",
+                version: "",
+                resource: "groups",
+                subresource: "",
+                name: MASTERS,
+                label_selector: "",
+                field_selector: "",
+                path: "",
+            })
+            .await
 }

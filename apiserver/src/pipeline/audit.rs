@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::{FutureExt, StreamExt};
 use http::{HeaderValue, Response};
 use http_body_util::BodyDataStream;
-use kontiki_access::audit::{Record, Request, ResponseInfo, Stage};
+use kontiki_access::audit::{Record, Request, ResponseInfo, Stage, webhook::Receipt};
 use kontiki_api::Status;
 
 use super::{Flow, StageFuture};
@@ -20,13 +20,21 @@ pub(super) fn received<'a>(
     state: &'a Arc<ServerState>,
     context: &'a mut RequestContext,
 ) -> StageFuture<'a> {
+    let mut receipt = Receipt::default();
     if let Some(log) = &state.audit
         && let Some(record) = Record::begin(log, &context.audit_info())
     {
-        record.log_stage(Stage::RequestReceived, &context.audit_info(), None);
+        receipt = record.log_stage(Stage::RequestReceived, &context.audit_info(), None);
         context.audit = Some(record);
     }
-    async { Ok(Flow::Continue) }.boxed()
+    async {
+        if receipt.admits().await {
+            Ok(Flow::Continue)
+        } else {
+            Err(Status::internal_error("failed to store audit event"))
+        }
+    }
+    .boxed()
 }
 
 /// Writes the only event of a request whose credentials were refused. It has no user, and upstream's stage.
@@ -36,7 +44,8 @@ pub(super) fn unauthenticated(state: &ServerState, context: &RequestContext, ref
     let request = Request { user: &no_user, ..context.audit_info() };
     if let Some(record) = Record::begin(log, &request) {
         let answer = ResponseInfo { code: refusal.code, body: Some(refusal.encode().into()) };
-        record.log_stage(Stage::ResponseStarted, &request, Some(&answer));
+        // Strangers must not be able to keep requests waiting.
+        drop(record.log_stage(Stage::ResponseStarted, &request, Some(&answer)));
     }
 }
 
@@ -45,8 +54,9 @@ pub(super) fn on_response(
     context: &mut RequestContext,
     response: Response<Body>,
     panicked: bool,
-) -> Response<Body> {
-    let Some(mut record) = context.audit.take() else { return response };
+) -> (Response<Body>, Receipt) {
+    let mut receipt = Receipt::default();
+    let Some(mut record) = context.audit.take() else { return (response, receipt) };
     record.request_object = context.annotations.request_object();
     let mut response = response;
     if let Ok(id) = HeaderValue::from_str(record.id()) {
@@ -55,23 +65,26 @@ pub(super) fn on_response(
     let answer =
         ResponseInfo { code: response.status().as_u16(), body: response.body().as_full().cloned() };
     if panicked {
-        record.log_stage(Stage::Panic, &context.audit_info(), Some(&answer));
-        return response;
+        receipt = record.log_stage(Stage::Panic, &context.audit_info(), Some(&answer));
+        return (response, receipt);
     }
     let ends_here = answer.body.is_some() || http_body::Body::is_end_stream(response.body());
     if ends_here {
-        record.log_stage(Stage::ResponseComplete, &context.audit_info(), Some(&answer));
-        return response;
+        receipt = record.log_stage(Stage::ResponseComplete, &context.audit_info(), Some(&answer));
+        return (response, receipt);
     }
     if context.info.is_long_running() {
-        record.log_stage(Stage::ResponseStarted, &context.audit_info(), Some(&answer));
+        receipt = record.log_stage(Stage::ResponseStarted, &context.audit_info(), Some(&answer));
     }
-    let Some(end) = record.log_at_end(&context.audit_info(), &answer) else { return response };
-    response.map(|body| {
+    let Some(end) = record.log_at_end(&context.audit_info(), &answer) else {
+        return (response, receipt);
+    };
+    let response = response.map(|body| {
         Body::stream(BodyDataStream::new(body).map(move |data| {
             // Dropped with the stream, however it ends.
             let _held = &end;
             data
         }))
-    })
+    });
+    (response, receipt)
 }

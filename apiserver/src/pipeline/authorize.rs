@@ -20,14 +20,17 @@ pub(super) fn run<'a>(
     state: &'a Arc<ServerState>,
     context: &'a mut RequestContext,
 ) -> StageFuture<'a> {
-    let outcome = authorize(state, context);
-    async { outcome }.boxed()
+    match passes_at_once(state, context) {
+        Ok(false) => authorize(state, context).boxed(),
+        outcome => async { outcome.map(|_| Flow::Continue) }.boxed(),
+    }
 }
 
-fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Status> {
+/// The usual case, which needs neither a webhook nor a reason.
+fn passes_at_once(state: &ServerState, context: &RequestContext) -> Result<bool, Status> {
     let info = &context.info;
     if !info.is_resource && PUBLIC.contains(&info.path.trim_end_matches('/')) {
-        return Ok(Flow::Continue);
+        return Ok(true);
     }
     // RBAC objects are unknown until the caches are filled; only callers in this process are let
     // in.
@@ -39,22 +42,26 @@ fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Stat
         if context.user.in_group(UNAUTHENTICATED) {
             return Err(Status::unauthorized());
         }
-        return Ok(Flow::Continue);
+        return Ok(true);
     }
     let attributes = Attributes::from_request(&context.user, info);
-    let allowed = state.allows(&attributes);
+    Ok(context.audit.is_none()
+        && state.authorizer.allows_locally(&attributes, &*state.caches) == Some(true))
+}
+
+async fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Status> {
+    let attributes = Attributes::from_request(&context.user, &context.info);
+    let decision = state.authorize(&attributes).await;
+    let outcome = decision.require(&attributes);
     if context.audit.is_some() {
-        let (decision, reason) = if allowed {
-            ("allow", state.authorizer.load().reason(&attributes))
+        let reason = if decision.error.is_some() {
+            "internal error".to_owned()
         } else {
-            ("forbid", String::new())
+            let verdict = if outcome.is_ok() { "allow" } else { "forbid" };
+            context.annotations.annotate("authorization.k8s.io/decision", verdict);
+            decision.reason
         };
-        context.annotations.annotate("authorization.k8s.io/decision", decision);
         context.annotations.annotate("authorization.k8s.io/reason", reason);
     }
-    if allowed {
-        return Ok(Flow::Continue);
-    }
-    let why = attributes.forbidden_message();
-    Err(Status::forbidden(&info.group, &info.resource, &info.name, &why))
+    outcome.map(|()| Flow::Continue)
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt;
 use http::HeaderMap;
-use kontiki_access::authz::Attributes;
+use kontiki_access::authz::{Attributes, Decision};
 use kontiki_api::{
     Status,
     user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UNAUTHENTICATED, UserInfo},
@@ -26,8 +26,10 @@ pub(super) fn run<'a>(
     state: &'a Arc<ServerState>,
     context: &'a mut RequestContext,
 ) -> StageFuture<'a> {
-    let outcome = impersonate(state, context);
-    async { outcome }.boxed()
+    if context.parts.headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
+        return impersonate(state, context).boxed();
+    }
+    async { Ok(Flow::Continue) }.boxed()
 }
 
 fn header_values<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
@@ -44,7 +46,7 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
     Ok(())
 }
 
-fn impersonate(state: &ServerState, context: &mut RequestContext) -> Result<Flow, Status> {
+async fn impersonate(state: &ServerState, context: &mut RequestContext) -> Result<Flow, Status> {
     let headers = &context.parts.headers;
     check_encoding(headers)?;
     let asks_more = headers.keys().any(|name| {
@@ -67,14 +69,8 @@ fn impersonate(state: &ServerState, context: &mut RequestContext) -> Result<Flow
     let impersonated = impersonated_user(headers, name);
     for check in required_checks(&impersonated, header_values(headers, GROUP).is_empty()) {
         let attributes = check.attributes(&context.user);
-        if !state.allows(&attributes) {
-            return Err(Status::forbidden(
-                check.group,
-                check.resource,
-                &check.name,
-                &attributes.forbidden_message(),
-            ));
-        }
+        // Upstream answers 403 here even if a webhook has failed.
+        Decision { error: None, ..state.authorize(&attributes).await }.require(&attributes)?;
     }
     context.user = Arc::new(impersonated);
     Ok(Flow::Continue)
@@ -122,6 +118,7 @@ impl ImpersonationCheck {
             is_resource: true,
             namespace: &self.namespace,
             group: self.group,
+            version: if self.group.is_empty() { "" } else { "v1" },
             resource: self.resource,
             subresource: &self.subresource,
             name: &self.name,

@@ -34,7 +34,7 @@ async fn run(
     state: &Arc<ServerState>,
     context: &mut RequestContext,
 ) -> Result<Response<Body>, Status> {
-    check_create_permission(state, context)?;
+    check_create_permission(state, context).await?;
     policies::check_connect(state, context).await?;
     let (namespace, name) = (context.info.namespace.clone(), context.info.name.clone());
     let pod = state.get_latest("", "pods", &namespace, &name).await?;
@@ -58,14 +58,16 @@ async fn run(
 }
 
 /// WebSocket handshakes are GET requests; the permission `create` is needed nevertheless.
-fn check_create_permission(state: &ServerState, context: &RequestContext) -> Result<(), Status> {
+async fn check_create_permission(
+    state: &ServerState,
+    context: &RequestContext,
+) -> Result<(), Status> {
     let info = &context.info;
     let attributes = Attributes { verb: "create", ..Attributes::from_request(&context.user, info) };
-    if info.verb == "create" || state.allows(&attributes) {
+    if info.verb == "create" {
         return Ok(());
     }
-    let why = attributes.forbidden_message();
-    Err(Status::forbidden(&info.group, &info.resource, &info.name, &why))
+    state.authorize(&attributes).await.require(&attributes)
 }
 
 /// Path and query of the request to the kubelet.

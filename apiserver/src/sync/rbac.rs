@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use kontiki_access::authz::Authorizer;
 use kontiki_base::CancellationToken;
 
 use crate::{metrics::queue::wait_in_queue, rbac_compiler::Objects, server_state::ServerState};
@@ -55,9 +54,6 @@ pub(crate) fn compile(state: &ServerState) {
             }
         }
     }
-    state.authorizer.store(Arc::new(Authorizer {
-        modes: state.options.authorization_modes.clone(),
-        rbac: compiler.compile(&cluster, &namespaces),
-    }));
+    state.authorizer.rbac.store(Arc::new(compiler.compile(&cluster, &namespaces)));
     state.policy_compiled.send_modify(|times| *times += 1);
 }

@@ -2,6 +2,7 @@
 
 use kontiki_access::audit::{self, Policy, Rotation};
 use kontiki_json::{Value, json};
+use kontiki_webhook::mock::Mock;
 
 use crate::{
     sockets::ask,
@@ -46,7 +47,8 @@ async fn audit_log_follows_policy() {
     let path = directory.path().join("audit.log");
     let options = audit::Options {
         policy: Policy::parse(POLICY).unwrap(),
-        path: path.clone(),
+        path: Some(path.clone()),
+        webhook: None,
         rotation: Rotation::default(),
     };
     let cluster = Cluster::start_with(|all| all.audit = Some(options)).await;
@@ -91,12 +93,47 @@ async fn refused_credentials_are_logged() {
     let path = directory.path().join("audit.log");
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
     let policy = Policy::parse(policy).unwrap();
-    let options = audit::Options { policy, path: path.clone(), rotation: Rotation::default() };
+    let options = audit::Options {
+        policy,
+        path: Some(path.clone()),
+        webhook: None,
+        rotation: Rotation::default(),
+    };
     let cluster = Cluster::start_with(|all| all.audit = Some(options)).await;
     let address = cluster.listen().await;
     assert_eq!(ask(&cluster, address, None, CONFIG_MAPS, Some("revoked")).await.0, 401);
     let log = std::fs::read_to_string(&path).unwrap();
     assert_eq!(lines(&log, ""), ["Metadata ResponseStarted list configmaps 401 -"]);
     assert!(!log.contains("revoked"));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_strict_webhook_stops_clients_but_not_the_server() {
+    let sink = Mock::start(|call| async move {
+        (if call.body.to_string().contains("/livez") { 500 } else { 200 }, json!({}))
+    })
+    .await;
+    let directory = tempfile::tempdir().unwrap();
+    let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
+    let settings = audit::webhook::Settings {
+        mode: audit::webhook::Mode::BlockingStrict,
+        initial_backoff: std::time::Duration::ZERO,
+        truncation: None,
+    };
+    let options = audit::Options {
+        policy: Policy::parse(policy).unwrap(),
+        path: None,
+        rotation: Rotation::default(),
+        webhook: Some(settings.load(&sink.kubeconfig(directory.path(), "sink")).unwrap()),
+    };
+    let cluster = Cluster::start_with(|all| all.audit = Some(options)).await;
+    let address = cluster.listen().await;
+    assert_eq!(ask(&cluster, address, None, "/version", None).await.0, 200);
+    let stages = sink.calls().into_iter().map(|call| call.body["items"][0]["stage"].clone());
+    assert_eq!(Vec::from_iter(stages), ["RequestReceived", "ResponseComplete"]);
+    assert_eq!(ask(&cluster, address, None, "/livez", None).await.0, 500);
+    let request = http::Request::get("/livez").body(Default::default()).unwrap();
+    assert_eq!(cluster.admin().send(request).await.status(), 200);
     cluster.stop().await;
 }

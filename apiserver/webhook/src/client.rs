@@ -17,6 +17,7 @@ use tokio::{sync::Semaphore, time::Instant};
 
 pub use self::transport::Error;
 use self::transport::Transport;
+use crate::warning::RareWarning;
 
 /// Attempts of a call and the growth of the delay between them, as in kube-apiserver.
 const ATTEMPTS: u32 = 5;
@@ -32,8 +33,8 @@ pub struct Options {
     pub timeout: Duration,
     /// The delay before the second attempt.
     pub initial_backoff: Duration,
-    /// Whether to retry also when no server is reached, for callers that nobody waits for.
-    pub retry_unreachable: bool,
+    /// Whether to retry after every failure, and not only after transient ones.
+    pub retry_all: bool,
 }
 
 impl Default for Options {
@@ -41,7 +42,7 @@ impl Default for Options {
         Options {
             timeout: Duration::from_secs(30),
             initial_backoff: Duration::from_millis(500),
-            retry_unreachable: false,
+            retry_all: false,
         }
     }
 }
@@ -54,6 +55,7 @@ struct Shared {
     path: PathBuf,
     options: Options,
     requests: Semaphore,
+    warning: RareWarning,
     /// With the time when the files were last read.
     transport: Mutex<(Arc<Transport>, Instant)>,
 }
@@ -71,6 +73,7 @@ impl Webhook {
             path: path.to_owned(),
             options,
             requests: Semaphore::new(REQUESTS_MAX),
+            warning: RareWarning::default(),
             transport: Mutex::new((Arc::new(Transport::load(path)?), Instant::now())),
         })))
     }
@@ -80,16 +83,25 @@ impl Webhook {
         // The parser's own message may quote the text, and so a token.
         let invalid = |error: serde_json::Error| Error::Json(error.line(), error.column());
         let body = serde_json::to_vec(review).map_err(invalid)?;
-        serde_json::from_slice(&self.post(body.into()).await?).map_err(invalid)
+        let answer = self.post(body.into()).await?;
+        serde_json::from_slice(&answer).map_err(invalid).inspect_err(|error| self.warn(error))
     }
 
     /// Sends JSON and returns the body of a successful answer.
     pub async fn post(&self, body: Bytes) -> Result<Bytes, Error> {
-        let Options { initial_backoff: mut delay, retry_unreachable, .. } = self.0.options;
+        self.retry(body).await.inspect_err(|error| self.warn(error))
+    }
+
+    fn warn(&self, error: &Error) {
+        self.0.warning.log(format_args!("{}: {error}", self.0.path.display()));
+    }
+
+    async fn retry(&self, body: Bytes) -> Result<Bytes, Error> {
+        let Options { initial_backoff: mut delay, retry_all, .. } = self.0.options;
         for _ in 1..ATTEMPTS {
             match self.attempt(body.clone()).await {
                 Err(Error::Interrupted(_) | Error::Status { is_transient: true, .. }) => {}
-                Err(Error::Unreachable(_) | Error::Timeout(_)) if retry_unreachable => {}
+                Err(_) if retry_all => {}
                 outcome => return outcome,
             }
             tokio::time::sleep(delay.mul_f64(rand::random_range(1.0..1.2))).await;

@@ -5,6 +5,8 @@ mod cache;
 mod client;
 pub mod mock;
 pub mod reload;
+mod warning;
 
 pub use cache::TtlCache;
 pub use client::{Error, Options, Webhook};
+pub use warning::RareWarning;

@@ -87,6 +87,19 @@ pub(crate) fn parse_default<T: Value>(text: &str) -> T {
     T::from_matches(&matches, "value").expect("the flag was given")
 }
 
+/// Fails if the user gave a setting whose name has this prefix. `why` follows its flag.
+pub(crate) fn refuse_given(
+    settings: &impl serde::Serialize,
+    prefix: &str,
+    why: &str,
+) -> anyhow::Result<()> {
+    let given = kontiki_json::to_value(settings)?;
+    match given.as_object().into_iter().flatten().find(|(key, _)| key.starts_with(prefix)) {
+        Some((key, _)) => anyhow::bail!("--{key} {why}"),
+        None => Ok(()),
+    }
+}
+
 // Clap takes names as `&'static str`, so these are spelled at compile time.
 
 pub(crate) const fn flag_name<const N: usize>(field: &str) -> [u8; N] {

@@ -46,17 +46,17 @@ pub async fn serve(
     user: &UserInfo,
     request: &Request<Bytes>,
 ) -> Response<Body> {
-    let outcome = match authorize(user, request) {
+    let outcome = match authorize(user, request).await {
         Ok(route) => handler.handle(route, user, request).await,
         Err(status) => Err(status),
     };
     outcome.unwrap_or_else(|status| response::status(&status))
 }
 
-fn authorize(user: &UserInfo, request: &Request<Bytes>) -> Result<Route, Status> {
+async fn authorize(user: &UserInfo, request: &Request<Bytes>) -> Result<Route, Status> {
     let row = table::find(request.method(), request.uri().path());
     let row = row.ok_or_else(Status::no_such_resource)?;
-    row.access.check(user, request).map(|()| row.route)
+    row.access.check(user, request).await.map(|()| row.route)
 }
 
 struct Mounted<H>(H);

@@ -14,6 +14,8 @@ pub struct Attributes<'a> {
     /// Namespace; empty for cluster scope and across all.
     pub namespace: &'a str,
     pub group: &'a str,
+    /// The group's version, which only webhooks look at; `*` for any.
+    pub version: &'a str,
     /// Plural resource name.
     pub resource: &'a str,
     /// Subresource; empty if none.
@@ -37,6 +39,7 @@ impl<'a> Attributes<'a> {
             is_resource: info.is_resource,
             namespace: &info.namespace,
             group: &info.group,
+            version: &info.version,
             resource: &info.resource,
             subresource: &info.subresource,
             name: &info.name,

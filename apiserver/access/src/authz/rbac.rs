@@ -327,6 +327,7 @@ mod tests {
             is_resource: !path,
             namespace: words.get(2).copied().unwrap_or_default(),
             group: if path { "" } else { parts.next().unwrap().trim_matches('-') },
+            version: "*",
             resource: if path { "" } else { parts.next().unwrap() },
             subresource: if path { "" } else { parts.next().unwrap_or_default() },
             name: words.get(3).copied().unwrap_or_default(),

@@ -6,7 +6,6 @@ use kontiki_api::Status;
 use kontiki_json::Value;
 
 use super::{
-    access::Access,
     compiled::{Binding, Policy},
     inputs::{Inputs, Lazy},
     params,
@@ -145,7 +144,7 @@ impl Review<'_> {
             params,
             namespace: Lazy::new(namespace),
             request: Lazy::new(&|| self.admission_request(version_index)),
-            authorizer: &Access { cluster: self.cluster, user: &attributes.writer.user },
+            authorizer: &self.access,
             resource: Lazy::new(&resource),
         })
     }

@@ -38,16 +38,18 @@ impl<'a> Report<'a> {
     }
 
     /// Evaluates a policy for each binding that matches and each of its parameters.
-    pub(super) fn apply(&mut self, policy: &Policy, review: &Review<'_>) {
+    pub(super) async fn apply(&mut self, policy: &Policy, review: &Review<'_>) {
         let Definition { expressions, ignores_failures, .. } = &*policy.definition;
         for invocation in review.invocations(policy) {
             match invocation {
                 Ok(invocation) => {
                     let object: &Value = review.attributes.object;
-                    let verdict = review.with_inputs(&invocation, object, |inputs| {
-                        evaluate(expressions, inputs, *ignores_failures)
-                    });
-                    self.add(policy, invocation.binding, verdict);
+                    let verdict = || {
+                        review.with_inputs(&invocation, object, |inputs| {
+                            evaluate(expressions, inputs, *ignores_failures)
+                        })
+                    };
+                    self.add(policy, invocation.binding, review.access.settle(verdict).await);
                 }
                 Err(wrong) => self.misconfigured(policy, wrong.binding, &wrong.error),
             }

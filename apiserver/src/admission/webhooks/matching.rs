@@ -29,7 +29,8 @@ pub(super) async fn version_index(
     }
     review.prepare(object, version_index).await?;
     let (began, operation) = (Instant::now(), review.attributes.operation.name());
-    let holds = webhook.conditions.hold(review, version_index, object);
+    let holds =
+        review.access.settle(|| webhook.conditions.hold(review, version_index, object)).await;
     phase.observe_conditions(&webhook.name, operation, &holds, began.elapsed());
     match holds {
         Ok(true) => Ok(Some(version_index)),

@@ -34,7 +34,7 @@ pub(super) async fn check(
         subresource: "",
         ..Attributes::from_request(&context.user, &context.info)
     };
-    if state.authorizer.load().allows(&attributes, &*state.caches) {
+    if state.reader().allows(&attributes).await {
         return Ok(());
     }
     Err(refused(&format!(

@@ -64,6 +64,7 @@ impl Cluster {
             is_resource: true,
             namespace: words[2],
             group,
+            version: "*",
             resource,
             subresource: "",
             name: words[3],

@@ -1,0 +1,105 @@
+//! The authorizer of expressions.
+//!
+//! An expression cannot wait. If a check needs a webhook, the result of the evaluation is discarded,
+//! and it is repeated once the answer is known. The cost of a check limits how often that happens.
+
+use kontiki_access::authz::{self, Attributes};
+use kontiki_api::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
+use kontiki_cel::{AccessRequest, Authorizer, Decision, Resource, Target};
+use parking_lot::Mutex;
+
+use crate::cluster_reader::ClusterReader;
+
+/// Authorizes for the user of a request.
+pub(super) struct AccessChecks<'a> {
+    cluster: ClusterReader<'a>,
+    user: &'a UserInfo,
+    answered: Mutex<Vec<(Question, authz::Decision)>>,
+    /// The first question without an answer. Later ones may depend on it.
+    pending: Mutex<Option<Box<Question>>>,
+}
+
+impl<'a> AccessChecks<'a> {
+    pub(super) fn new(cluster: ClusterReader<'a>, user: &'a UserInfo) -> AccessChecks<'a> {
+        AccessChecks { cluster, user, answered: Mutex::default(), pending: Mutex::default() }
+    }
+
+    /// The result of `evaluate` with an answer to each of its checks.
+    pub(super) async fn settle<T>(&self, evaluate: impl Fn() -> T) -> T {
+        loop {
+            let question = {
+                let result = evaluate();
+                let Some(question) = self.pending.lock().take() else { return result };
+                question
+            };
+            let decision = self.cluster.authorize(&question.attributes(self.user)).await;
+            self.answered.lock().push((*question, decision));
+            // Cached answers come without a pause, in which the request could time out.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn answer(&self, question: Question) -> authz::Decision {
+        if let Some((_, known)) = self.answered.lock().iter().find(|(asked, _)| *asked == question)
+        {
+            return known.clone();
+        }
+        self.pending.lock().get_or_insert(Box::new(question));
+        authz::Decision::default()
+    }
+}
+
+impl Authorizer for AccessChecks<'_> {
+    fn check(&self, request: &AccessRequest) -> Decision {
+        let question = Question::new(request);
+        let ClusterReader { authorizer, caches, .. } = self.cluster;
+        let decision = authorizer.decide_locally(&question.attributes(self.user), caches);
+        let decision = decision.unwrap_or_else(|| self.answer(question));
+        Decision { allowed: decision.is_allowed(), reason: decision.reason, error: decision.error }
+    }
+}
+
+#[derive(PartialEq)]
+struct Question {
+    /// The service account that it is about, in place of the user.
+    account: Option<UserInfo>,
+    verb: String,
+    path: Option<String>,
+    resource: Resource,
+}
+
+impl Question {
+    fn new(request: &AccessRequest) -> Question {
+        let account = request.service_account.as_ref().map(|(namespace, name)| UserInfo {
+            name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
+            groups: vec![
+                "system:serviceaccounts".to_owned(),
+                format!("system:serviceaccounts:{namespace}"),
+            ],
+            ..UserInfo::default()
+        });
+        let (path, resource) = match request.target.clone() {
+            Target::Path(path) => (Some(path), Resource::default()),
+            Target::Resource(resource) => (None, resource),
+        };
+        Question { account, verb: request.verb.clone(), path, resource }
+    }
+
+    fn attributes<'a>(&'a self, user: &'a UserInfo) -> Attributes<'a> {
+        let Question { account, verb, path, resource } = self;
+        Attributes {
+            user: account.as_ref().unwrap_or(user),
+            verb,
+            is_resource: path.is_none(),
+            namespace: &resource.namespace,
+            group: &resource.group,
+            version: "*",
+            resource: &resource.resource,
+            subresource: &resource.subresource,
+            name: &resource.name,
+            label_selector: &resource.label_selector,
+            field_selector: &resource.field_selector,
+            path: path.as_deref().unwrap_or_default(),
+        }
+    }
+}
