@@ -347,7 +347,11 @@ impl Connection {
                 let own = verify_client(chain, roots, now).ok();
                 let validity = own.or_else(|| verify_client(chain, &further?.store, now).ok())?;
                 let user = Arc::new(certificate::user_of(chain.first()?)?);
-                self.verified.get_or_init(|| Verified { user, validity, is_external: own.is_none() })
+                self.verified.get_or_init(|| Verified {
+                    user,
+                    validity,
+                    is_external: own.is_none(),
+                })
             }
         };
         crate::metrics::observe_client_certificate(validity.not_after, now);
