@@ -24,6 +24,7 @@ fn all_spellings_of_an_object_are_equal() {
     let expected = Ok(outcome(YAML).unwrap());
     for text in [
         JSON.to_owned(),
+        YAML.replace("v1\n", "v1  \r\n  \n").replace("name: a", "name: a # comment") + "\n\n",
         format!("\u{feff}{}", YAML.replace('\n', "\r\n")),
         format!("# Source: chart\n---\n---\n{YAML}---\n# nothing\n...\n"),
         format!("apiVersion: v1\nkind: List\nitems:\n- {JSON}\n"),
@@ -48,6 +49,7 @@ fn errors_name_the_cause_and_no_value() {
         (YAML.replace("name: a", "name: 1"), "put it in quotes"),
         (YAML.replace("name: a", "name: a/status"), "metadata.name may not contain"),
         (YAML.replace("v1", "v1?a"), "apiVersion must be like"),
+        (format!("```yaml\n{YAML}```\n"), "yaml: line"),
         (yaml("a=1!yes"), "must be \"true\" or \"false\""),
         (yaml("a=1 a=2"), "two versions of ConfigMap a"),
         (JSON.repeat(2001), "more than 2000 objects"),
