@@ -10,17 +10,16 @@ use k8s_openapi::api::authentication::v1::TokenReviewStatus;
 use kontiki_api::user::UserInfo;
 use kontiki_base::digest::sha256;
 use kontiki_json::json;
-use kontiki_webhook::{TtlCache, Webhook};
+use kontiki_webhook::{RareWarning, TtlCache, Webhook};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio::{sync::OnceCell, time::Instant};
+use tokio::sync::OnceCell;
 
 /// Most accepted tokens in the cache, and most refused ones.
 const CACHED_MAX: usize = 8192;
 /// Most tokens under review. Anybody can cause a review, and flow control comes later.
 const PENDING_MAX: usize = 1024;
 const TOKEN_BYTES_MAX: usize = 64 << 10;
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -51,7 +50,7 @@ pub(super) struct TokenWebhook {
     /// Kept apart, so that made-up tokens cannot evict valid ones.
     refused: TtlCache<()>,
     pending: Mutex<HashMap<Key, Weak<Pending>>>,
-    warned: Mutex<Option<Instant>>,
+    overload: RareWarning,
 }
 
 #[derive(Deserialize)]
@@ -67,7 +66,7 @@ impl TokenWebhook {
             accepted: TtlCache::new(CACHED_MAX),
             refused: TtlCache::new(CACHED_MAX),
             pending: Mutex::default(),
-            warned: Mutex::default(),
+            overload: RareWarning::default(),
         }
     }
 
@@ -96,7 +95,7 @@ impl TokenWebhook {
         }
         all.retain(|_, review| review.strong_count() > 0);
         if all.len() >= PENDING_MAX {
-            self.warn("too many tokens wait for an answer");
+            self.overload.log("tokens are refused because too many wait for the token webhook");
             return None;
         }
         let review = Arc::default();
@@ -113,9 +112,7 @@ impl TokenWebhook {
             "metadata": {},
             "spec": {"token": token, "audiences": audiences},
         });
-        let answer = webhook.review::<Answer>(&review).await;
-        let answer = answer.inspect_err(|error| self.warn(&error.to_string()));
-        let status = answer.ok()?.status.unwrap_or_default();
+        let status = webhook.review::<Answer>(&review).await.ok()?.status.unwrap_or_default();
         let has_failed = status.error.as_ref().is_some_and(|error| !error.is_empty());
         let accepted = self.accepted_by(status, audiences);
         match &accepted {
@@ -138,14 +135,6 @@ impl TokenWebhook {
         let mut audiences = requested.to_vec();
         audiences.retain(|one| named.as_ref().unwrap_or(&self.own_audiences).contains(one));
         (!audiences.is_empty()).then_some(Accepted { user, audiences })
-    }
-
-    fn warn(&self, why: &str) {
-        let mut warned = self.warned.lock();
-        if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            *warned = Some(Instant::now());
-            tracing::warn!("tokens are refused because the token webhook fails: {why}");
-        }
     }
 }
 
