@@ -18,6 +18,7 @@ use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, unc
 use kontiki_envtest as envtest;
 use kontiki_explain::{plan, why};
 use kontiki_host::{doctor, reset, support, tools};
+use kontiki_images::command as image;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
@@ -46,6 +47,9 @@ enum Verb {
     Node(node::Verb),
     /// Show or change how pods of different nodes reach each other
     PodNetwork(pod_network::Arguments),
+    /// Archives of images on the nodes
+    #[command(subcommand)]
+    Image(image::Verb),
     /// Backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
@@ -137,6 +141,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Member(verb) => done(block_on(member::run(verb))),
         Verb::Node(verb) => done(block_on(node::run(verb))),
         Verb::PodNetwork(arguments) => done(block_on(pod_network::run(arguments))),
+        Verb::Image(verb) => done(block_on(image::run(verb))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
         Verb::Upgrade(arguments) => upgrade::run(arguments),
