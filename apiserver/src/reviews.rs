@@ -110,8 +110,7 @@ async fn review_token(
     }
     let accepted = match user {
         Some(user) => {
-            let own = || authenticator.tokens.audiences_of(token);
-            Some(Accepted { user, audiences: audiences.map_or_else(own, <[String]>::to_vec) })
+            Some(Accepted { user, audiences: authenticator.tokens.audiences_of(token, audiences) })
         }
         None => authenticator.ask_webhook(token, audiences).await,
     };

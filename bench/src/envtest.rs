@@ -1,4 +1,4 @@
-//! `kontiki envtest` beside the real etcd and kube-apiserver: the time until the API is ready, and the
+//! `kontiki envtest` next to the real etcd and kube-apiserver: the time until the API is ready, and the
 //! times and results of compiled Go suites.
 
 mod suite;

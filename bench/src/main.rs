@@ -66,7 +66,7 @@ enum Verb {
         #[command(flatten)]
         args: CustomArgs,
     },
-    /// The start under envtest, and times and results of Go suites, beside etcd and kube-apiserver
+    /// The start under envtest, and times and results of Go suites, next to etcd and kube-apiserver
     Envtest(EnvtestArgs),
     /// What a cluster without pods writes to the device of a server; needs root
     Idle(IdleArgs),

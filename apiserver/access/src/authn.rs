@@ -212,9 +212,9 @@ impl Authenticator {
     ) -> Option<UserInfo> {
         let for_api_server =
             audiences.is_none_or(|all| all.iter().any(|one| self.tokens.audiences().contains(one)));
-        let static_user = if for_api_server { self.static_tokens.user_of(token) } else { None };
         // The id of a bootstrap token may begin as a JWT does.
-        let known = static_user.or_else(|| bootstrap_token::user_of(token, now, objects));
+        let bootstrap = || bootstrap_token::user_of(token, now, objects);
+        let known = self.static_tokens.user_of(token).or_else(bootstrap).filter(|_| for_api_server);
         let mut user = if let Some(user) = known {
             user
         } else if token.starts_with("ey") {

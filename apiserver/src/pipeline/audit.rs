@@ -44,7 +44,7 @@ pub(super) fn unauthenticated(state: &ServerState, context: &RequestContext, ref
     let request = Request { user: &no_user, ..context.audit_info() };
     if let Some(record) = Record::begin(log, &request) {
         let answer = ResponseInfo { code: refusal.code, body: Some(refusal.encode().into()) };
-        // Strangers must not be able to keep requests waiting.
+        // Unknown clients must not be able to keep requests waiting.
         drop(record.log_stage(Stage::ResponseStarted, &request, Some(&answer)));
     }
 }

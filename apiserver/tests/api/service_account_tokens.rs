@@ -78,6 +78,7 @@ async fn configured_issuer_signs_once_all_servers_can_and_earlier_tokens_stay_va
         (&upgraded, &new, json!([built_in]), json!([built_in])),
         (&upgraded, &new, json!(["cloud"]), Value::Null),
         (&upgraded, &cloud, json!(["cloud"]), json!(["cloud"])),
+        (&upgraded, &cloud, json!(["api", "cloud"]), json!(["cloud"])),
         (&upgraded, &cloud, json!([built_in]), Value::Null),
         (&upgraded, &cloud, json!([]), Value::Null),
     ] {

@@ -164,6 +164,9 @@ async fn certificates_and_tokens_authenticate() {
     assert!(status["message"].as_str().unwrap().contains("\"system:bootstrap:eycdef\""));
     let (code, _) = ask(&cluster, address, None, api, Some("eycdef.0123456789abcdee")).await;
     assert_eq!(code, 401);
+    let review = json!({"spec": {"token": "eycdef.0123456789abcdef", "audiences": ["vault"]}});
+    let review = admin.create("/apis/authentication.k8s.io/v1/tokenreviews", &review).await.ok();
+    assert_ne!(review["status"]["authenticated"], true, "it is for the API alone");
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
     admin.create(accounts, &json!({"metadata": {"name": "bot"}})).await.ok();
     let made = admin.create(&format!("{accounts}/bot/token"), &json!({})).await.ok();

@@ -1,6 +1,6 @@
 //! Takes archives of images from administrators.
 //!
-//! Whoever replaces an image runs code in all later pods that name it, so `nodes/proxy` is not enough.
+//! A user who replaces an image runs code in all later pods that name it, so `nodes/proxy` is not enough.
 
 use std::{io, time::Duration};
 

@@ -1,6 +1,6 @@
 //! What it takes to read the Secrets in a backup.
 //!
-//! Nobody told the operator of a cluster that encrypts from its start to keep a copy of `pki`. So where
+//! The operator of a cluster that encrypts from its start may keep no copy of `pki`. So where
 //! no passphrase is at hand, its backups carry the keys of Secrets unencrypted, and reveal what a backup
 //! of an unencrypted cluster does. They never carry the keys of CAs and service accounts in that form.
 
@@ -48,7 +48,7 @@ impl Protection {
     pub(crate) fn caveat(self) -> Option<&'static str> {
         match self {
             Protection::OpenDataKeys => Some(
-                "This backup has the key of its Secrets unencrypted, so whoever has the file can \
+                "This backup has the key of its Secrets unencrypted, so a user with the file can \
                  read them. A passphrase prevents that: --backup-passphrase-file of servers, or \
                  --passphrase-file of `snapshot save`.",
             ),

@@ -11,14 +11,21 @@ use ipnet::IpNet;
 use kontiki_apiserver::Options;
 use kontiki_base::{
     telemetry::{self, LogFormat},
-    tls::{self, ClientCertificates, Identity},
+    tls::Identity,
 };
 
 use crate::{
     access::{Access, AccessSettings},
+    admission::{Admission, AdmissionSettings},
+    audit::{Audit, AuditSettings},
+    authorization::{Authorization, AuthorizationSettings},
+    features,
     logging::log_filter,
     network::PortRange,
+    service_accounts::ServiceAccountSettings,
     table::settings,
+    timeouts::TimeoutSettings,
+    tls::{Tls, TlsSettings},
 };
 
 /// On in a Kontiki cluster, and off in kube-apiserver.
@@ -28,6 +35,12 @@ settings! {
     pub struct EnvtestSettings {
         include {
             access: AccessSettings,
+            service_accounts: ServiceAccountSettings,
+            tls: TlsSettings,
+            authorization: AuthorizationSettings,
+            admission: AdmissionSettings,
+            audit: AuditSettings,
+            timeouts: TimeoutSettings,
         }
         /// URL of the etcd from the same folder
         etcd_servers: String, "URL";
@@ -47,18 +60,10 @@ settings! {
         allow_privileged: bool, default "true";
         /// Verbosity; from 4 on, the log has debug messages
         v: u32, "LEVEL", default "0";
-        /// TEMP
-        client_ca_file: PathBuf, "FILE";
-        /// TEMP
-        service_account_issuer: String, "FILE";
-        /// TEMP
-        service_account_key_file: PathBuf, "FILE";
-        /// TEMP
-        service_account_signing_key_file: PathBuf, "FILE";
-        /// TEMP
-        feature_gates: String, "FILE";
-        /// TEMP
-        runtime_config: String, "FILE";
+        /// Feature gates; only values that equal Kontiki's behaviour are accepted
+        feature_gates: Vec<String>, "NAME=BOOL";
+        /// API versions that are on or off; only values that equal what Kontiki serves are accepted
+        runtime_config: Vec<String>, "API=BOOL";
     }
 }
 
@@ -76,21 +81,35 @@ impl EnvtestSettings {
         self.etcd_servers.as_deref().context("--etcd-servers is missing")
     }
 
-    /// Sets the API server's options, and returns the TLS of its port. Feature gates and API versions
-    /// in `ignored` are not refused.
-    pub fn apply(
-        &self,
-        options: &mut Options,
-        _ignored: &[String],
-    ) -> Result<rustls::ServerConfig> {
+    pub fn identity(&self) -> Result<Identity> {
+        let directory = self.cert_dir.as_ref().context("--cert-dir is missing")?;
+        Ok(Identity::load(&directory.join("apiserver.crt"), &directory.join("apiserver.key"))?)
+    }
+
+    /// Refuses feature gates and API versions as a server does, but for the `ignored` names.
+    pub fn check_features(&self, ignored: &[String]) -> Result<()> {
+        let counts =
+            |item: &&String| !ignored.iter().any(|name| item.split('=').next() == Some(name));
+        let [gates, apis] = [&self.feature_gates, &self.runtime_config]
+            .map(|items| Vec::from_iter(items.iter().flatten().filter(counts).cloned()));
+        features::check_gates(Some(&gates))
+            .and_then(|()| features::check_apis(Some(&apis)))
+            .context("if the tests work without this, name it in `kontiki envtest DIR --ignore`")
+    }
+
+    /// Reads the files and sets the API server's options.
+    pub fn apply(&self, options: &mut Options) -> Result<()> {
         ensure!(
             self.allow_privileged(),
             "--allow-privileged=false is not supported; use a level of pod security instead"
         );
         Access::from_settings(&self.access)?.apply(options)?;
-        if let Some(path) = &self.client_ca_file {
-            options.cluster_roots = tls::Roots::load(path)?;
-        }
+        Authorization::from_settings(&self.authorization)?.apply(options)?;
+        Admission::from_settings(&self.admission)?.apply(options)?;
+        Audit::from_settings(&self.audit, None)?.apply(options)?;
+        self.timeouts.checked()?.apply(options);
+        options.service_accounts = self.service_accounts.flags()?.load()?;
+        options.tls = Tls::from_settings(&self.tls)?.load()?;
         if !options.enable_admission_plugins.iter().any(|name| name == NODE_RESTRICTION) {
             options.disable_admission_plugins.push(NODE_RESTRICTION.to_owned());
         }
@@ -100,10 +119,6 @@ impl EnvtestSettings {
         options.advertise_address = self.advertise_address.unwrap_or(options.advertise_address);
         options.advertise_port = self.secure_port();
         (options.has_ingress, options.has_local_volumes) = (false, false);
-        let directory = self.cert_dir.as_ref().context("--cert-dir is missing")?;
-        let identity =
-            Identity::load(&directory.join("apiserver.crt"), &directory.join("apiserver.key"))?;
-        let clients = ClientCertificates::Requested;
-        Ok(tls::server_config(identity, &options.cluster_roots, clients, &[b"h2", b"http/1.1"])?)
+        Ok(())
     }
 }

@@ -11,15 +11,10 @@ pub(crate) fn check_gates(items: Option<&[String]>) -> Result<()> {
 
 pub(crate) fn check_apis(items: Option<&[String]>) -> Result<()> {
     let Some(items) = items else { return Ok(()) };
-    refuse("--runtime-config", &check_runtime_config(&items.join(",")))
-}
-
-/// The items of a `--runtime-config` that differ from the built-in API.
-pub fn check_runtime_config(list: &str) -> Vec<Refusal> {
     let catalogue = Catalogue::builtin();
     let rows = catalogue.resources().iter();
     let served: Vec<_> = rows.map(|row| [&*row.group, &*row.version, &*row.resource]).collect();
-    kontiki_features::check_runtime_config(list, &served)
+    refuse("--runtime-config", &kontiki_features::check_runtime_config(&items.join(","), &served))
 }
 
 fn refuse(flag: &str, refusals: &[Refusal]) -> Result<()> {

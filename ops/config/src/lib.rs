@@ -41,8 +41,8 @@ mod scheduler;
 mod server;
 mod service_accounts;
 mod table;
-mod tls;
 mod timeouts;
+mod tls;
 mod worker;
 
 pub use cluster::{CLUSTER_ATTACHMENT, ClusterSettings, Fixed};

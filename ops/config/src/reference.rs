@@ -29,7 +29,7 @@ const TOPICS: &[(&str, &str)] = &[
     ),
     (
         "Users, admission and audit",
-        "profile anonymous- authentication- authorization- oidc- token-auth- cluster-signing- audit- enable-admission- disable-admission-",
+        "profile admission- anonymous- authentication- authorization- oidc- token-auth- cluster-signing- audit- enable-admission- disable-admission-",
     ),
     ("Certificates for Ingresses and Gateways", "acme"),
     ("Clouds", "cloud-provider node-external-ip provider-id"),
@@ -40,8 +40,12 @@ const TOPICS: &[(&str, &str)] = &[
     ("Store", "cluster-version discard- election- heartbeat- retention- snapshot- watch-"),
     ("Backups", "backup-"),
     ("Manifests", "manifests-"),
-    ("Lost nodes", "node-monitor- node-status- default-not- default-unreachable-"),
-    ("Controllers and scheduler", "controllers disable= horizontal-"),
+    (
+        "Lost nodes",
+        "node-monitor- node-status- default-not- default-unreachable- node-eviction- secondary- large- unhealthy- disable-force-",
+    ),
+    ("Controllers and scheduler", "controllers disable= horizontal- scheduler- terminated-"),
+    ("Feature gates", "feature-gates runtime-config="),
     (
         "Images",
         "image- minimum-image- max-parallel-image- preloaded- private-registry disable-default-registry-",

@@ -55,6 +55,7 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> Result<()> {
+    arguments.settings.check_features(&arguments.choices.ignore)?;
     arguments.settings.start_logging()?;
     if let Err(error) = fsync::suppress() {
         tracing::info!("writes are synced to the disk, because seccomp is not available: {error}");
@@ -74,7 +75,9 @@ async fn serve(Arguments { choices, settings }: &Arguments) -> Result<()> {
     let peer =
         PeerTls { identity: secrets.kubelet_client.clone(), roots: secrets.cluster_roots.clone() };
     let mut options = Options::new(NAME, address.ip(), secrets);
-    let tls = settings.apply(&mut options, &choices.ignore)?;
+    settings.apply(&mut options)?;
+    let tls =
+        options.tls.server_config(&settings.identity()?.into(), &options.cluster_roots, &tasks)?;
     let directory = etcd::data_dir(settings.etcd_url()?).await?;
     let store = Store::open(store_options(&directory, peer)?, &tasks).await?;
     let api_tasks = tasks.child();

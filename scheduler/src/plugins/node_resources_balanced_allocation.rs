@@ -40,7 +40,7 @@ impl ScorePlugin for NodeResourcesBalancedAllocation {
     }
 }
 
-/// How balanced the node would be with the pod, compared to without it. 50 means no change.
+/// How balanced the node would be with the pod, compared to without it. 75 means no change.
 fn balance(pod: &PodInfo, node: &NodeInfo) -> i64 {
     let asked = pod.requested();
     let with = deviation(node, asked.milli_cpu, asked.memory);
@@ -50,7 +50,7 @@ fn balance(pod: &PodInfo, node: &NodeInfo) -> i64 {
 
 fn improvement(without: i64, with: i64) -> i64 {
     let half = WHOLE / 2;
-    let score = half + (without - with);
+    let score = half + (half + without - with) / 2;
     (score * SCORE_MAX / WHOLE).clamp(0, SCORE_MAX)
 }
 
@@ -90,6 +90,15 @@ fn fraction(used: i64, offered: i64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scores_have_the_range_of_kubernetes() {
+        let worst = WHOLE / 2;
+        assert_eq!(
+            [improvement(0, worst), improvement(7, 7), improvement(worst, 0)],
+            [50, 75, 100]
+        );
+    }
 
     #[test]
     fn fractions_of_any_size() {

@@ -17,7 +17,7 @@ use tokio::sync::OnceCell;
 
 /// Most accepted tokens in the cache, and most refused ones.
 const CACHED_MAX: usize = 8192;
-/// Most tokens under review. Anybody can cause a review, and flow control comes later.
+/// Most tokens under review. Any client can cause a review, and flow control comes later.
 const PENDING_MAX: usize = 1024;
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 

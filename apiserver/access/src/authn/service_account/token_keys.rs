@@ -116,11 +116,15 @@ impl TokenKeys {
         &self.audiences
     }
 
-    /// Those of [`TokenKeys::audiences`] that a valid token of any kind is meant for.
-    pub fn audiences_of(&self, token: &str) -> Vec<String> {
+    /// The `asked` audiences, or else those of the API server, that a valid token of any kind is
+    /// meant for.
+    pub fn audiences_of(&self, token: &str, asked: Option<&[String]>) -> Vec<String> {
         let claims = self.read(token);
-        let fits = |one: &&String| claims.as_ref().is_none_or(|claims| claims.aud.contains(one));
-        self.audiences.iter().filter(fits).cloned().collect()
+        let mut meant = BTreeSet::from_iter(claims.as_ref().map_or(&self.audiences, |it| &it.aud));
+        if asked.is_some() && self.audiences.iter().any(|one| meant.contains(one)) {
+            meant.insert(&self.built_in);
+        }
+        asked.unwrap_or(&self.audiences).iter().filter(|one| meant.contains(one)).cloned().collect()
     }
 
     /// The public keys, that of the signing key first.
