@@ -14,7 +14,7 @@ use super::{
 use crate::authn::token_cache::TokenCache;
 
 /// Tolerated clock skew of the issuer, as in kube-apiserver.
-const CLOCK_SKEW_SECONDS: f64 = 300.0;
+const CLOCK_SKEW_SECONDS: f64 = 60.0;
 
 /// An accepted issuer, and the mapping of its claims.
 #[derive(Clone, Debug)]

@@ -46,7 +46,7 @@ async fn cached_tokens_expire_and_follow_changes_of_their_issuer() {
     let (issuers, tasks) = (Issuers::new(Vec::new()), Tasks::new());
     let name = |second| Some(issuers.user_of(&token, Timestamp::constant(second, 0))?.name);
     issuers.replace(vec![settings("")], &tasks).await.unwrap();
-    assert_eq!([699, 700, 2000, 2001].map(|at| name(at).is_some()), [false, true, true, false]);
+    assert_eq!([939, 940, 2000, 2001].map(|at| name(at).is_some()), [false, true, true, false]);
 
     let mut mistyped = settings("new:");
     mistyped.source.discovery_url = Some(format!("{}/other", mock.url));
