@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::Semaphore, time::Instant};
 
 pub use self::transport::Error;
@@ -44,6 +44,26 @@ impl Default for Options {
             initial_backoff: Duration::from_millis(500),
             retry_all: false,
         }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TypeMeta {
+    api_version: Option<String>,
+    kind: Option<String>,
+}
+
+impl TypeMeta {
+    fn of(json: &[u8]) -> TypeMeta {
+        serde_json::from_slice(json).unwrap_or_default()
+    }
+
+    /// An answer may leave its type out, but not name another.
+    fn answers(&self, asked: &TypeMeta) -> bool {
+        [(&self.api_version, &asked.api_version), (&self.kind, &asked.kind)]
+            .into_iter()
+            .all(|(own, asked)| own == asked || own.as_deref().is_none_or(str::is_empty))
     }
 }
 
@@ -83,7 +103,12 @@ impl Webhook {
         // The parser's own message may quote the text, and so a token.
         let invalid = |error: serde_json::Error| Error::Json(error.line(), error.column());
         let body = serde_json::to_vec(review).map_err(invalid)?;
+        let asked = TypeMeta::of(&body);
         let answer = self.post(body.into()).await?;
+        if !TypeMeta::of(&answer).answers(&asked) {
+            self.warn(&Error::OtherType);
+            return Err(Error::OtherType);
+        }
         serde_json::from_slice(&answer).map_err(invalid).inspect_err(|error| self.warn(error))
     }
 

@@ -21,6 +21,8 @@ async fn only_transient_failures_are_retried() {
         match &call.path[1..] {
             "large" => (200, json!("x".repeat(2 << 20))),
             "text" => (200, json!("secret")),
+            "kind" => (200, json!({"kind": "Other"})),
+            "version" => (200, json!({"apiVersion": "other/v1"})),
             "silent" => std::future::pending().await,
             code => (code.parse().unwrap(), call.body),
         }
@@ -33,6 +35,8 @@ async fn only_transient_failures_are_retried() {
         ("429", 5, "answered 429 Too Many Requests"),
         ("500", 5, "answered 500 Internal Server Error"),
         ("503", 1, "answered 503 Service Unavailable"),
+        ("kind", 1, "another apiVersion or kind than the review"),
+        ("version", 1, "another apiVersion or kind than the review"),
         ("large", 1, "more than 1048576 bytes"),
         ("text", 1, "not the expected JSON, at line 1, column 8"),
     ] {

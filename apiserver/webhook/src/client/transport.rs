@@ -50,6 +50,8 @@ pub enum Error {
     TooLarge,
     #[error("the webhook's answer is not the expected JSON, at line {0}, column {1}")]
     Json(usize, usize),
+    #[error("the webhook's answer has another apiVersion or kind than the review")]
+    OtherType,
 }
 
 pub(super) struct Transport {
