@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use super::backend::{Backend, BackendError};
 
 /// Objects written within this time share a lease, which lasts longer by the same time, so that
-/// none expires early.
+/// none expires early. As upstream, it is at most a twentieth of the time to live.
 const SHARED_FOR: Duration = Duration::from_secs(60);
 
 /// The leases in use.
@@ -28,13 +28,14 @@ impl SharedLeases {
         backend: &dyn Backend,
         ttl: Duration,
     ) -> Result<LeaseId, BackendError> {
+        let shared_for = SHARED_FOR.min(Duration::from_secs(ttl.as_secs() / 20));
         let mut current = self.current.lock().await;
         if let Some((lease, granted)) = current.get(&ttl)
-            && granted.elapsed() < SHARED_FOR
+            && granted.elapsed() < shared_for
         {
             return Ok(*lease);
         }
-        let lease = backend.lease_grant(ttl + SHARED_FOR).await?;
+        let lease = backend.lease_grant(ttl + shared_for).await?;
         current.insert(ttl, (lease, Instant::now()));
         Ok(lease)
     }

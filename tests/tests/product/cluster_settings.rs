@@ -32,7 +32,7 @@ async fn server_joins_under_the_profile_with_the_mask_and_the_domain_that_kubect
     check_profile(&one).await?;
     let mut two = Server::new("two")?
         .with(&["--join", &one.address(), "--token", &token, "--profile=cis", "--anonymous-auth"])
-        .with(&["--event-ttl=3h", "--min-request-timeout=1"]);
+        .with(&["--event-ttl=10m", "--min-request-timeout=1"]);
     for (flag, own) in
         [("--cluster-domain=cluster.local", "k8s.test"), ("--node-cidr-mask-size=24", "26")]
     {
@@ -58,7 +58,7 @@ async fn server_joins_under_the_profile_with_the_mask_and_the_domain_that_kubect
         [&server, "--tls-server-name=kubernetes.default.svc.k8s.test", "get", "--raw=/version"];
     command::run(command::kubectl(&two.kubeconfig(), &words)?, None)?.success()?;
 
-    assert_eq!([event_hours(&one).await?, event_hours(&two).await?], [None, Some(3)]);
+    assert_eq!([event_seconds(&one).await?, event_seconds(&two).await?], [None, Some(630)]);
     let client = two.client()?;
     let watch = client.call(Method::GET, "/api/v1/limitranges?watch=true", None);
     tokio::time::timeout(TIMEOUT, watch).await.context("the watch does not end")??;
@@ -103,7 +103,7 @@ async fn serves_anonymous(server: &Server) -> Result<bool> {
 }
 
 /// How long the store keeps an Event that this server writes.
-async fn event_hours(server: &Server) -> Result<Option<i64>> {
+async fn event_seconds(server: &Server) -> Result<Option<i64>> {
     let event =
         json!({"metadata": {"name": server.name()}, "involvedObject": {"namespace": "default"}});
     post(server, "namespaces/default/events", &event).await?;
@@ -116,7 +116,7 @@ async fn event_hours(server: &Server) -> Result<Option<i64>> {
     }
     let request = LeaseTimeToLiveRequest { id, keys: false };
     let lease = LeaseClient::new(server.store()?).lease_time_to_live(request).await?;
-    Ok(Some(lease.into_inner().granted_ttl / 3600))
+    Ok(Some(lease.into_inner().granted_ttl))
 }
 
 #[test]
