@@ -72,7 +72,7 @@ impl Plugin for DenyServiceExternalIps {
         if list(attributes.object).iter().all(|address| old.contains(address)) {
             return Ok(());
         }
-        Err(attributes.forbidden("Use of external IPs is denied by admission control."))
+        Err(attributes.forbidden("Use of external IPs is denied by admission control"))
     }
 }
 
@@ -108,8 +108,9 @@ fn tolerate_devices(pod: &mut Value) {
             pod["spec"]["tolerations"] = json!([]);
         }
         let Some(all) = pod["spec"]["tolerations"].as_array_mut() else { return };
-        if !all.iter().any(|own| own["key"] == device && own["operator"] == "Exists") {
-            all.push(json!({"key": device, "operator": "Exists"}));
+        let toleration = json!({"key": device, "operator": "Exists", "effect": "NoSchedule"});
+        if !all.contains(&toleration) {
+            all.push(toleration);
         }
     }
 }
@@ -138,7 +139,8 @@ mod tests {
         for _ in 0..2 {
             tolerate_devices(&mut pod);
         }
-        let expected = json!([{"key": "example.com/gpu", "operator": "Exists"}]);
+        let expected =
+            json!([{"key": "example.com/gpu", "operator": "Exists", "effect": "NoSchedule"}]);
         assert_eq!(pod["spec"]["tolerations"], expected);
     }
 }
