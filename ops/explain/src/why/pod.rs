@@ -16,7 +16,7 @@ use crate::placement::other_scheduler;
 const GROUPS_MAX: usize = 4;
 
 /// Parts of the scheduler's reasons, and what helps against each.
-const REMEDIES: [(&str, &str); 11] = [
+const REMEDIES: [(&str, &str); 12] = [
     ("no nodes available", "add a node with `kontiki agent`"),
     ("Insufficient", "lower the pod's requests, or add a node"),
     ("Too many pods", "add a node"),
@@ -24,6 +24,7 @@ const REMEDIES: [(&str, &str); 11] = [
     ("were unschedulable", "uncordon a node"),
     ("node affinity/selector", "label a node, or change the pod's nodeSelector or node affinity"),
     ("affinity rules", "relax the pod affinity or anti-affinity, or add a node"),
+    ("missing required label", "give nodes the label that is the constraint's topologyKey"),
     ("topology spread", "raise maxSkew, or add a node to the domain that lacks one"),
     ("free ports", "use another hostPort, or add a node"),
     ("olume", "make room where the pod's volumes are, or add a volume where there is room"),

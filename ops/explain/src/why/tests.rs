@@ -172,6 +172,12 @@ fn pods_without_a_node_are_explained_by_their_claims_and_the_scheduler() {
             &["is: Pod/web, status: {nominatedNodeName: a}"],
             " | it waits for the pods that it has preempted",
         ),
+        (
+            &[
+                "is: Pod/web, status: {conditions: [{type: PodScheduled, message: missing required label}]}",
+            ],
+            " | missing required label => give nodes the label",
+        ),
         (&[user], " | the PersistentVolumeClaim data does not exist"),
         (
             &[user, claim, "is: StorageClass/local"],
