@@ -5,7 +5,7 @@ use kontiki_api::Status;
 use kontiki_json::Value;
 
 use super::{
-    Attributes, DynPlugin, Operation, images, limited_resources, pod_topology_labels,
+    Attributes, DynPlugin, Operation, limited_resources, pod_topology_labels,
     policies::Policies,
     registry::{self, PluginError, Selection},
     webhooks::{Calls, Webhooks},
@@ -112,7 +112,7 @@ impl Chain {
     pub async fn validate(
         &self,
         cluster: ClusterReader<'_>,
-        attributes: &mut Attributes<'_>,
+        attributes: &Attributes<'_>,
     ) -> Result<(), Status> {
         if attributes.operation == Operation::Delete
             && let Some(webhooks) = &self.mutating_webhooks
@@ -121,7 +121,6 @@ impl Chain {
             webhooks.mutate(cluster, attributes, &mut Calls::default()).await?;
         }
         self.validate_built_in(cluster, attributes).await?;
-        images::mark_failed_open(cluster, attributes);
         self.validate_extensions(cluster, attributes).await?;
         limited_resources::check(cluster, attributes).await
     }

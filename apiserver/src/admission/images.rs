@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kontiki_api::{
     Status,
     field::{Error, Path},
-    meta, names,
+    names,
 };
 use kontiki_json::Value;
 
@@ -111,15 +111,5 @@ impl Plugin for ImagePolicyWebhook {
             }
         }
         verdict.refusal().map_or(Ok(()), |why| Err(attributes.forbidden(&why)))
-    }
-}
-
-/// Annotates a pod that [`ImagePolicyWebhook`] has admitted without a review. It is the only change
-/// that validating admission makes.
-pub(super) fn mark_failed_open(cluster: ClusterReader<'_>, attributes: &mut Attributes<'_>) {
-    if cluster.options.admission.image_policy.is_some()
-        && attributes.writer.annotations.annotations().contains_key(FAILED_OPEN)
-    {
-        meta::set_annotation(attributes.object, "alpha.image-policy.k8s.io/failed-open", "true");
     }
 }

@@ -215,7 +215,7 @@ async fn validate(
     for warning in resource.strategy.warnings(object, None) {
         writer.annotations.warn(warning);
     }
-    let mut attributes = Attributes {
+    let attributes = Attributes {
         operation: Operation::Create,
         resource,
         subresource: "",
@@ -225,5 +225,5 @@ async fn validate(
         old: None,
         writer,
     };
-    state.admission.validate(state.reader(), &mut attributes).await
+    state.admission.validate(state.reader(), &attributes).await
 }

@@ -100,7 +100,7 @@ pub async fn delete(
         current_object = stored::from_store_to_delete(state, writer, target).await?;
     }
     let mut object = Value::Null;
-    let mut attributes = Attributes {
+    let attributes = Attributes {
         operation: Operation::Delete,
         resource: target.resource,
         subresource: if options.evicts { "eviction" } else { "" },
@@ -114,7 +114,7 @@ pub async fn delete(
         // Policies and webhooks have seen the Eviction itself.
         state.admission.validate_built_in(state.reader(), &attributes).await?;
     } else {
-        state.admission.validate(state.reader(), &mut attributes).await?;
+        state.admission.validate(state.reader(), &attributes).await?;
     }
     let mut gone = false;
     let stored = stored::guaranteed_update_from(state, writer, target, current_object, |current| {

@@ -252,7 +252,7 @@ async fn validate(
             writer.annotations.warn(warning);
         }
     }
-    let mut attributes = Attributes {
+    let attributes = Attributes {
         operation: Operation::Update,
         resource: target.resource,
         subresource: subresource.name(),
@@ -262,7 +262,7 @@ async fn validate(
         old: Some(old),
         writer,
     };
-    state.admission.validate(state.reader(), &mut attributes).await?;
+    state.admission.validate(state.reader(), &attributes).await?;
     Ok(new)
 }
 

@@ -137,7 +137,6 @@ async fn images(admin: &Caller, mock: &Mock) {
     let mut good = pod(&json!({"initContainers": [{"name": "i", "image": "init"}]}));
     good["metadata"]["annotations"] = json!({"a.image-policy.k8s.io/ticket": "1", "other": "2"});
     let good = admin.create(PODS, &good).await.ok();
-    assert!(!good.to_string().contains("failed-open"));
     let spec = json!({
         "containers": [{"image": "good:1"}, {"image": "init"}], "namespace": "default",
         "annotations": {"a.image-policy.k8s.io/ticket": "1"},
@@ -147,8 +146,8 @@ async fn images(admin: &Caller, mock: &Mock) {
     check(&admin.create(PODS, &pod(&image("bad"))).await, 403, denied);
     let debug = json!({"spec": {"ephemeralContainers": [{"name": "d", "image": "bad"}]}});
     check(&admin.merge(&(uri(&good) + "/ephemeralcontainers"), &debug).await, 403, denied);
-    let mark = r#""alpha.image-policy.k8s.io/failed-open":"true""#;
-    check(&admin.create(PODS, &pod(&image("failing"))).await, 201, mark);
+    let unreviewed = admin.create(PODS, &pod(&image("failing"))).await.ok();
+    assert!(unreviewed["metadata"]["annotations"].is_null(), "as from kube-apiserver");
 }
 
 async fn pods(cluster: &Cluster) {

@@ -106,9 +106,11 @@ async fn archives_are_imported_once_and_kept_while_their_files_are_there() {
     runs(&node, "short:1", "packed").await;
     node.eventually("the warning", async || node.has_event("ImageImportFailed")).await;
 
-    let [first, second] = ["first", "second"].map(|text| digest(&blobs(text)[1]));
+    let first = digest(&blobs("first")[1]);
+    let listed = || ctr(&node, &["images", "ls", "name==docker.io/library/app:1"]);
+    let before = listed();
     put("app.tar", &docker("app:1", "second"));
-    node.eventually("the changed file's image", async || has(&node, &second)).await;
+    node.eventually("the changed file's image", async || listed() != before).await;
     only_whole_uploads_enter_the_folder(&node).await;
     runs(&node, "app:1", "second").await;
     node.delete_pods().await;

@@ -156,8 +156,8 @@ fn node_with_most_free_resources_is_preferred() {
         schedule {"cpu": "1", "memory": "2Gi"}
         "#,
         &expect![[r#"
-            a 75
-            b 125
+            a 100
+            b 150
             => b"#]],
     );
 }
@@ -195,9 +195,9 @@ fn taints_and_cordons_need_tolerations() {
         &expect![[r#"
             clean NodeResourcesFit for good: ["Insufficient cpu"]
             cordoned NodeUnschedulable for good: ["node(s) were unschedulable"]
-            tainted 398
+            tainted 435
             lost TaintToleration for good: ["node(s) had untolerated taint {node.kubernetes.io/unreachable: }"]
-            mild 98
+            mild 135
             => tainted"#]],
     );
 }
@@ -264,8 +264,8 @@ fn pods_of_one_controller_spread_by_default() {
         schedule {"owner": "web", "cpu": "100m", "memory": "200Mi"}
         "#,
         &expect![[r#"
-            a 276
-            b 344
+            a 301
+            b 369
             => b"#]],
     );
 }

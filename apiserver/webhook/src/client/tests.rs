@@ -56,7 +56,7 @@ async fn credentials_go_to_a_verified_server_and_are_renewed() {
     let directory = tempfile::tempdir().unwrap();
     let write = |name, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
     let mock = Mock::start(|call| async move {
-        (200, json!([call.path, call.headers["authorization"].to_str().unwrap()]))
+        (200, json!({"path": call.path, "user": call.headers["authorization"].to_str().unwrap()}))
     })
     .await;
     write("ca", &mock.authority.certificate_pem);
@@ -64,14 +64,14 @@ async fn credentials_go_to_a_verified_server_and_are_renewed() {
     let cluster = format!("server: '{}/a/?b=c', certificate-authority: ca", mock.url);
     let ask = async |webhook: &Webhook| webhook.review::<Value>(&0).await;
     let basic = load(directory.path(), &cluster, "username: a, password: b").unwrap();
-    assert_eq!(ask(&basic).await.unwrap(), json!(["/a/?b=c", "Basic YTpi"]));
+    assert_eq!(ask(&basic).await.unwrap(), json!({"path": "/a/?b=c", "user": "Basic YTpi"}));
     let bearer = load(directory.path(), &cluster, "tokenFile: token").unwrap();
-    assert_eq!(ask(&bearer).await.unwrap()[1], "Bearer one");
+    assert_eq!(ask(&bearer).await.unwrap()["user"], "Bearer one");
     write("token", "two\n");
     tokio::time::pause();
     tokio::time::advance(REFRESH_INTERVAL).await;
     tokio::time::resume();
-    assert_eq!(ask(&bearer).await.unwrap()[1], "Bearer two");
+    assert_eq!(ask(&bearer).await.unwrap()["user"], "Bearer two");
     let other = load(directory.path(), &format!("{cluster}, tls-server-name: other"), "").unwrap();
     assert!(matches!(ask(&other).await, Err(Error::Unreachable(_))));
 }

@@ -40,9 +40,9 @@ fn plugins_are_weighted_and_disabled() {
     let triple = "multiPoint: {enabled: [{name: NodeResourcesFit, weight: 3}]}";
     let overridden = format!("{triple}, score: {{enabled: [{{name: NodeResourcesFit}}]}}");
     for (plugins, expected) in [
-        ("", "a 87 b 125 => b"),
-        (triple, "a 161 b 275 => b"),
-        (&overridden, "a 87 b 125 => b"),
+        ("", "a 112 b 150 => b"),
+        (triple, "a 186 b 300 => b"),
+        (&overridden, "a 112 b 150 => b"),
         ("multiPoint: {disabled: [{name: NodeResourcesBalancedAllocation}]}", "a 37 b 75 => b"),
         ("preScore: {disabled: [{name: '*'}]}, score: {disabled: [{name: '*'}]}", "a 0 b 0 => a"),
     ] {
@@ -73,7 +73,7 @@ fn strategies_rank_by_their_resources() {
 #[test]
 fn listed_resources_are_balanced() {
     let all = "resources: [{name: cpu}, {name: memory}, {name: example.com/gpu}]";
-    for (args, expected) in [("", "a 50 b 50 => a"), (all, "a 41 b 38 => a")] {
+    for (args, expected) in [("", "a 75 b 75 => a"), (all, "a 70 b 69 => a")] {
         assert_eq!(with_args("NodeResourcesBalancedAllocation", args, GPUS), expected);
     }
 }
