@@ -40,6 +40,7 @@ features! {
     SecondAddressFamily   3 "a second address family",
     Keyring               4 "rotation of keys and certificate authorities, and encrypted Secrets",
     HashedServerTokens    5 "the Secret of a server's join token has only a hash",
+    VolumeData            5 "snapshots, clones, backups and moves of local volumes",
     Fencing               5 "nodes record in pods that they fence them",
     RareRenewals          5 "Leases of nodes, scheduler and controllers are renewed rarely",
     NodeFormat            5 "older nodes change to slices, new host ports and bundled programs",

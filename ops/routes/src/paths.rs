@@ -14,6 +14,10 @@ pub const SERVERS_PATH: &str = "/kontiki/v1/servers";
 pub const HASH_PATH: &str = "/kontiki/v1/hash";
 pub const SECRETS_PATH: &str = "/kontiki/v1/secrets";
 pub const SNAPSHOT_PATH: &str = "/kontiki/v1/snapshot";
+pub const BACKUP_RUNS_PATH: &str = "/kontiki/v1/backup-runs";
+pub const BACKUP_PROBE_PATH: &str = "/kontiki/v1/backup-probe";
+pub const BACKUP_CONTENTS_PATH: &str = "/kontiki/v1/backup-contents";
+pub const VOLUME_FILES_PATH: &str = "/kontiki/v1/volume-files";
 pub const ROTATION_PATH: &str = "/kontiki/v1/rotation";
 pub const ROTATION_SERVER_PATH: &str = "/kontiki/v1/rotation/server";
 

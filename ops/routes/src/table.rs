@@ -51,6 +51,14 @@ routes! {
         "lists the scheduled backups",
     TakeBackup        "POST"   Exact(BACKUPS_PATH)         Administrators
         "takes a backup and sends it",
+    BackupRuns        "*"      Exact(BACKUP_RUNS_PATH)     Administrators
+        "starts a backup or a check with volumes, or reports on it",
+    BackupProbe       "POST"   Exact(BACKUP_PROBE_PATH)    Administrators
+        "tests this server's access to the destination of backups",
+    BackupContents    "GET"    Exact(BACKUP_CONTENTS_PATH) Administrators
+        "sends the objects of a namespace in a backup, and the list of its volumes",
+    VolumeFiles       "GET"    Exact(VOLUME_FILES_PATH)    Administrators
+        "reports whether a node has the image of a volume",
     RotationOverview  "GET"    Exact(ROTATION_PATH)        Administrators
         "reports the keys and certificates of all hosts",
     RotationReport    "GET"    Exact(ROTATION_SERVER_PATH) Administrators

@@ -1,0 +1,13 @@
+//! What servers, kubelets and commands share to copy the data of local volumes: the [`Message`]s of a
+//! session, the [`Link`] that carries them, and the [`state`] that outlasts it.
+
+mod link;
+mod message;
+pub mod state;
+
+pub use self::{
+    link::{FRAME_BYTES_MAX, Frame, IDLE_MAX, Link, Receiver, Sender},
+    message::{
+        File, KUBELET_PATH, Key, Message, Outcome, PROTOCOL, Progress, Report, Task, is_name,
+    },
+};

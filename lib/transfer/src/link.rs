@@ -1,0 +1,153 @@
+//! Frames on a connection or a pair of pipes: a byte for the kind, the length in four bytes
+//! (big-endian), and the contents.
+
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    sync::Mutex,
+    time::{sleep, timeout},
+};
+
+use crate::message::Message;
+
+pub const FRAME_BYTES_MAX: usize = 2 << 20;
+/// How long the other end may be silent, or take nothing.
+pub const IDLE_MAX: Duration = Duration::from_secs(60);
+const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const HEAD_BYTES: usize = 5;
+const MESSAGE: u8 = 0;
+const DATA: u8 = 1;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Frame {
+    Message(Message),
+    /// Its meaning depends on the task.
+    Data(Bytes),
+}
+
+pub struct Link {
+    pub sender: Sender,
+    pub receiver: Receiver,
+}
+
+impl Link {
+    pub fn new(
+        input: impl AsyncRead + Send + Unpin + 'static,
+        output: impl AsyncWrite + Send + Unpin + 'static,
+    ) -> Link {
+        let output = Output { stream: Box::new(output), unsent: BytesMut::new() };
+        Link {
+            sender: Sender(Arc::new(Mutex::new(output))),
+            receiver: Receiver { stream: Box::new(input), buffer: BytesMut::new() },
+        }
+    }
+}
+
+/// A call that is cancelled leaves no partial frame: the next one sends the rest.
+#[derive(Clone)]
+pub struct Sender(Arc<Mutex<Output>>);
+
+struct Output {
+    stream: Box<dyn AsyncWrite + Send + Unpin>,
+    unsent: BytesMut,
+}
+
+impl Sender {
+    pub async fn message(&self, message: &Message) -> io::Result<()> {
+        self.send(MESSAGE, &serde_json::to_vec(message)?).await
+    }
+
+    pub async fn data(&self, bytes: &[u8]) -> io::Result<()> {
+        self.send(DATA, bytes).await
+    }
+
+    /// Runs next to long work, and ends when the other end is gone.
+    pub async fn keep_alive(&self) -> io::Result<Infallible> {
+        loop {
+            sleep(ALIVE_INTERVAL).await;
+            self.message(&Message::Alive).await?;
+        }
+    }
+
+    async fn send(&self, kind: u8, contents: &[u8]) -> io::Result<()> {
+        check_length(contents.len())?;
+        let mut output = self.0.lock().await;
+        let Output { stream, unsent } = &mut *output;
+        unsent.extend_from_slice(&[kind]);
+        unsent.extend_from_slice(&(contents.len() as u32).to_be_bytes());
+        unsent.extend_from_slice(contents);
+        timeout(IDLE_MAX, stream.write_all_buf(unsent)).await??;
+        timeout(IDLE_MAX, stream.flush()).await?
+    }
+}
+
+pub struct Receiver {
+    stream: Box<dyn AsyncRead + Send + Unpin>,
+    buffer: BytesMut,
+}
+
+impl Receiver {
+    /// The next frame other than `Alive`. `Failed` and the end of the stream are errors. A call that is
+    /// cancelled loses nothing.
+    pub async fn receive(&mut self) -> io::Result<Frame> {
+        loop {
+            self.fill(HEAD_BYTES).await?;
+            let (kind, length) = (self.buffer[0], (&self.buffer[1..]).get_u32() as usize);
+            check_length(length)?;
+            self.fill(HEAD_BYTES + length).await?;
+            self.buffer.advance(HEAD_BYTES);
+            let contents = self.buffer.split_to(length).freeze();
+            match kind {
+                DATA => return Ok(Frame::Data(contents)),
+                MESSAGE => match serde_json::from_slice(&contents)? {
+                    Message::Alive => {}
+                    Message::Failed(why) => return Err(io::Error::other(why)),
+                    message => return Ok(Frame::Message(message)),
+                },
+                _ => return Err(io::Error::other(format!("unknown kind of frame {kind}"))),
+            }
+        }
+    }
+
+    async fn fill(&mut self, bytes: usize) -> io::Result<()> {
+        while self.buffer.len() < bytes {
+            self.buffer.reserve(bytes - self.buffer.len());
+            if timeout(IDLE_MAX, self.stream.read_buf(&mut self.buffer)).await?? == 0 {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the session was closed"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_length(bytes: usize) -> io::Result<()> {
+    if bytes > FRAME_BYTES_MAX {
+        return Err(io::Error::other(format!("a frame of {bytes} bytes is too long")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn frames_arrive_in_order_and_invalid_ones_are_refused() {
+        let (input, output) = tokio::io::duplex(1024);
+        let mut link = Link::new(input, output);
+        link.sender.message(&Message::Alive).await.unwrap();
+        link.sender.data(b"block").await.unwrap();
+        link.sender.message(&Message::Failed("full".into())).await.unwrap();
+        assert_eq!(link.receiver.receive().await.unwrap(), Frame::Data("block".into()));
+        assert_eq!(link.receiver.receive().await.unwrap_err().to_string(), "full");
+
+        let cases: [(&[u8], &str); 3] =
+            [(b"\x01\xff\0\0\0", "too long"), (b"\x07\0\0\0\0", "unknown"), (b"\x01\0", "closed")];
+        for (bytes, expected) in cases {
+            let error = Link::new(bytes, tokio::io::sink()).receiver.receive().await.unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}

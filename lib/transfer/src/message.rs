@@ -1,0 +1,122 @@
+//! What a server and a kubelet say in a session.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub const KUBELET_PATH: &str = "/kontiki/volume-data";
+/// The value of the header `Upgrade`.
+pub const PROTOCOL: &str = "v1.volume-data.kontiki.dev";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Message {
+    Start(Task),
+    Progress(Progress),
+    /// Only keeps the session open.
+    Alive,
+    /// The node has copied what it can while writers run, and waits for `Continue`.
+    Ready,
+    Continue,
+    /// The copy is consistent, and writers run again.
+    Copied,
+    Done(Outcome),
+    Failed(String),
+}
+
+/// `volume` is the name of a PersistentVolume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum Task {
+    Inspect(File),
+    /// Keeps a consistent copy, unless one of this name exists.
+    Snapshot {
+        volume: String,
+        name: String,
+    },
+    /// An image is refused while it is attached, or its PersistentVolume is on this node.
+    Remove(File),
+    /// Sends a snapshot, or a consistent copy of an image.
+    Send(File),
+    /// Makes an image of at most `size` bytes. It never replaces one.
+    Receive {
+        volume: String,
+        size: u64,
+    },
+    /// Sends an image that is in use, and after `Continue` seals it and sends the rest.
+    MoveOut {
+        volume: String,
+    },
+    Unseal {
+        volume: String,
+    },
+    Backup {
+        volume: String,
+        key: Key,
+    },
+    /// Makes an image from a snapshot of a repository. It never replaces one.
+    Restore {
+        volume: String,
+        key: Key,
+        snapshot: String,
+    },
+}
+
+/// A file in a node's directory of local volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum File {
+    Image(String),
+    Incoming(String),
+    Moved(String),
+    Snapshot(String),
+}
+
+impl File {
+    /// Relative to the directory; `None` if the name is invalid.
+    pub fn path(&self) -> Option<String> {
+        let (folder, name, extension) = match self {
+            File::Image(name) => ("", name, "img"),
+            File::Incoming(name) => ("", name, "incoming"),
+            File::Moved(name) => ("", name, "moved"),
+            File::Snapshot(name) => ("snapshots/", name, "img"),
+        };
+        is_name(name).then(|| format!("{folder}{name}.{extension}"))
+    }
+}
+
+/// Whether the name of an object is safe as a part of a path.
+pub fn is_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outcome {
+    /// The length of the task's file; `None` if there is none.
+    pub size: Option<u64>,
+    /// The id that a backup has in its repository.
+    pub snapshot: Option<String>,
+    /// The bytes that a backup has added to it.
+    pub added: u64,
+}
+
+/// In bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub done: u64,
+    pub total: u64,
+}
+
+pub type Report<'a> = &'a (dyn Fn(Progress) + Send + Sync);
+
+/// The master key of one repository, in restic's JSON.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Key(pub String);
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Key(..)")
+    }
+}

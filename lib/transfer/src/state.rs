@@ -1,0 +1,111 @@
+//! What is stored, as JSON: in annotations, and next to backups.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::message::Progress;
+
+/// Of a PersistentVolume that waits for its data: a [`Source`].
+pub const SOURCE: &str = "kontiki.dev/volume-source";
+/// Of a PersistentVolume: a [`Move`].
+pub const MOVE: &str = "kontiki.dev/volume-move";
+/// Of a PersistentVolume: an [`Activity`].
+pub const PROGRESS: &str = "kontiki.dev/volume-progress";
+/// Of a PersistentVolume: a [`Saved`].
+pub const LAST_BACKUP: &str = "kontiki.dev/last-backup";
+/// Of a claim: `false` leaves its data out of backups.
+pub const OPT_OUT: &str = "kontiki.dev/backup";
+/// Of a pod: a command, as an array.
+pub const BEFORE_BACKUP: &str = "kontiki.dev/before-backup";
+pub const AFTER_BACKUP: &str = "kontiki.dev/after-backup";
+/// Of a pod: the container of those commands, if it is not the first.
+pub const HOOK_CONTAINER: &str = "kontiki.dev/backup-container";
+
+/// Whether pods have to wait for the PersistentVolume with these annotations.
+pub fn is_held(annotations: Option<&BTreeMap<String, String>>) -> bool {
+    let holds = |text: &String| {
+        !serde_json::from_str::<Move>(text).is_ok_and(|one| one.phase != Phase::Switching)
+    };
+    annotations.is_some_and(|all| all.contains_key(SOURCE) || all.get(MOVE).is_some_and(holds))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Source {
+    /// The name of another PersistentVolume.
+    Volume(String),
+    Snapshot {
+        node: String,
+        name: String,
+    },
+    Backup(Saved),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub from: String,
+    /// If it is empty, the leader chooses a node.
+    pub to: String,
+    pub phase: Phase,
+    /// Whether pods without a controller may be evicted.
+    #[serde(default)]
+    pub force: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    Copying,
+    Switching,
+    /// Only in this phase does the data on the target count.
+    Cleaning,
+    Returning,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Activity {
+    pub name: String,
+    pub progress: Progress,
+    pub seconds_left: Option<u64>,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+/// One backup of one volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saved {
+    /// Relative to the destination of backups.
+    pub repository: String,
+    pub snapshot: String,
+    pub time: Timestamp,
+    /// The length of the image.
+    pub size: u64,
+}
+
+/// The volumes of one backup of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// Readers refuse any other than [`Catalog::FORMAT`].
+    pub format: u32,
+    /// Whether every claim was attempted.
+    pub complete: bool,
+    pub claims: Vec<Entry>,
+}
+
+impl Catalog {
+    pub const FORMAT: u32 = 1;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub namespace: String,
+    pub claim: String,
+    pub volume: String,
+    /// That of an earlier backup, until this one has succeeded.
+    pub saved: Option<Saved>,
+    /// When the repository last passed a check.
+    pub checked: Option<Timestamp>,
+    pub error: Option<String>,
+}
