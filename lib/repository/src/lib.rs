@@ -3,6 +3,12 @@
 
 pub mod child;
 mod objects;
+mod protocol;
 mod repository;
+mod session;
 
-pub use self::{objects::Objects, repository::{Access, Repository}};
+pub use self::{
+    objects::{OBJECT_BYTES_MAX, Objects},
+    repository::{Damaged, Repository},
+    session::Access,
+};

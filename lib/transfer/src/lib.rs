@@ -1,6 +1,7 @@
 //! What servers, kubelets and commands share to copy the data of local volumes: the [`Message`]s of a
 //! session, the [`Link`] that carries them, and the [`state`] that outlasts it.
 
+pub mod child;
 mod link;
 mod message;
 pub mod state;

@@ -14,14 +14,14 @@ use super::{
 };
 
 /// A place for backups, which may have other files too.
-pub(super) enum Destination {
+pub(crate) enum Destination {
     Directory(Directory),
     S3(Box<Bucket>),
 }
 
 impl Destination {
     /// Checks the settings without reaching the destination.
-    pub(super) fn new(location: &Location) -> Result<Destination> {
+    pub(crate) fn new(location: &Location) -> Result<Destination> {
         Ok(match location {
             Location::Directory(path) => Destination::Directory(Directory::new(path.clone())),
             Location::S3(location) => Destination::S3(Box::new(Bucket::new((**location).clone())?)),
@@ -29,7 +29,7 @@ impl Destination {
     }
 
     /// The backups of any cluster, in no order.
-    pub(super) async fn list(&self) -> Result<Vec<Stored>> {
+    pub(crate) async fn list(&self) -> Result<Vec<Stored>> {
         match self {
             Destination::Directory(directory) => directory.list().await,
             Destination::S3(bucket) => bucket.list().await,
@@ -37,7 +37,7 @@ impl Destination {
     }
 
     /// Writes a backup, whole or not at all. What earlier attempts have left is removed.
-    pub(super) async fn write(&self, backup: Backup, cancel: &CancellationToken) -> Result<()> {
+    pub(crate) async fn write(&self, backup: Backup, cancel: &CancellationToken) -> Result<()> {
         let file = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
         match self {
             Destination::Directory(directory) => {
@@ -47,10 +47,10 @@ impl Destination {
         }
     }
 
-    pub(super) async fn delete(&self, name: Name) -> Result<()> {
+    pub(crate) async fn delete(&self, name: Name) -> Result<()> {
         match self {
             Destination::Directory(directory) => directory.delete(name).await,
-            Destination::S3(bucket) => bucket.delete(name).await,
+            Destination::S3(bucket) => bucket.remove(&name.to_string()).await,
         }
     }
 }

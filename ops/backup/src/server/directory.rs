@@ -3,6 +3,8 @@
 //! A backup leaves twice the store's reserve free, on any disk: file systems that share their space
 //! with the store's cannot be told from those that do not.
 
+mod files;
+
 use std::{
     fmt, fs,
     fs::{DirBuilder, OpenOptions},
@@ -28,10 +30,10 @@ const FREE_SHARE: u64 = 10;
 const SYNC_BYTES: u64 = 8 << 20;
 /// Threads that a file system that hangs can block.
 const THREADS_MAX: usize = 4;
-const PARTIAL: &str = ".partial";
+pub(super) const PARTIAL: &str = ".partial";
 
 /// A directory, which is created with the first backup.
-pub(super) struct Directory {
+pub(crate) struct Directory {
     path: PathBuf,
     threads: Arc<Semaphore>,
 }
@@ -139,10 +141,7 @@ fn copy(
         ensure!(!cancel.is_cancelled(), "it was cancelled");
         let chunk = chunk.context("cannot read the store's files")?;
         // Others may fill the disk meanwhile.
-        let disk = rustix::fs::fstatvfs(&file).with_context(failed)?;
-        let [available, capacity] =
-            [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        check_space(bytes.saturating_sub(written), available, capacity)?;
+        check_disk(&file, bytes.saturating_sub(written))?;
         file.write_all(&chunk).with_context(failed)?;
         written += chunk.len() as u64;
         if written - synced >= SYNC_BYTES {
@@ -151,6 +150,13 @@ fn copy(
         }
     }
     file.sync_all().with_context(failed)
+}
+
+fn check_disk(file: &fs::File, needed: u64) -> Result<()> {
+    let disk = rustix::fs::fstatvfs(file).context("cannot read the disk's free space")?;
+    let [available, capacity] =
+        [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    check_space(needed, available, capacity)
 }
 
 /// Fails unless `needed` more bytes leave enough free.

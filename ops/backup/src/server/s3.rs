@@ -8,7 +8,7 @@ mod credentials;
 mod signature;
 mod xml;
 
-use std::{fmt, time::Duration};
+use std::{fmt, ops::Range, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::{Bytes, BytesMut};
@@ -34,7 +34,7 @@ const PAGES_MAX: usize = 1_000;
 const ABORT_MAX: Duration = Duration::from_secs(2);
 
 /// A directory in a bucket.
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     client: Client,
     name: String,
     prefix: String,
@@ -47,7 +47,12 @@ impl Bucket {
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {
-        let (prefix, mut token, mut found) = (self.key(name::PREFIX), None::<String>, Vec::new());
+        let stored = |(key, bytes): (String, u64)| Some(Stored { name: Name::parse(&key)?, bytes });
+        Ok(self.keys(name::PREFIX).await?.into_iter().filter_map(stored).collect())
+    }
+
+    pub(super) async fn keys(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
+        let (prefix, mut token, mut found) = (self.key(prefix), None::<String>, Vec::new());
         for _ in 0..PAGES_MAX {
             let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
             query.extend(token.as_deref().map(|token| ("continuation-token", token)));
@@ -57,8 +62,8 @@ impl Bucket {
                 bail!("the answer is no list of a bucket; is --backup-s3-endpoint an S3 server?");
             }
             found.extend(xml::elements(&page, "Contents").filter_map(|object| {
-                let bytes = xml::text(object, "Size")?.parse().ok()?;
-                Some(Stored { name: self.name_of(object)?, bytes })
+                let bytes: u64 = xml::text(object, "Size")?.parse().ok()?;
+                Some((xml::text(object, "Key")?.strip_prefix(&self.prefix)?.to_owned(), bytes))
             }));
             token = xml::text(&page, "NextContinuationToken").filter(|token| !token.is_empty());
             if token.is_none() || xml::text(&page, "IsTruncated").as_deref() != Some("true") {
@@ -98,8 +103,16 @@ impl Bucket {
         uploaded.map(drop)
     }
 
-    pub(super) async fn delete(&self, name: Name) -> Result<()> {
-        self.client.send(Method::DELETE, &self.key(name), &[], Bytes::new()).await.map(drop)
+    pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        self.client.get(&self.key(key), range).await
+    }
+
+    pub(super) async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
+        self.client.send(Method::PUT, &self.key(key), &[], bytes).await.map(drop)
+    }
+
+    pub(super) async fn remove(&self, key: &str) -> Result<()> {
+        self.client.delete(&self.key(key)).await
     }
 
     async fn upload(&self, key: &str, id: &str, mut parts: UploadParts) -> Result<client::Reply> {

@@ -3,7 +3,7 @@
 //! The bucket is the first segment of the path. Redirects are not followed. Credentials and CA
 //! certificates are read for each request, so that they can be replaced while the server runs.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use jiff::Timestamp;
 use kontiki_base::{backoff::Backoff, http1::send_once, https_proxy::Proxies, tls, tls::Roots};
 use kontiki_config::backups::S3Location;
+use kontiki_repository::OBJECT_BYTES_MAX;
 use md5::{Digest, Md5};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -25,11 +26,11 @@ use super::{credentials::Credentials, signature, xml};
 /// Only the leader uploads, so they need no jitter.
 const ATTEMPTS_MAX: u32 = 5;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
-/// How long an attempt may take, and the slowest upload that extends it.
+/// How long an attempt may take, and the slowest transfer that extends it.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
-/// The largest answer; a page of a list has some hundred kilobytes.
-const REPLY_BYTES_MAX: usize = 8 << 20;
+/// What the download of a whole object gets time for. The largest are indexes of repositories.
+const WHOLE_OBJECT_BYTES: u64 = 2 << 20;
 /// Characters of a server's message in an error.
 const MESSAGE_CHARACTERS_MAX: usize = 300;
 
@@ -37,6 +38,18 @@ const MESSAGE_CHARACTERS_MAX: usize = 300;
 pub(super) struct Reply {
     pub(super) etag: String,
     pub(super) text: String,
+}
+
+#[derive(Default)]
+struct Operation<'a> {
+    method: Method,
+    key: &'a str,
+    query: &'a [(&'a str, &'a str)],
+    body: Bytes,
+    /// The value of the header `Range`.
+    range: Option<String>,
+    /// The size of the answer, if it is large.
+    expected: usize,
 }
 
 /// Why an attempt has failed.
@@ -67,12 +80,53 @@ impl Client {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Reply> {
+        self.perform(Operation { method, key, query, body, ..Operation::default() }, reply).await
+    }
+
+    /// `None` if the bucket has no such object.
+    pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        let bytes = range
+            .as_ref()
+            .map_or(WHOLE_OBJECT_BYTES, |range| range.end.saturating_sub(range.start));
+        let operation = Operation {
+            method: Method::GET,
+            key,
+            range: range.as_ref().map(|range| {
+                format!("bytes={}-{}", range.start, range.start + bytes.saturating_sub(1))
+            }),
+            expected: OBJECT_BYTES_MAX.min(bytes as usize),
+            ..Operation::default()
+        };
+        let range = range.unwrap_or(0..u64::MAX);
+        self.perform(operation, |response, credentials| object(response, &range, credentials)).await
+    }
+
+    pub(super) async fn delete(&self, key: &str) -> Result<()> {
+        let operation = Operation { method: Method::DELETE, key, ..Operation::default() };
+        self.perform(operation, |response, credentials| {
+            if is_missing(response) { Ok(()) } else { reply(response, credentials).map(drop) }
+        })
+        .await
+    }
+
+    async fn perform<T>(
+        &self,
+        operation: Operation<'_>,
+        interpret: impl Fn(&Response<Bytes>, &Credentials) -> Result<T, Failure>,
+    ) -> Result<T> {
+        let Operation { method, key, query, body, range, expected } = operation;
         let S3Location { endpoint, bucket, region, .. } = &self.location;
         let path = signature::path(format!("/{bucket}/{key}").trim_end_matches('/'));
-        let (query, body_hash) = (signature::query(query), kontiki_base::digest::sha256_hex(&body));
+        let (query, hashed) = (signature::query(query), body.clone());
+        // Megabytes would delay the other tasks of this thread.
+        let hash = move || {
+            (kontiki_base::digest::sha256_hex(&hashed), STANDARD.encode(Md5::digest(&hashed)))
+        };
+        let (body_hash, md5) = tokio::task::spawn_blocking(hash).await?;
         let uri = if query.is_empty() { path.clone() } else { format!("{path}?{query}") };
         let host = &endpoint[Position::BeforeHost..Position::AfterPort];
-        let limit = ATTEMPT_MAX + Duration::from_secs((body.len() / BYTES_PER_SECOND_MIN) as u64);
+        let seconds = (body.len() + expected) / BYTES_PER_SECOND_MIN;
+        let limit = ATTEMPT_MAX + Duration::from_secs(seconds as u64);
         let (tls, mut backoff) = (self.tls()?, BACKOFF);
         loop {
             let credentials = Credentials::load(self.location.credentials_file.as_deref())?;
@@ -87,14 +141,17 @@ impl Client {
             for (name, value) in signature::sign(unsigned, &credentials, region, Timestamp::now()) {
                 request = request.header(name, value);
             }
+            if let Some(range) = &range {
+                request = request.header(header::RANGE, range);
+            }
             if method == Method::PUT || method == Method::POST {
                 request = request.header(header::CONTENT_LENGTH, body.len());
                 // Buckets with Object Lock refuse uploads without it.
-                request = request.header("content-md5", STANDARD.encode(Md5::digest(&body)));
+                request = request.header("content-md5", &md5);
             }
             let exchange = self.exchange(tls.as_ref(), request.body(Full::new(body.clone()))?);
             let outcome = match tokio::time::timeout(limit, Box::pin(exchange)).await {
-                Ok(response) => response.and_then(|response| reply(&response, &credentials)),
+                Ok(response) => response.and_then(|response| interpret(&response, &credentials)),
                 Err(_) => Err(Failure::Temporary(anyhow!("no answer within {limit:?}"))),
             };
             match outcome {
@@ -153,7 +210,7 @@ async fn round_trip(
     request: Request<Full<Bytes>>,
 ) -> Result<Response<Bytes>> {
     let (head, body) = send_once(stream, request).await?.into_parts();
-    let body = Limited::new(body, REPLY_BYTES_MAX).collect().await;
+    let body = Limited::new(body, OBJECT_BYTES_MAX).collect().await;
     Ok(Response::from_parts(head, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
 }
 
@@ -165,6 +222,37 @@ fn reply(response: &Response<Bytes>, credentials: &Credentials) -> Result<Reply,
         let etag = response.headers().get(header::ETAG).and_then(|value| value.to_str().ok());
         return Ok(Reply { etag: etag.unwrap_or_default().to_owned(), text: text.into_owned() });
     }
+    Err(failure(response, credentials))
+}
+
+/// The bytes of `range` in the response to a download. An object may look like an error.
+fn object(
+    response: &Response<Bytes>,
+    range: &Range<u64>,
+    credentials: &Credentials,
+) -> Result<Option<Bytes>, Failure> {
+    let start = match response.status() {
+        // A server may ignore the range.
+        StatusCode::OK => range.start as usize,
+        StatusCode::PARTIAL_CONTENT => 0,
+        StatusCode::RANGE_NOT_SATISFIABLE => return Ok(Some(Bytes::new())),
+        _ if is_missing(response) => return Ok(None),
+        _ => return Err(failure(response, credentials)),
+    };
+    let mut bytes = response.body().slice(start.min(response.body().len())..);
+    bytes.truncate(range.end.saturating_sub(range.start) as usize);
+    Ok(Some(bytes))
+}
+
+/// The status alone could be that of a missing bucket, or of a proxy.
+fn is_missing(response: &Response<Bytes>) -> bool {
+    response.status() == StatusCode::NOT_FOUND
+        && xml::text(&String::from_utf8_lossy(response.body()), "Code").as_deref()
+            == Some("NoSuchKey")
+}
+
+fn failure(response: &Response<Bytes>, credentials: &Credentials) -> Failure {
+    let (status, text) = (response.status(), String::from_utf8_lossy(response.body()));
     let [code, message] =
         ["Code", "Message"].map(|name| xml::text(&text, name).unwrap_or_default());
     let said = credentials.redact(&format!("{code} {message}"));
@@ -174,12 +262,31 @@ fn reply(response: &Response<Bytes>, credentials: &Credentials) -> Result<Reply,
     let is_temporary = status.is_success()
         || matches!(status.as_u16(), 408 | 429 | 500 | 502..=504)
         || (status == StatusCode::BAD_REQUEST && code == "RequestTimeout");
-    Err(if is_temporary { Failure::Temporary(error) } else { Failure::Permanent(error) })
+    if is_temporary { Failure::Temporary(error) } else { Failure::Permanent(error) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn downloads_are_cut_to_their_range_and_only_a_missing_key_is_none() {
+        let credentials =
+            Credentials { id: "I".to_owned(), secret: "S".to_owned(), session_token: None };
+        for (status, body, expected) in [
+            (206, "<Error>", Some(Some("<Error>"))),
+            (200, "0123456789", Some(Some("2345678"))),
+            (200, "0", Some(Some(""))),
+            (416, "<Code>InvalidRange</Code>", Some(Some(""))),
+            (404, "<Code>NoSuchKey</Code>", Some(None)),
+            (404, "<Code>NoSuchBucket</Code>", None),
+            (403, "", None),
+        ] {
+            let response = Response::builder().status(status).body(Bytes::from(body)).unwrap();
+            let found = object(&response, &(2..9), &credentials).ok();
+            assert_eq!(found, expected.map(|text| text.map(Bytes::from)), "{status} {body}");
+        }
+    }
 
     #[test]
     fn only_temporary_errors_are_retried_and_none_shows_credentials() {

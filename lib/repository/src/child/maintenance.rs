@@ -1,0 +1,89 @@
+//! What only a server's child does with a repository.
+
+use anyhow::{Result, bail};
+use bytesize::ByteSize;
+use jiff::Span;
+use kontiki_transfer::Key;
+use rustic_core::{
+    CheckOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, repofile::Chunker,
+};
+
+use super::backend::{Backend, describe};
+use crate::protocol::{Job, Request};
+
+/// The chunks of a full volume. The index in memory grows with their number.
+const CHUNKS: u64 = 65_536;
+/// Several packs are in memory at a time.
+const PACK_BYTES: u64 = 8 << 20;
+/// How long new packs are left alone, and marked ones are kept. Repositories have no locks, and a
+/// restore or another leader may be at work.
+const GRACE_HOURS: i64 = 2;
+
+pub(super) fn run(backend: &Backend, job: Job) -> Result<()> {
+    let result = match job {
+        Job::Create { passphrase, capacity } => {
+            let password = Credentials::Password(passphrase);
+            let created =
+                backend.repository()?.init(&password, &KeyOptions::default(), &config(capacity))?;
+            Some(serde_json::to_string(&created.key())?)
+        }
+        Job::Unlock { passphrase } => {
+            match backend.repository()?.open(&Credentials::Password(passphrase)) {
+                Err(error) if error.is_incorrect_password() => None,
+                opened => Some(serde_json::to_string(&opened?.key())?),
+            }
+        }
+        Job::Prune { key } => {
+            let (repository, grace) = (backend.open(&key)?, Span::new().hours(GRACE_HOURS));
+            let options = PruneOptions::default().keep_pack(grace).keep_delete(grace);
+            repository.prune(&options, repository.prune_plan(&options)?)?;
+            None
+        }
+        Job::Check { key, read_data } => {
+            check(backend, &key, read_data).err().map(|error| describe(&error))
+        }
+    };
+    if let Some(result) = result {
+        backend.request(Request::SetResult, result.into_bytes())?;
+    }
+    Ok(())
+}
+
+fn config(capacity: u64) -> ConfigOptions {
+    ConfigOptions::default()
+        .set_chunker(Chunker::FixedSize)
+        .set_chunk_size(ByteSize(chunk_bytes(capacity)))
+        .set_datapack_size(ByteSize(PACK_BYTES))
+        .set_datapack_growfactor(0_u32)
+        .set_treepack_growfactor(0_u32)
+}
+
+fn chunk_bytes(capacity: u64) -> u64 {
+    (capacity / CHUNKS).next_power_of_two().clamp(32 << 10, PACK_BYTES)
+}
+
+fn check(backend: &Backend, key: &Key, read_data: bool) -> Result<()> {
+    let findings = backend.open(key)?.check(CheckOptions::default().read_data(read_data))?;
+    for (level, finding) in findings.0 {
+        // A second prune loses the size of the packs that an interrupted backup has left, but no
+        // snapshot needs a pack that is marked for deletion. Rustic exports neither of these types.
+        if format!("{level:?}") != "Warn" && !format!("{finding:?}").contains("to_delete: true") {
+            bail!("{finding}");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_grow_with_the_volume() {
+        for (gibibytes, kibibytes) in
+            [(0, 32), (2, 32), (3, 64), (100, 2048), (512, 8192), (9000, 8192)]
+        {
+            assert_eq!(chunk_bytes(gibibytes << 30), kibibytes << 10, "{gibibytes} GiB");
+        }
+    }
+}

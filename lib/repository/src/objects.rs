@@ -1,0 +1,26 @@
+//! The storage below repositories.
+
+use std::ops::Range;
+
+use anyhow::Result;
+use async_trait::async_trait;
+use bytes::Bytes;
+
+/// The most that is read or written at once.
+pub const OBJECT_BYTES_MAX: usize = 64 << 20;
+
+/// A directory or a bucket. Keys are relative to it.
+#[async_trait]
+pub trait Objects: Send + Sync {
+    /// The keys that begin with `prefix` and their sizes, in no order.
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>>;
+
+    /// `None` if there is no such object. A range is cut at the object's end.
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;
+
+    /// Atomic and durable.
+    async fn put(&self, key: &str, bytes: Bytes) -> Result<()>;
+
+    /// Succeeds if there is no such object.
+    async fn remove(&self, key: &str) -> Result<()>;
+}

@@ -1,0 +1,80 @@
+//! The data frames between the child and a server. The child asks, one request at a time.
+//!
+//! A request or reply is a frame with `[HEAD, LENGTH]` in JSON, and then a body of that length in
+//! further frames. The head of a reply says whether the file was found.
+
+use anyhow::{Result, bail, ensure};
+use bytes::Bytes;
+use kontiki_transfer::{Frame, Key, Receiver, Sender};
+use rustic_core::{FileType, Id};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::objects::OBJECT_BYTES_MAX;
+
+const PIECE_BYTES: usize = 256 << 10;
+
+/// The first frame for a child of a server. It has no `Debug`, so that it cannot be logged.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Job {
+    /// Its result is the master key.
+    Create {
+        passphrase: String,
+        capacity: u64,
+    },
+    /// Its result is the master key, if the passphrase is right.
+    Unlock {
+        passphrase: String,
+    },
+    Prune {
+        key: Key,
+    },
+    /// Its result describes the damage, if there is any.
+    Check {
+        key: Key,
+        read_data: bool,
+    },
+}
+
+/// Files are named by type and id, so no request can leave its repository.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Request {
+    /// The reply has pairs of id and size, in JSON.
+    List(FileType),
+    /// With offset and length, or all of the file.
+    Get(FileType, Id, Option<(u32, u32)>),
+    Put(FileType, Id),
+    Remove(FileType, Id),
+    /// The body is the result of a [`Job`].
+    SetResult,
+}
+
+pub(crate) async fn send(sender: &Sender, head: impl Serialize, body: &[u8]) -> Result<()> {
+    let head = serde_json::to_vec(&(head, body.len()))?;
+    sender.data(&head).await?;
+    for piece in body.chunks(PIECE_BYTES) {
+        sender.data(piece).await?;
+    }
+    Ok(())
+}
+
+/// Reads the request or reply that begins with the frame `first`.
+pub(crate) async fn receive<T: DeserializeOwned>(
+    first: Frame,
+    receiver: &mut Receiver,
+) -> Result<(T, Bytes)> {
+    let (head, length): (T, usize) = serde_json::from_slice(&data(first)?)?;
+    ensure!(length <= OBJECT_BYTES_MAX, "a file of {length} bytes is too large");
+    let mut body = Vec::with_capacity(length);
+    while body.len() < length {
+        let piece = data(receiver.receive().await?)?;
+        ensure!(piece.len() <= length - body.len(), "a file has more than its {length} bytes");
+        body.extend_from_slice(&piece);
+    }
+    Ok((head, body.into()))
+}
+
+fn data(frame: Frame) -> Result<Bytes> {
+    let Frame::Data(bytes) = frame else { bail!("a message came in place of data") };
+    Ok(bytes)
+}

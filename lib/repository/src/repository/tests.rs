@@ -1,0 +1,192 @@
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    ops::Range,
+    os::unix::fs::MetadataExt,
+    path::Path,
+    process::ExitCode,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use anyhow::{Result, ensure};
+use async_trait::async_trait;
+use bytes::Bytes;
+use kontiki_base::digest::sha256;
+use kontiki_transfer::{Frame, Key, Link, Message, Outcome, Task};
+use parking_lot::Mutex;
+use rand::RngCore;
+use rustic_core::{FileType, Id};
+use tokio::task::JoinSet;
+
+use super::{Damaged, Repository};
+use crate::{
+    child,
+    objects::Objects,
+    protocol::{self, Request},
+    session::Access,
+};
+
+const SIZE: usize = 4 << 20;
+const APPEND: Access = Access::Append { capacity: SIZE as u64 };
+
+#[derive(Default)]
+struct Memory {
+    files: Mutex<BTreeMap<String, Bytes>>,
+    is_down: AtomicBool,
+}
+
+#[async_trait]
+impl Objects for Memory {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
+        let files = self.files.lock();
+        let found = files.iter().filter(|(key, _)| key.starts_with(prefix));
+        Ok(found.map(|(key, bytes)| (key.clone(), bytes.len() as u64)).collect())
+    }
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        ensure!(!self.is_down.load(Ordering::Relaxed), "the bucket is down");
+        let Range { start, end } = range.unwrap_or(0..u64::MAX);
+        Ok(self
+            .files
+            .lock()
+            .get(key)
+            .map(|bytes| bytes.slice(start as usize..bytes.len().min(end as usize))))
+    }
+
+    async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
+        self.files.lock().insert(key.to_owned(), bytes);
+        Ok(())
+    }
+
+    async fn remove(&self, key: &str) -> Result<()> {
+        self.files.lock().remove(key);
+        Ok(())
+    }
+}
+
+fn links() -> [Link; 2] {
+    let (one, other) = tokio::io::duplex(SIZE);
+    [one, other].map(tokio::io::split).map(|(input, output)| Link::new(input, output))
+}
+
+/// A test's binary does not have the child's command, so the child is a task.
+pub(super) fn spawn(image: Option<&Path>) -> io::Result<(JoinSet<ExitCode>, Link)> {
+    let ([near, far], mut task) = (links(), JoinSet::new());
+    task.spawn(child::run(far, image.map(Path::to_owned)));
+    Ok((task, near))
+}
+
+async fn back_up(repository: &Repository, image: &Path) -> Result<Outcome> {
+    let (_child, mut link) = spawn(Some(image))?;
+    let task = Task::Backup { volume: "v".to_owned(), key: repository.key() };
+    link.sender.message(&Message::Start(task)).await?;
+    repository.serve(&mut link, APPEND, &|_| {}).await
+}
+
+async fn restore(repository: &Repository, backup: &Outcome, image: &Path) -> Result<Vec<u8>> {
+    let ((_child, mut child), [mut server, mut node]) = (spawn(Some(image))?, links());
+    let snapshot = backup.snapshot.clone().unwrap();
+    let task = Task::Restore { volume: "v".to_owned(), key: repository.key(), snapshot };
+    child.sender.message(&Message::Start(task)).await?;
+    let kubelet = async {
+        loop {
+            let (frame, to) = tokio::select! {
+                frame = child.receiver.receive() => (frame?, &node.sender),
+                frame = node.receiver.receive() => (frame?, &child.sender),
+            };
+            match frame {
+                Frame::Data(bytes) => to.data(&bytes).await?,
+                Frame::Message(Message::Ready) => child.sender.message(&Message::Continue).await?,
+                Frame::Message(Message::Progress(_)) => {}
+                Frame::Message(done) => {
+                    return to.message(&done).await.map_err(anyhow::Error::from);
+                }
+            }
+        }
+    };
+    futures::future::try_join(kubelet, repository.serve(&mut server, Access::Read, &|_| {}))
+        .await?;
+    Ok(fs::read(image)?)
+}
+
+#[tokio::test]
+async fn backups_are_incremental_and_restored_exactly_and_damage_is_found() {
+    let (memory, directory) = (Arc::new(Memory::default()), tempfile::tempdir().unwrap());
+    let [image, copy] = ["image", "copy"].map(|name| directory.path().join(name));
+    assert!(Repository::open(memory.clone(), "r", "right").await.unwrap().is_none());
+    assert!(Repository::open(memory.clone(), "r/../s", "right").await.is_err());
+    Repository::create(memory.clone(), "r", "right", SIZE as u64).await.unwrap();
+    assert!(Repository::open(memory.clone(), "r", "wrong").await.unwrap().is_none());
+    let repository = Repository::open(memory.clone(), "r", "right").await.unwrap().unwrap();
+
+    let error = back_up(&repository, directory.path()).await.unwrap_err();
+    assert!(error.to_string().starts_with("cannot read the image"), "{error}");
+    assert_eq!(memory.list("r/snapshots").await.unwrap().len(), 0);
+
+    // Data, a hole, equal chunks and a short one.
+    let mut contents = vec![0; SIZE - 100];
+    rand::rng().fill_bytes(&mut contents[..SIZE / 4]);
+    contents[SIZE - 200_000..].fill(7);
+    let leftover = format!("r/data/aa/{}", "a".repeat(64));
+    memory.put(&leftover, "of an interrupted backup".into()).await.unwrap();
+    let mut backups = Vec::new();
+    for added_max in [SIZE / 3, 50_000, 50_000] {
+        contents[5] = contents[5].wrapping_add(1);
+        fs::write(&image, &contents).unwrap();
+        let backup = back_up(&repository, &image).await.unwrap();
+        assert!(backup.added < added_max as u64, "{backup:?}");
+        backups.push((backup, contents.clone()));
+        repository.prune().await.unwrap();
+    }
+    assert!(memory.files.lock().contains_key(&leftover));
+    repository.check(true, &|_| {}).await.unwrap();
+    for (backup, contents) in &backups {
+        assert!(restore(&repository, backup, &copy).await.unwrap() == *contents);
+        assert!(fs::metadata(&copy).unwrap().blocks() * 512 < SIZE as u64 / 2);
+    }
+
+    memory.is_down.store(true, Ordering::Relaxed);
+    assert!(!repository.check(false, &|_| {}).await.unwrap_err().is::<Damaged>());
+    memory.is_down.store(false, Ordering::Relaxed);
+
+    let packs = memory.list("r/data").await.unwrap();
+    let (pack, _) = packs.iter().max_by_key(|(_, size)| *size).unwrap();
+    let mut damaged = memory.get(pack, None).await.unwrap().unwrap().to_vec();
+    damaged[100_000] ^= 1;
+    memory.put(pack, damaged.into()).await.unwrap();
+    assert!(repository.check(true, &|_| {}).await.unwrap_err().is::<Damaged>());
+    assert!(restore(&repository, &backups[0].0, &copy).await.is_err());
+    memory.remove(pack).await.unwrap();
+    assert!(repository.check(false, &|_| {}).await.unwrap_err().is::<Damaged>());
+}
+
+#[tokio::test]
+async fn a_node_can_only_read_and_add() {
+    let memory = Arc::new(Memory::default());
+    let repository =
+        Repository { objects: memory.clone(), path: "r".to_owned(), key: Key(String::new()) };
+    let body = vec![1_u8; SIZE / 2];
+    let id = Id::new(sha256(&body));
+    for (access, request, expected) in [
+        (Access::Read, Request::Put(FileType::Pack, id), "not allowed"),
+        (Access::Read, Request::List(FileType::Key), "not allowed"),
+        (APPEND, Request::Get(FileType::Key, id, None), "not allowed"),
+        (APPEND, Request::Put(FileType::Key, id), "not allowed"),
+        (APPEND, Request::Put(FileType::Config, id), "not allowed"),
+        (APPEND, Request::Remove(FileType::Snapshot, id), "not allowed"),
+        (APPEND, Request::Put(FileType::Pack, Id::default()), "not named by its SHA-256"),
+        (Access::Append { capacity: 1 }, Request::Put(FileType::Pack, id), "more than twice"),
+        (APPEND, Request::List(FileType::Index), "saved no snapshot"),
+    ] {
+        let [mut server, node] = links();
+        protocol::send(&node.sender, request, &body).await.unwrap();
+        let claimed = Outcome { size: Some(1), snapshot: Some("a".repeat(64)), added: 1 };
+        node.sender.message(&Message::Done(claimed)).await.unwrap();
+        let error = repository.serve(&mut server, access, &|_| {}).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{request:?}: {error}");
+        assert!(memory.files.lock().is_empty());
+    }
+}

@@ -1,0 +1,22 @@
+//! How servers and kubelets start the process that works on a repository of backups.
+
+use std::{io, path::Path, process::Stdio};
+
+use tokio::process::{Child, Command};
+
+use crate::link::Link;
+
+/// A child that restores says `Ready` before it writes this much, and its kubelet answers `Continue`
+/// if the disk has the room.
+pub const STEP_BYTES: u64 = 16 << 20;
+
+/// The process is killed when the [`Child`] is dropped, and ends by itself with the [`Link`].
+pub fn spawn(image: Option<&Path>) -> io::Result<(Child, Link)> {
+    let mut command = Command::new("/proc/self/exe");
+    // The environment may have the bucket's credentials.
+    command.arg0("kontiki").arg("volume-repository").args(image).env_clear();
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let (input, output) = child.stdout.take().zip(child.stdin.take()).expect("both are pipes");
+    Ok((child, Link::new(input, output)))
+}
