@@ -69,6 +69,11 @@ pub(super) fn provision(
             ),
         );
     };
+    if is_copy(claim.spec()) {
+        let message = "Waiting for a volume to be created from the data source. This needs cluster \
+                       version 5; see kontiki upgrade.";
+        return provision::hand_over(claim, PROVISIONER, "Provisioning", message);
+    }
     let volume = new_volume(claim, class, node, directory);
     let message = format!("Successfully provisioned volume {} using {PROVISIONER}", volume.name());
     let mut plan = Plan::default();
@@ -86,6 +91,16 @@ pub(super) fn provision(
     plan
 }
 
+/// Whether `ops/volumes` creates the volume, because it can fill it. The API server keeps
+/// `dataSource` equal to a `dataSourceRef` of the same namespace.
+fn is_copy(spec: &Value) -> bool {
+    let text = |field: &str| spec["dataSource"][field].as_str().unwrap_or_default();
+    matches!(
+        (text("apiGroup"), text("kind")),
+        ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
+    )
+}
+
 /// Why a claim cannot have a local volume, whatever the node.
 fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
     let (spec, name) = (claim.spec(), class.name());
@@ -98,8 +113,11 @@ fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<St
         )
     } else if spec["selector"].is_object() {
         "claim Selector is not supported".to_owned()
-    } else if spec["dataSource"].is_object() || spec["dataSourceRef"].is_object() {
-        "only a CSI driver can provision a claim with a data source".to_owned()
+    } else if (spec["dataSource"].is_object() || spec["dataSourceRef"].is_object())
+        && !is_copy(spec)
+    {
+        "the data source has to be a claim, or a VolumeSnapshot of snapshot.storage.k8s.io"
+            .to_owned()
     } else if !attributes_class(spec).is_empty() {
         "only a CSI driver supports a VolumeAttributesClass".to_owned()
     } else if options.is_some() {

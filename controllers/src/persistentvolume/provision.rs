@@ -48,7 +48,17 @@ pub(super) fn plan(cache: &ClusterCache, claim: &PersistentVolumeClaim) -> Plan 
          manually by the system administrator. If volume creation is delayed, please verify that \
          the provisioner is running and correctly registered."
     );
-    let note = EventNote::normal(claim, "ExternalProvisioning", message);
+    hand_over(claim, provisioner, "ExternalProvisioning", &message)
+}
+
+/// Leaves the claim to another component.
+pub(super) fn hand_over(
+    claim: &PersistentVolumeClaim,
+    provisioner: &str,
+    reason: &'static str,
+    message: &str,
+) -> Plan {
+    let note = EventNote::normal(claim, reason, message);
     let mut plan = claim::waiting(claim, Some(note), format!("{provisioner} makes its volume"));
     plan.steps.clear();
     plan.then(name_provisioner(claim, provisioner));

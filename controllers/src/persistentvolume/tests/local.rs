@@ -82,6 +82,21 @@ fn volume_is_created_on_the_selected_node() {
 }
 
 #[test]
+fn claim_with_a_data_source_is_handed_over_and_gets_no_empty_volume() {
+    for (group, kind) in
+        [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")]
+    {
+        let source =
+            json!({"spec": {"dataSource": {"apiGroup": group, "kind": kind, "name": "s"}}});
+        let fake =
+            Fake::new(&format!("{CLASS}\n{NODE}\nclaim data class=local selected=n1 {source}"));
+        let plan = render(&ClaimBinder.plan(&fake.cache, &key("data"), context()));
+        assert!(plan.contains("storage-provisioner:kontiki.dev/local"), "{plan}");
+        assert!(!plan.contains("create PersistentVolume"), "{plan}");
+    }
+}
+
+#[test]
 fn node_without_a_directory_is_given_back_to_the_scheduler() {
     let claim = format!("{CLASS}\nclaim data class=local selected=n1");
     check_claim(
@@ -113,8 +128,8 @@ fn claims_that_need_more_than_a_disk_are_refused() {
         (
             r#"{"spec": {"dataSource": {"kind": "VolumeSnapshot", "name": "s"}}}"#,
             expect![[r#"
-            ProvisioningFailed: Failed to provision volume with StorageClass "local": only a CSI driver can provision a claim with a data source
-            because Failed to provision volume with StorageClass "local": only a CSI driver can provision a claim with a data source
+            ProvisioningFailed: Failed to provision volume with StorageClass "local": the data source has to be a claim, or a VolumeSnapshot of snapshot.storage.k8s.io
+            because Failed to provision volume with StorageClass "local": the data source has to be a claim, or a VolumeSnapshot of snapshot.storage.k8s.io
             recheck after 900 s"#]],
         ),
         (

@@ -1,0 +1,107 @@
+//! Claims with their local volumes, and the data that they wait for.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kontiki_api::{
+    Object,
+    local_volumes::{PROVISIONER, READY_ANNOTATION, volume_name},
+};
+use kontiki_client::{ObjectKey, Store};
+use kontiki_transfer::state::{SOURCE, Source, is_held};
+
+use crate::objects::{annotation, node_of};
+
+pub(crate) const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
+
+/// An object in the namespace of the claim that names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DataSource<'a> {
+    Claim(&'a str),
+    Snapshot(&'a str),
+}
+
+impl DataSource<'_> {
+    /// The API server copies `dataSourceRef` to `dataSource`, unless it names a namespace.
+    pub(crate) fn of(claim: &PersistentVolumeClaim) -> Option<DataSource<'_>> {
+        let source = claim.spec.as_ref()?.data_source.as_ref()?;
+        match (source.api_group.as_deref().unwrap_or_default(), source.kind.as_str()) {
+            ("", "PersistentVolumeClaim") => Some(DataSource::Claim(&source.name)),
+            (SNAPSHOT_GROUP, "VolumeSnapshot") => Some(DataSource::Snapshot(&source.name)),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) struct Claims {
+    pub(crate) all: Store<PersistentVolumeClaim>,
+    pub(crate) volumes: Store<PersistentVolume>,
+}
+
+impl Claims {
+    pub(crate) fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
+        self.volumes.get(&ObjectKey::new("", name)).filter(|volume| node_of(volume).is_some())
+    }
+
+    /// The volume has to name the claim too, because a claim can name any volume.
+    pub(crate) fn bound_volume(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Option<Arc<PersistentVolume>> {
+        let volume = self.volume(named_volume(claim)?)?;
+        let is_bound = volume.spec.as_ref()?.claim_ref.as_ref()?.uid.as_deref()? == claim.uid();
+        is_bound.then_some(volume)
+    }
+
+    /// The claims that have yet to get the data of `source`.
+    pub(crate) fn waiting_for(
+        &self,
+        namespace: &str,
+        source: DataSource<'_>,
+    ) -> Vec<Arc<PersistentVolumeClaim>> {
+        let mut claims = self.all.namespace(namespace);
+        claims.retain(|claim| DataSource::of(claim) == Some(source) && self.waits(claim));
+        claims
+    }
+
+    fn waits(&self, claim: &PersistentVolumeClaim) -> bool {
+        let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
+        if claim.is_deleting() || phase == Some("Lost") {
+            return false;
+        }
+        named_volume(claim).is_none_or(|name| match self.volume(name) {
+            Some(volume) => awaited(&volume).is_some(),
+            // The cache of volumes can be behind that of claims.
+            None => is_handed_over(claim) && name == volume_name(claim.uid()),
+        })
+    }
+}
+
+/// Whether the PersistentVolume controller has found that the claim can have a local volume.
+pub(crate) fn is_handed_over(claim: &PersistentVolumeClaim) -> bool {
+    annotation(claim, "volume.kubernetes.io/storage-provisioner") == Some(PROVISIONER)
+}
+
+pub(crate) fn named_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.spec.as_ref()?.volume_name.as_deref().filter(|name| !name.is_empty())
+}
+
+/// The [`Source`] that a volume waits for, as JSON. A deleted volume stays in use while it is bound.
+pub(crate) fn awaited(volume: &PersistentVolume) -> Option<&str> {
+    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    annotation(volume, SOURCE).filter(|_| !volume.is_deleting() || phase == Some("Bound"))
+}
+
+pub(crate) fn awaits(volume: &PersistentVolume, source: &Source) -> bool {
+    awaited(volume)
+        .is_some_and(|text| serde_json::from_str::<Source>(text).is_ok_and(|own| own == *source))
+}
+
+/// Whether the image is on the node that the volume names.
+pub(crate) fn has_image(volume: &PersistentVolume) -> bool {
+    annotation(volume, READY_ANNOTATION).is_some() && !is_held(volume.metadata.annotations.as_ref())
+}
+
+pub(crate) fn volume_mode(volume: &PersistentVolume) -> &str {
+    volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem")
+}

@@ -1,0 +1,210 @@
+//! VolumeSnapshots of local volumes: the work of a CSI driver, and for this driver also that of
+//! upstream's snapshot-controller.
+
+pub(crate) mod api;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::{future::pending, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kontiki_api::{Object, local_volumes::PROVISIONER};
+use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_client::{EventRecorder, EventType, Informer, ListOptions, Regarding, Store};
+use kontiki_transfer::{File, Outcome, Task};
+use tokio::sync::{Notify, Semaphore, oneshot};
+
+use self::{
+    api::{CONTENT_FINALIZER, Class, Content, Definition, Snapshot},
+    plan::{Cache, Step},
+};
+use crate::{
+    claims::{Claims, SNAPSHOT_GROUP},
+    context::Context,
+    progress::Publisher,
+    workers,
+    writes::Write,
+};
+
+const SESSIONS_MAX: usize = 4;
+const WRITES_MAX: usize = 16;
+
+/// Runs until it is dropped.
+pub(crate) async fn run(cx: Context) {
+    let (changed, redefined) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    notify(&cx.volumes, &changed).await;
+    let definitions = [Snapshot::RESOURCE, Content::RESOURCE, Class::RESOURCE].map(|resource| {
+        let name = format!("metadata.name={resource}.{SNAPSHOT_GROUP}");
+        Informer::start::<Definition>(
+            cx.client.clone(),
+            ListOptions::default().fields(&name),
+            &cx.tasks,
+        )
+    });
+    for store in &definitions {
+        notify(store, &redefined).await;
+    }
+    let controller = Controller {
+        events: EventRecorder::start(cx.client.clone(), PROVISIONER, "", &cx.tasks),
+        copies: Semaphore::new(SESSIONS_MAX),
+        removals: Semaphore::new(SESSIONS_MAX),
+        writes: Semaphore::new(WRITES_MAX),
+        changed,
+        cx,
+    };
+    loop {
+        let (known, informers) = (served(&definitions), controller.cx.tasks.child());
+        let differs = async {
+            while served(&definitions) == known {
+                redefined.notified().await;
+            }
+        };
+        tokio::select! { biased;
+            () = differs => {}
+            () = controller.serve(known, &informers) => {}
+        }
+        informers.stop().await;
+    }
+}
+
+fn served(definitions: &[Store<Definition>; 3]) -> [bool; 3] {
+    definitions.each_ref().map(|store| store.list().iter().any(|one| one.is_served()))
+}
+
+/// Returns when the store has been listed.
+async fn notify<T: Object>(store: &Store<T>, changed: &Arc<Notify>) {
+    let changed = changed.clone();
+    store.on_change(move |_| changed.notify_one());
+    store.synced().await;
+}
+
+struct Controller {
+    cx: Context,
+    events: EventRecorder,
+    changed: Arc<Notify>,
+    copies: Semaphore,
+    /// Separate, because these pile up for a node that is off.
+    removals: Semaphore,
+    writes: Semaphore,
+}
+
+impl Controller {
+    /// Works with a part of the definitions too: their deletion waits for our finalizers.
+    async fn serve(&self, [snapshots, contents, classes]: [bool; 3], informers: &Tasks) {
+        if !snapshots && !contents {
+            return pending().await;
+        }
+        let cache = Cache {
+            snapshots: self.follow(snapshots, informers).await,
+            contents: self.follow(contents, informers).await,
+            classes: self.follow(classes, informers).await,
+            claims: Claims {
+                all: self.follow(true, informers).await,
+                volumes: self.cx.volumes.clone(),
+            },
+        };
+        workers::run(&self.changed, || cache.plan(), |step| self.execute(step)).await;
+    }
+
+    async fn follow<T: Object>(&self, is_served: bool, informers: &Tasks) -> Store<T> {
+        let store = Store::new();
+        if is_served {
+            Informer::fill(&store, self.cx.client.clone(), ListOptions::default(), informers);
+            notify(&store, &self.changed).await;
+        }
+        store
+    }
+
+    async fn execute(&self, step: Step) -> Result<()> {
+        let write = match step {
+            Step::Write(write) => Some(write),
+            Step::Refuse(snapshot, why) => {
+                self.warn(&*snapshot, "SnapshotContentCreationFailed", &why);
+                let current = self.current(&*snapshot).await?;
+                current.and_then(|one| plan::failed(&one, &one.status, &why, Timestamp::now()))
+            }
+            Step::Take(content) => self.take(&content).await?,
+            Step::Remove(content) => self.remove(&content).await?,
+        };
+        if let Some(write) = write {
+            let _permit = self.writes.acquire().await?;
+            write.send(&self.cx.client).await?;
+        }
+        Ok(())
+    }
+
+    async fn take(&self, content: &Content) -> Result<Option<Write>> {
+        let size = self.make_file(content).await;
+        let current = self.current(content).await?;
+        let Some(content) = current.filter(|one| !one.is_deleting() && !one.is_ready()) else {
+            return Ok(None);
+        };
+        match size {
+            Ok(size) => plan::taken(&content, size, Timestamp::now()).map(Some),
+            Err(error) => {
+                let why = format!("{error:#}");
+                self.warn(&content, "SnapshotCreationFailed", &why);
+                Ok(plan::failed(&content, &content.status, &why, Timestamp::now()))
+            }
+        }
+    }
+
+    /// Returns its length.
+    async fn make_file(&self, content: &Content) -> Result<u64> {
+        let (node, name) = content.file()?;
+        let _permit = self.copies.acquire().await?;
+        let outcome = if let Some((_, volume)) = content.volume() {
+            self.copy(node, volume, name).await??
+        } else {
+            self.cx.nodes.run(node, Task::Inspect(File::Snapshot(name.to_owned())), &|_| {}).await?
+        };
+        outcome.size.with_context(|| format!("the node {node} has no file snapshots/{name}.img"))
+    }
+
+    /// Runs in a task, so that the volume's progress is also removed if the receiver is dropped.
+    fn copy(&self, node: &str, volume: &str, name: &str) -> oneshot::Receiver<Result<Outcome>> {
+        let task = Task::Snapshot { volume: volume.to_owned(), name: name.to_owned() };
+        let publisher = Publisher::new(&self.cx, volume, "snapshot");
+        let (nodes, node) = (self.cx.nodes.clone(), node.to_owned());
+        let (mut sender, receiver) = oneshot::channel();
+        self.cx.tasks.spawn_infallible(TaskKind::logged("volume snapshot"), async move {
+            let report = |done| publisher.report(done);
+            let outcome = tokio::select! {
+                outcome = nodes.run(&node, task, &report) => outcome,
+                () = sender.closed() => Ok(Outcome::default()),
+            };
+            // An error belongs to the snapshot. On the volume it would outlast it.
+            publisher.finish(None).await;
+            let _ = sender.send(outcome);
+        });
+        receiver
+    }
+
+    async fn remove(&self, content: &Content) -> Result<Option<Write>> {
+        let (node, name) = content.file()?;
+        let _permit = self.removals.acquire().await?;
+        let Some(current) = self.current(content).await? else { return Ok(None) };
+        if !current.is_retained() && self.cx.client.find::<Node>("", node).await?.is_some() {
+            let task = Task::Remove(File::Snapshot(name.to_owned()));
+            if let Err(error) = self.cx.nodes.run(node, task, &|_| {}).await {
+                let why = format!("{error:#}. If {node} is gone for good, delete its Node");
+                self.warn(content, "SnapshotDeleteError", &why);
+                return Ok(None);
+            }
+        }
+        Ok(Write::remove_finalizers(&current, &[CONTENT_FINALIZER]))
+    }
+
+    /// A step that is repeated keeps the version that it was planned from.
+    async fn current<T: Object>(&self, object: &T) -> Result<Option<T>> {
+        let found = self.cx.client.find::<T>(object.namespace(), object.name()).await?;
+        Ok(found.filter(|found| found.uid() == object.uid()))
+    }
+
+    fn warn<T: Object>(&self, object: &T, reason: &str, message: &str) {
+        self.events.record(Regarding::object(object), EventType::Warning, reason, message);
+    }
+}

@@ -1,0 +1,199 @@
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
+use kontiki_api::local_volumes::NODE_LABEL;
+use kontiki_json::{Value, json};
+use kontiki_transfer::{Message, state::SOURCE};
+
+use super::{
+    api::{DEFAULT_CLASS, SNAPSHOT_FINALIZERS},
+    *,
+};
+use crate::fake::Fake;
+
+const CONTENT: &str = "snapcontent-s";
+const TAKE: &str = "take n1/snapcontent-s";
+const REMOVE: &str = "remove n1/snapcontent-s";
+
+fn requested() -> Fake {
+    let fake = Fake::new();
+    let metadata = json!({"annotations": {DEFAULT_CLASS: "true"}});
+    fake.set::<Class>(
+        "c",
+        &json!({"metadata": metadata, "driver": PROVISIONER, "deletionPolicy": "Delete"}),
+    );
+    fake.set::<Snapshot>("s", &json!({"spec": {"source": {"persistentVolumeClaimName": "data"}}}));
+    fake
+}
+
+/// Follows the plan until it writes nothing, and returns what nodes were asked for.
+async fn settle(fake: &Fake) -> String {
+    let (mut tasks, now) = (Vec::new(), Timestamp::UNIX_EPOCH);
+    let file = |content: &Content| content.file().map(|(node, name)| format!("{node}/{name}"));
+    for _ in 0..20 {
+        let (snapshots, contents, classes) = (fake.store(), fake.store(), fake.store());
+        let cache = Cache { snapshots, contents, classes, claims: fake.claims() };
+        let mut writes = Vec::new();
+        for step in cache.plan().into_values() {
+            writes.extend(match step {
+                Step::Write(write) => Some(write),
+                Step::Refuse(one, why) => plan::failed(&*one, &one.status, &why, now),
+                Step::Take(one) => {
+                    tasks.push(format!("take {}", file(&one).unwrap()));
+                    plan::taken(&one, 1 << 20, now).ok()
+                }
+                Step::Remove(one) => {
+                    tasks.push(format!("remove {}", file(&one).unwrap()));
+                    Write::remove_finalizers(&*one, &[CONTENT_FINALIZER])
+                }
+            });
+        }
+        if writes.is_empty() {
+            tasks.dedup();
+            return tasks.join(", ");
+        }
+        for write in writes {
+            write.send(&fake.client()).await.unwrap();
+        }
+    }
+    panic!("the plan does not converge");
+}
+
+fn error(fake: &Fake, snapshot: &str) -> String {
+    fake.get::<Snapshot>(snapshot)["status"]["error"]["message"].to_string()
+}
+
+fn set_source(fake: &Fake, volume: &str, source: Option<&str>) {
+    fake.set::<PersistentVolume>(volume, &json!({"metadata": {"annotations": {SOURCE: source}}}));
+}
+
+#[tokio::test]
+async fn snapshot_is_taken_and_deleted_next_to_the_errors_of_upstream() {
+    let fake = requested();
+    fake.set::<Snapshot>("s", &json!({"status": {"error": {"message": "not CSI"}}}));
+    assert_eq!(settle(&fake).await, TAKE);
+    let expected = json!({
+        "boundVolumeSnapshotContentName": CONTENT,
+        "readyToUse": true,
+        "creationTime": "1970-01-01T00:00:00Z",
+        "restoreSize": "1Mi",
+    });
+    assert_eq!(fake.get::<Snapshot>("s")["status"], expected);
+    assert_eq!(fake.get::<Claim>("data")["metadata"]["finalizers"], json!([]));
+
+    fake.delete::<Claim>("data");
+    fake.delete::<Class>("c");
+    fake.set::<Snapshot>("s", &json!({"status": {"error": {"message": "no class"}}}));
+    assert_eq!(settle(&fake).await, "");
+    assert!(error(&fake, "s").contains("no class"));
+
+    fake.delete::<Snapshot>("s");
+    assert_eq!(settle(&fake).await, REMOVE);
+    assert!(fake.store::<Snapshot>().is_empty() && fake.store::<Content>().is_empty());
+}
+
+#[tokio::test]
+async fn retained_file_is_imported_only_by_the_snapshot_that_its_content_names() {
+    let fake = requested();
+    fake.set::<Class>("c", &json!({"deletionPolicy": "Retain"}));
+    assert_eq!(settle(&fake).await, TAKE);
+    fake.delete::<Snapshot>("s");
+    assert_eq!(settle(&fake).await, "");
+    let spec = json!({
+        "driver": PROVISIONER,
+        "deletionPolicy": "Delete",
+        "source": {"snapshotHandle": fake.get::<Content>(CONTENT)["status"]["snapshotHandle"]},
+        "volumeSnapshotRef": {"namespace": "shop", "name": "named"},
+    });
+    fake.delete::<Content>(CONTENT);
+    fake.set::<Content>("kept", &json!({ "spec": spec }));
+    for name in ["named", "other"] {
+        fake.set::<Snapshot>(
+            name,
+            &json!({"spec": {"source": {"volumeSnapshotContentName": "kept"}}}),
+        );
+    }
+    assert_eq!(settle(&fake).await, TAKE);
+    assert_eq!(fake.get::<Snapshot>("named")["status"]["readyToUse"], true);
+    assert!(error(&fake, "other").contains("not meant for"));
+
+    fake.set::<Snapshot>("other", &json!({"metadata": {"finalizers": SNAPSHOT_FINALIZERS}}));
+    for (name, expected) in [("other", ""), ("named", REMOVE)] {
+        fake.delete::<Snapshot>(name);
+        assert_eq!(settle(&fake).await, expected);
+    }
+    assert!(fake.store::<Snapshot>().is_empty() && fake.store::<Content>().is_empty());
+}
+
+#[tokio::test]
+async fn file_stays_while_a_claim_or_a_volume_waits_for_it() {
+    let fake = requested();
+    assert_eq!(settle(&fake).await, TAKE);
+    let source = json!({"apiGroup": SNAPSHOT_GROUP, "kind": "VolumeSnapshot", "name": "s"});
+    fake.set::<Claim>("copy", &json!({"spec": {"dataSource": source}}));
+    fake.delete::<Snapshot>("s");
+    assert_eq!(settle(&fake).await, "");
+    set_source(&fake, "w", Some(r#"{"snapshot": {"node": "n1", "name": "snapcontent-s"}}"#));
+    fake.delete::<Claim>("copy");
+    assert_eq!(settle(&fake).await, "");
+    set_source(&fake, "w", None);
+    assert_eq!(settle(&fake).await, REMOVE);
+}
+
+#[tokio::test]
+async fn waiting_snapshot_keeps_its_claim_and_follows_the_volume() {
+    let fake = requested();
+    set_source(&fake, "v", Some(r#"{"volume": "w"}"#));
+    assert_eq!(settle(&fake).await, "");
+    fake.delete::<Claim>("data");
+    set_source(&fake, "v", None);
+    fake.set::<PersistentVolume>("v", &json!({"metadata": {"labels": {NODE_LABEL: "n2"}}}));
+    assert_eq!(settle(&fake).await, format!("{REMOVE}, take n2/{CONTENT}"));
+    assert!(fake.store::<Claim>().is_empty());
+}
+
+#[tokio::test]
+async fn invalid_snapshots_are_refused() {
+    type Set = fn(&Fake, &str, &Value);
+    let time = "2026-01-01T00:00:00Z";
+    let cases: [(Set, &str, Value, &str); 6] = [
+        (Fake::set::<Class>, "c", json!({"driver": "csi"}), "has 0 default"),
+        (Fake::set::<Class>, "c", json!({"parameters": {"fast": "1"}}), "parameter fast"),
+        (Fake::set::<Snapshot>, "s", json!({"spec": {"volumeSnapshotClassName": "x"}}), "Class x"),
+        (Fake::set::<Snapshot>, "s", json!({"status": {"creationTime": time}}), "does not exist"),
+        (Fake::set::<Claim>, "data", json!({"metadata": {"deletionTimestamp": time}}), "deleted"),
+        // The claim names the volume of another, so the snapshot is not ours.
+        (Fake::set::<Claim>, "data", json!({"metadata": {"uid": "other"}}), "null"),
+    ];
+    for (set, name, patch, expected) in cases {
+        let fake = requested();
+        set(&fake, name, &patch);
+        assert_eq!(settle(&fake).await, "", "{patch}");
+        assert!(error(&fake, "s").contains(expected), "{patch}: {}", error(&fake, "s"));
+    }
+    for handle in ["n1", "n1/", "n1/../v", "/s"] {
+        let spec = json!({"source": {"snapshotHandle": handle}});
+        assert!(Content { spec, ..Content::default() }.file().is_err(), "{handle}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn content_shows_the_errors_of_its_node_and_goes_with_it() {
+    let fake = requested();
+    let (cx, log) = fake.context(|_, _| Message::Failed("no space".into())).await;
+    cx.tasks.spawn_infallible(TaskKind::logged("snapshots"), Box::pin(run(cx.clone())));
+    let definition = json!({
+        "spec": {"versions": [{"name": "v1", "served": true}]},
+        "status": {"conditions": [{"type": "Established", "status": "True"}]},
+    });
+    for resource in [Snapshot::RESOURCE, Content::RESOURCE, Class::RESOURCE] {
+        fake.set::<Definition>(&format!("{resource}.{SNAPSHOT_GROUP}"), &definition);
+    }
+    fake.wait::<Snapshot>("s", |one| one["status"]["error"].to_string().contains("no space")).await;
+    assert_eq!(log.try_recv().unwrap(), r#"n1 Snapshot { volume: "v", name: "snapcontent-s" }"#);
+
+    fake.delete::<Snapshot>("s");
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    assert_eq!(log.try_iter().last().unwrap(), r#"n1 Remove(Snapshot("snapcontent-s"))"#);
+    assert!(fake.get::<Snapshot>("s").is_null() && fake.get::<Content>(CONTENT).is_object());
+    fake.delete::<Node>("n1");
+    fake.wait::<Content>(CONTENT, Value::is_null).await;
+}
