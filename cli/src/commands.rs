@@ -4,12 +4,14 @@ mod agent;
 mod completions;
 mod man_pages;
 mod server;
+mod volume;
+mod volume_guard;
 
 use std::{ffi::OsString, future::Future, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use kontiki_backup::{recover, snapshot};
+use kontiki_backup::{backup, recover, restore, snapshot};
 use kontiki_command::{
     block_on, error_line,
     output::{Closed, Output},
@@ -50,9 +52,17 @@ enum Verb {
     /// Archives of images on the nodes
     #[command(subcommand)]
     Image(image::Verb),
+    /// Local volumes
+    #[command(subcommand)]
+    Volume(volume::Verb),
+    /// Backups of the cluster's state and its volumes, at the servers' destination
+    #[command(subcommand)]
+    Backup(backup::Verb),
     /// Backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
+    /// Bring a namespace back from a backup, with its volumes
+    Restore(restore::Arguments),
     /// Recover a cluster from one server after the others are lost
     Recover(recover::Arguments),
     /// Restart servers and agents with their new binary, one after the other
@@ -102,6 +112,12 @@ enum Verb {
     /// Stand in for kube-apiserver under envtest
     #[command(hide = true)]
     EnvtestKubeApiserver(Box<envtest::apiserver::Arguments>),
+    /// Hold the freeze of a local volume for the agent
+    #[command(hide = true)]
+    VolumeGuard(volume_guard::Arguments),
+    /// Work on the backups of a volume for a server or an agent
+    #[command(hide = true)]
+    VolumeRepository { image: Option<std::path::PathBuf> },
     /// Print the versions of this binary and of the server
     Version(version::Arguments),
     /// Print a completion script for a shell
@@ -142,8 +158,11 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Node(verb) => done(block_on(node::run(verb))),
         Verb::PodNetwork(arguments) => done(block_on(pod_network::run(arguments))),
         Verb::Image(verb) => done(block_on(image::run(verb))),
+        Verb::Volume(verb) => volume::run(verb),
+        Verb::Backup(verb) => done(block_on(backup::run(verb))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
+        Verb::Restore(arguments) => block_on(restore::run(arguments)),
         Verb::Upgrade(arguments) => upgrade::run(arguments),
         Verb::Rotate(arguments) => rotate::run(arguments),
         Verb::Reset(arguments) => reset::run(arguments),
@@ -166,6 +185,8 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Envtest(arguments) => done(envtest::assets::run(&arguments)),
         Verb::EnvtestEtcd(arguments) => done(block_on(envtest::etcd::run(arguments))),
         Verb::EnvtestKubeApiserver(arguments) => done(envtest::apiserver::run(&arguments)),
+        Verb::VolumeGuard(arguments) => done(block_on(volume_guard::run(arguments))),
+        Verb::VolumeRepository { image } => kontiki_repository::child::main(image),
         Verb::Version(arguments) => done(block_on(version::run(arguments))),
         Verb::Completions(arguments) => done(completions::run(&arguments)),
         Verb::ManPages(arguments) => done(man_pages::run(&arguments)),

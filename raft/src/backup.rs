@@ -17,6 +17,7 @@ mod directory;
 mod recover;
 mod restore;
 mod save;
+mod unpacked;
 
 use std::{
     io,
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     recover::{Survivor, most_advanced, recover, survey},
     save::{Backup, save_directory},
+    unpacked::Unpacked,
 };
 use crate::{
     error::Corrupt,
@@ -168,10 +170,7 @@ pub fn restore(
     let fresh = directory::sibling(store, "restoring");
     directory::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
     let state = directory::new_state(&fresh).map_err(BackupError::io("create", &fresh))?;
-    let inspection = archive::read(backup, &mut |kind, entry| match kind {
-        archive::Kind::State => Ok(Box::new(std::fs::File::create(state.join(&entry.name))?)),
-        archive::Kind::Attachment => Ok(Box::new(io::sink())),
-    })?;
+    let inspection = unpacked::unpack(backup, &state)?;
     directory::sync_all(&state).map_err(BackupError::io("write", &state))?;
     let Manifest { cluster, generation, .. } = inspection.manifest;
     let before = crate::identity::ClusterIdentity { id: cluster, generation };

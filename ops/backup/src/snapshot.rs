@@ -19,7 +19,7 @@ pub enum Verb {
     /// Verify a backup and show its details
     Status(status::Arguments),
     /// Create a new data folder from a backup
-    Restore(restore::Arguments),
+    Restore(Box<restore::Arguments>),
 }
 
 pub async fn run(verb: Verb) -> Result<()> {
@@ -27,6 +27,6 @@ pub async fn run(verb: Verb) -> Result<()> {
         Verb::Save(arguments) => save::run(arguments).await,
         Verb::List(arguments) => list::run(arguments).await,
         Verb::Status(arguments) => status::run(&arguments),
-        Verb::Restore(arguments) => restore::run(&arguments),
+        Verb::Restore(arguments) => restore::run(&arguments).await,
     }
 }

@@ -21,6 +21,8 @@ settings! {
         /// File with the passphrase for the cluster's keys in backups; a cluster that is created
         /// with it encrypts its Secrets
         backup_passphrase_file: PathBuf, "FILE", prose "keys are left out";
+        /// Back up the data of local volumes too
+        backup_volumes: bool, prose "on in a cluster created with a destination and a passphrase";
         /// S3 bucket for scheduled backups
         backup_s3_bucket: String, "NAME", prose "no scheduled backups";
         /// Address of the S3 server with that bucket
@@ -42,6 +44,7 @@ pub struct Backups {
     /// `None` if no backups are scheduled.
     pub schedule: Option<Schedule>,
     pub passphrase_file: Option<PathBuf>,
+    volumes: Option<bool>,
 }
 
 /// When and where backups are written.
@@ -72,8 +75,18 @@ pub struct S3Location {
 }
 
 impl Backups {
+    /// Whether volumes are backed up, in a cluster with this default.
+    pub fn has_volumes(&self, default: bool) -> bool {
+        self.volumes.unwrap_or(default) && self.schedule.is_some() && self.passphrase_file.is_some()
+    }
+
     pub(crate) fn from_settings(settings: &BackupSettings) -> Result<Backups> {
         let passphrase_file = settings.backup_passphrase_file.clone();
+        let volumes = settings.backup_volumes;
+        ensure!(
+            volumes != Some(true) || passphrase_file.is_some(),
+            "--backup-volumes needs --backup-passphrase-file: the data is encrypted with it"
+        );
         let location = match (&settings.backup_dir, &settings.backup_s3_bucket) {
             (Some(_), Some(_)) => bail!("give --backup-dir or --backup-s3-bucket, not both"),
             (Some(directory), None) => {
@@ -89,12 +102,12 @@ impl Backups {
             }
             (None, Some(bucket)) => Location::S3(Box::new(s3_location(settings, bucket)?)),
             (None, None) => {
-                let others = BackupSettings { backup_passphrase_file: None, ..settings.clone() };
+                let others = BackupSettings { backup_passphrase_file: None, backup_volumes: volumes.filter(|is_on| *is_on), ..settings.clone() };
                 ensure!(
                     others == BackupSettings::default(),
                     "--backup-* flags need a destination: give --backup-dir or --backup-s3-bucket"
                 );
-                return Ok(Backups { schedule: None, passphrase_file });
+                return Ok(Backups { schedule: None, passphrase_file, volumes });
             }
         };
         let interval = settings.backup_interval();
@@ -105,7 +118,44 @@ impl Backups {
         );
         let retention = NonZeroUsize::new(settings.backup_retention())
             .context("--backup-retention 0 would keep no backup; it must be positive")?;
-        Ok(Backups { schedule: Some(Schedule { interval, retention, location }), passphrase_file })
+        Ok(Backups { schedule: Some(Schedule { interval, retention, location }), passphrase_file, volumes })
+    }
+}
+
+settings! {
+    /// The servers' flags for the destination, for a command that reads it.
+    pub struct LocationArguments {
+        /// Folder with scheduled backups
+        backup_dir: PathBuf, "DIR";
+        /// S3 bucket with scheduled backups
+        backup_s3_bucket: String, "NAME";
+        /// Address of the S3 server with that bucket
+        backup_s3_endpoint: String, "URL";
+        /// Folder in the bucket
+        backup_s3_prefix: String, "PATH", prose "none";
+        /// Region of the bucket
+        backup_s3_region: String, "NAME", prose "us-east-1";
+        /// File with the CA certificates of the S3 server
+        backup_s3_ca_file: PathBuf, "FILE", prose "the system's";
+        /// AWS credentials file for the bucket
+        backup_s3_credentials_file: PathBuf, "FILE",
+            prose "the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+    }
+}
+
+impl LocationArguments {
+    pub fn into_location(self) -> Result<Option<Location>> {
+        let settings = BackupSettings {
+            backup_dir: self.backup_dir,
+            backup_s3_bucket: self.backup_s3_bucket,
+            backup_s3_endpoint: self.backup_s3_endpoint,
+            backup_s3_prefix: self.backup_s3_prefix,
+            backup_s3_region: self.backup_s3_region,
+            backup_s3_ca_file: self.backup_s3_ca_file,
+            backup_s3_credentials_file: self.backup_s3_credentials_file,
+            ..BackupSettings::default()
+        };
+        Ok(Backups::from_settings(&settings)?.schedule.map(|schedule| schedule.location))
     }
 }
 
@@ -173,9 +223,26 @@ mod tests {
     }
 
     #[test]
+    fn volumes_follow_the_flag_and_then_the_cluster() {
+        for (yaml, expected) in [
+            ("backup-dir: /b, backup-passphrase-file: /p", [false, true]),
+            ("backup-dir: /b, backup-passphrase-file: /p, backup-volumes: true", [true; 2]),
+            ("backup-dir: /b, backup-passphrase-file: /p, backup-volumes: false", [false; 2]),
+            ("backup-dir: /b", [false; 2]),
+            ("backup-volumes: false", [false; 2]),
+        ] {
+            let settings = serde_saphyr::from_str(&format!("{{{yaml}}}")).unwrap();
+            let backups = Backups::from_settings(&settings).unwrap();
+            assert_eq!([false, true].map(|one| backups.has_volumes(one)), expected, "{yaml}");
+        }
+    }
+
+    #[test]
     fn mistakes_are_named() {
         for (yaml, expected) in [
             ("backup-interval: 1h", "need a destination"),
+            ("backup-volumes: true, backup-passphrase-file: /p", "need a destination"),
+            ("backup-volumes: true, backup-dir: /b", "needs --backup-passphrase-file"),
             ("backup-dir: /b, backup-s3-bucket: b", "not both"),
             ("backup-dir: /b, backup-s3-prefix: p", "do not go with --backup-dir"),
             ("backup-dir: /b, backup-interval: 0s", "between 1s and 366d"),

@@ -21,7 +21,7 @@ pub struct Request<K> {
     /// Null if there is none.
     pub body: Value,
     pub fence: Option<Fence>,
-    pub(crate) query: Query,
+    pub query: Query,
     fields: FieldSelector,
     is_strategic: bool,
 }

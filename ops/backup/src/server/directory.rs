@@ -24,8 +24,8 @@ use tokio::sync::Semaphore;
 use super::name::{Name, Stored};
 
 /// What stays free: an absolute maximum, and a share of small disks.
-const FREE_BYTES_MAX: u64 = 2 << 30;
-const FREE_SHARE: u64 = 10;
+pub(super) const FREE_BYTES_MAX: u64 = 2 << 30;
+pub(super) const FREE_SHARE: u64 = 10;
 /// Bytes between two syncs. One sync at the end would delay those of the store's log.
 const SYNC_BYTES: u64 = 8 << 20;
 /// Threads that a file system that hangs can block.

@@ -8,21 +8,21 @@ use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use kontiki_raft::backup::Manifest;
 use serde::{Deserialize, Serialize};
 
-pub(super) const PREFIX: &str = "kontiki-";
+pub(crate) const PREFIX: &str = "kontiki-";
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 
 /// The name of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Name {
-    pub(super) cluster: u64,
-    pub(super) generation: u64,
+pub(crate) struct Name {
+    pub(crate) cluster: u64,
+    pub(crate) generation: u64,
     /// In whole seconds.
-    pub(super) time: Timestamp,
-    pub(super) revision: u64,
+    pub(crate) time: Timestamp,
+    pub(crate) revision: u64,
 }
 
 impl Name {
-    pub(super) fn from_manifest(manifest: &Manifest) -> Name {
+    pub(crate) fn from_manifest(manifest: &Manifest) -> Name {
         let seconds = i64::try_from(manifest.taken_at).unwrap_or_default();
         Name {
             cluster: manifest.cluster,
@@ -32,7 +32,7 @@ impl Name {
         }
     }
 
-    pub(super) fn parse(text: &str) -> Option<Name> {
+    pub(crate) fn parse(text: &str) -> Option<Name> {
         let parts = text.strip_prefix(PREFIX)?.strip_suffix(".backup")?;
         let [cluster, generation, time, revision] =
             parts.split('-').collect::<Vec<_>>().try_into().ok()?;
@@ -47,12 +47,12 @@ impl Name {
 
     /// Whether both are of one generation of one cluster. A restored cluster has the generation
     /// after that of its backup.
-    pub(super) fn has_origin_of(&self, other: &Name) -> bool {
+    pub(crate) fn has_origin_of(&self, other: &Name) -> bool {
         (self.cluster, self.generation) == (other.cluster, other.generation)
     }
 
     /// Whether it is an earlier one of the same origin.
-    pub(super) fn precedes(&self, other: &Name) -> bool {
+    pub(crate) fn precedes(&self, other: &Name) -> bool {
         self.has_origin_of(other) && self < other
     }
 }
@@ -66,19 +66,19 @@ impl fmt::Display for Name {
 
 /// A backup at a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Stored {
-    pub(super) name: Name,
-    pub(super) bytes: u64,
+pub(crate) struct Stored {
+    pub(crate) name: Name,
+    pub(crate) bytes: u64,
 }
 
 /// A backup as the store and clients have it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Summary {
-    pub(super) name: String,
+pub(crate) struct Summary {
+    pub(crate) name: String,
     /// Seconds since 1970.
-    pub(super) time: i64,
-    pub(super) revision: u64,
-    pub(super) bytes: u64,
+    pub(crate) time: i64,
+    pub(crate) revision: u64,
+    pub(crate) bytes: u64,
 }
 
 impl From<Stored> for Summary {

@@ -5,16 +5,22 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use kontiki_command::output::Output;
-use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, node_name};
+use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, backups::LocationArguments, node_name};
 use kontiki_files::DATA_DIR;
 use kontiki_membership::join::state::{DataDirectory, Origin, State};
 use kontiki_pki::{
     Directory, Secrets, keyring, keyring::Keyring, restored_keyring, restored_tokens,
 };
 use kontiki_raft::{backup, backup::Inspection};
+use tempfile::NamedTempFile;
 
 use super::SECRETS;
-use crate::{encrypted_keys, encrypted_keys::PassphraseArguments, protection::DATA_KEYS};
+use crate::{
+    encrypted_keys,
+    encrypted_keys::PassphraseArguments,
+    protection::DATA_KEYS,
+    server::{destination::Destination, reader::fetch},
+};
 
 #[derive(Args, Debug)]
 pub struct Arguments {
@@ -29,27 +35,30 @@ pub struct Arguments {
     /// Create new keys: existing agents, kubeconfigs and service account tokens stop working
     #[arg(long)]
     new_keys: bool,
-    /// The backup
-    #[arg(value_name = "FILE")]
+    #[command(flatten)]
+    location: LocationArguments,
+    /// A file; or `latest`, a time or a name in --backup-dir or --backup-s3-bucket
+    #[arg(value_name = "BACKUP")]
     path: PathBuf,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<()> {
+pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let node_name = node_name(arguments.node_name.clone())?;
     let directory = DataDirectory::open(&arguments.data_dir)?;
     let at = directory.path.display();
     if directory.state()?.is_some() {
         bail!("{at} is the data folder of an existing server; restore into a new one");
     }
-    let inspection = backup::inspect(&arguments.path)?;
+    let downloaded = download(arguments, &directory.path).await?;
+    let path = downloaded.as_ref().map_or(arguments.path.as_path(), NamedTempFile::path);
+    let inspection = backup::inspect(path)?;
     let pki = Directory::new(&directory.path);
     let secrets = secrets(arguments, &inspection, &pki)?;
     let own = secrets.clone().or(pki.load()?);
     // Opened first, so that a wrong passphrase leaves no store behind.
     let former = if arguments.new_keys { sealed_secrets(arguments, &inspection)? } else { None };
     restored_tokens::mark(&directory.path)?;
-    let (inspection, restored) =
-        backup::restore(&arguments.path, &directory.path.join("store"), &node_name)?;
+    let (inspection, restored) = backup::restore(path, &directory.path.join("store"), &node_name)?;
     let lacks_keys = match &own {
         Some(own) => !keep_data_keys(&directory.path, &inspection, own, former.as_ref())?,
         None => false,
@@ -89,11 +98,28 @@ pub(super) fn run(arguments: &Arguments) -> Result<()> {
             Output.note("To keep the Secrets, restore into another folder with --passphrase-file.");
         }
     }
+    if downloaded.is_some() {
+        Output
+            .line("For lost local volumes, run `kontiki volume recover NODE` after the start.")?;
+    }
     Output.line(&format!(
         "restored revision {} as generation {} of cluster {:016x} in {at}, which goes on at \
          revision {}; start it with `kontiki server --data-dir {at}`",
         restored.before, restored.generation, restored.cluster, restored.revision
     ))
+}
+
+/// `None` if the argument is a file.
+async fn download(arguments: &Arguments, directory: &Path) -> Result<Option<NamedTempFile>> {
+    if arguments.path.exists() {
+        return Ok(None);
+    }
+    let Some(location) = arguments.location.clone().into_location()? else { return Ok(None) };
+    let destination = Destination::new(&location)?;
+    let stored =
+        fetch::select(&destination.list().await?, &arguments.path.to_string_lossy(), None)?;
+    Output.note(&format!("Reading {} ({} bytes) from {destination}.", stored.name, stored.bytes));
+    fetch::download(&destination, stored, directory).await.map(Some)
 }
 
 /// The keys of the restored cluster; `None` if the directory has them already.

@@ -114,6 +114,17 @@ impl Catalogue {
         Ok(Catalogue { resources })
     }
 
+    /// Adds the resources of a version that is not the preferred one of its group, if it is served.
+    pub async fn include(&mut self, session: &Session, api_version: &str) -> Result<()> {
+        if self.resources.iter().all(|known| known.api_version() != api_version)
+            && let Some(list) = session.find(&discovery::path(api_version)).await?
+        {
+            let list = kontiki_json::from_value(list).context("a resource list")?;
+            self.resources.extend(resources_in(api_version, list));
+        }
+        Ok(())
+    }
+
     /// Finds resources by plural, singular, kind, short name or category.
     pub fn named(&self, name: &str) -> Result<Vec<&Resource>> {
         let lower = name.to_lowercase();

@@ -94,11 +94,15 @@ impl Layout {
         kontiki_kubelet::fencing::state_directory(Path::new("/run/kontiki"), &self.kubelet())
     }
 
-    /// The images of local volumes.
+    /// The images of local volumes and of their snapshots.
     pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
         let directory = self.kubelet().join("local-volumes");
-        let images = names(&directory).into_iter().filter(|name| name.ends_with(".img"));
-        images.map(|name| directory.join(name)).collect()
+        let snapshots = directory.join("snapshots");
+        [directory, snapshots]
+            .into_iter()
+            .flat_map(|folder| names(&folder).into_iter().map(move |name| folder.join(name)))
+            .filter(|file| file.extension().is_some_and(|end| end == "img" || end == "moved"))
+            .collect()
     }
 }
 
@@ -133,6 +137,7 @@ pub(super) fn is_ours(name: &str) -> bool {
     ];
     // `kontiki recover` keeps the earlier store.
     name.starts_with("store.generation-")
+        || name.starts_with("backup.reading")
         || name == kontiki_bundle::DIRECTORY
         || NAMES.contains(&name.strip_suffix(".partial").unwrap_or(name))
 }

@@ -1,0 +1,136 @@
+//! `kontiki restore` and `kontiki volume recover`: parts of a backup, into the running cluster.
+//!
+//! A server reads the backup. All writes are the caller's own, and so pass admission.
+
+mod binding;
+mod claims;
+mod contents;
+mod lost_node;
+mod plan;
+#[cfg(test)]
+mod tests;
+mod volumes;
+mod writer;
+
+use std::{collections::BTreeSet, process::ExitCode};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use kontiki_api::{meta, names};
+use kontiki_command::{
+    output::Output,
+    render::{count, qualified_name},
+    session::{Catalogue, ConnectionArguments, Session},
+};
+use kontiki_json::Value;
+
+pub use self::lost_node::{Recover, recover};
+use self::{claims::Claims, contents::Contents, plan::Stage, writer::Writer};
+
+#[derive(Args, Debug)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// `latest`, the name of a backup, or a time such as 20260102T030405Z for the last one until then
+    #[arg(value_name = "BACKUP")]
+    backup: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Args, Debug, Default)]
+struct Options {
+    /// Namespace to restore into [default: that of --namespace]
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    /// Restore only this object; can be repeated
+    #[arg(long, value_name = "KIND/NAME")]
+    only: Vec<String>,
+    /// Node for local volumes [default: their former node, if it can take them]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Show what would be restored and how existing objects differ, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Replace existing objects, and the data of claims that no pod uses
+    #[arg(long)]
+    overwrite: bool,
+}
+
+pub async fn run(arguments: Arguments) -> Result<ExitCode> {
+    let session = arguments.connection.open()?;
+    ensure!(session.namespace_given, "name the namespace to restore with --namespace");
+    for name in arguments.options.to.iter().chain([&session.namespace]) {
+        ensure!(names::dns1123_label(name).is_empty(), "{name:?} is not a valid namespace");
+    }
+    let query = [("backup", arguments.backup.as_str()), ("namespace", session.namespace.as_str())];
+    let contents = Contents::read(&session, &query).await?;
+    Output.line(&format!("Namespace {} in {}:", session.namespace, contents.name))?;
+    let filling = Box::pin(restore(&session, &contents, &arguments.options)).await?;
+    for volume in filling {
+        volumes::wait_for_data(&session, &volume).await?;
+    }
+    let is_dry = arguments.options.dry_run;
+    Output.line(if is_dry { "Nothing was changed." } else { "The restore is complete." })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Writes the objects. Returns the PersistentVolumes that still wait for their data.
+async fn restore(session: &Session, contents: &Contents, options: &Options) -> Result<Vec<String>> {
+    let mut catalogue = session.catalogue().await?;
+    let versions = contents.objects.iter().filter_map(|object| object["apiVersion"].as_str());
+    for version in versions.collect::<BTreeSet<_>>() {
+        catalogue.include(session, version).await?;
+    }
+    let only = options.only.iter().map(|word| find_named(&catalogue, contents, word));
+    let plan = plan::plan(&contents.objects, &only.collect::<Result<Vec<_>>>()?);
+    for (object, why) in plan.skipped {
+        Output.line(&format!("{} skipped: {why}", qualified_name(object)))?;
+    }
+    let namespace = options.to.as_deref().unwrap_or(&session.namespace);
+    let own = contents.of_kind("Namespace").next().context("the backup has no such namespace")?;
+    let writer = Writer::open(session, catalogue, options, own, namespace).await?;
+    let mut claims = Claims::new(&writer, contents);
+    let (mut failed, mut lacks_data) = (0, false);
+    for object in &plan.objects {
+        let (name, stage) = (qualified_name(object), Stage::of(object));
+        // Their controllers would put empty claims and new passwords in the place of the missing ones.
+        if lacks_data && stage >= Stage::Workloads && !options.dry_run {
+            Output.line(&format!("{name} skipped: data that it may need is missing"))?;
+            continue;
+        }
+        let outcome = match plan::kind(object) {
+            plan::CLAIM => Box::pin(claims.restore(object)).await,
+            _ => writer.restore(object).await,
+        };
+        match outcome {
+            Ok(outcome) => Output.line(&format!("{name} {outcome}"))?,
+            Err(error) => {
+                Output.note(&format!("{name} failed: {error:#}"));
+                failed += 1;
+                lacks_data |= stage == Stage::Data;
+            }
+        }
+    }
+    for object in &plan.objects {
+        if let Err(error) = writer.reconnect(object).await {
+            Output.note(&format!("{} lacks its owners: {error:#}", qualified_name(object)));
+            failed += 1;
+        }
+    }
+    ensure!(failed == 0, "{} failed; remove the cause and run this again", count(failed, "object"));
+    Ok(if options.dry_run { Vec::new() } else { claims.filling })
+}
+
+fn find_named<'a>(catalogue: &Catalogue, contents: &'a Contents, word: &str) -> Result<&'a Value> {
+    let (kind, name) =
+        word.split_once('/').with_context(|| format!("--only {word:?} must be KIND/NAME"))?;
+    let resources = catalogue.named(kind)?;
+    let found = contents.objects.iter().find(|object| {
+        let is_of =
+            |group: &str, kind: &str| plan::group(object) == group && object["kind"] == kind;
+        meta::name(object) == name
+            && resources.iter().any(|one| one.namespaced && is_of(&one.group, &one.kind))
+    });
+    found.with_context(|| format!("the namespace has no {word} in this backup"))
+}

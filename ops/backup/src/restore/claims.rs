@@ -1,0 +1,202 @@
+//! Restores claims: a volume that is reserved for the claim first, then the claim that names it.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use kontiki_api::{
+    Object,
+    k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod},
+    local_volumes::{NODE_LABEL, volume_name},
+    meta,
+};
+use kontiki_client::{DeleteOptions, ListOptions, ObjectKey};
+use kontiki_command::{
+    object::{items, text},
+    session::Accept,
+};
+use kontiki_json::Value;
+use kontiki_transfer::state::{SOURCE, Saved, Source};
+use kontiki_volumes::objects::{annotation, new_volume};
+
+use super::{
+    binding,
+    contents::Contents,
+    plan,
+    volumes::{self, RESTORED_FROM, Storage},
+    writer::Writer,
+};
+
+const DELETION_MAX: Duration = Duration::from_secs(60);
+const DELETION_POLL: Duration = Duration::from_millis(100);
+
+pub(super) struct Claims<'a> {
+    writer: &'a Writer<'a>,
+    contents: &'a Contents,
+    /// The PersistentVolumes that wait for their data.
+    pub(super) filling: Vec<String>,
+}
+
+impl<'a> Claims<'a> {
+    pub(super) fn new(writer: &'a Writer<'a>, contents: &'a Contents) -> Claims<'a> {
+        Claims { writer, contents, filling: Vec::new() }
+    }
+
+    /// Returns what was done.
+    pub(super) async fn restore(&mut self, saved: &Value) -> Result<String> {
+        let writer = self.writer;
+        let mut claim = writer.new_object(saved).await?;
+        let mut live = writer.find(&claim).await?;
+        let is_leaving = live.as_ref().is_some_and(meta::is_deleting);
+        ensure!(!is_leaving, "it is being deleted; stop its pods, and wait until it is gone");
+        let data = match (self.contents.data_of(saved), &live) {
+            (None, None) => return self.restore_without_data(saved, claim).await,
+            (None, Some(_)) => return Ok("exists, and the backup has no data for it".to_owned()),
+            (Some(_), Some(live)) if !writer.options.overwrite => return self.keep(live).await,
+            (Some(data), _) => data,
+        };
+        let done = writer.done(if live.is_some() { "replaced" } else { "created" });
+        if let Some(live) = &live {
+            self.check_unused(live).await?;
+        }
+        writer.check(&claim).await?;
+        let storage = Storage::read(writer.session).await?;
+        let node = self.choose_node(&storage, saved)?;
+        let outcome = format!("{done} {}", volumes::describe(node.name(), data));
+        if writer.options.dry_run {
+            return Ok(outcome);
+        }
+        // A claim without a volume would take the new one, and delete it with itself.
+        if let Some(unbound) = live.take_if(|live| live["status"]["phase"] == "Pending") {
+            self.delete(&unbound).await?;
+        }
+        let volume = self.reserve(&storage, saved, node, data).await?;
+        if let Some(live) = &live {
+            // The present data stays until the backup has proved readable.
+            volumes::wait_for_data(writer.session, &volume).await?;
+            self.check_unused(live).await?;
+            self.delete(live).await?;
+        }
+        claim["spec"]["volumeName"] = volume.as_str().into();
+        writer.write(&claim).await?;
+        self.filling.push(volume);
+        Ok(outcome)
+    }
+
+    async fn keep(&mut self, live: &Value) -> Result<String> {
+        if let Some(name) = live["spec"]["volumeName"].as_str()
+            && let Some(volume) = self.writer.session.client.find("", name).await?
+            && volumes::source(&volume, SOURCE).is_some()
+        {
+            self.filling.push(name.to_owned());
+            return Ok("exists, and waits for its data".to_owned());
+        }
+        Ok("exists; --overwrite replaces its data".to_owned())
+    }
+
+    async fn restore_without_data(&self, saved: &Value, mut claim: Value) -> Result<String> {
+        let Writer { session, .. } = self.writer;
+        let volumes = session.get("/api/v1/persistentvolumes", Accept::Json).await?;
+        let claims = session.get("/api/v1/persistentvolumeclaims", Accept::Json).await?;
+        let volume = self.contents.volume_of(saved).ok_or("it had no volume").and_then(|former| {
+            binding::rebind(former, &claim, items(&volumes["items"]), items(&claims["items"]))
+        });
+        let outcome = match volume {
+            Ok(mut volume) => {
+                // The items of a list need not have these.
+                volume["apiVersion"] = "v1".into();
+                volume["kind"] = "PersistentVolume".into();
+                claim["spec"]["volumeName"] = meta::name(&volume).into();
+                self.writer.check(&claim).await?;
+                self.writer.write(&volume).await?;
+                format!("with the present data of its volume {}", meta::name(&volume))
+            }
+            Err(why) => format!("empty: the backup has no data for it, and {why}"),
+        };
+        self.writer.write(&claim).await?;
+        Ok(format!("{} {outcome}", self.writer.done("created")))
+    }
+
+    /// Claims that shared a node stay together, since a pod may need several of them.
+    fn choose_node<'s>(&self, storage: &'s Storage, saved: &Value) -> Result<&'s Node> {
+        let node_of = |claim: &Value| meta::label(self.contents.volume_of(claim)?, NODE_LABEL);
+        let former = node_of(saved);
+        let group = self.contents.of_kind(plan::CLAIM).filter(|claim| node_of(claim) == former);
+        let group: Vec<&str> = group.map(meta::name).collect();
+        let pods = self.contents.of_kind("Pod").filter_map(|pod| Pod::read(pod).ok());
+        let pods: Vec<Pod> =
+            pods.filter(|pod| group.iter().any(|claim| volumes::uses(pod, claim))).collect();
+        let placed = storage.volumes.iter().filter(|volume| {
+            let (namespace, claim) = volumes::claim_of(volume).unwrap_or_default();
+            namespace == self.writer.namespace && group.contains(&claim) && !volume.is_deleting()
+        });
+        let newest =
+            placed.max_by_key(|one| one.metadata.creation_timestamp.as_ref().map(|time| time.0));
+        let preferred = newest.map(volumes::node_of).or(former).unwrap_or_default();
+        storage.choose(self.writer.options.node.as_deref(), preferred, &pods)
+    }
+
+    /// Creates the volume, unless an interrupted run has left the same one. Returns its name.
+    async fn reserve(
+        &self,
+        storage: &Storage,
+        saved: &Value,
+        node: &Node,
+        data: &Saved,
+    ) -> Result<String> {
+        let (client, namespace) = (&self.writer.session.client, self.writer.namespace);
+        for volume in &storage.volumes {
+            let Some(source) = volumes::source(volume, RESTORED_FROM) else { continue };
+            let is_left = volumes::claim_of(volume) == Some((namespace, meta::name(saved)))
+                && volume.to_value()["spec"]["claimRef"]["uid"].is_null()
+                && !volume.is_deleting();
+            if is_left && source == *data && volumes::node_of(volume) == node.name() {
+                return Ok(volume.name().to_owned());
+            }
+            // A filled one may have been used, and unbound by hand.
+            if is_left && annotation(volume, SOURCE).is_some() {
+                let resource_version = volume.metadata.resource_version.clone();
+                let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
+                client
+                    .delete::<PersistentVolume>(&ObjectKey::from_object(volume), &options)
+                    .await?;
+            }
+        }
+        let former = self.contents.volume_of(saved);
+        let policy =
+            former.map_or("Delete", |one| text(&one["spec"]["persistentVolumeReclaimPolicy"]));
+        let claim = PersistentVolumeClaim::read(&plan::new_object(saved, namespace))?;
+        let name = volume_name(&hex::encode(rand::random::<[u8; 16]>()));
+        let source = Source::Backup(data.clone());
+        let mut volume = new_volume(&name, &claim, node, policy, &source)?;
+        let annotations = volume.metadata.annotations.get_or_insert_default();
+        annotations.insert(RESTORED_FROM.to_owned(), serde_json::to_string(&source)?);
+        client.create(&volume).await?;
+        Ok(name)
+    }
+
+    async fn check_unused(&self, claim: &Value) -> Result<()> {
+        let options = ListOptions::namespace(self.writer.namespace);
+        let pods = self.writer.session.client.list::<Pod>(&options).await?.items;
+        match pods.iter().find(|pod| volumes::uses(pod, meta::name(claim))) {
+            Some(pod) => bail!("the pod {} uses it; stop that pod, or give --to", pod.name()),
+            None => Ok(()),
+        }
+    }
+
+    async fn delete(&self, claim: &Value) -> Result<()> {
+        let (key, uid) =
+            (ObjectKey::new(self.writer.namespace, meta::name(claim)), meta::uid(claim));
+        let options = DeleteOptions { uid: Some(uid.to_owned()), ..DeleteOptions::default() };
+        self.writer.session.client.delete::<PersistentVolumeClaim>(&key, &options).await?;
+        let gone = async {
+            while self.writer.find(claim).await?.is_some_and(|live| meta::uid(&live) == uid) {
+                tokio::time::sleep(DELETION_POLL).await;
+            }
+            anyhow::Ok(())
+        };
+        let outcome = tokio::time::timeout(DELETION_MAX, gone).await;
+        outcome.context(
+            "the existing claim is still being deleted; `kontiki why` says what holds it",
+        )?
+    }
+}

@@ -1,0 +1,261 @@
+//! `kontiki volume recover`: fills the volumes of a lost node or disk from their last backups.
+
+use std::{collections::BTreeMap, process::ExitCode};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use kontiki_api::{
+    Object,
+    k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod},
+    local_volumes::SELECTED_NODE,
+};
+use kontiki_client::{DeleteOptions, ListOptions, ObjectKey, Patch};
+use kontiki_command::{
+    object::{is_true, items},
+    output::Output,
+    render::count,
+    session::{Accept, ConnectionArguments, Session},
+};
+use kontiki_json::json;
+use kontiki_routes::paths::VOLUME_FILES_PATH;
+use kontiki_transfer::state::{Entry, MOVE, Move, PROGRESS, Phase, SOURCE, Saved, Source};
+use kontiki_volumes::objects::{annotation, place};
+
+use super::{
+    contents::Contents,
+    volumes::{self, RESTORED_FROM, Storage},
+};
+
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+#[derive(Args, Debug)]
+pub struct Recover {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// The node that is gone for good, or has lost its disk
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// Node for the volumes [default: one on which their pods can run]
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+    /// Show how old the backups are, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+struct Recovery {
+    session: Session,
+    arguments: Recover,
+    storage: Storage,
+    entries: Vec<Entry>,
+    is_gone: bool,
+    filling: Vec<String>,
+    failed: usize,
+}
+
+pub async fn recover(arguments: Recover) -> Result<ExitCode> {
+    let session = arguments.connection.open()?;
+    let storage = Storage::read(&session).await?;
+    let is_gone = is_gone(storage.node(&arguments.node))?;
+    let entries = Contents::read(&session, &[]).await?.claims;
+    let mut recovery =
+        Recovery { session, arguments, storage, entries, is_gone, filling: Vec::new(), failed: 0 };
+    let lost = Box::pin(recovery.lost_volumes()).await?;
+    if lost.is_empty() {
+        Output.line(&format!("No claim has lost its volume on {}.", recovery.arguments.node))?;
+    }
+    for (namespace, volumes) in lost {
+        if let Err(error) = Box::pin(recovery.recover_together(&namespace, volumes)).await {
+            recovery.fail(&namespace, &error);
+        }
+    }
+    for volume in &recovery.filling {
+        volumes::wait_for_data(&recovery.session, volume).await?;
+    }
+    ensure!(recovery.failed == 0, "not all is recovered: {}", count(recovery.failed, "failure"));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A node that is only silent may still run the pods, and has newer data than any backup.
+fn is_gone(node: Option<&Node>) -> Result<bool> {
+    let Some(node) = node else { return Ok(true) };
+    let (name, node) = (node.name(), node.to_value());
+    let is_out = items(&node["spec"]["taints"]).iter().any(|taint| taint["key"] == OUT_OF_SERVICE);
+    ensure!(
+        is_out || is_true(&node, "Ready"),
+        "{name} is not ready, and may come back with its data. If it is gone for good, run `kontiki \
+         delete node {name}`, or give it the taint {OUT_OF_SERVICE}"
+    );
+    Ok(is_out)
+}
+
+fn last_backup(volume: &PersistentVolume, entries: &[Entry]) -> Result<Saved> {
+    if let Some(text) = annotation(volume, MOVE) {
+        let Move { from, phase, .. } = serde_json::from_str(text).context(MOVE)?;
+        ensure!(phase != Phase::Switching, "its data is still on {from}; wait for its move to end");
+    }
+    let entry = entries.iter().find(|entry| entry.volume == volume.name());
+    volumes::source(volume, SOURCE)
+        .or_else(|| entry?.saved.clone())
+        .or_else(|| volumes::source(volume, RESTORED_FROM))
+        .context("it has no backup; delete the claim to start with an empty volume")
+}
+
+impl Recovery {
+    fn fail(&mut self, what: &str, error: &anyhow::Error) {
+        Output.note(&format!("{what} failed: {error:#}"));
+        self.failed += 1;
+    }
+
+    /// By the namespace of their claims.
+    async fn lost_volumes(&self) -> Result<BTreeMap<String, Vec<PersistentVolume>>> {
+        let (session, node) = (&self.session, self.arguments.node.as_str());
+        let mut lost = BTreeMap::<String, Vec<PersistentVolume>>::new();
+        for volume in self.storage.volumes.iter().filter(|one| volumes::node_of(one) == node) {
+            let Some((namespace, _)) = volumes::claim_of(volume) else { continue };
+            let is_wanted = volume.to_value()["status"]["phase"] == "Bound"
+                && (!session.namespace_given || session.namespace == namespace);
+            // On a node that runs, these explain why there is no image.
+            let is_busy = annotation(volume, MOVE).is_some()
+                || annotation(volume, SOURCE).is_some()
+                    && volumes::source(volume, SOURCE).is_none();
+            if is_wanted && (self.is_gone || !is_busy && !self.has_image(node, volume).await?) {
+                lost.entry(namespace.to_owned()).or_default().push(volume.clone());
+            }
+        }
+        Ok(lost)
+    }
+
+    async fn has_image(&self, node: &str, volume: &PersistentVolume) -> Result<bool> {
+        let uri = format!("{VOLUME_FILES_PATH}?node={node}&volume={}", volume.name());
+        Ok(!self.session.get(&uri, Accept::Json).await?["size"].is_null())
+    }
+
+    /// The volumes of a namespace get one node, since a pod may need several of them.
+    async fn recover_together(
+        &mut self,
+        namespace: &str,
+        lost: Vec<PersistentVolume>,
+    ) -> Result<()> {
+        let claims: Vec<&str> =
+            lost.iter().filter_map(volumes::claim_of).map(|one| one.1).collect();
+        let options = ListOptions::namespace(namespace);
+        let mut pods = self.session.client.list::<Pod>(&options).await?.items;
+        pods.retain(|pod| claims.iter().any(|claim| volumes::uses(pod, claim)));
+        let former = self.arguments.node.clone();
+        self.storage = Storage::read(&self.session).await?;
+        if self.is_gone {
+            self.storage.nodes.retain(|node| node.name() != former);
+        }
+        // An interrupted run may have placed another volume of these pods.
+        let placed = self.storage.volumes.iter().find(|volume| {
+            let (within, claim) = volumes::claim_of(volume).unwrap_or_default();
+            within == namespace
+                && volumes::node_of(volume) != former
+                && pods.iter().any(|pod| volumes::uses(pod, claim))
+        });
+        let preferred = placed.map_or(former.as_str(), volumes::node_of);
+        let node = self.storage.choose(self.arguments.to.as_deref(), preferred, &pods)?.clone();
+        for (volume, claim) in lost.iter().zip(claims) {
+            let key = ObjectKey::new(namespace, claim);
+            if let Err(error) = Box::pin(self.recover_one(volume, &key, &node)).await {
+                self.fail(&format!("{namespace}/{claim}"), &error);
+            } else if !self.arguments.dry_run && node.name() != former {
+                self.redirect(&key, &node, &pods).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn recover_one(
+        &mut self,
+        volume: &PersistentVolume,
+        claim: &ObjectKey,
+        node: &Node,
+    ) -> Result<()> {
+        let (name, target) = (volume.name(), node.name());
+        let saved = last_backup(volume, &self.entries)?;
+        ensure!(
+            !self.has_image(target, volume).await?,
+            "{target} already has a file {name}.img; move that away, or name another node with --to"
+        );
+        let outcome = volumes::describe(target, &saved);
+        let claim = format!("{}/{}", claim.namespace, claim.name);
+        if self.arguments.dry_run {
+            return Output.line(&format!("{claim} would be restored {outcome}"));
+        }
+        if volumes::node_of(volume) != target || annotation(volume, SOURCE).is_none() {
+            // Failing backups keep writing their errors to the volume, which is no conflict.
+            let current: PersistentVolume = self.session.client.get("", name).await?;
+            ensure!(
+                current.spec == volume.spec
+                    && annotation(&current, MOVE) == annotation(volume, MOVE),
+                "its volume has just changed; run this again"
+            );
+            let mut volume = current;
+            place(&mut volume, node)?;
+            let annotations = volume.metadata.annotations.get_or_insert_default();
+            annotations.retain(|key, _| key != MOVE && key != PROGRESS);
+            annotations.insert(SOURCE.to_owned(), serde_json::to_string(&Source::Backup(saved))?);
+            self.session.client.update(&volume).await?;
+        }
+        self.filling.push(name.to_owned());
+        Output.line(&format!("{claim} is restored {outcome}"))
+    }
+
+    /// Deletes the pods that wait on the former node, so that their controllers replace them.
+    async fn redirect(&self, claim: &ObjectKey, node: &Node, pods: &[Pod]) -> Result<()> {
+        let client = &self.session.client;
+        for pod in pods.iter().filter(|pod| volumes::uses(pod, &claim.name)) {
+            let bound = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
+            let options = DeleteOptions {
+                uid: pod.metadata.uid.clone(),
+                grace_period_seconds: self.is_gone.then_some(0),
+                ..DeleteOptions::default()
+            };
+            if bound == Some(&self.arguments.node)
+                && let Err(error) =
+                    client.delete::<Pod>(&ObjectKey::from_object(pod), &options).await
+                && !error.is_not_found()
+                && !error.is_conflict()
+            {
+                return Err(error.into());
+            }
+        }
+        let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node.name()}}});
+        client.patch::<PersistentVolumeClaim>(claim, Patch::Merge(patch)).await?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_is_not_taken_for_lost() {
+        assert!(is_gone(None).unwrap());
+        for (ready, taint, expected) in [
+            ("True", "a", Some(false)),
+            ("Unknown", OUT_OF_SERVICE, Some(true)),
+            ("Unknown", "a", None),
+        ] {
+            let node = Node::read(&json!({
+                "spec": {"taints": [{"key": taint, "effect": "NoExecute"}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            }));
+            assert_eq!(is_gone(Some(&node.unwrap())).ok(), expected, "{ready} {taint}");
+        }
+    }
+
+    #[test]
+    fn volumes_without_a_backup_or_with_data_elsewhere_are_refused() {
+        for (phase, expected) in [("Switching", "still on a"), ("Copying", "no backup")] {
+            let state = json!({"from": "a", "to": "b", "phase": phase}).to_string();
+            let volume =
+                PersistentVolume::read(&json!({"metadata": {"annotations": {MOVE: state}}}));
+            let error = last_backup(&volume.unwrap(), &[]).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! What both commands need to give a local volume its data back.
+
+use std::slice;
+
+use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
+use kontiki_api::{
+    Object, PodReferences,
+    k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec},
+    local_volumes::NODE_LABEL,
+};
+use kontiki_client::ListOptions;
+use kontiki_command::{render::age, session::Session};
+use kontiki_transfer::state::{SOURCE, Saved, Source};
+use kontiki_volumes::{
+    objects::{self, annotation, choose_node},
+    progress,
+};
+
+/// Of a PersistentVolume: the [`Source`] that a restore has created it from.
+pub(super) const RESTORED_FROM: &str = "kontiki.dev/restored-from";
+
+/// The nodes, and their local volumes.
+pub(super) struct Storage {
+    pub(super) nodes: Vec<Node>,
+    pub(super) volumes: Vec<PersistentVolume>,
+}
+
+impl Storage {
+    pub(super) async fn read(session: &Session) -> Result<Storage> {
+        let nodes = session.client.list(&ListOptions::default()).await?.items;
+        let volumes = session.client.list(&ListOptions::default().labels(NODE_LABEL)).await?.items;
+        Ok(Storage { nodes, volumes })
+    }
+
+    pub(super) fn node(&self, name: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.name() == name)
+    }
+
+    /// The `required` node, or else the `preferred` one if `pods` can run there, or else any.
+    pub(super) fn choose(
+        &self,
+        required: Option<&str>,
+        preferred: &str,
+        pods: &[Pod],
+    ) -> Result<&Node> {
+        let specs = pods.iter().filter_map(|pod| pod.spec.clone());
+        let specs: Vec<PodSpec> = specs.map(|spec| PodSpec { node_name: None, ..spec }).collect();
+        let only = |name: &str, specs: &[PodSpec]| {
+            let node = self.node(name).with_context(|| format!("there is no node {name:?}"))?;
+            choose_node(slice::from_ref(node), specs, &self.volumes, "")
+        };
+        match required {
+            Some(name) => only(name, &[]).with_context(|| format!("cannot restore to {name}")),
+            None => only(preferred, &specs)
+                .or_else(|_| choose_node(&self.nodes, &specs, &self.volumes, "")),
+        }
+    }
+}
+
+/// The backup in the annotation `key`.
+pub(super) fn source(volume: &PersistentVolume, key: &str) -> Option<Saved> {
+    match objects::stored(volume, key)? {
+        Source::Backup(saved) => Some(saved),
+        _ => None,
+    }
+}
+
+pub(super) fn node_of(volume: &PersistentVolume) -> &str {
+    objects::node_of(volume).unwrap_or_default()
+}
+
+/// The namespace and the name.
+pub(super) fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    claim.namespace.as_deref().zip(claim.name.as_deref())
+}
+
+pub(super) fn uses(pod: &Pod, claim: &str) -> bool {
+    PodReferences::for_volumes(pod).persistent_volume_claims.contains(claim)
+}
+
+pub(super) fn describe(node: &str, saved: &Saved) -> String {
+    let age = age(saved.time, Timestamp::now());
+    format!("on {node} from the backup of {:.0}, {age} old", saved.time)
+}
+
+pub(super) async fn wait_for_data(session: &Session, name: &str) -> Result<()> {
+    let is_filled = |volume: &PersistentVolume| annotation(volume, SOURCE).is_none();
+    progress::follow(&session.client, name, is_filled).await?;
+    let volume: PersistentVolume = session.client.get("", name).await?;
+    ensure!(!volume.is_deleting(), "the volume {name} was deleted during its restore");
+    Ok(())
+}

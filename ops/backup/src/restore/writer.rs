@@ -1,0 +1,208 @@
+//! Creates or replaces objects, and connects them with their owners.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use http::Method;
+use kontiki_api::meta;
+use kontiki_base::backoff::Backoff;
+use kontiki_client::Error;
+use kontiki_command::{
+    object::text,
+    output::Output,
+    session::{Catalogue, Resource, Session},
+};
+use kontiki_explain::diff;
+use kontiki_json::{Value, json};
+
+use super::{Options, plan};
+
+/// Of an object that was created before its owners, so that a later run may still connect it.
+const LACKS_OWNERS: &str = "kontiki.dev/restored-without-owners";
+const RETRIES_MAX: u32 = 6;
+
+pub(super) struct Writer<'a> {
+    pub(super) session: &'a Session,
+    pub(super) options: &'a Options,
+    pub(super) namespace: &'a str,
+    catalogue: Catalogue,
+    is_namespace_new: bool,
+}
+
+impl<'a> Writer<'a> {
+    /// Restores the Namespace `saved` as `namespace`.
+    pub(super) async fn open(
+        session: &'a Session,
+        catalogue: Catalogue,
+        options: &'a Options,
+        saved: &Value,
+        namespace: &'a str,
+    ) -> Result<Writer<'a>> {
+        let live = session.find(&format!("/api/v1/namespaces/{namespace}")).await?;
+        ensure!(
+            !live.as_ref().is_some_and(meta::is_deleting),
+            "the namespace {namespace} is being deleted; wait until it is gone, or give --to"
+        );
+        let is_namespace_new = live.is_none();
+        let writer = Writer { session, options, namespace, catalogue, is_namespace_new };
+        if is_namespace_new || options.only.is_empty() {
+            Output.line(&format!("namespace/{namespace} {}", writer.restore(saved).await?))?;
+        }
+        Ok(writer)
+    }
+
+    /// Returns what was done. Controllers write the same objects, so conflicts are expected.
+    pub(super) async fn restore(&self, saved: &Value) -> Result<String> {
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+        let may_pass = |error: &Error| {
+            error.is_conflict() || error.is_already_exists() || error.is_transient()
+        };
+        for _ in 0..RETRIES_MAX {
+            match self.attempt(saved).await {
+                Err(error) if error.downcast_ref().is_some_and(may_pass) => backoff.wait().await,
+                outcome => return outcome,
+            }
+        }
+        self.attempt(saved).await
+    }
+
+    async fn attempt(&self, saved: &Value) -> Result<String> {
+        let new = self.new_object(saved).await?;
+        let Some(live) = self.find(&new).await? else {
+            return self.write_with_free_ports(&new, "created").await;
+        };
+        ensure!(!meta::is_deleting(&live), "it is being deleted; wait until it is gone");
+        let replacement = plan::replacement(&new, &live);
+        let changes = diff::changes(&live, &replacement);
+        // A controller creates this account as soon as the namespace exists.
+        let is_placeholder = self.is_namespace_new && plan::kind(saved) == "ServiceAccount";
+        let mut outcome = if changes.is_empty() {
+            "unchanged".to_owned()
+        } else if self.options.overwrite || is_placeholder {
+            self.write_with_free_ports(&replacement, "replaced").await?
+        } else {
+            "exists and differs; --overwrite replaces it".to_owned()
+        };
+        for change in changes.iter().filter(|_| self.options.dry_run) {
+            outcome.push('\n');
+            outcome.push_str(change.render("  ").trim_end());
+        }
+        Ok(outcome)
+    }
+
+    async fn write_with_free_ports(&self, object: &Value, verb: &str) -> Result<String> {
+        match (self.write(object).await, plan::without_node_ports(object)) {
+            (Err(error), Some(other)) if error.to_string().to_lowercase().contains("nodeport") => {
+                self.write(&other).await?;
+                Ok(format!("{} with other node ports", self.done(verb)))
+            }
+            (written, _) => written.map(|()| self.done(verb)),
+        }
+    }
+
+    pub(super) fn done(&self, verb: &str) -> String {
+        if self.options.dry_run { format!("would be {verb}") } else { verb.to_owned() }
+    }
+
+    /// Updates an object that has a resourceVersion, and creates any other.
+    pub(super) async fn write(&self, object: &Value) -> Result<()> {
+        self.send(object, self.options.dry_run).await
+    }
+
+    /// Fails if the object could not be created, for another reason than its name.
+    pub(super) async fn check(&self, object: &Value) -> Result<()> {
+        match self.send(object, true).await {
+            Err(error) if error.downcast_ref().is_some_and(Error::is_already_exists) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    async fn send(&self, object: &Value, dry_run: bool) -> Result<()> {
+        let resource = self.resource(object)?;
+        // Admission would miss the namespace, or the account of a pod, which a dry run does not create.
+        let needs_others = resource.namespaced && self.is_namespace_new || resource.kind == "Pod";
+        if self.options.dry_run && needs_others {
+            return Ok(());
+        }
+        let (method, path) = match meta::resource_version(object) {
+            "" => (Method::POST, resource.collection(Some(self.namespace))),
+            _ => (Method::PUT, resource.object(self.namespace, meta::name(object))),
+        };
+        let uri = if dry_run { path + "?dryRun=All" } else { path };
+        self.session.send(method, &uri, "application/json", object).await?;
+        Ok(())
+    }
+
+    /// The object of the same kind and name in the cluster.
+    pub(super) async fn find(&self, object: &Value) -> Result<Option<Value>> {
+        Ok(self.session.find(&self.path(object)?).await?)
+    }
+
+    /// The object as it is created, with those of its owners that exist.
+    pub(super) async fn new_object(&self, saved: &Value) -> Result<Value> {
+        let mut object = plan::new_object(saved, self.namespace);
+        let owners = self.live_owners(saved).await?;
+        if owners.len() < plan::owners(saved).len() {
+            meta::set_annotation(&mut object, LACKS_OWNERS, "true");
+        }
+        if !owners.is_empty() {
+            object["metadata"]["ownerReferences"] = owners.into();
+        }
+        Ok(object)
+    }
+
+    /// Adds the owners that were created after an object.
+    pub(super) async fn reconnect(&self, saved: &Value) -> Result<()> {
+        if self.options.dry_run || plan::owners(saved).is_empty() {
+            return Ok(());
+        }
+        let live = self.find(saved).await?;
+        let Some(live) = live.filter(|live| meta::annotation(live, LACKS_OWNERS).is_some()) else {
+            return Ok(());
+        };
+        let mut owners = self.live_owners(saved).await?;
+        let mark = (owners.len() < plan::owners(saved).len()).then_some("true");
+        owners.retain(|owner| plan::owners(&live).iter().all(|known| known["uid"] != owner["uid"]));
+        owners.extend_from_slice(plan::owners(&live));
+        let patch = json!({"metadata": {
+            "uid": meta::uid(&live), "ownerReferences": owners, "annotations": {LACKS_OWNERS: mark},
+        }});
+        let path = self.path(saved)?;
+        self.session.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await?;
+        Ok(())
+    }
+
+    /// A reference to an owner that is gone would make the garbage collector delete the object.
+    async fn live_owners(&self, saved: &Value) -> Result<Vec<Value>> {
+        let mut owners = Vec::new();
+        for mut owner in plan::owners(saved).iter().cloned() {
+            let Ok(resource) = self.resource(&owner) else { continue };
+            // What has no namespace owns the original, and would take a copy along when it is deleted.
+            if !resource.namespaced && self.namespace != self.session.namespace {
+                continue;
+            }
+            let path = resource.object(self.namespace, text(&owner["name"]));
+            let live = self.session.find(&path).await?;
+            if let Some(live) = live.filter(|live| !meta::is_deleting(live)) {
+                owner["uid"] = meta::uid(&live).into();
+                owners.push(owner);
+            }
+        }
+        Ok(owners)
+    }
+
+    fn path(&self, object: &Value) -> Result<String> {
+        Ok(self.resource(object)?.object(self.namespace, meta::name(object)))
+    }
+
+    /// In the object's version, which need not be the preferred one.
+    fn resource(&self, object: &Value) -> Result<Resource> {
+        let name = format!("{}.{}", text(&object["kind"]), plan::group(object));
+        let resource = self.catalogue.named(&name).ok().and_then(|mut found| found.pop());
+        let resource = resource.with_context(|| {
+            format!("the cluster has no kind {name}; install its CustomResourceDefinition")
+        })?;
+        let version = text(&object["apiVersion"]).rsplit('/').next().unwrap_or_default();
+        Ok(Resource { version: version.to_owned(), ..resource.clone() })
+    }
+}
