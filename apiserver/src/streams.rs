@@ -5,6 +5,7 @@
 //! idle for [`IDLE_MAX`] (the kubelet has the same limit, which ends translated streams), or the
 //! server stops.
 
+pub mod exec;
 pub mod exec_translator;
 pub mod port_forward_tunnel;
 pub mod spdy;

@@ -118,6 +118,11 @@ impl Store {
         self.0.identity.cluster().map_or(0, |cluster| cluster.id)
     }
 
+    /// The generation of its cluster, which each restore raises; 0 until it has been added to one.
+    pub fn generation(&self) -> u64 {
+        self.0.identity.cluster().map_or(0, |cluster| cluster.generation)
+    }
+
     /// The applied state, for readers.
     pub(crate) fn state(&self) -> Arc<AppliedState> {
         self.0.state.clone()

@@ -10,7 +10,10 @@ use prometheus::TextEncoder;
 const PROCESS: &[&str] = &["go_", "kubernetes_build_info", "process_", "rest_client_"];
 /// Who a prefix belongs to; the first match counts. What has none is the controllers'.
 const OWNERS: &[(&str, &[&str])] = &[
-    ("store", &["etcd_", "grpc_server_", "kontiki_store_", "kontiki_backup_"]),
+    (
+        "store",
+        &["etcd_", "grpc_server_", "kontiki_store_", "kontiki_backup_", "kontiki_volume_backup_"],
+    ),
     ("scheduler", &["scheduler_"]),
     (
         // A server may be a node too. These are scraped on the node's ports.

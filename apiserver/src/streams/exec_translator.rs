@@ -150,7 +150,11 @@ async fn translate(
 }
 
 /// Connects to the kubelet and switches to SPDY.
-async fn dial(dialer: &Dialer, target: &DialTarget, path: &str) -> Result<Upgraded, Status> {
+pub(super) async fn dial(
+    dialer: &Dialer,
+    target: &DialTarget,
+    path: &str,
+) -> Result<Upgraded, Status> {
     let mut response = upgrade::request_upgrade(
         dialer,
         target,

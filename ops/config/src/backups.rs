@@ -102,7 +102,11 @@ impl Backups {
             }
             (None, Some(bucket)) => Location::S3(Box::new(s3_location(settings, bucket)?)),
             (None, None) => {
-                let others = BackupSettings { backup_passphrase_file: None, backup_volumes: volumes.filter(|is_on| *is_on), ..settings.clone() };
+                let others = BackupSettings {
+                    backup_passphrase_file: None,
+                    backup_volumes: volumes.filter(|is_on| *is_on),
+                    ..settings.clone()
+                };
                 ensure!(
                     others == BackupSettings::default(),
                     "--backup-* flags need a destination: give --backup-dir or --backup-s3-bucket"
@@ -118,7 +122,11 @@ impl Backups {
         );
         let retention = NonZeroUsize::new(settings.backup_retention())
             .context("--backup-retention 0 would keep no backup; it must be positive")?;
-        Ok(Backups { schedule: Some(Schedule { interval, retention, location }), passphrase_file, volumes })
+        Ok(Backups {
+            schedule: Some(Schedule { interval, retention, location }),
+            passphrase_file,
+            volumes,
+        })
     }
 }
 

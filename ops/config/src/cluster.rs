@@ -48,6 +48,9 @@ pub struct Fixed {
     pub node_cidr_mask_size_ipv6: u8,
     /// Whether no Secret is ever stored unencrypted.
     pub encrypts_secrets: bool,
+    /// The default of `--backup-volumes`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backs_up_volumes: bool,
 }
 
 impl Default for Fixed {
@@ -63,6 +66,7 @@ impl Fixed {
             node_cidr_mask_size_ipv4: 24,
             node_cidr_mask_size_ipv6: NODE_MASK_SIZE_IPV6,
             encrypts_secrets: false,
+            backs_up_volumes: false,
         }
     }
 

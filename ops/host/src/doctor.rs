@@ -3,6 +3,7 @@
 //! Checks run concurrently, each with a deadline. They read, and pure functions judge what was read.
 //! Those of the host need no cluster, and those of the cluster no node on this host.
 
+mod backups;
 mod cluster;
 mod files;
 mod firewall;

@@ -167,4 +167,17 @@ check(
   ],
 );
 
+check(
+  ([key, text]) => Object.values(objects.volumeData({ annotations: { [`kontiki.dev/${key}`]: text } })).join('|'),
+  [
+    [['last-backup', '{"time":"1970-01-01T00:00:01.000000001Z"}'], '1000|'],
+    [['last-backup', '{'], 'NaN|'],
+    [['volume-progress', '{"name":"backup","error":"full"}'], 'NaN|backup: full'],
+    [
+      ['volume-progress', '{"name":"move","progress":{"done":0,"total":1024},"secondsLeft":5}'],
+      'NaN|move: 0 B of 1 KiB, 5s left',
+    ],
+  ],
+);
+
 return failures;

@@ -1,5 +1,7 @@
 // Objects of any kind: what is hidden of them, and what they select.
 
+import { bytes, span } from './format.js';
+
 export const LAST_APPLIED = 'kubectl.kubernetes.io/last-applied-configuration';
 export const HIDDEN = '(hidden)';
 
@@ -19,6 +21,21 @@ export function decodeValue(base64) {
   } catch {
     return `Base64: ${base64}`;
   }
+}
+
+/** Of a PersistentVolume: the time of its last backup, or NaN, and the work on its data. */
+export function volumeData({ annotations = {} }) {
+  const read = (key) => {
+    try {
+      return JSON.parse(annotations[`kontiki.dev/${key}`]) ?? {};
+    } catch {
+      return {};
+    }
+  };
+  const { name, progress, secondsLeft, error } = read('volume-progress');
+  const left = secondsLeft ? `, ${span(secondsLeft * 1000)} left` : '';
+  const state = error ?? (progress && `${bytes(progress.done)} of ${bytes(progress.total)}${left}`);
+  return { backedUp: Date.parse(read('last-backup').time), activity: state ? `${name}: ${state}` : '' };
 }
 
 /** A label selector as a query has it. */

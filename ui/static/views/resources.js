@@ -3,11 +3,22 @@
 import { discover, findType } from '../api/discovery.js';
 import { pathOf } from '../api/request.js';
 import { compare, identity } from '../model/health.js';
+import { volumeData } from '../model/objects.js';
 import { link } from '../route.js';
 import { AGE, NAME, NAMESPACE } from '../widgets/columns.js';
 import { h } from '../widgets/dom.js';
-import { heading, kindOf, unavailable, where } from '../widgets/parts.js';
+import { age, heading, kindOf, unavailable, where } from '../widgets/parts.js';
 import { Table } from '../widgets/table.js';
+
+const VOLUME_COLUMNS = [
+  {
+    title: 'Last backup',
+    style: 'number',
+    value: (row) => -row.backedUp || 0,
+    cell: (row) => age(row.backedUp) || 'none',
+  },
+  { title: 'Activity', style: 'wraps', value: (row) => row.activity },
+];
 
 export function resources(scope, route) {
   return route.parts[0] ? objects(scope, route) : types(scope);
@@ -39,8 +50,9 @@ function types(scope) {
 }
 
 function objects(scope, { parts: [type], namespace }) {
+  const isVolume = type === 'PersistentVolume';
   function tableRow({ object, cells }) {
-    return { ...identity(type, object.metadata), cells };
+    return { ...identity(type, object.metadata), ...(isVolume && volumeData(object.metadata)), cells };
   }
   const table = new Table(scope, { label: 'Objects', filtered: true, empty: 'There are none.' });
   const found = scope.load(
@@ -58,6 +70,7 @@ function objects(scope, { parts: [type], namespace }) {
     if (!found.loaded) return [heading(kindOf(type)), unavailable(found, 'the kind')];
     const { resource, namespaced, source } = found.value;
     const columns = [NAME, namespaced && !namespace && NAMESPACE, ...printedColumns(source.columns), AGE];
+    if (isVolume) columns.push(...VOLUME_COLUMNS);
     return [
       heading(kindOf(type), namespaced ? `Objects ${where(namespace)}` : 'Objects of the cluster'),
       unavailable(source, resource, namespaced ? namespace : undefined) ?? table.draw(columns, source.rows),

@@ -108,6 +108,6 @@ fn passphrase(headers: &HeaderMap) -> anyhow::Result<Option<String>> {
     encrypted_keys::passphrase(&text, "the request").map(Some)
 }
 
-fn unavailable(error: impl Into<anyhow::Error>) -> Status {
+pub(super) fn unavailable(error: impl Into<anyhow::Error>) -> Status {
     Status::service_unavailable(format!("{:#}", error.into()))
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::name::Summary;
 
-const KEY: &str = "/registry/kontiki/backups/last";
+pub(super) const KEY: &str = "/registry/kontiki/backups/last";
 
 /// A backup that has succeeded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,19 +47,24 @@ pub(super) async fn read(store: &Store) -> Result<(Option<Record>, Revision)> {
     Ok((record, reply.revision))
 }
 
+/// Waits for a write of a key after a revision.
+pub(super) async fn changed(store: &Store, key: &'static str, after: Revision) -> Result<()> {
+    let (range, from) = (KeyRange::key(key), Some(Revision(after.0 + 1)));
+    let mut watch = store.watch(WatchRequest { range, from, previous: false }).await?;
+    while watch.recv().await?.events.is_empty() {}
+    Ok(())
+}
+
 /// Reports the record and each change of it, without end.
 pub(super) async fn follow(store: &Store, report: impl Fn(Option<Record>)) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
     loop {
-        let changed = async {
+        let next = async {
             let (record, revision) = read(store).await?;
             report(record);
-            let (range, from) = (KeyRange::key(KEY), Some(Revision(revision.0 + 1)));
-            let mut watch = store.watch(WatchRequest { range, from, previous: false }).await?;
-            while watch.recv().await?.events.is_empty() {}
-            anyhow::Ok(())
+            changed(store, KEY, revision).await
         };
-        match changed.await {
+        match next.await {
             Ok(()) => backoff.reset(),
             Err(error) => backoff.failed("follow the record of backups", error).await,
         }

@@ -8,13 +8,12 @@ use kontiki_base::{CancellationToken, backoff::Backoff};
 use kontiki_config::backups::Schedule;
 use kontiki_raft::Store;
 use parking_lot::Mutex;
-use prometheus::IntCounter;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     contents::Contents,
     destination::Destination,
-    metrics,
+    metrics::{self, FAILURES},
     name::{Name, Stored},
     plan, record,
     record::Record,
@@ -39,6 +38,8 @@ pub(super) struct Scheduler {
     destination: Arc<Destination>,
     /// The store's record, or this server's last success if that could not be recorded.
     last: Arc<Mutex<Option<Record>>>,
+    /// A write removes what other writes have left, so there is only one at a time.
+    writing: tokio::sync::Mutex<()>,
 }
 
 impl Scheduler {
@@ -49,10 +50,11 @@ impl Scheduler {
         contents: Arc<Contents>,
         destination: Arc<Destination>,
     ) -> Scheduler {
-        Scheduler { store, server, schedule, contents, destination, last: Arc::default() }
+        let (last, writing) = Default::default();
+        Scheduler { store, server, schedule, contents, destination, last, writing }
     }
 
-    pub(super) async fn run(self, shutdown: CancellationToken) {
+    pub(super) async fn run(self: Arc<Self>, shutdown: CancellationToken) {
         if shutdown.run_until_cancelled(self.store.ready()).await.is_none() {
             return;
         }
@@ -60,23 +62,31 @@ impl Scheduler {
         if let Ok((record, _)) = record::read(&self.store).await {
             *self.last.lock() = record;
         }
-        let failures = metrics::register(&self.last, self.schedule.interval);
+        metrics::register(&self.last, self.schedule.interval);
         tokio::select! { biased;
             () = record::follow(&self.store, |record| *self.last.lock() = record) => {}
-            () = self.take_when_due(&failures, &shutdown) => {}
+            () = self.take_when_due(&shutdown) => {}
         }
     }
 
-    async fn take_when_due(&self, failures: &IntCounter, shutdown: &CancellationToken) {
+    /// Takes a backup although none is due. Dropping the future gives it up.
+    pub(super) async fn take_now(&self) -> Result<Name> {
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let taken = timeout(BACKUP_MAX, self.take(None, &cancel)).await;
+        taken.with_context(|| format!("the backup did not end within {BACKUP_MAX:?}"))?
+    }
+
+    async fn take_when_due(&self, shutdown: &CancellationToken) {
         let interval = self.schedule.interval;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX.min(interval));
         while let Some(Ok(())) = shutdown.run_until_cancelled(self.until_due()).await {
-            let Err(error) = self.take_while_leading(failures, shutdown).await else {
+            let Err(error) = self.take_while_leading(shutdown).await else {
                 backoff.reset();
                 continue;
             };
             let pause = backoff.next_exact_delay();
-            failures.inc();
+            FAILURES.inc();
             let to = &self.destination;
             tracing::error!("backup to {to} failed, next attempt in {pause:?}: {error:#}");
             shutdown.run_until_cancelled(sleep(pause)).await;
@@ -101,29 +111,27 @@ impl Scheduler {
     }
 
     /// Takes a backup. Giving it up for the next leader is no failure.
-    async fn take_while_leading(
-        &self,
-        failures: &IntCounter,
-        shutdown: &CancellationToken,
-    ) -> Result<()> {
+    async fn take_while_leading(&self, shutdown: &CancellationToken) -> Result<()> {
         let (cancel, mut leadership) = (CancellationToken::new(), self.store.leadership());
         let deposed = async { leadership.wait_for(|now| now.fence.is_none()).await.is_ok() };
-        let mut taking = pin!(self.take(failures, &cancel));
+        let mut taking = pin!(self.take(Some(self.schedule.interval), &cancel));
         let outcome = tokio::select! { biased;
             () = shutdown.cancelled() => Ok("the server stops"),
             _ = deposed => Ok("this server no longer leads"),
             () = sleep(BACKUP_MAX) => Err(anyhow!("it did not end within {BACKUP_MAX:?}")),
-            taken = &mut taking => return taken,
+            taken = &mut taking => return taken.map(drop),
         };
         cancel.cancel();
-        if !matches!(timeout(CLEANUP_MAX, taking).await, Ok(Ok(()))) {
+        if !matches!(timeout(CLEANUP_MAX, taking).await, Ok(Ok(_))) {
             let why = outcome?;
             tracing::info!("backup to {} given up: {why}", self.destination);
         }
         Ok(())
     }
 
-    async fn take(&self, failures: &IntCounter, cancel: &CancellationToken) -> Result<()> {
+    /// A backup of the last `interval` that is at the destination already counts instead.
+    async fn take(&self, interval: Option<Duration>, cancel: &CancellationToken) -> Result<Name> {
+        let _writing = self.writing.lock().await;
         let began = Instant::now();
         let passphrase = self.contents.passphrase()?;
         let stored = self.destination.list().await?;
@@ -131,23 +139,23 @@ impl Scheduler {
         let backup = self.contents.take(passphrase).await?;
         let new = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
         let to = &self.destination;
-        if let Some(recent) = plan::recent(&stored, &new.name, self.schedule.interval) {
+        if let Some(recent) = interval.and_then(|one| plan::recent(&stored, &new.name, one)) {
             drop(backup);
             tracing::info!("backup {} is in {to} already", recent.name);
             self.record(recent, Duration::ZERO).await;
-            return Ok(());
+            return Ok(recent.name);
         }
         to.write(backup, cancel).await?;
         tracing::info!(bytes = new.bytes, "backup {} written to {to}", new.name);
         self.record(new, began.elapsed()).await;
         for name in plan::expired(&stored, &new.name, self.schedule.retention) {
             if let Err(error) = to.delete(name).await {
-                failures.inc();
+                FAILURES.inc();
                 tracing::warn!("cannot delete the old backup {name} in {to}: {error:#}");
                 break;
             }
         }
-        Ok(())
+        Ok(new.name)
     }
 
     async fn record(&self, backup: Stored, took: Duration) {

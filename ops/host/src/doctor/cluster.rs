@@ -23,7 +23,7 @@ use kontiki_membership::join::wire::MemberStatusList;
 use kontiki_routes::paths::MEMBER_STATUS_PATH;
 
 use super::{
-    Environment, members, objects,
+    Environment, backups, members, objects,
     report::{Check, Finding, Outcome},
 };
 
@@ -95,8 +95,9 @@ pub(super) async fn checks(environment: &Environment, timeout: Duration) -> Vec<
             "the API is not ready: its server is starting, or reaches no majority of the members";
         checks = failed(Finding::error(message, "if that lasts, start the other servers"));
     }
-    checks
-        .extend(join_all(wanted.into_iter().map(|(name, check)| run(name, timeout, check))).await);
+    let others = join_all(wanted.into_iter().map(|(name, check)| run(name, timeout, check)));
+    let (others, backups) = futures::join!(others, cluster.backups(timeout).boxed_local());
+    checks.extend(others.into_iter().chain(backups));
     checks
 }
 
@@ -205,6 +206,19 @@ impl Cluster<'_> {
                 })
         });
         Ok(join_all(all).await.concat())
+    }
+
+    /// `None` without backups, or if the members are unknown, which their own check reports.
+    async fn backups(&self, timeout: Duration) -> Option<Check> {
+        let members = tokio::time::timeout(timeout, self.statuses()).await.ok()?.ok()?;
+        let mut applies = true;
+        let findings = async {
+            let found = backups::check(self.flags, &members, self.now).await?;
+            applies = found.is_some();
+            anyhow::Ok(found.unwrap_or_default())
+        };
+        let check = run("backups", timeout, findings).await;
+        applies.then_some(check)
     }
 
     /// Visits the objects of a collection, page by page.

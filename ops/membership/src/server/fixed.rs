@@ -14,6 +14,7 @@ pub(super) fn choose(config: &Server) -> Result<Fixed> {
     // Release 0.2.0 took a passphrase with any cluster version, so that is no error.
     let by_passphrase = config.backups.passphrase_file.is_some() && is_allowed(config);
     fixed.encrypts_secrets = is_new && (by_passphrase || config.common.is_cis);
+    fixed.backs_up_volumes = is_new && by_passphrase && config.backups.has_volumes(true);
     if !fixed.is_default() {
         check_version(config)?;
     }

@@ -2,7 +2,7 @@
 
 import { fieldsEqual, watchPods } from '../../api/cluster.js';
 import { bytes } from '../../model/format.js';
-import { HIDDEN, LAST_APPLIED, decodeValue, selectorText, withoutValues } from '../../model/objects.js';
+import { HIDDEN, LAST_APPLIED, decodeValue, selectorText, volumeData, withoutValues } from '../../model/objects.js';
 import { containerHealth } from '../../model/pods.js';
 import { typeName } from '../../route.js';
 import { STATUS, podColumns } from '../../widgets/columns.js';
@@ -75,7 +75,7 @@ const pairs = (map = {}) =>
     .filter(([key]) => key !== LAST_APPLIED)
     .map(([key, value]) => shortened(`${key}=${value}`));
 
-function factsOfKind(type, { spec = {}, status = {}, type: secretType }) {
+function factsOfKind(type, { metadata, spec = {}, status = {}, type: secretType }) {
   if (SELECTING.includes(type))
     return { Images: chips(spec.template?.spec?.containers.map(({ image }) => image) ?? []) };
   switch (type) {
@@ -105,6 +105,12 @@ function factsOfKind(type, { spec = {}, status = {}, type: secretType }) {
           (spec.ports ?? []).map(({ port, protocol, targetPort }) => `${port}/${protocol} to ${targetPort}`),
         ),
       };
+    case 'PersistentVolumeClaim':
+      return { Volume: spec.volumeName && nameLink({ type: 'PersistentVolume', name: spec.volumeName }) };
+    case 'PersistentVolume': {
+      const { backedUp, activity } = volumeData(metadata);
+      return { 'Last backup': backedUp ? [age(backedUp), ' ago'] : 'none', Activity: activity };
+    }
     case 'CronJob.batch':
       return { Schedule: spec.schedule, 'Last scheduled': status.lastScheduleTime };
     case 'Secret':

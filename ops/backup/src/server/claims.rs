@@ -1,0 +1,65 @@
+//! Which claims a backup covers, and when each was last saved.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kontiki_api::{
+    Object,
+    local_volumes::{NODE_LABEL, READY_ANNOTATION},
+};
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use kontiki_transfer::state::{LAST_BACKUP, OPT_OUT, PROGRESS};
+use kontiki_volumes::objects::{annotation, node_of, stored};
+
+use crate::runs::ClaimStatus;
+
+pub(super) fn local_volumes() -> ListOptions {
+    ListOptions::default().labels(NODE_LABEL)
+}
+
+/// The name of a claim's volume, unless the claim opts out.
+pub(super) fn wanted_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let name = claim.spec.as_ref()?.volume_name.as_deref();
+    name.filter(|_| annotation(claim, OPT_OUT) != Some("false"))
+}
+
+/// A claim can name any volume, so the volume has to name the claim too.
+pub(super) fn has_data_of(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let bound = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+    bound.is_some_and(|bound| bound.uid == claim.metadata.uid)
+        && node_of(volume).is_some()
+        && annotation(volume, READY_ANNOTATION).is_some()
+}
+
+/// Kept on every server, so that all report the same.
+#[derive(Clone)]
+pub(super) struct Claims {
+    claims: Store<PersistentVolumeClaim>,
+    volumes: Store<PersistentVolume>,
+}
+
+impl Claims {
+    pub(super) fn start(client: &Client, tasks: &Tasks) -> Claims {
+        Claims {
+            claims: Informer::start(client.clone(), ListOptions::default(), tasks),
+            volumes: Informer::start(client.clone(), local_volumes(), tasks),
+        }
+    }
+
+    pub(super) fn statuses(&self) -> Vec<ClaimStatus> {
+        let mut all: Vec<_> =
+            self.claims.list().iter().filter_map(|one| self.status(one)).collect();
+        all.sort_by(|a, b| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
+        all
+    }
+
+    fn status(&self, claim: &PersistentVolumeClaim) -> Option<ClaimStatus> {
+        let volume = self.volumes.get(&ObjectKey::new("", wanted_volume(claim)?))?;
+        has_data_of(&volume, claim).then(|| ClaimStatus {
+            namespace: claim.namespace().to_owned(),
+            claim: claim.name().to_owned(),
+            created: volume.metadata.creation_timestamp.as_ref().map(|time| time.0),
+            last: stored(&volume, LAST_BACKUP),
+            activity: stored(&volume, PROGRESS),
+        })
+    }
+}
