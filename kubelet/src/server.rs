@@ -15,6 +15,7 @@ mod query;
 mod stats;
 mod streaming;
 mod token_review;
+mod volume_data;
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -156,6 +157,9 @@ async fn answer(
     if path == archives::KUBELET_PATH {
         let uploads = &context.images.archives.uploads;
         return Box::pin(image_archives::handle(uploads, caller, request)).await;
+    }
+    if path == kontiki_transfer::KUBELET_PATH {
+        return volume_data::handle(shared, caller, request);
     }
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     if let Some(asked) =

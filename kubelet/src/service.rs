@@ -95,6 +95,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
         context.state.set_runtime_ready();
     }
     context.fencing.set_cgroups(context.cgroups());
+    context.volumes.set_cgroups(context.cgroups());
     // Static pods have to be known before orphaned pods are removed.
     let manifests = StaticPods::open(context).await;
     sources::api::follow(context);

@@ -117,6 +117,7 @@ impl Context {
             runtime.clone(),
             cache.tokens.clone(),
         );
+        volumes::set_reserve(disk_reserve(&options));
         let volumes = VolumeManager::open(
             volumes::Options {
                 paths: paths.clone(),
@@ -166,17 +167,19 @@ impl Context {
     }
 }
 
-fn archive_options(options: &Options) -> archives::Options {
+fn disk_reserve(options: &Options) -> volumes::Reserve {
     let soft = options.eviction_soft.iter().map(|soft| soft.threshold);
     let mut thresholds = Vec::from_iter(soft.chain(options.eviction_hard.iter().copied()));
     thresholds
         .retain(|one| matches!(one.signal, Signal::NodeFsAvailable | Signal::ImageFsAvailable));
+    Box::new(move |capacity| thresholds.iter().map(|one| one.amount(capacity)).max().unwrap_or(0))
+}
+
+fn archive_options(options: &Options) -> archives::Options {
     archives::Options {
         directory: options.image_archive_dir.clone(),
         records_file: options.data_dir.join("image-archives.json"),
-        reserve: Box::new(move |capacity| {
-            thresholds.iter().map(|one| one.amount(capacity)).max().unwrap_or(0)
-        }),
+        reserve: disk_reserve(options),
     }
 }
 

@@ -60,6 +60,10 @@ use kontiki_kubelet_core::{
 };
 use kontiki_kubelet_runtime::Runtime;
 use local::sync::LocalVolumes;
+pub use local::{
+    freeze::guard,
+    space::{Reserve, set_reserve},
+};
 pub use mount_error::MountError;
 use payload::Tokens;
 pub use storage::Usage;

@@ -2,16 +2,28 @@
 //! and volumes that this kubelet makes itself for claims of the StorageClass `local`.
 //!
 //! ```text
-//! DIRECTORY/pvc-UID.img     image with an ext4 file system, or the blocks of a device
-//! DIRECTORY/pvc-UID         where it is mounted while pods use it
+//! DIRECTORY/pvc-UID.img        image with an ext4 file system, or the blocks of a device
+//! DIRECTORY/pvc-UID            where it is mounted while pods use it
+//! DIRECTORY/pvc-UID.incoming   an image that is being received
+//! DIRECTORY/pvc-UID.moved      an image that is sealed, because it moves to another node
+//! DIRECTORY/snapshots/NAME.img
+//! DIRECTORY/tmp/               copies that end with their session
 //! ```
 //!
 //! [`plan`] decides what to do for a volume that the kubelet makes, [`sync`] does it with [`image`].
+//! Servers have images copied in a [`session`].
 
+mod backup;
+mod copy;
 mod disk;
+pub(crate) mod freeze;
 pub(crate) mod image;
+mod mounted;
 pub(crate) mod plan;
+mod session;
+pub(crate) mod space;
 pub(crate) mod sync;
+mod transfer;
 
 use std::{
     ffi::OsString,
@@ -72,6 +84,12 @@ impl StoragePlugin for Local {
         pod: &Pod,
     ) -> Result<Ready, Error> {
         let found = local(&volume.source).ok_or(Error::NotLocal)?;
+        if plan::is_made_here(found, &manager.node.name) {
+            let own = manager.storage.get(&volume.pod_uid, &volume.name);
+            let unneeded = own.map(|own| own.unneeded).unwrap_or_default();
+            let usable = manager.local_volumes.wait_until_usable(found);
+            unneeded.run_until_cancelled(usable).await.ok_or(Error::PodDeleted)??;
+        }
         let origin = prepare(manager, found, volume.read_only).await?;
         if volume.is_block() {
             return Ok(Ready { path: origin, ..Ready::default() });
@@ -94,8 +112,7 @@ impl StoragePlugin for Local {
     async fn unstage(&self, manager: &VolumeManager, volume: &StorageVolume) -> Result<(), Error> {
         let node = &manager.node.name;
         if let Some(own) = local(&volume.source).filter(|found| plan::is_made_here(found, node)) {
-            sync::detach(manager, volume, own).await;
-            return Ok(());
+            return sync::detach(manager, volume, own).await;
         }
         let path = disk::mount_point(&manager.options.paths, volume.spec_name());
         Ok(in_background(move || filesystem::unmount_unused(&path)).await?)
@@ -113,9 +130,6 @@ async fn prepare(
         volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
     let path = PathBuf::from(plan::path(volume));
     if plan::is_made_here(volume, &manager.node.name) {
-        if !plan::is_ready(volume) {
-            manager.local_volumes.wait_until_ready(volume.name()).await?;
-        }
         let device = sync::attach(manager, volume).await?;
         return Ok(if is_block { device } else { path });
     }

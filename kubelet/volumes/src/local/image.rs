@@ -5,16 +5,26 @@ use std::{
     ffi::OsString,
     fs::{self, File},
     io,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use rustix::{
+    fs::{CWD, RenameFlags, renameat_with},
+    io::Errno,
+};
+
+use super::mounted::Mounted;
 use crate::{Error, filesystem, in_background, program};
 
 /// For programs that read or write a part of the disk.
 const LIMIT: Duration = Duration::from_secs(100);
 pub(crate) const PROGRAMS: [&str; 5] = ["e2fsck", "losetup", "mkfs.ext4", "mount", "resize2fs"];
+/// The folder for files that no later kubelet needs.
+pub(crate) const TEMPORARY: &str = "tmp";
+/// ext4 leaves the end of a device unused if that is too short for a group of blocks.
+const UNUSED_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
@@ -92,13 +102,16 @@ impl Image {
             mount_point.into(),
         ];
         program::run("mount", &arguments, LIMIT).await?;
+        // A freeze outlasts all mounts, as when the node's container was killed during a copy.
+        let file = self.file.clone();
+        let _ = in_background(move || Mounted::open(&file)?.thaw()).await;
         // The kernel does this as soon as the device is not mounted any more.
         program::run("losetup", &["--detach".into(), device.as_os_str().to_owned()], LIMIT).await?;
         Ok(())
     }
 
     /// The loop device of the image, if it has one.
-    async fn device(&self) -> Result<Option<PathBuf>, Error> {
+    pub(crate) async fn device(&self) -> Result<Option<PathBuf>, Error> {
         let arguments = ["--noheadings", "--output", "NAME", "--associated"].map(OsString::from);
         let arguments = [&arguments[..], &[self.file.clone().into()]].concat();
         let output = program::run("losetup", &arguments, LIMIT).await?;
@@ -118,6 +131,25 @@ impl Image {
             kontiki_base::fs::sync_directory(&root)
         })
         .await?)
+    }
+
+    /// Whether a move has renamed it.
+    pub(crate) async fn is_sealed(&self) -> io::Result<bool> {
+        let file = self.file.clone();
+        in_background(move || Ok(!file.try_exists()? && file.with_extension("moved").try_exists()?))
+            .await
+    }
+
+    /// Whether the image is shorter, or its file system is, after an interrupted growth.
+    pub(crate) async fn is_smaller_than(&self, size: u64) -> io::Result<bool> {
+        let image = self.clone();
+        in_background(move || {
+            let file = File::open(&image.file)?;
+            Ok(file.metadata()?.len() < size
+                || (image.mount_point.is_some()
+                    && file_system_size(&file)? < size.saturating_sub(UNUSED_MAX)))
+        })
+        .await
     }
 
     /// Grows the image and its file system, also while it is used. A smaller size changes nothing.
@@ -172,18 +204,63 @@ impl Image {
 
     /// Removes a detached image.
     pub(crate) async fn remove(&self) -> Result<(), Error> {
-        let image = self.clone();
-        Ok(in_background(move || {
-            for file in [image.file.with_extension("next"), image.file.clone()] {
-                match fs::remove_file(file) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
-            }
-            sync_parent(&image.file)
-        })
-        .await?)
+        let files = ["next", "incoming", "moved", "img"].map(|end| self.file.with_extension(end));
+        Ok(in_background(move || remove_files(&files)).await?)
     }
+}
+
+/// Gives a complete file its name, durably. It never replaces another. Blocks.
+pub(crate) fn publish(from: &Path, to: &Path) -> io::Result<()> {
+    File::open(from)?.sync_all()?;
+    let renamed = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // Older releases of ZFS lack the flag.
+        Err(Errno::INVAL) => fs::hard_link(from, to).and_then(|()| fs::remove_file(from)),
+        outcome => outcome.map_err(io::Error::from),
+    };
+    renamed.map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot create {}: {error}", to.display()))
+    })?;
+    sync_parent(to)
+}
+
+/// Durably removes files of one folder, if they exist.
+pub(super) fn remove_files(files: &[PathBuf]) -> io::Result<()> {
+    for file in files {
+        match fs::remove_file(file) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    files.first().map_or(Ok(()), |file| sync_parent(file))
+}
+
+/// Undoes what the copies of an earlier kubelet have left.
+pub(super) fn clean_up(directory: &Path) {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    for file in files.filter(|file| file.extension().is_some_and(|end| end == "img")) {
+        if Mounted::open(&file).and_then(|mounted| mounted.thaw()).is_ok() {
+            tracing::info!("thawed {} after an interrupted copy", file.display());
+        }
+    }
+    // A volume of this name would be mounted there.
+    let temporary = directory.join(TEMPORARY);
+    if temporary.exists()
+        && !temporary.with_extension("img").exists()
+        && let Err(error) = fs::remove_dir_all(&temporary)
+    {
+        tracing::warn!("cannot remove {}: {error}", temporary.display());
+    }
+}
+
+/// From ext4's superblock: the two halves of the number of blocks, and their size.
+fn file_system_size(image: &File) -> io::Result<u64> {
+    let field = |offset: u64| {
+        let mut bytes = [0; 4];
+        image.read_exact_at(&mut bytes, 1024 + offset)?;
+        io::Result::Ok(u64::from(u32::from_le_bytes(bytes)))
+    };
+    let blocks = field(0x4)? | (field(0x150)? << 32);
+    Ok(blocks.saturating_mul(1024 << field(0x18)?.min(6)))
 }
 
 /// Repairs what a power failure may have left. A clean file system takes no time.
@@ -216,7 +293,7 @@ fn create_sparse(file: &Path, size: u64) -> io::Result<()> {
     options.write(true).create(true).truncate(true).mode(0o600).open(file)?.set_len(size)
 }
 
-fn sync_parent(file: &Path) -> io::Result<()> {
+pub(super) fn sync_parent(file: &Path) -> io::Result<()> {
     match file.parent() {
         Some(parent) => match kontiki_base::fs::sync_directory(parent) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -230,4 +307,23 @@ fn sync_parent(file: &Path) -> io::Result<()> {
 fn is_busy(error: &program::Error) -> bool {
     let program::Error::Failed { message, .. } = error else { return false };
     message.contains("is in use") || message.contains("is mounted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn published_files_replace_nothing_and_outlast_a_start() {
+        let root = tempfile::tempdir().unwrap();
+        let (from, to) = (root.path().join("tmp/copy"), root.path().join("a.img"));
+        fs::create_dir(root.path().join(TEMPORARY)).unwrap();
+        fs::write(&from, "first").unwrap();
+        publish(&from, &to).unwrap();
+        fs::write(&from, "second").unwrap();
+        assert_eq!(publish(&from, &to).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        clean_up(root.path());
+        assert!(!from.exists());
+        assert_eq!(fs::read_to_string(to).unwrap(), "first");
+    }
 }

@@ -11,6 +11,7 @@ use kontiki_api::{
     },
 };
 use kontiki_kubelet_core::resources::quantity;
+use kontiki_transfer::state::{self, MOVE};
 
 use crate::Error;
 
@@ -42,6 +43,8 @@ pub(crate) enum Step {
 pub(crate) struct Observed {
     pub has_image: bool,
     pub is_used: bool,
+    /// Whether a move has renamed the image.
+    pub is_sealed: bool,
 }
 
 /// The next steps for a volume of this node, in order. An error is for the events of its pods.
@@ -62,9 +65,14 @@ pub(crate) fn plan(
         let policy = spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
         return Ok(match policy {
             _ if observed.is_used => &[],
+            // The leader takes the move back first, or files would stay on the other node.
+            _ if annotation(volume, MOVE).is_some() => &[],
             Some("Delete") => &[Step::Remove],
             _ => &[Step::Release],
         });
+    }
+    if is_held(volume) || observed.is_sealed {
+        return Ok(&[]);
     }
     match (is_ready(volume), observed.has_image) {
         (true, true) if observed.is_used => Ok(&[Step::Attach, Step::Grow]),
@@ -80,7 +88,7 @@ pub(crate) fn plan(
 }
 
 /// Only volumes in the node's own directory are made and removed.
-fn check_path(volume: &PersistentVolume, directory: &Path) -> Result<(), Error> {
+pub(super) fn check_path(volume: &PersistentVolume, directory: &Path) -> Result<(), Error> {
     let wanted = volume_path(&directory.to_string_lossy(), volume.name());
     if path(volume) == wanted {
         return Ok(());
@@ -94,7 +102,16 @@ pub(crate) fn path(volume: &PersistentVolume) -> &str {
     local.map_or("", |local| &local.path)
 }
 
-/// Whether its files exist, so that pods may use it.
+/// Whether it waits for data from elsewhere.
+pub(super) fn is_held(volume: &PersistentVolume) -> bool {
+    state::is_held(volume.metadata.annotations.as_ref())
+}
+
+pub(super) fn is_usable(volume: &PersistentVolume) -> bool {
+    is_ready(volume) && !is_held(volume)
+}
+
+/// Whether it was made, so that it must never get an empty image.
 pub(crate) fn is_ready(volume: &PersistentVolume) -> bool {
     annotation(volume, READY_ANNOTATION) == Some(READY)
 }
@@ -165,7 +182,16 @@ mod tests {
         });
         let retained = json!({"/spec/persistentVolumeReclaimPolicy": "Retain"});
         let finished = json!({"/metadata/finalizers": []});
+        let held = json!({
+            "/metadata/annotations": {READY_ANNOTATION: READY, "kontiki.dev/volume-source": "{}"},
+        });
+        let sealed = Observed { has_image: false, is_used: true, is_sealed: true };
+        assert!(plan(&volume(&ready), Path::new("/data"), sealed).unwrap().is_empty());
         for (changes, image, used, expected) in [
+            (held.clone(), false, true, "[]"),
+            (held.clone(), true, true, "[]"),
+            (deleted(json!({"/metadata/annotations": {MOVE: "{}"}})), true, false, "[]"),
+            (deleted(held), false, false, "[Remove]"),
             (new.clone(), false, false, "[Create, Attach, Announce]"),
             (new, true, false, "[Attach, Announce]"),
             (ready.clone(), true, true, "[Attach, Grow]"),
@@ -181,7 +207,7 @@ mod tests {
             (json!({"/spec/local/path": "/etc/pvc-1"}), false, false, "keeps it at"),
             (deleted(json!({"/spec/local/path": "/etc/pvc-1"})), true, false, "keeps it at"),
         ] {
-            let observed = Observed { has_image: image, is_used: used };
+            let observed = Observed { has_image: image, is_used: used, is_sealed: false };
             let outcome = plan(&volume(&changes), Path::new("/data/"), observed);
             let text = outcome.map_or_else(|error| error.to_string(), |steps| format!("{steps:?}"));
             assert!(text.contains(expected), "{changes} {observed:?}: {text}");

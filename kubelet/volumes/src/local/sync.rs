@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -16,7 +17,7 @@ use kontiki_api::{
 use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{Informer, ListOptions, ObjectKey, Patch, Store};
 use kontiki_json::json;
-use kontiki_kubelet_core::paths::Paths;
+use kontiki_kubelet_core::{locks::Locks, paths::Paths, resources::hierarchy::Hierarchy};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -24,7 +25,7 @@ use tokio::{
 };
 
 use super::{
-    image::Image,
+    image::{self, Image},
     plan::{self, Observed, Step},
 };
 use crate::{
@@ -51,6 +52,10 @@ pub(crate) struct LocalVolumes {
     changed: Notify,
     /// Notified when a volume is ready or has a problem.
     progressed: Notify,
+    /// Held while a copy is made: by the name of the volume, and by the path of a snapshot.
+    pub(super) copies: Locks,
+    /// Known once the runtime has started.
+    pub(super) cgroups: OnceLock<Hierarchy>,
 }
 
 #[derive(Default)]
@@ -67,6 +72,7 @@ impl LocalVolumes {
     /// The volumes below a data directory. None is known yet.
     pub(crate) fn new(paths: &Paths) -> LocalVolumes {
         let directory = super::is_supported().then(|| paths.local_volumes());
+        image::clean_up(&paths.local_volumes());
         LocalVolumes { directory, ..LocalVolumes::default() }
     }
 
@@ -75,28 +81,54 @@ impl LocalVolumes {
         self.changed.notify_one();
     }
 
-    fn lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+    pub(crate) fn lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
         self.state.lock().locks.entry(name.to_owned()).or_default().clone()
     }
 
-    /// Waits until a volume is ready. Fails early if the volume has a problem.
-    pub(crate) async fn wait_until_ready(&self, name: &str) -> Result<(), Error> {
+    /// Waits until pods can use a volume. Fails early if it has a problem. Data that is on its way is
+    /// awaited without a limit, because a back-off would prolong the pod's stop.
+    pub(crate) async fn wait_until_usable(&self, volume: &PersistentVolume) -> Result<(), Error> {
+        let (name, image) = (volume.name(), image_of(volume));
+        let revision = |one: &PersistentVolume| -> Option<u64> {
+            one.metadata.resource_version.as_ref()?.parse().ok()
+        };
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             let mut progressed = std::pin::pin!(self.progressed.notified());
             progressed.as_mut().enable();
-            let found = self.store.get().and_then(|store| store.get(&ObjectKey::new("", name)));
-            if found.is_some_and(|found| plan::is_ready(&found)) {
+            let cached = self.store.get().and_then(|store| store.get(&ObjectKey::new("", name)));
+            let cached = cached.filter(|cached| revision(cached) >= revision(volume));
+            let latest = cached.as_deref().unwrap_or(volume);
+            let is_held = plan::is_held(latest) || image.is_sealed().await?;
+            if plan::is_ready(latest) && !is_held {
                 return Ok(());
             }
-            if let Some(problem) = self.state.lock().problems.get(name) {
+            if !is_held && let Some(problem) = self.state.lock().problems.get(name) {
                 return Err(Error::LastSync(problem.clone()));
             }
-            if timeout_at(deadline, progressed).await.is_err() {
+            if is_held && cached.is_some() {
+                progressed.await;
+            } else if timeout_at(deadline, progressed).await.is_err() {
                 return Err(Error::NotReady { name: name.to_owned() });
             }
         }
     }
+
+    /// Whether a volume is known to be deleted, or on another node.
+    pub(crate) fn has_left(&self, name: &str) -> bool {
+        self.store.get().is_some_and(|store| store.get(&ObjectKey::new("", name)).is_none())
+    }
+}
+
+/// A volume of this node from a server: a task may arrive before the event that led to it.
+pub(super) async fn fetch(
+    manager: &VolumeManager,
+    name: &str,
+) -> io::Result<Option<PersistentVolume>> {
+    let node = &manager.node;
+    let options = ListOptions::default().labels(&format!("{NODE_LABEL}={}", node.name));
+    let all = node.client.list::<PersistentVolume>(&options).await.map_err(io::Error::other)?;
+    Ok(all.items.into_iter().find(|one| one.name() == name && plan::is_made_here(one, &node.name)))
 }
 
 /// The image of a volume that kubelets make.
@@ -121,30 +153,47 @@ pub(crate) async fn attach(
     let image = image_of(volume);
     let file = image.file.clone();
     if !in_background(move || file.try_exists()).await? {
-        let observed = Observed { has_image: false, is_used: true };
+        let is_sealed = image.is_sealed().await?;
+        let observed = Observed { has_image: false, is_used: true, is_sealed };
         plan::plan(volume, &manager.options.paths.local_volumes(), observed)?;
+        return Err(Error::NotReady { name: volume.name().to_owned() });
+    }
+    fit_and_attach(volume, &image).await
+}
+
+/// An image that was filled from a smaller one grows before a pod has it.
+async fn fit_and_attach(volume: &PersistentVolume, image: &Image) -> Result<PathBuf, Error> {
+    let size = plan::image_size(volume)?;
+    if image.is_smaller_than(size).await? && image.device().await?.is_none() {
+        // The pod can start all the same. `Step::Grow` tries again, and reports a failure.
+        let _ = Box::pin(image.grow(size, false)).await;
     }
     image.attach().await
 }
 
-/// Detaches a volume before its last pod is gone. If that fails, [`sync()`] tries again and reports why.
+/// Detaches a volume before its last pod is gone. If that fails, [`sync()`] tries again and reports
+/// why; for a volume that has left the node, the caller has to.
 pub(crate) async fn detach(
     manager: &VolumeManager,
     last: &StorageVolume,
     volume: &PersistentVolume,
-) {
+) -> Result<(), Error> {
     let lock = manager.local_volumes.lock(volume.name());
     let _lock = lock.lock().await;
     // A new pod may have attached it while the lock was awaited.
     if !manager.storage.is_used_by_others(last)
         && let Err(problem) = image_of(volume).detach().await
     {
+        if manager.local_volumes.has_left(volume.name()) {
+            return Err(problem);
+        }
         tracing::debug!(
             volume = volume.name(),
             "cannot detach a local volume: {}",
             error_chain(&problem)
         );
     }
+    Ok(())
 }
 
 impl VolumeManager {
@@ -229,7 +278,8 @@ async fn sync(manager: &VolumeManager, volume: &PersistentVolume) -> bool {
     let outcome = {
         let lock = own.lock(volume.name());
         let _lock = lock.lock().await;
-        try_sync(manager, volume).await
+        // Nothing would detach a volume that has left while the lock was awaited.
+        if own.has_left(volume.name()) { Ok(()) } else { try_sync(manager, volume).await }
     };
     let mut state = own.state.lock();
     let succeeded = outcome.is_ok();
@@ -253,14 +303,20 @@ async fn sync(manager: &VolumeManager, volume: &PersistentVolume) -> bool {
 async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<(), Error> {
     let image = image_of(volume);
     let file = image.file.clone();
+    let has_image = in_background(move || file.try_exists()).await?;
+    if !has_image {
+        // The image that arrives may be smaller.
+        manager.local_volumes.state.lock().sizes.remove(volume.name());
+    }
     let observed = Observed {
-        has_image: in_background(move || file.try_exists()).await?,
+        has_image,
+        is_sealed: !has_image && image.is_sealed().await?,
         is_used: manager.storage.uses_persistent_volume(volume.name()),
     };
     for step in plan::plan(volume, &manager.options.paths.local_volumes(), observed)? {
         match step {
             Step::Create => image.create(plan::image_size(volume)?).await?,
-            Step::Attach => drop(image.attach().await?),
+            Step::Attach => drop(fit_and_attach(volume, &image).await?),
             Step::Grow => grow(manager, volume, &image).await?,
             Step::Detach => image.detach().await?,
             Step::Announce => {
@@ -333,9 +389,7 @@ async fn grow(
     }
     let claim = claim_of(manager, volume).await?;
     let is_behind = claim.as_ref().is_some_and(|claim| expansion::is_behind(claim, volume));
-    let file = image.file.clone();
-    let length = in_background(move || Ok(std::fs::metadata(file)?.len())).await?;
-    let needs_growth = is_behind || length < size;
+    let needs_growth = is_behind || image.is_smaller_than(size).await?;
     let is_used = manager.storage.uses_persistent_volume(volume.name());
     if needs_growth && let Err(problem) = image.grow(size, is_used).await {
         if let Some(claim) = &claim {

@@ -1,0 +1,229 @@
+//! A consistent copy of an image, with a short pause of its writers.
+
+mod pass;
+mod unchanged;
+
+use std::{
+    fs::{self, File},
+    io, mem,
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use kontiki_transfer::{Message, Progress, Sender};
+use rustix::fs::{ioctl_ficlone, syncfs};
+use tokio::{sync::OwnedMutexGuard, time::sleep};
+
+use self::{pass::Files, unchanged::Entry};
+use super::{
+    freeze,
+    image::{Image, TEMPORARY},
+    mounted::Mounted,
+    plan, space, sync,
+};
+use crate::{VolumeManager, in_background};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A file that is removed on drop, or at the kubelet's next start.
+pub(crate) struct Temporary(PathBuf);
+
+impl Temporary {
+    pub(super) fn create(directory: &Path) -> io::Result<(Temporary, File)> {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        let path = directory.join(format!("copy-{}", COUNT.fetch_add(1, Relaxed)));
+        let file =
+            File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+        Ok((Temporary(path), file))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // Freeing a large file takes seconds.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let path = mem::take(&mut self.0);
+            runtime.spawn_blocking(move || fs::remove_file(path));
+        }
+    }
+}
+
+/// A copy that lacks only the latest writes.
+pub(crate) struct Prepared {
+    manager: Arc<VolumeManager>,
+    volume: String,
+    image: Image,
+    files: Arc<Files>,
+    temporary: Temporary,
+    has_reflinks: bool,
+    /// Files as they were before the first pass.
+    recorded: Vec<Entry>,
+    _only_copy: OwnedMutexGuard<()>,
+}
+
+impl Prepared {
+    /// Copies while writers run, and sends `Progress`.
+    pub(crate) async fn new(
+        manager: &Arc<VolumeManager>,
+        volume: &str,
+        link: &Sender,
+    ) -> io::Result<Prepared> {
+        let only_copy = manager.local_volumes.copies.lock(volume).await;
+        let image = find_image(manager, volume).await?;
+        let file = image.file.clone();
+        let (files, temporary, has_reflinks) = in_background(move || open(&file)).await?;
+        let files = Arc::new(files);
+        let mut prepared = Prepared {
+            manager: manager.clone(),
+            volume: volume.to_owned(),
+            image,
+            files: files.clone(),
+            temporary,
+            has_reflinks,
+            recorded: Vec::new(),
+            _only_copy: only_copy,
+        };
+        if !has_reflinks {
+            tokio::select! {
+                outcome = Box::pin(prepared.copy_ahead()) => outcome?,
+                outcome = report(&files, link) => outcome?,
+            }
+        }
+        Ok(prepared)
+    }
+
+    async fn copy_ahead(&mut self) -> io::Result<()> {
+        self.recorded = self.record_files().await?;
+        pass::run(&self.files, Vec::new(), 1).await?;
+        // Otherwise the freeze would wait for a disk that is busy with the copy.
+        let files = self.files.clone();
+        in_background(move || files.copy.sync_data()).await?;
+        let (lock, device) = self.lock_and_flush().await?;
+        drop(lock);
+        if device.is_some() {
+            pass::run(&self.files, unchanged::ranges(&self.recorded), 1).await?;
+        }
+        Ok(())
+    }
+
+    async fn record_files(&self) -> io::Result<Vec<Entry>> {
+        let (_lock, device) = self.lock_and_flush().await?;
+        let Some(root) = device.and(self.image.mount_point.clone()) else { return Ok(Vec::new()) };
+        let paths = in_background(move || Ok(unchanged::large_files(&root))).await?;
+        if paths.is_empty() {
+            return Ok(Vec::new());
+        }
+        let writers = freeze::writers(&self.manager, &self.volume, &self.image)?;
+        let file = self.image.file.clone();
+        let record = in_background(move || Ok(unchanged::record(&Mounted::open(&file)?, &paths)));
+        freeze::during(&self.manager, &writers, record).await
+    }
+
+    /// Keeps the image attached or detached, as it is, and writes cached data to it. Returns its
+    /// device, if it has one.
+    async fn lock_and_flush(&self) -> io::Result<(OwnedMutexGuard<()>, Option<PathBuf>)> {
+        let lock = self.manager.local_volumes.lock(&self.volume).lock_owned().await;
+        let device = self.image.device().await.map_err(io::Error::other)?;
+        let (image, files) = (self.image.clone(), self.files.clone());
+        in_background(move || {
+            let inode = files.image.metadata()?.ino();
+            if !fs::metadata(&image.file).is_ok_and(|now| now.ino() == inode) {
+                return Err(io::Error::other("the volume was moved or deleted during the copy"));
+            }
+            match (&device, &image.mount_point) {
+                (Some(_), Some(_)) => syncfs(Mounted::open(&image.file)?)?,
+                (Some(device), None) => File::open(device)?.sync_all()?,
+                (None, _) => {}
+            }
+            Ok((lock, device))
+        })
+        .await
+    }
+
+    /// Pauses the writers and copies the rest. The copy is durable only once it is published.
+    pub(crate) async fn finish(mut self) -> io::Result<Temporary> {
+        let recorded = mem::take(&mut self.recorded);
+        let (_lock, device) = self.lock_and_flush().await?;
+        let Some(device) = device else {
+            self.copy_rest(&[]).await?;
+            return Ok(self.temporary);
+        };
+        let writers = freeze::writers(&self.manager, &self.volume, &self.image)?;
+        let rest = Box::pin(self.copy_frozen(device, recorded));
+        freeze::during(&self.manager, &writers, rest).await?;
+        // The lock does not stop a pod that got the device just before.
+        if freeze::writers(&self.manager, &self.volume, &self.image)? != writers {
+            return Err(io::Error::other("a pod of the volume started or ended during the copy"));
+        }
+        Ok(self.temporary)
+    }
+
+    async fn copy_frozen(&self, device: PathBuf, mut recorded: Vec<Entry>) -> io::Result<()> {
+        let image = self.image.clone();
+        let confirmed = in_background(move || {
+            match image.mount_point {
+                Some(_) => unchanged::confirm(&Mounted::open(&image.file)?, &mut recorded),
+                None => File::open(device)?.sync_all()?,
+            }
+            Ok(recorded)
+        });
+        self.copy_rest(&confirmed.await?).await
+    }
+
+    async fn copy_rest(&self, skipped: &[Entry]) -> io::Result<()> {
+        let files = self.files.clone();
+        let clone = move || Ok(ioctl_ficlone(&files.copy, &files.image).is_ok());
+        if self.has_reflinks && in_background(clone).await? {
+            return Ok(());
+        }
+        pass::run(&self.files, unchanged::ranges(skipped), pass::all_threads()).await
+    }
+}
+
+async fn find_image(manager: &VolumeManager, name: &str) -> io::Result<Image> {
+    let found = sync::fetch(manager, name).await?.filter(plan::is_usable).ok_or_else(|| {
+        io::Error::other(format!(
+            "local volume {name:?} is not on this node, or waits for its data"
+        ))
+    })?;
+    plan::check_path(&found, &manager.options.paths.local_volumes()).map_err(io::Error::other)?;
+    Ok(sync::image_of(&found))
+}
+
+/// Also tells whether the node's file system has reflinks.
+fn open(path: &Path) -> io::Result<(Files, Temporary, bool)> {
+    let image = File::open(path).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
+    })?;
+    let directory = path.with_file_name(TEMPORARY);
+    let (temporary, copy) = Temporary::create(&directory)?;
+    // A reflink needs as much, once the volume has been overwritten.
+    space::check(&directory, allocated(&image)?)?;
+    let (_probe, empty) = Temporary::create(&directory)?;
+    let has_reflinks = ioctl_ficlone(&copy, &empty).is_ok();
+    Ok((Files { image, copy, directory, compared: AtomicU64::new(0) }, temporary, has_reflinks))
+}
+
+fn allocated(file: &File) -> io::Result<u64> {
+    Ok(file.metadata()?.blocks() * 512)
+}
+
+/// Ends only with an error.
+async fn report(files: &Files, link: &Sender) -> io::Result<()> {
+    loop {
+        sleep(REPORT_INTERVAL).await;
+        let total = allocated(&files.image)?;
+        let done = files.compared.load(Relaxed).min(total);
+        link.message(&Message::Progress(Progress { done, total })).await?;
+    }
+}

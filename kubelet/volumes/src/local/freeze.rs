@@ -1,0 +1,136 @@
+//! Pauses the writers of a volume, by a [`guard`].
+//!
+//! Fencing does not wait for a pause: it cuts no local volume, and a frozen process that was killed
+//! runs none of its code again.
+
+mod cgroup;
+pub mod guard;
+
+use std::{io, process::Stdio, time::Duration};
+
+use kontiki_base::tasks::TaskKind;
+use kontiki_kubelet_core::resources::hierarchy::Hierarchy;
+use kontiki_kubelet_runtime::protect;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    process::{Child, Command},
+    sync::oneshot,
+    time::timeout,
+};
+
+use self::{
+    cgroup::Freezer,
+    guard::{FREEZE, PAUSE_MAX, Writers},
+};
+use super::{image::Image, plan};
+use crate::{VolumeManager, in_background, storage::in_use::Use};
+
+/// How long after its own deadline a guard is killed.
+const GRACE: Duration = Duration::from_secs(5);
+
+impl VolumeManager {
+    /// Also thaws the pods that an earlier kubelet has left frozen.
+    pub fn set_cgroups(&self, hierarchy: Hierarchy) {
+        if self.local_volumes.cgroups.set(hierarchy).is_ok() {
+            let cgroups = device_users(self).filter_map(|one| cgroup_of(self, &one).ok()).collect();
+            Writers { image: None, cgroups }.thaw();
+        }
+    }
+}
+
+fn device_users(manager: &VolumeManager) -> impl Iterator<Item = Use> {
+    manager.storage.list().into_iter().filter(move |one| {
+        let (volume, node) = (&one.record.volume, &manager.node.name);
+        volume.is_block()
+            && volume.persistent_volume().is_some_and(|found| plan::is_made_here(found, node))
+            && one.record.ready.is_some()
+            && !one.is_torn_down
+    })
+}
+
+fn cgroup_of(manager: &VolumeManager, user: &Use) -> io::Result<String> {
+    let volume = &user.record.volume;
+    let hierarchy = manager.local_volumes.cgroups.get();
+    let mut paths = hierarchy.into_iter().flat_map(|all| all.pod_in_each_class(&volume.pod_uid));
+    paths.find(|path| Freezer::open(path).is_ok()).ok_or_else(|| {
+        io::Error::other(format!(
+            "cannot pause pod {}/{}: it is starting or ending, or the node has no cgroup freezer",
+            volume.pod_namespace, volume.pod_name
+        ))
+    })
+}
+
+/// The writers of an image that is attached.
+pub(super) fn writers(manager: &VolumeManager, volume: &str, image: &Image) -> io::Result<Writers> {
+    if image.mount_point.is_some() {
+        return Ok(Writers { image: Some(image.file.clone()), cgroups: Vec::new() });
+    }
+    let users = device_users(manager).filter(|one| one.record.volume.spec_name() == volume);
+    let mut cgroups = users.map(|one| cgroup_of(manager, &one)).collect::<io::Result<Vec<_>>>()?;
+    // A pod may name the same claim twice.
+    cgroups.dedup();
+    Ok(Writers { image: None, cgroups })
+}
+
+/// Succeeds only if the writers were frozen during all of `work`. A call that is dropped thaws.
+pub(super) async fn during<T>(
+    manager: &VolumeManager,
+    writers: &Writers,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    if *writers == Writers::default() {
+        return work.await;
+    }
+    let mut child = spawn(writers)?;
+    let mut input = child.stdin.take().expect("it is piped");
+    let mut output = child.stdout.take().expect("it is piped");
+    if let (Some(pid), Some(cgroups)) = (child.id(), manager.local_volumes.cgroups.get()) {
+        Box::pin(protect::move_process("volume-guard", pid.cast_signed(), cgroups)).await;
+    }
+    let ((sender, ended), writers) = (oneshot::channel(), writers.clone());
+    manager.node.tasks.spawn_infallible(TaskKind::logged("volume guard"), async move {
+        let _ = sender.send(supervise(child, writers).await);
+    });
+    let mut outcome = Err(io::Error::other("the guard has ended before the copy"));
+    if input.write_u8(FREEZE).await.is_ok() && output.read_u8().await.ok() == Some(FREEZE) {
+        tokio::select! {
+            _ = output.read_u8() => {}
+            done = work => outcome = done,
+        }
+    }
+    drop(input);
+    ended.await.map_err(io::Error::other)??;
+    outcome
+}
+
+fn spawn(writers: &Writers) -> io::Result<Child> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg("volume-guard").args(&writers.cgroups);
+    if let Some(image) = &writers.image {
+        command.arg("--image").arg(image);
+    }
+    // It must get no signal that is meant for the agent.
+    command.process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+}
+
+async fn supervise(mut child: Child, writers: Writers) -> io::Result<()> {
+    if timeout(PAUSE_MAX + GRACE, child.wait()).await.is_err() {
+        let _ = child.start_kill();
+    }
+    let ended = child.wait_with_output().await?;
+    let reason = match ended.status.code() {
+        Some(0) => return Ok(()),
+        // It has thawed its own freeze, and that of another program has to stay.
+        Some(1) => String::from_utf8_lossy(&ended.stderr).trim().to_owned(),
+        _ => {
+            in_background(move || {
+                writers.thaw();
+                Ok(())
+            })
+            .await?;
+            format!("its guard has ended with {}", ended.status)
+        }
+    };
+    Err(io::Error::other(format!("cannot keep the volume frozen: {reason}")))
+}

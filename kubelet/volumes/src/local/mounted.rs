@@ -1,0 +1,103 @@
+//! The only way to freeze a file system.
+//!
+//! The kernel freezes whichever file system a descriptor is on, and a mount point without its mount
+//! is on the node's own. So the checks are made on the descriptor that is frozen, not on a path.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::{
+        fd::{AsFd, BorrowedFd},
+        unix::fs::MetadataExt,
+    },
+    path::Path,
+};
+
+use rustix::{
+    fs::{Mode, OFlags, major, minor},
+    ioctl::{Getter, NoArg, Opcode, ioctl, opcode},
+};
+
+const FIFREEZE: Opcode = opcode::read_write::<i32>(b'X', 119);
+const FITHAW: Opcode = opcode::read_write::<i32>(b'X', 120);
+const LOOP_GET_STATUS64: Opcode = 0x4c05;
+const LOOP_MAJOR: u32 = 7;
+
+/// The open root of the file system in a local volume's image.
+#[derive(Debug)]
+pub(super) struct Mounted(File);
+
+#[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
+impl Mounted {
+    /// Opens `local-volumes/V`, if it is mounted from `image`, which is `local-volumes/V.img`.
+    pub(super) fn open(image: &Path) -> io::Result<Mounted> {
+        let refused =
+            || io::Error::other(format!("{} is not a mounted local volume", image.display()));
+        // The node's own disk may be an image too.
+        let directory = image.parent().filter(|parent| parent.ends_with("local-volumes"));
+        let directory = fs::metadata(directory.ok_or_else(refused)?)?;
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let root = rustix::fs::open(image.with_extension(""), flags, Mode::empty());
+        let root = File::from(root.map_err(|_| refused())?);
+        let device = root.metadata()?.dev();
+        if major(device) != LOOP_MAJOR || device == directory.dev() {
+            return Err(refused());
+        }
+        let file = fs::symlink_metadata(image)?;
+        if Mounted::backing_file(device)? != Some((file.dev(), file.ino())) {
+            return Err(refused());
+        }
+        Ok(Mounted(root))
+    }
+
+    /// Device and inode of the file behind a loop device.
+    fn backing_file(device: u64) -> io::Result<Option<(u64, u64)>> {
+        let entry = fs::read_link(format!("/sys/dev/block/{LOOP_MAJOR}:{}", minor(device)))?;
+        let node = File::open(Path::new("/dev").join(entry.file_name().unwrap_or_default()))?;
+        if node.metadata()?.rdev() != device {
+            return Ok(None);
+        }
+        // SAFETY: the call fills a `loop_info64`, which has 232 bytes.
+        let status = unsafe { ioctl(&node, Getter::<LOOP_GET_STATUS64, [u64; 29]>::new()) }?;
+        Ok(Some((status[0], status[1])))
+    }
+
+    pub(super) fn freeze(&self) -> io::Result<()> {
+        // SAFETY: the call ignores its argument.
+        Ok(unsafe { ioctl(&self.0, NoArg::<FIFREEZE>::new()) }?)
+    }
+
+    /// Fails if it is not frozen.
+    pub(super) fn thaw(&self) -> io::Result<()> {
+        // SAFETY: the call ignores its argument.
+        Ok(unsafe { ioctl(&self.0, NoArg::<FITHAW>::new()) }?)
+    }
+}
+
+impl AsFd for Mounted {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It only opens, so that it freezes nothing even if a check is broken.
+    #[test]
+    fn directories_of_the_node_are_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        fs::create_dir_all(path("local-volumes/unmounted")).unwrap();
+        fs::create_dir(path("disk")).unwrap();
+        std::os::unix::fs::symlink(path("disk"), path("local-volumes/link")).unwrap();
+        for name in ["local-volumes/unmounted", "local-volumes/link", "local-volumes/none", "disk"]
+        {
+            let image = path(name).with_extension("img");
+            fs::write(&image, "").unwrap();
+            let error = Mounted::open(&image).unwrap_err().to_string();
+            assert!(error.ends_with("is not a mounted local volume"), "{name}: {error}");
+        }
+    }
+}

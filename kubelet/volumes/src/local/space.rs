@@ -1,0 +1,58 @@
+//! Keeps copies from filling the node's disk.
+
+use std::{io, path::Path, sync::OnceLock};
+
+/// How much may be written between two checks.
+pub(crate) const CHECK_BYTES: u64 = 64 << 20;
+/// For what pods and other copies write meanwhile. Small disks keep a twentieth.
+const MARGIN_MAX: u64 = 1 << 30;
+
+/// From the capacity of a disk to the free bytes below which pods are evicted.
+pub type Reserve = Box<dyn Fn(u64) -> u64 + Send + Sync>;
+
+/// A process has one kubelet.
+static RESERVE: OnceLock<Reserve> = OnceLock::new();
+
+pub fn set_reserve(reserve: Reserve) {
+    let _ = RESERVE.set(reserve);
+}
+
+/// Fails unless the disk has room for `more` bytes. Blocks.
+pub(crate) fn check(directory: &Path, more: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(directory)?;
+    let [capacity, free] = [disk.f_blocks, disk.f_bavail].map(|n| n.saturating_mul(disk.f_frsize));
+    let threshold = RESERVE.get().map_or(0, |reserve| reserve(capacity));
+    let room = room(capacity, free, threshold);
+    if more < room {
+        return Ok(());
+    }
+    let message = format!(
+        "not enough space in {}: {} MiB are needed, and {} MiB can be used without evicting pods; \
+         free space on the node, for example by deleting snapshots",
+        directory.display(),
+        more.div_ceil(1 << 20),
+        room >> 20
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, message))
+}
+
+fn room(capacity: u64, free: u64, threshold: u64) -> u64 {
+    free.saturating_sub(threshold).saturating_sub(MARGIN_MAX.min(capacity / 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threshold_and_margin_stay_free() {
+        for (capacity, free, threshold, expected) in
+            [(1000, 500, 100, 350), (1000, 140, 100, 0), (1 << 40, 3 << 30, 0, 2 << 30)]
+        {
+            assert_eq!(room(capacity, free, threshold), expected);
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let error = check(directory.path(), u64::MAX).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    }
+}
