@@ -32,6 +32,7 @@ mod server_tokens;
 mod service_account;
 pub(crate) mod storage;
 mod taint_nodes_by_condition;
+mod volume_gate;
 mod webhooks;
 
 pub use chain::Chain;

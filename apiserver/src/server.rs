@@ -199,6 +199,11 @@ impl ApiServer {
         self.state.caches.clone()
     }
 
+    /// For work that reaches kubelets outside of a request.
+    pub fn state(&self) -> Arc<ServerState> {
+        self.state.clone()
+    }
+
     /// Number of upgraded connections, such as `exec`.
     pub fn open_streams(&self) -> usize {
         self.state.streams.count()

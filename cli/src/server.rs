@@ -24,6 +24,7 @@ mod manifests;
 mod services;
 mod store_only;
 mod vip;
+mod volumes;
 mod witness;
 
 use std::net::{Ipv4Addr, SocketAddr};

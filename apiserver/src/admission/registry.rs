@@ -8,7 +8,7 @@ use super::{
     device_access, images, limit_ranger, namespace_lifecycle, node_restriction, optional,
     owner_references, placement, pod_network, pod_resize, pod_security, pod_topology_labels,
     policy_params, priority, rbac_escalation, runtime_class, server_tokens, service_account,
-    storage, taint_nodes_by_condition,
+    storage, taint_nodes_by_condition, volume_gate,
 };
 
 /// A plugin in the table.
@@ -66,6 +66,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &policy_params::PolicyParams),
     enabled("", &device_access::DeviceAccess),
     enabled("", &conversion_gate::ConversionGate),
+    enabled("", &volume_gate::VolumeGate),
     enabled("", &pod_network::PodNetwork),
     enabled("", &server_tokens::ServerTokens),
     enabled("TaintNodesByCondition", &taint_nodes_by_condition::TaintNodesByCondition),

@@ -121,7 +121,7 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
 
 /// The current fencing token, from the store's leadership. There is none without a quorum: Raft's
 /// leader may keep its term meanwhile, but accepts no heartbeats of nodes.
-fn fence(store: &Store, tasks: &Tasks) -> watch::Receiver<Option<Fence>> {
+pub(super) fn fence(store: &Store, tasks: &Tasks) -> watch::Receiver<Option<Fence>> {
     let (mut leadership, mut isolation) = (store.leadership(), store.isolation());
     let (sender, receiver) = watch::channel(leadership.borrow().fence);
     let shutdown = tasks.shutdown();

@@ -10,7 +10,7 @@ use kontiki_base::tasks::Tasks;
 use kontiki_config::Server;
 use kontiki_membership::join::state::State;
 
-use super::{foundation::BaseServer, own_client};
+use super::{foundation::BaseServer, own_client, volumes};
 
 /// Starts all, before the API is served and ready. `tasks` are stopped before the API and the store.
 pub(super) fn start(
@@ -21,7 +21,10 @@ pub(super) fn start(
     tasks: &Tasks,
 ) -> Result<()> {
     let (name, store) = (&state.node_name, &base.store);
-    let attachments = kontiki_backup::server::start(config, &state.cluster, store, api, tasks)?;
+    let leader = volumes::leader(api, store, tasks);
+    let (attachments, backups) =
+        kontiki_backup::server::start(config, &state.cluster, store, api, tasks, &leader)?;
+    kontiki_volumes::start(&leader, backups, tasks);
     base.clients.snapshot_attachments = Some(attachments);
     kontiki_explain::server::start(api, own_client(api), config.scheduler.profiles.clone());
     kontiki_images::server::start(api);

@@ -1,6 +1,6 @@
 //! What is stored, as JSON: in annotations, and next to backups.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,16 @@ pub struct Move {
     /// Whether pods without a controller may be evicted.
     #[serde(default)]
     pub force: bool,
+    /// Asks the leader to give the move up. Only it changes the phase, together with the node.
+    #[serde(default)]
+    pub cancel: bool,
+}
+
+impl Move {
+    pub fn request(from: &str, to: &str, force: bool) -> Move {
+        let (from, to) = (from.to_owned(), to.to_owned());
+        Move { from, to, phase: Phase::Copying, force, cancel: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +81,26 @@ pub struct Activity {
     pub seconds_left: Option<u64>,
     /// Why the last attempt failed.
     pub error: Option<String>,
+}
+
+impl fmt::Display for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Activity { name, progress, seconds_left, error } = self;
+        if let Some(error) = error {
+            return write!(f, "{name} failed: {error}");
+        }
+        write!(f, "{name}: {} of {}", size_text(progress.done), size_text(progress.total))?;
+        match *seconds_left {
+            None => Ok(()),
+            Some(left @ ..60) => write!(f, ", {left}s left"),
+            Some(left) => write!(f, ", {}m{}s left", left / 60, left % 60),
+        }
+    }
+}
+
+pub fn size_text(bytes: u64) -> String {
+    let (unit, name) = if bytes < 1 << 30 { (1 << 20, "MiB") } else { (1 << 30, "GiB") };
+    format!("{:.1} {name}", bytes as f64 / f64::from(unit))
 }
 
 /// One backup of one volume.

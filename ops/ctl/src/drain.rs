@@ -6,6 +6,7 @@
 mod filter;
 mod plan;
 mod requests;
+mod volumes;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -49,6 +50,9 @@ pub struct Arguments {
     /// Evict pods without starting their replacements first
     #[arg(long)]
     no_surge: bool,
+    /// First move the node's local volumes to other nodes, with their pods
+    #[arg(long, conflicts_with_all = ["disable_eviction", "grace_period"])]
+    move_volumes: bool,
     /// Give up after this time; 0 waits without a limit
     #[arg(long, value_name = "TIME", default_value = "0", value_parser = parse_duration)]
     timeout: Duration,
@@ -69,15 +73,24 @@ pub async fn run(arguments: Arguments) -> Result<()> {
     set_unschedulable(&session, node, true).await?;
     session.output.line(&format!("node/{node} cordoned"))?;
     // The node may have got more pods until now.
-    for pod in drain.choose().await? {
+    let chosen = drain.choose().await?;
+    let volumes = drain.volumes(&chosen).await?;
+    for pod in chosen {
         let reason = "it has not been evicted yet".to_owned();
         let progress = Progress { name: filter::name(&pod), reason, rounds: 0 };
         drain.left.insert(meta::uid(&pod).to_owned(), progress);
     }
     let limit = if arguments.timeout.is_zero() { Duration::MAX } else { arguments.timeout };
-    let Ok(outcome) = timeout(limit, Box::pin(drain.finish())).await else {
+    let mut unmoved = Some("a volume is still moving".to_owned());
+    let work = async {
+        volumes::move_all(&session, &volumes, node, arguments.filter.force).await?;
+        unmoved = None;
+        drain.finish().await
+    };
+    let outcome = timeout(limit, Box::pin(work)).await;
+    let Ok(outcome) = outcome else {
         let left = drain.left.values().map(|pod| format!("pod {}: {}", pod.name, pod.reason));
-        let left = left.collect::<Vec<_>>().join("; ");
+        let left = unmoved.unwrap_or_else(|| left.collect::<Vec<_>>().join("; "));
         bail!("node {node} is not drained after {limit:?}, and stays cordoned: {left}");
     };
     outcome?;
@@ -114,7 +127,18 @@ impl Drain<'_> {
         Ok(pods)
     }
 
+    async fn volumes(&self, pods: &[Value]) -> Result<Vec<String>> {
+        let Arguments { node, pod_selector, move_volumes, .. } = self.arguments;
+        if !move_volumes {
+            return Ok(Vec::new());
+        }
+        volumes::choose(&self.api, node, pod_selector.is_some().then_some(pods)).await
+    }
+
     async fn preview(&self, pods: &[Value]) -> Result<()> {
+        for name in self.volumes(pods).await? {
+            self.api.0.output.line(&format!("volume {name} would be moved"))?;
+        }
         let (mut owners, now) = (Owners::new(), self.api.now().await?);
         for pod in pods {
             let owner = self.api.owner(pod, &mut owners).await?;

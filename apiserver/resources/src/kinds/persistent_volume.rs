@@ -4,9 +4,12 @@ mod sources;
 
 use kontiki_api::{
     field::{Error, Errors, Path},
+    local_volumes::{NODE_LABEL, PROVISIONED_BY, PROVISIONER},
+    meta::annotation,
     names,
 };
 use kontiki_json::{Value, json};
+use kontiki_transfer::state::SOURCE;
 
 use super::{
     common_warnings,
@@ -51,6 +54,10 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         {
             value::remove(csi, "controllerExpandSecretRef");
         }
+        let is_relocated = is_relocated(new.value, old.value);
+        if is_relocated && let Some(local) = value::child_mut(&mut compared, "local") {
+            value::copy_field(local, &before.value["local"], "path");
+        }
         let attributes = spec.child("volumeAttributesClassName");
         if !attributes.is_set() && before.child("volumeAttributesClassName").is_set() {
             errors.forbidden(&attributes.path, "update from non-nil value to nil is forbidden");
@@ -61,7 +68,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
             errors.forbidden(&path, detail);
         }
         errors.validate_immutable(&spec.child("volumeMode"), &before.child("volumeMode"));
-        if before.child("nodeAffinity").is_set() {
+        if before.child("nodeAffinity").is_set() && !is_relocated {
             errors.validate_immutable(&spec.child("nodeAffinity"), &before.child("nodeAffinity"));
         }
     },
@@ -70,6 +77,15 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     returns_deleted_object: true,
     ..DEFAULT_HOOKS
 };
+
+/// Whether an update gives one of Kontiki's local volumes another node, or data to be restored from.
+fn is_relocated(new: &Value, old: &Value) -> bool {
+    let [to, from] = [new, old].map(|volume| volume["metadata"]["labels"][NODE_LABEL].as_str());
+    let source = annotation(new, SOURCE);
+    [new, old].into_iter().all(|volume| annotation(volume, PROVISIONED_BY) == Some(PROVISIONER))
+        && to.is_some()
+        && (to != from || (source.is_some() && source != annotation(old, SOURCE)))
+}
 
 const DEPRECATED_ANNOTATIONS: [(&str, &str); 2] = [
     (

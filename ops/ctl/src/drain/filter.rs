@@ -11,7 +11,7 @@ use kontiki_json::Value;
 pub(super) struct Filter {
     /// Also evict pods without a controller, which nothing replaces
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
     /// Also evict pods with emptyDir volumes, whose data is lost
     #[arg(long)]
     delete_emptydir_data: bool,

@@ -50,6 +50,31 @@ fn invalid_storage_objects_and_updates_are_rejected() {
 }
 
 #[test]
+fn only_own_local_volumes_change_their_place_and_only_with_their_node() {
+    let local = |provisioner: &str, label: &str, node: &str| {
+        let term =
+            json!({"matchExpressions": [{"key": "host", "operator": "In", "values": [node]}]});
+        let mut local = volume(&json!({
+            "hostPath": null, "local": {"path": format!("/{node}")},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+        }));
+        local["metadata"]["labels"] = json!({"kontiki.dev/node": label});
+        local["metadata"]["annotations"] = json!({"pv.kubernetes.io/provisioned-by": provisioner});
+        prepared("persistentvolumes", local)
+    };
+    let own = "kontiki.dev/local";
+    for (provisioner, label, is_valid) in [(own, "b", true), (own, "a", false), ("csi", "b", false)]
+    {
+        let ((strategy, old), (_, new)) = (local(provisioner, "a", "a"), local(own, label, "b"));
+        assert_eq!(
+            strategy.validate_update(&new, &old).is_empty(),
+            is_valid,
+            "{provisioner} {label}"
+        );
+    }
+}
+
+#[test]
 fn invalid_networking_objects_are_rejected() {
     check(
         "ingresses",

@@ -1,0 +1,31 @@
+//! A leader of an older release neither fills nor moves volumes, so their pods would wait for ever.
+
+use kontiki_api::{Status, cluster_version::Feature, meta::annotation};
+use kontiki_transfer::state::{MOVE, SOURCE};
+
+use super::{Attributes, Operation, Plugin};
+use crate::cluster_reader::ClusterReader;
+
+pub(super) struct VolumeGate;
+
+impl Plugin for VolumeGate {
+    async fn validate(
+        &self,
+        cluster: ClusterReader<'_>,
+        attributes: &Attributes<'_>,
+    ) -> Result<(), Status> {
+        let row = &attributes.resource.row;
+        let is_asked = row.resource == "persistentvolumes"
+            && row.group.is_empty()
+            && attributes.operation != Operation::Delete
+            && [MOVE, SOURCE].into_iter().any(|key| {
+                annotation(attributes.object, key).is_some()
+                    && attributes.old.is_none_or(|old| annotation(old, key).is_none())
+            });
+        if !is_asked {
+            return Ok(());
+        }
+        let what = "after `kontiki upgrade`, moves and restores of volumes can be used";
+        cluster.storage.require(Feature::VolumeData, what).await
+    }
+}

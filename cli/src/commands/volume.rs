@@ -1,0 +1,27 @@
+//! `kontiki volume`, whose verbs come from two crates.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::Subcommand;
+use kontiki_backup::restore;
+use kontiki_command::block_on;
+use kontiki_volumes::command;
+
+#[derive(Subcommand, Debug)]
+pub(super) enum Verb {
+    /// List the local volumes, with their nodes and the age of their backups
+    List(command::List),
+    /// Move the volume of a claim to another node, with its pods
+    Move(command::Move),
+    /// Restore the volumes of a lost node from their last backups
+    Recover(restore::Recover),
+}
+
+pub(super) fn run(verb: Verb) -> Result<ExitCode> {
+    match verb {
+        Verb::List(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
+        Verb::Move(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
+        Verb::Recover(arguments) => block_on(restore::recover(arguments)),
+    }
+}

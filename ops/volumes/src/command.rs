@@ -1,0 +1,146 @@
+//! `kontiki volume move` and `kontiki volume list`. The leader does the moving, so the command can be
+//! interrupted.
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kontiki_api::{Object, local_volumes::NODE_LABEL};
+use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
+use kontiki_command::{render, session::ConnectionArguments};
+use kontiki_json::json;
+use kontiki_transfer::state::{self, Activity, LAST_BACKUP, MOVE, PROGRESS, Phase, SOURCE, Saved};
+
+use crate::{
+    objects::{self, annotation, node_of, stored},
+    progress,
+};
+
+const CONFLICTS_MAX: u32 = 8;
+
+#[derive(Args, Debug)]
+pub struct Move {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// Name of the PersistentVolumeClaim
+    claim: String,
+    /// Name of the node that gets its volume
+    #[arg(required_unless_present = "cancel")]
+    node: Option<String>,
+    /// Also evict pods without a controller, which nothing replaces
+    #[arg(long, conflicts_with = "cancel")]
+    force: bool,
+    /// Give up a move that is under way
+    #[arg(long)]
+    cancel: bool,
+}
+
+impl Move {
+    pub async fn run(self) -> Result<()> {
+        let session = self.connection.open()?;
+        let client = &session.client;
+        let claim = client.get::<PersistentVolumeClaim>(&session.namespace, &self.claim).await?;
+        let key = ObjectKey::from_object(&claim);
+        let mut owners = claim.metadata.owner_references.iter().flatten();
+        ensure!(
+            !owners.any(|owner| owner.kind == "Pod" && owner.controller == Some(true)),
+            "claim {key} is deleted with its pod, so its volume cannot move"
+        );
+        let name = claim.spec.and_then(|spec| spec.volume_name);
+        let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
+        let asked = self.ask(client, &key, &name).await?;
+        progress::follow(client, &name, |volume| stored::<state::Move>(volume, MOVE).is_none())
+            .await?;
+        let volume = client.get::<PersistentVolume>("", &name).await?;
+        let node = node_of(&volume).unwrap_or_default();
+        if self.cancel {
+            ensure!(
+                asked.is_none_or(|asked| asked.from == node),
+                "claim {key} has moved to node {node} already"
+            );
+        } else if self.node.as_deref() != Some(node) {
+            let error = stored::<Activity>(&volume, PROGRESS).and_then(|activity| activity.error);
+            let reason = render::printable(error.as_deref().unwrap_or("the move was cancelled"));
+            bail!("claim {key} stays on node {node}: {reason}");
+        }
+        session.output.line(&format!("claim {key} is on node {node}"))
+    }
+
+    async fn ask(
+        &self,
+        client: &Client,
+        claim: &ObjectKey,
+        name: &str,
+    ) -> Result<Option<state::Move>> {
+        for _ in 0..CONFLICTS_MAX {
+            let volume = client.get::<PersistentVolume>("", name).await?;
+            let is_bound = objects::claim_of(&volume).as_ref() == Some(claim);
+            ensure!(is_bound, "claim {claim} is not bound to volume {name}");
+            let wanted = self.wanted(&volume)?;
+            let text = wanted.as_ref().map(serde_json::to_string).transpose()?;
+            let patch = Patch::Merge(json!({"metadata": {
+                "resourceVersion": volume.metadata.resource_version,
+                "annotations": {MOVE: text, PROGRESS: null},
+            }}));
+            match client.patch::<PersistentVolume>(&ObjectKey::new("", name), patch).await {
+                Ok(_) => return Ok(wanted),
+                Err(error) if error.is_conflict() => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        bail!("volume {name} keeps changing; run the command again")
+    }
+
+    fn wanted(&self, volume: &PersistentVolume) -> Result<Option<state::Move>> {
+        let (name, to) = (volume.name(), self.node.as_deref().unwrap_or_default());
+        let from = node_of(volume).with_context(|| {
+            format!("volume {name} is not one of Kontiki's local volumes, and cannot move")
+        })?;
+        let Some(mut current) = stored::<state::Move>(volume, MOVE) else {
+            return Ok(
+                (!self.cancel && from != to).then(|| state::Move::request(from, to, self.force))
+            );
+        };
+        ensure!(
+            self.cancel || current.to == to,
+            "volume {name} is moving to another node: wait for that, or use --cancel"
+        );
+        current.cancel |= self.cancel && current.phase != Phase::Cleaning;
+        Ok(Some(current))
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct List {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+}
+
+impl List {
+    pub async fn run(self) -> Result<()> {
+        let session = self.connection.open()?;
+        let options = ListOptions::default().labels(NODE_LABEL);
+        let volumes = session.client.list::<PersistentVolume>(&options).await?.items;
+        let mut rows: Vec<Vec<String>> = volumes.iter().filter_map(row).collect();
+        rows.retain(|row| !session.namespace_given || row[0] == session.namespace);
+        rows.sort();
+        let head = ["NAMESPACE", "CLAIM", "VOLUME", "NODE", "CAPACITY", "BACKUP", "STATE"];
+        rows.insert(0, head.map(str::to_owned).into());
+        session.output.line(render::columns(&rows).trim_end())
+    }
+}
+
+fn row(volume: &PersistentVolume) -> Option<Vec<String>> {
+    let claim = objects::claim_of(volume).unwrap_or_else(|| ObjectKey::new("<none>", "<none>"));
+    let capacity = volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?.0.clone();
+    let backup = stored::<Saved>(volume, LAST_BACKUP)
+        .map_or("<none>".to_owned(), |saved| render::age(saved.time, Timestamp::now()));
+    let state = match stored::<Activity>(volume, PROGRESS) {
+        Some(activity) => progress::line(&activity),
+        None if annotation(volume, MOVE).is_some() => "Moving".to_owned(),
+        None if annotation(volume, SOURCE).is_some() => "Waiting for its data".to_owned(),
+        None => volume.status.clone().and_then(|status| status.phase).unwrap_or_default(),
+    };
+    let (name, node) = (volume.name().to_owned(), node_of(volume)?.to_owned());
+    Some(vec![claim.namespace, claim.name, name, node, capacity, backup, state])
+}

@@ -1,0 +1,140 @@
+//! Moves the volumes that have the annotation [`MOVE`](kontiki_transfer::state::MOVE).
+//!
+//! Volumes that share a pod form a group, and a node gives away one group at a time. So a new leader
+//! knows that all of a node's moves that are past `Copying` belong together. [`plan`] finds the group,
+//! [`transfer`] copies it, and [`finish`] completes the move or gives it up.
+
+mod finish;
+mod plan;
+mod pods;
+mod record;
+mod transfer;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use futures::{StreamExt, stream::FuturesUnordered};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kontiki_api::Object;
+use kontiki_base::backoff::Backoff;
+use kontiki_client::ListOptions;
+use kontiki_transfer::{
+    File,
+    state::{Move, Phase},
+};
+use tokio::{sync::Notify, time::Instant};
+
+use self::{
+    plan::{Refusal, Step},
+    record::Moving,
+};
+use crate::{context::Context, progress::Publisher};
+
+/// How long attempts may fail before a move is given up.
+const FAILING_MAX: Duration = Duration::from_secs(120);
+/// All their data passes through this server.
+const SOURCES_MAX: usize = 16;
+
+pub(crate) async fn run(cx: Context) {
+    let changed = Arc::new(Notify::new());
+    let notify = changed.clone();
+    cx.volumes.on_change(move |change| {
+        if change.new.as_deref().and_then(record::state).is_some() {
+            notify.notify_one();
+        }
+    });
+    let (mut sources, mut workers) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        for state in cx.volumes.list().iter().filter_map(|volume| record::state(volume)) {
+            if sources.len() < SOURCES_MAX && sources.insert(state.from.clone()) {
+                workers.push(Box::pin(work(&cx, state.from)));
+            }
+        }
+        tokio::select! {
+            () = changed.notified() => {}
+            Some(source) = workers.next() => { sources.remove(&source); }
+        }
+    }
+}
+
+/// Returns `source` when it has no moves left.
+async fn work(cx: &Context, source: String) -> String {
+    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+    let mut failing_since = None;
+    loop {
+        match Box::pin(step(cx, &source, &mut failing_since)).await {
+            Ok(true) => backoff.reset(),
+            Ok(false) => {
+                // The cache may still show the last move.
+                backoff.wait().await;
+                return source;
+            }
+            Err(error) => backoff.failed(format!("move a volume off {source}"), error).await,
+        }
+    }
+}
+
+/// Returns whether there was work.
+async fn step(cx: &Context, source: &str, failing_since: &mut Option<Instant>) -> Result<bool> {
+    let volumes = cx.client.list::<PersistentVolume>(&ListOptions::default()).await?.items;
+    let first = plan::first(&volumes, source);
+    if first.is_empty() {
+        return Ok(false);
+    }
+    let pods = pods::of_namespace(&cx.client, &first).await?;
+    let mut group = plan::group(first, &volumes, &pods);
+    let (step, began) = (plan::step(&group), Instant::now());
+    let outcome = match step {
+        Step::Transfer => Box::pin(attempt(cx, &mut group, &volumes)).await,
+        Step::Complete => Box::pin(finish::complete(cx, &mut group)).await,
+        Step::GiveUp => Box::pin(finish::give_up(cx, &mut group)).await,
+    };
+    let Err(error) = outcome else {
+        *failing_since = None;
+        return Ok(true);
+    };
+    group.retain(|one| one.is_recorded);
+    for one in &group {
+        Publisher::new(cx, one.name(), record::ACTIVITY).finish(Some(format!("{error:#}"))).await;
+    }
+    // A long copy is resumed after each failure, as long as no pod waits for it.
+    if plan::is_copying(&group) && began.elapsed() > FAILING_MAX {
+        *failing_since = None;
+    }
+    let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_MAX;
+    if step != Step::Transfer || !(is_overdue || error.is::<Refusal>()) {
+        return Err(error);
+    }
+    for one in &mut group {
+        one.write(&cx.client, Move { cancel: true, ..one.state.clone() }, None).await?;
+    }
+    Ok(true)
+}
+
+async fn attempt(cx: &Context, group: &mut [Moving], volumes: &[PersistentVolume]) -> Result<()> {
+    if plan::is_copying(group) {
+        let nodes = cx.client.list::<Node>(&ListOptions::default()).await?.items;
+        let pods = pods::of_group(&cx.client, group).await?;
+        let to = plan::target(group, &pods, &nodes, volumes)?.name();
+        pods::check(&cx.client, group, &pods).await?;
+        for one in group.iter_mut() {
+            for file in [File::Image(one.name().to_owned()), File::Moved(one.name().to_owned())] {
+                let path = file.path().unwrap_or_default();
+                if transfer::exists(cx, to, file).await? {
+                    let remedy = "remove it from its directory of local volumes first";
+                    return Err(Refusal(format!("node {to} has the file {path}: {remedy}")).into());
+                }
+            }
+            one.write(&cx.client, Move { to: to.to_owned(), ..one.state.clone() }, None).await?;
+        }
+    }
+    if Box::pin(transfer::run(cx, group)).await? {
+        for one in group {
+            one.enter(&cx.client, Phase::Cleaning, None).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

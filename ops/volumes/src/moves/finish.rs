@@ -1,0 +1,132 @@
+//! The two ends of a move. A node's image is removed only when the other node has shown its own.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kontiki_api::local_volumes::{DIRECTORY_ANNOTATION, SELECTED_NODE};
+use kontiki_base::{backoff::Backoff, tasks::TaskKind};
+use kontiki_client::Patch;
+use kontiki_json::json;
+use kontiki_transfer::{
+    File, Task,
+    state::{Move, Phase},
+};
+use tokio::time::sleep;
+
+use super::{pods, record::Moving, transfer::exists};
+use crate::{context::Context, objects};
+
+/// For the scheduler to see that a volume has returned.
+const SETTLE: Duration = Duration::from_secs(1);
+
+pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
+    let (client, Move { from, to, .. }) = (&cx.client, group[0].state.clone());
+    for one in group.iter_mut() {
+        one.enter(client, Phase::Cleaning, None).await?;
+    }
+    pods::evict_from(client, group, &from).await?;
+    let both_exist = client.find::<Node>("", &from).await?.is_some()
+        && client.find::<Node>("", &to).await?.is_some();
+    for one in group {
+        if let Some(claim) = objects::claim_of(&one.volume) {
+            let patch = Patch::Merge(json!({"metadata": {"annotations": {SELECTED_NODE: to}}}));
+            pods::unless_gone(client.patch::<PersistentVolumeClaim>(&claim, patch).await)?;
+        }
+        if both_exist {
+            let name = one.name().to_owned();
+            let has_image = exists(cx, &to, File::Image(name.clone())).await?;
+            ensure!(has_image, "node {to} has lost the image; node {from} keeps {name}.moved");
+            let removed = cx.nodes.run(&from, Task::Remove(File::Moved(name)), &|_| ()).await;
+            removed.context("the volume has moved, but its old copy is not removed yet")?;
+        }
+        one.end(client).await?;
+        tracing::info!(volume = one.name(), "moved from node {from} to node {to}");
+    }
+    Ok(())
+}
+
+pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
+    let (client, Move { from, to, .. }) = (&cx.client, group[0].state.clone());
+    for one in group.iter_mut() {
+        if one.state.phase == Phase::Switching {
+            let source = client.find::<Node>("", &from).await?;
+            let source = source.unwrap_or_else(|| deleted_source(one));
+            one.enter(client, Phase::Returning, Some(&source)).await?;
+        } else {
+            one.write(client, Move { cancel: true, ..one.state.clone() }, None).await?;
+        }
+    }
+    let returning: Vec<Moving> =
+        group.iter().filter(|one| one.state.phase == Phase::Returning).cloned().collect();
+    sleep(SETTLE).await;
+    pods::delete_waiting(client, &returning, &to).await?;
+    for one in &returning {
+        cx.nodes.run(&from, Task::Unseal { volume: one.name().to_owned() }, &|_| ()).await?;
+    }
+    for one in group {
+        let cleared = clear_target(cx, one).await;
+        one.end(client).await?;
+        if let Err(error) = cleared {
+            tracing::info!(volume = one.name(), "a copy may be left on node {to}: {error:#}");
+            clear_target_later(cx.clone(), one.clone());
+        }
+    }
+    Ok(())
+}
+
+/// Stands for a Node that is gone, so that `kontiki volume recover` finds the volume under its name.
+fn deleted_source(one: &Moving) -> Node {
+    let local = one.volume.spec.as_ref().and_then(|spec| spec.local.as_ref());
+    let directory = local.and_then(|local| local.path.strip_suffix(one.name())).unwrap_or("/");
+    let mut node = Node::default();
+    node.metadata.name = Some(one.state.from.clone());
+    node.metadata.annotations =
+        Some([(DIRECTORY_ANNOTATION.to_owned(), directory.to_owned())].into());
+    node
+}
+
+/// A target that is down must not hold up a move to another node.
+fn clear_target_later(cx: Context, one: Moving) {
+    cx.tasks.clone().spawn_infallible(TaskKind::logged("volume leftovers"), async move {
+        let clearing = async {
+            let mut backoff = Backoff::new(SETTLE, Duration::from_secs(10));
+            while clear_if_redundant(&cx, &one).await.is_err() {
+                backoff.wait().await;
+            }
+        };
+        cx.tasks.shutdown().run_until_cancelled(Box::pin(clearing)).await;
+    });
+}
+
+async fn clear_if_redundant(cx: &Context, one: &Moving) -> Result<()> {
+    let Move { from, to, .. } = &one.state;
+    let target = cx.client.find::<Node>("", to).await?;
+    let volume = cx.client.find::<PersistentVolume>("", one.name()).await?;
+    // After another move or a recovery, the target's copy may be the best one.
+    let has_stayed = volume.is_some_and(|volume| {
+        objects::node_of(&volume) == Some(from.as_str())
+            && Moving::read(&volume).is_none_or(|next| next.state.to != *to)
+    });
+    if target.is_some()
+        && has_stayed
+        && exists(cx, from, File::Image(one.name().to_owned())).await?
+    {
+        clear_target(cx, one).await?;
+    }
+    Ok(())
+}
+
+async fn clear_target(cx: &Context, one: &Moving) -> Result<()> {
+    let (Move { from, to, phase, .. }, name) = (&one.state, one.name().to_owned());
+    if to.is_empty() || to == from {
+        return Ok(());
+    }
+    // This one first, so that a session that has not ended yet cannot make an image of it.
+    cx.nodes.run(to, Task::Remove(File::Incoming(name.clone())), &|_| ()).await?;
+    // Before the switch, an image on the target is not from this move.
+    if *phase == Phase::Returning {
+        cx.nodes.run(to, Task::Remove(File::Image(name)), &|_| ()).await?;
+    }
+    Ok(())
+}

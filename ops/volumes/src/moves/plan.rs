@@ -1,0 +1,159 @@
+//! Which volumes move next, where to, and which moves are refused. Pure.
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec};
+use kontiki_api::{Object, local_volumes::READY_ANNOTATION};
+use kontiki_transfer::state::{Move, Phase, is_held};
+
+use super::record::Moving;
+use crate::objects;
+
+/// A kubelet takes no more sessions.
+const GROUP_MAX: usize = 8;
+
+/// An error after which no further attempt is made.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refusal(pub(super) String);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Transfer,
+    Complete,
+    GiveUp,
+}
+
+/// The moves off a node that are past `Copying`, or else one other: a cancelled one first.
+pub(super) fn first(volumes: &[PersistentVolume], source: &str) -> Vec<Moving> {
+    let all = volumes.iter().filter_map(Moving::read).filter(|one| one.state.from == source);
+    let (waiting, begun): (Vec<_>, Vec<_>) = all.partition(|one| one.state.phase == Phase::Copying);
+    if begun.is_empty() {
+        let next =
+            waiting.into_iter().min_by_key(|one| (!one.is_cancelled(), one.state.to.is_empty()));
+        return next.into_iter().collect();
+    }
+    begun
+}
+
+/// Adds the volumes that share a pod with the group, which is not empty.
+pub(super) fn group(
+    mut group: Vec<Moving>,
+    volumes: &[PersistentVolume],
+    pods: &[Pod],
+) -> Vec<Moving> {
+    let Move { from, to, force, .. } = group[0].state.clone();
+    let (step, is_copying) = (step(&group), is_copying(&group));
+    let on_source = volumes.iter().filter(|one| objects::node_of(one) == Some(from.as_str()));
+    let others = on_source.map(|volume| {
+        let state = Move::request(&from, &to, force);
+        Moving::read(volume).unwrap_or_else(|| Moving {
+            volume: volume.clone(),
+            state,
+            is_recorded: false,
+        })
+    });
+    let mut others: Vec<Moving> = others.collect();
+    others.retain(|one| {
+        let may_join = match step {
+            Step::Complete => false,
+            Step::Transfer if is_copying => true,
+            _ => one.is_recorded && one.state.to == to,
+        };
+        may_join && one.state.from == from && group.iter().all(|own| own.name() != one.name())
+    });
+    while let Some(index) = others
+        .iter()
+        .position(|one| pods.iter().any(|pod| uses(pod, &one.volume) && uses_any(pod, &group)))
+    {
+        group.push(others.remove(index));
+    }
+    group
+}
+
+pub(super) fn step(group: &[Moving]) -> Step {
+    // The first is in `Cleaning` only when the target has all of them.
+    if group.iter().any(|one| one.state.phase == Phase::Cleaning) {
+        Step::Complete
+    } else if group.iter().any(Moving::is_cancelled) {
+        Step::GiveUp
+    } else {
+        Step::Transfer
+    }
+}
+
+pub(super) fn is_copying(group: &[Moving]) -> bool {
+    group.iter().all(|one| one.state.phase == Phase::Copying)
+}
+
+pub(super) fn uses_any(pod: &Pod, group: &[Moving]) -> bool {
+    group.iter().any(|one| uses(pod, &one.volume))
+}
+
+/// The claims of ephemeral volumes do not count: the next pod gets its own.
+fn uses(pod: &Pod, volume: &PersistentVolume) -> bool {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    objects::claim_of(volume).is_some_and(|claim| {
+        claim.namespace == pod.namespace() && claims.any(|one| one.claim_name == claim.name)
+    })
+}
+
+/// The node that a group with these pods goes to.
+pub(super) fn target<'a>(
+    group: &[Moving],
+    pods: &[Pod],
+    nodes: &'a [Node],
+    volumes: &[PersistentVolume],
+) -> Result<&'a Node, Refusal> {
+    let node = check_volumes(group).and_then(|()| find_node(group, pods, nodes, volumes));
+    node.map_err(|error| Refusal(format!("{error:#}")))
+}
+
+fn check_volumes(group: &[Moving]) -> Result<()> {
+    let count = group.len();
+    ensure!(count <= GROUP_MAX, "{count} volumes share pods, and only {GROUP_MAX} move together");
+    for Moving { volume, state: Move { from, to, .. }, .. } in group {
+        let name = volume.name();
+        ensure!(
+            objects::node_of(volume) == Some(from.as_str()),
+            "volume {name} is not on node {from}"
+        );
+        ensure!(from != to, "volume {name} is on node {to} already");
+        let has_data = objects::annotation(volume, READY_ANNOTATION).is_some()
+            && !is_held(volume.metadata.annotations.as_ref());
+        ensure!(has_data, "volume {name} still waits for its data");
+        ensure!(
+            to.is_empty() || *to == group[0].state.to,
+            "volume {name} shares a pod with it, and is to move to node {to}"
+        );
+    }
+    Ok(())
+}
+
+fn find_node<'a>(
+    group: &[Moving],
+    pods: &[Pod],
+    nodes: &'a [Node],
+    volumes: &[PersistentVolume],
+) -> Result<&'a Node> {
+    let Move { from, to, .. } = &group[0].state;
+    let specs: Vec<PodSpec> = pods.iter().filter_map(|pod| pod.spec.clone()).collect();
+    let node = if to.is_empty() {
+        objects::choose_node(nodes, &specs, volumes, from)?
+    } else {
+        let named = nodes.iter().find(|node| node.name() == to);
+        named.with_context(|| format!("node {to} does not exist"))?
+    };
+    objects::check_node(node, &specs)?;
+    let others = volumes.iter().filter(|other| group.iter().all(|one| one.name() != other.name()));
+    for other in others.filter(|other| pods.iter().any(|pod| uses(pod, other))) {
+        let affinity = other.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
+        ensure!(
+            objects::selects(affinity.and_then(|one| one.required.as_ref()), node),
+            "a pod also uses volume {}, which node {} cannot reach",
+            other.name(),
+            node.name()
+        );
+    }
+    Ok(node)
+}

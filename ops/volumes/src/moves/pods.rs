@@ -1,0 +1,115 @@
+//! The pods that use a group of moving volumes.
+
+use anyhow::{Context, Result};
+use http::Method;
+use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::Object;
+use kontiki_client::{Client, DeleteOptions, Error, ListOptions, ObjectKey, client::escape};
+use kontiki_json::{Value, json};
+
+use super::{
+    plan::{self, Refusal},
+    record::Moving,
+};
+use crate::objects;
+
+/// Those that have not ended.
+pub(super) async fn of_namespace(client: &Client, group: &[Moving]) -> Result<Vec<Pod>> {
+    list(client, group, "").await
+}
+
+pub(super) async fn of_group(client: &Client, group: &[Moving]) -> Result<Vec<Pod>> {
+    let mut pods = of_namespace(client, group).await?;
+    pods.retain(|pod| plan::uses_any(pod, group));
+    Ok(pods)
+}
+
+/// Those that have not been told to end.
+async fn on_node(client: &Client, group: &[Moving], node: &str) -> Result<Vec<Pod>> {
+    let mut pods = list(client, group, &format!(",spec.nodeName={node}")).await?;
+    pods.retain(|pod| !pod.is_deleting() && plan::uses_any(pod, group));
+    Ok(pods)
+}
+
+async fn list(client: &Client, group: &[Moving], more_fields: &str) -> Result<Vec<Pod>> {
+    let claim = group.iter().find_map(|one| objects::claim_of(&one.volume));
+    let Some(claim) = claim else { return Ok(Vec::new()) };
+    let fields = format!("status.phase!=Succeeded,status.phase!=Failed{more_fields}");
+    Ok(client.list::<Pod>(&ListOptions::namespace(&claim.namespace).fields(&fields)).await?.items)
+}
+
+/// Fails unless each of these pods may be evicted now, and can be replaced on another node.
+pub(super) async fn check(client: &Client, group: &[Moving], pods: &[Pod]) -> Result<()> {
+    let force = group.iter().any(|one| one.state.force);
+    for pod in pods {
+        if pod.is_deleting() || pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
+            continue;
+        }
+        if let Some(reason) = obstacle(client, pod, force).await? {
+            return Err(Refusal(format!("pod {} {reason}", ObjectKey::from_object(pod))).into());
+        }
+        evict(client, pod, true).await?;
+    }
+    Ok(())
+}
+
+async fn obstacle(client: &Client, pod: &Pod, force: bool) -> Result<Option<&'static str>> {
+    let owners = pod.metadata.owner_references.as_deref().unwrap_or_default();
+    let owner = owners.iter().find(|owner| owner.controller == Some(true));
+    let Some(owner) = owner else {
+        return Ok((!force).then_some("has no controller (--force deletes it for good)"));
+    };
+    let (group, resource) = match (owner.api_version.as_str(), owner.kind.as_str()) {
+        ("apps/v1", "ReplicaSet") => ("/apis/apps/v1", "replicasets"),
+        ("apps/v1", "StatefulSet") => ("/apis/apps/v1", "statefulsets"),
+        ("batch/v1", "Job") => ("/apis/batch/v1", "jobs"),
+        ("v1", "ReplicationController") => ("/api/v1", "replicationcontrollers"),
+        _ => return Ok(None),
+    };
+    let uri = format!("{group}/namespaces/{}/{resource}/{}", pod.namespace(), escape(&owner.name));
+    let owner: Value = serde_json::from_slice(&client.call(Method::GET, &uri, None).await?.body)?;
+    let is_pinned = owner["spec"]["template"]["spec"]["nodeName"].as_str().is_some();
+    Ok(is_pinned.then_some("cannot run on another node: remove nodeName from its template"))
+}
+
+pub(super) async fn evict_from(client: &Client, group: &[Moving], node: &str) -> Result<()> {
+    for pod in on_node(client, group, node).await? {
+        evict(client, &pod, false).await?;
+    }
+    Ok(())
+}
+
+async fn evict(client: &Client, pod: &Pod, is_dry_run: bool) -> Result<()> {
+    let key = ObjectKey::from_object(pod);
+    let mut eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction",
+        "metadata": {"namespace": pod.namespace(), "name": pod.name()},
+        "deleteOptions": {"preconditions": {"uid": pod.uid()}},
+    });
+    if is_dry_run {
+        eviction["deleteOptions"]["dryRun"] = json!(["All"]);
+    }
+    unless_gone(client.create_subresource::<Pod>(&key, "eviction", &eviction).await)
+        .with_context(|| format!("cannot evict pod {key}"))
+}
+
+/// Deletes the pods that wait on a node that does not get the volumes. They have started no
+/// container, so their node, which may be down, is not waited for.
+pub(super) async fn delete_waiting(client: &Client, group: &[Moving], node: &str) -> Result<()> {
+    let mut pods = list(client, group, &format!(",spec.nodeName={node}")).await?;
+    pods.retain(|pod| plan::uses_any(pod, group));
+    for pod in pods {
+        let uid = Some(pod.uid().to_owned());
+        let options = DeleteOptions { uid, grace_period_seconds: Some(0), ..Default::default() };
+        unless_gone(client.delete::<Pod>(&ObjectKey::from_object(&pod), &options).await)?;
+    }
+    Ok(())
+}
+
+/// An object that is gone, or has another uid, needs no change.
+pub(super) fn unless_gone<T>(outcome: Result<T, Error>) -> Result<(), Error> {
+    match outcome {
+        Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
+        outcome => outcome.map(drop),
+    }
+}

@@ -1,0 +1,158 @@
+//! Moves from each state that a leader can find, with kubelets that only keep the names of files.
+
+use std::sync::Mutex;
+
+use anyhow::ensure;
+use futures::FutureExt;
+use kontiki_api::local_volumes::{
+    DIRECTORY_ANNOTATION, NODE_LABEL, PROVISIONED_BY, PROVISIONER, READY_ANNOTATION,
+};
+use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_client::Informer;
+use kontiki_fake_api::FakeApi;
+use kontiki_json::{Value, json};
+use kontiki_transfer::{
+    Frame, Link, Message, Outcome, Task,
+    state::{MOVE, PROGRESS},
+};
+
+use super::*;
+use crate::nodes::Nodes;
+
+/// As `NODE/FILE`.
+type Files = Arc<Mutex<BTreeSet<String>>>;
+
+async fn kubelet(node: String, files: Files, mut link: Link) -> std::io::Result<()> {
+    let Frame::Message(Message::Start(task)) = link.receiver.receive().await? else {
+        panic!("no task")
+    };
+    let path = |file: File| format!("{node}/{}", file.path().unwrap());
+    let add = |file: File| files.lock().unwrap().insert(path(file));
+    let remove = |file: File| files.lock().unwrap().remove(&path(file));
+    let exists = match task {
+        Task::Inspect(file) => files.lock().unwrap().contains(&path(file)),
+        Task::Remove(file) => remove(file),
+        Task::Unseal { volume } => remove(File::Moved(volume.clone())) && add(File::Image(volume)),
+        Task::MoveOut { volume } => {
+            link.sender.message(&Message::Ready).await?;
+            link.receiver.receive().await?;
+            remove(File::Image(volume.clone()));
+            link.sender.data(b"end").await?;
+            add(File::Moved(volume))
+        }
+        Task::Receive { volume, .. } => {
+            link.receiver.receive().await?;
+            add(File::Image(volume))
+        }
+        other => panic!("{other:?}"),
+    };
+    link.sender
+        .message(&Message::Done(Outcome { size: exists.then_some(1), ..Outcome::default() }))
+        .await
+}
+
+/// The volumes `a` and `b` of one pod, on their way from the node `s`.
+fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
+    let api = FakeApi::default();
+    for name in ["s", "t", "tainted", "unreachable"] {
+        let taints = (name == "tainted").then(|| json!([{"key": "gpu", "effect": "NoSchedule"}]));
+        api.put(
+            "/api/v1/nodes",
+            json!({
+                "metadata": {"name": name, "annotations": {DIRECTORY_ANNOTATION: "/v"}},
+                "spec": {"taints": taints},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+            }),
+        );
+    }
+    let node =
+        |state: &str| if state.starts_with("Switching") || state == "Cleaning" { to } else { "s" };
+    for (name, state) in ["a", "b"].into_iter().zip(states) {
+        let mut annotations = json!({PROVISIONED_BY: PROVISIONER, READY_ANNOTATION: "true"});
+        if let Some(phase) = state.split_whitespace().next() {
+            let (force, cancel) = (!state.ends_with("unforced"), state.ends_with("cancel"));
+            let state =
+                json!({"from": "s", "to": to, "phase": phase, "force": force, "cancel": cancel});
+            annotations[MOVE] = json!(state.to_string());
+        }
+        api.put("/api/v1/persistentvolumes", json!({
+            "metadata": {"name": name, "labels": {NODE_LABEL: node(state)}, "annotations": annotations},
+            "spec": {"claimRef": {"namespace": "n", "name": name}},
+        }));
+    }
+    let claim = |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+    api.put("/api/v1/namespaces/n/pods", json!({
+        "metadata": {"name": "db"},
+        "spec": {"nodeName": node(states[1]), "containers": [], "volumes": [claim("a"), claim("b")]},
+    }));
+    api.intercept(|request, objects| {
+        let pod = request.target.as_ref().filter(|_| request.creates("eviction"))?;
+        if request.body["deleteOptions"]["dryRun"].is_null() {
+            objects.remove("pods", &pod.key);
+        }
+        Some(Ok(json!({})))
+    });
+    api
+}
+
+/// The nodes of the volumes, the files and the number of pods at the end, and the error that is left.
+async fn outcome(to: &str, states: [&str; 2], files: &str) -> (String, String) {
+    let (api, tasks) = (cluster(to, states), Tasks::new());
+    let files: Files = Arc::new(Mutex::new(files.split(' ').map(str::to_owned).collect()));
+    let shared = (files.clone(), tasks.clone());
+    let nodes = Nodes::with(move |node| {
+        let (files, tasks) = shared.clone();
+        async move {
+            ensure!(node != "unreachable", "no route");
+            let (up, down) = (tokio::io::duplex(4096), tokio::io::duplex(4096));
+            tasks.spawn(TaskKind::logged("kubelet"), kubelet(node, files, Link::new(down.0, up.1)));
+            Ok(Link::new(up.0, down.1))
+        }
+        .boxed()
+    });
+    let volumes = Informer::start(api.client(), ListOptions::default(), &tasks);
+    let cx = Context { client: api.client(), nodes, volumes, tasks };
+    tokio::time::timeout(FAILING_MAX * 2, work(&cx, "s".to_owned())).await.unwrap();
+    cx.tasks.stop().await;
+    let volumes = api.list("persistentvolumes");
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let nodes: String =
+        volumes.iter().map(|one| text(&one["metadata"]["labels"][NODE_LABEL])).collect();
+    let files = Vec::from_iter(files.lock().unwrap().clone()).join(" ");
+    let error = text(&volumes[0]["metadata"]["annotations"][PROGRESS]);
+    (format!("{nodes} {files} {}", api.list("pods").len()), error)
+}
+
+#[tokio::test(start_paused = true)]
+async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
+    let (start, moved, stayed) =
+        ("s/a.img s/b.img", "tt t/a.img t/b.img 0", "ss s/a.img s/b.img 1");
+    let (half, arrived, returned) =
+        ("s/a.moved s/b.moved t/a.img", "tt t/a.img t/b.img 1", "ss s/a.img s/b.img 0");
+    #[rustfmt::skip]
+    let cases = [
+        ("t", ["Copying", ""], start, moved, ""),
+        ("", ["Copying", "Copying"], start, moved, ""),
+        ("t", ["Switching", "Copying"], start, moved, ""),
+        ("t", ["Switching", "Switching"], half, arrived, ""),
+        ("t", ["Cleaning", "Switching cancel"], "s/b.moved t/a.img t/b.img", arrived, ""),
+        ("t", ["Copying", "Copying cancel"], "s/a.img s/b.img t/a.incoming", stayed, ""),
+        ("t", ["Switching", "Switching cancel"], half, returned, ""),
+        ("t", ["Returning", "Switching"], half, returned, ""),
+        ("t", ["Switching", "Switching"], "s/a.img s/b.img t/a.img", returned, "newer data"),
+        ("unreachable", ["Switching", "Switching"], "s/a.moved s/b.img", returned, "no route"),
+        ("unreachable", ["Copying", ""], start, stayed, "no route"),
+        ("t", ["Copying unforced", ""], start, stayed, "--force"),
+        ("tainted", ["Copying", ""], start, stayed, "the taint gpu"),
+        ("unknown", ["Copying", ""], start, stayed, "does not exist"),
+        ("t", ["Copying", ""], "s/a.img t/a.img", "ss s/a.img t/a.img 1", "has the file a.img"),
+    ];
+    for (to, states, files, expected, reason) in cases {
+        let (found, error) = outcome(to, states, files).await;
+        assert_eq!(found, expected, "{to} {states:?}: {error}");
+        assert!(
+            error.contains(reason) && error.is_empty() == reason.is_empty(),
+            "{states:?}: {error}"
+        );
+    }
+}

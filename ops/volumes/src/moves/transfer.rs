@@ -1,0 +1,140 @@
+//! One attempt at the phases `Copying` and `Switching` of a group.
+
+use std::{convert::Infallible, time::Duration};
+
+use anyhow::{Result, ensure};
+use futures::future::{FutureExt, try_join_all};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use kontiki_client::ObjectKey;
+use kontiki_transfer::{
+    File, Progress, Task,
+    state::{Move, Phase},
+};
+use tokio::{
+    sync::{Barrier, watch},
+    time::{Instant, sleep},
+};
+
+use super::{
+    plan::{self, Refusal},
+    pods,
+    record::{ACTIVITY, Moving},
+};
+use crate::{context::Context, nodes::relay_with_pause, objects, progress::Publisher};
+
+/// How long pods wait for a move that makes no progress, in addition to their grace period.
+const STALLED_MAX: Duration = Duration::from_secs(120);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+struct Attempt<'a> {
+    cx: &'a Context,
+    /// Passed twice: when all copies are ready, and when the pods have been evicted.
+    barrier: Barrier,
+    progressed: watch::Sender<Instant>,
+}
+
+/// Returns whether the target has all images. If not, the move was cancelled.
+pub(super) async fn run(cx: &Context, group: &mut [Moving]) -> Result<bool> {
+    let before = group.to_vec();
+    let (barrier, progressed) = (Barrier::new(group.len() + 1), watch::Sender::new(Instant::now()));
+    let attempt = Attempt { cx, barrier, progressed };
+    let publishers: Vec<_> =
+        before.iter().map(|one| Publisher::new(cx, one.name(), ACTIVITY)).collect();
+    let outcome = {
+        let copies: Vec<_> =
+            before.iter().zip(&publishers).map(|(one, to)| attempt.copy(one, to).boxed()).collect();
+        tokio::select! { biased;
+            copied = try_join_all(copies) => copied.map(|_| true),
+            failed = attempt.switch(group).boxed() => failed.map(|never| match never {}),
+            () = cancelled(cx, &before) => Ok(false),
+        }
+    };
+    for publisher in publishers {
+        publisher.finish(outcome.as_ref().err().map(|error| format!("{error:#}"))).await;
+    }
+    outcome
+}
+
+pub(super) async fn exists(cx: &Context, node: &str, file: File) -> Result<bool> {
+    Ok(cx.nodes.run(node, Task::Inspect(file), &|_| ()).await?.size.is_some())
+}
+
+impl Attempt<'_> {
+    async fn copy(&self, one: &Moving, publisher: &Publisher) -> Result<()> {
+        let (cx, Move { from, to, phase, .. }) = (self.cx, &one.state);
+        let pause = async {
+            self.barrier.wait().await;
+            self.barrier.wait().await;
+        };
+        let volume = one.name().to_owned();
+        if *phase == Phase::Switching && exists(cx, to, File::Image(volume.clone())).await? {
+            // A restored store may know of a move that was given up later.
+            let is_unsealed = exists(cx, from, File::Image(volume)).await.unwrap_or(false);
+            ensure!(!is_unsealed, Refusal(format!("node {from} has newer data than node {to}")));
+            pause.await;
+            return Ok(());
+        }
+        let size = objects::image_size(&one.volume);
+        let target = cx.nodes.open(to, Task::Receive { volume: volume.clone(), size }).await?;
+        let source = cx.nodes.open(from, Task::MoveOut { volume }).await?;
+        let report = |progress: Progress| {
+            self.progressed.send_replace(Instant::now());
+            publisher.report(progress);
+        };
+        relay_with_pause(source, target, Some(pause.boxed()), &report).await
+    }
+
+    /// Once the copies are ready, places the volumes on the target and keeps pods off the source.
+    async fn switch(&self, group: &mut [Moving]) -> Result<Infallible> {
+        let (client, Move { from, to, .. }) = (&self.cx.client, group[0].state.clone());
+        self.barrier.wait().await;
+        let (node, pods) =
+            (client.get::<Node>("", &to).await?, pods::of_group(client, group).await?);
+        if plan::is_copying(group) {
+            // The copy may have taken hours.
+            let specs: Vec<_> = pods.iter().filter_map(|pod| pod.spec.clone()).collect();
+            objects::check_node(&node, &specs)?;
+            pods::check(client, group, &pods).await?;
+        }
+        for one in group.iter_mut() {
+            one.enter(client, Phase::Switching, Some(&node)).await?;
+        }
+        pods::evict_from(client, group, &from).await?;
+        self.barrier.wait().await;
+        self.progressed.send_replace(Instant::now());
+        let limit = STALLED_MAX + pods.iter().map(grace_period).max().unwrap_or_default();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let stalled = self.progressed.borrow().elapsed();
+            ensure!(
+                stalled < limit,
+                Refusal(format!("node {from} has sent nothing for {limit:?}"))
+            );
+            // The scheduler may have placed a pod before it saw the switch.
+            pods::evict_from(client, group, &from).await?;
+        }
+    }
+}
+
+fn grace_period(pod: &Pod) -> Duration {
+    let seconds = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+    Duration::from_secs(seconds.unwrap_or(0).unsigned_abs())
+}
+
+async fn cancelled(cx: &Context, group: &[Moving]) {
+    let goes_on = |volume: Option<&PersistentVolume>| {
+        volume.and_then(Moving::read).is_some_and(|one| !one.is_cancelled())
+    };
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        for one in group {
+            // The cache may be older than the move.
+            if !goes_on(cx.volumes.get(&ObjectKey::new("", one.name())).as_deref())
+                && let Ok(volume) = cx.client.find::<PersistentVolume>("", one.name()).await
+                && !goes_on(volume.as_ref())
+            {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The PersistentVolumes of local volumes, and which nodes can have them. Pure.
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::{
+    Node, NodeSelector, PersistentVolume, PersistentVolumeClaim, PodSpec,
+};
+use kontiki_api::{
+    Object,
+    local_volumes::{
+        DIRECTORY_ANNOTATION, FINALIZER, NODE_LABEL, PROVISIONED_BY, PROVISIONER, READY,
+        READY_ANNOTATION, volume_path,
+    },
+    quantity::Quantity,
+    selector::{NodeTerm, Selector},
+    taints::{self, tolerates},
+};
+use kontiki_client::ObjectKey;
+use kontiki_command::render::some_of;
+use kontiki_json::json;
+use kontiki_transfer::state::{SOURCE, Source};
+use serde::de::DeserializeOwned;
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+/// Kubelets round the capacity up to this.
+pub(crate) const BLOCK: u64 = 4096;
+
+pub fn annotation<'a>(object: &'a impl Object, key: &str) -> Option<&'a str> {
+    object.metadata().annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// The value of one of the annotations of [`kontiki_transfer::state`], if it is valid.
+pub fn stored<T: DeserializeOwned>(volume: &PersistentVolume, key: &str) -> Option<T> {
+    serde_json::from_str(annotation(volume, key)?).ok()
+}
+
+/// `None` unless a kubelet makes this volume.
+pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
+    let node = volume.metadata.labels.as_ref()?.get(NODE_LABEL)?;
+    (annotation(volume, PROVISIONED_BY) == Some(PROVISIONER)).then_some(node.as_str())
+}
+
+/// `None` for a released volume too: the claim of that name is another one.
+pub fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    let key = ObjectKey::new(claim.namespace.as_deref()?, claim.name.as_deref()?);
+    (!matches!(phase, Some("Released" | "Failed"))).then_some(key)
+}
+
+/// The length of the image at the volume's capacity.
+pub fn image_size(volume: &PersistentVolume) -> u64 {
+    let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
+    let capacity = capacity.and_then(|text| Quantity::parse(&text.0).ok()).unwrap_or_default();
+    u64::try_from(capacity.units()).unwrap_or(0).next_multiple_of(BLOCK)
+}
+
+/// A volume for a claim, whose pods wait until it has the data of `source`.
+pub fn new_volume(
+    name: &str,
+    claim: &PersistentVolumeClaim,
+    node: &Node,
+    reclaim_policy: &str,
+    source: &Source,
+) -> Result<PersistentVolume> {
+    let (claim, source) = (claim.to_value(), serde_json::to_string(source)?);
+    let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
+    let mut volume = PersistentVolume::from_value(json!({
+        "metadata": {
+            "name": name,
+            "annotations": {PROVISIONED_BY: PROVISIONER, READY_ANNOTATION: READY, SOURCE: source},
+            "finalizers": [FINALIZER],
+        },
+        "spec": {
+            "accessModes": spec["accessModes"],
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
+            "claimRef": {
+                "apiVersion": "v1", "kind": "PersistentVolumeClaim", "uid": metadata["uid"],
+                "namespace": metadata["namespace"], "name": metadata["name"],
+            },
+            "persistentVolumeReclaimPolicy": reclaim_policy,
+            "storageClassName": spec["storageClassName"],
+            "volumeMode": spec["volumeMode"],
+        },
+    }))?;
+    place(&mut volume, node)?;
+    Ok(volume)
+}
+
+/// Sets the label, affinity and path of a volume to those of a node.
+pub fn place(volume: &mut PersistentVolume, node: &Node) -> Result<()> {
+    let path = volume_path(directory(node)?, volume.name());
+    let hostname = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
+    let hostname = hostname.map_or(node.name(), String::as_str);
+    let expression = json!({"key": HOSTNAME, "operator": "In", "values": [hostname]});
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}});
+    let spec = volume.spec.get_or_insert_default();
+    spec.node_affinity = Some(kontiki_json::from_value(affinity)?);
+    spec.local.get_or_insert_default().path = path;
+    let labels = volume.metadata.labels.get_or_insert_default();
+    labels.insert(NODE_LABEL.to_owned(), node.name().to_owned());
+    Ok(())
+}
+
+fn directory(node: &Node) -> Result<&str> {
+    let directory = annotation(node, DIRECTORY_ANNOTATION).filter(|path| path.starts_with('/'));
+    directory.with_context(|| format!("node {} has no storage for local volumes", node.name()))
+}
+
+/// Of the nodes that pass [`check_node`], the one whose volumes have the least capacity.
+pub fn choose_node<'a>(
+    nodes: &'a [Node],
+    pods: &[PodSpec],
+    volumes: &[PersistentVolume],
+    except: &str,
+) -> Result<&'a Node> {
+    let (mut usable, mut reasons) = (Vec::new(), Vec::new());
+    for node in nodes.iter().filter(|node| node.name() != except) {
+        match check_node(node, pods) {
+            Ok(()) => usable.push(node),
+            Err(reason) => reasons.push(reason.to_string()),
+        }
+    }
+    let chosen = usable.into_iter().min_by_key(|node| {
+        let own = volumes.iter().filter(|volume| node_of(volume) == Some(node.name()));
+        own.map(image_size).fold(0, u64::saturating_add)
+    });
+    chosen.with_context(|| match reasons.len() {
+        0 => "there is no other node for the volume".to_owned(),
+        _ => format!("no node can take the volume: {}", some_of(&reasons)),
+    })
+}
+
+/// Fails unless the node can get a volume, and its labels and taints admit these pods.
+pub fn check_node(node: &Node, pods: &[PodSpec]) -> Result<()> {
+    let (name, spec) = (node.name(), node.spec.clone().unwrap_or_default());
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let is_ready = conditions.any(|one| one.type_ == "Ready" && one.status == "True");
+    ensure!(is_ready && !taints::is_unreachable(node), "node {name} is not ready");
+    ensure!(spec.unschedulable != Some(true), "node {name} is cordoned");
+    directory(node)?;
+    for pod in pods {
+        let affinity = pod.affinity.as_ref().and_then(|all| all.node_affinity.as_ref());
+        let required = affinity
+            .and_then(|one| one.required_during_scheduling_ignored_during_execution.as_ref());
+        let selector = Selector::from_map(pod.node_selector.iter().flatten());
+        ensure!(
+            selector.matches(&node.metadata.labels) && selects(required, node),
+            "node {name} does not match a pod's node selector or affinity"
+        );
+        for taint in spec.taints.iter().flatten().filter(|one| one.effect != "PreferNoSchedule") {
+            let is_tolerated = pod.tolerations.iter().flatten().any(|one| tolerates(one, taint));
+            ensure!(is_tolerated, "a pod does not tolerate the taint {} of node {name}", taint.key);
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn selects(selector: Option<&NodeSelector>, node: &Node) -> bool {
+    selector.is_none_or(|selector| {
+        let mut terms = selector.node_selector_terms.iter().map(NodeTerm::new);
+        terms.any(|term| term.matches(node.name(), &node.metadata.labels))
+    })
+}

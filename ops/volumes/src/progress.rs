@@ -1,0 +1,167 @@
+//! How far work on a volume is: the leader writes it to an annotation, and commands print it.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_base::{CancellationToken, tasks::TaskKind};
+use kontiki_client::{Client, ObjectKey, Patch};
+use kontiki_command::{output::Output, render::printable};
+use kontiki_json::json;
+use kontiki_transfer::{
+    Progress,
+    state::{Activity, PROGRESS},
+};
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
+
+use crate::{context::Context, objects};
+
+const WRITE_INTERVAL: Duration = Duration::from_secs(2);
+const READ_INTERVAL: Duration = Duration::from_millis(250);
+/// Errors come from nodes too.
+const ERROR_CHARS_MAX: usize = 1000;
+
+pub struct Publisher {
+    client: Client,
+    key: ObjectKey,
+    state: watch::Sender<State>,
+    stop: CancellationToken,
+    writer: JoinHandle<()>,
+}
+
+struct State {
+    activity: Activity,
+    /// The first report of the current pass over the data.
+    first: Option<(Instant, u64)>,
+}
+
+impl State {
+    fn advance(&mut self, progress: Progress, now: Instant) {
+        if progress.done < self.activity.progress.done {
+            self.first = None;
+        }
+        let (since, from) = *self.first.get_or_insert((now, progress.done));
+        let left = u128::from(progress.total.saturating_sub(progress.done));
+        let millis = (left * (now - since).as_millis()).checked_div((progress.done - from).into());
+        self.activity.seconds_left = millis.and_then(|all| all.div_ceil(1000).try_into().ok());
+        self.activity.progress = progress;
+        self.activity.error = None;
+    }
+}
+
+impl Publisher {
+    pub fn new(cx: &Context, volume: &str, activity: &str) -> Publisher {
+        let activity = Activity {
+            name: activity.to_owned(),
+            progress: Progress::default(),
+            seconds_left: None,
+            error: None,
+        };
+        let (state, changes) = watch::channel(State { activity, first: None });
+        let (client, key) = (cx.client.clone(), ObjectKey::new("", volume));
+        let stop = cx.tasks.shutdown().child_token();
+        let writing = write_changes(client.clone(), key.clone(), changes, stop.clone());
+        let writer = cx.tasks.spawn_infallible(TaskKind::logged("volume progress"), writing);
+        Publisher { client, key, state, stop, writer }
+    }
+
+    pub fn report(&self, progress: Progress) {
+        self.state.send_modify(|state| state.advance(progress, Instant::now()));
+    }
+
+    /// Shows an error until the next report.
+    pub fn fail(&self, error: &str) {
+        let error = error.chars().take(ERROR_CHARS_MAX).collect();
+        self.state.send_modify(|state| state.activity.error = Some(error));
+    }
+
+    /// Leaves the error in the annotation, or removes the annotation.
+    pub async fn finish(self, error: Option<String>) {
+        self.stop.cancel();
+        let last = error.map(|error| {
+            self.fail(&error);
+            self.state.borrow().activity.clone()
+        });
+        // A write that is under way must not come last.
+        let _ = self.writer.await;
+        write(&self.client, &self.key, last).await;
+    }
+}
+
+async fn write_changes(
+    client: Client,
+    key: ObjectKey,
+    mut changes: watch::Receiver<State>,
+    stop: CancellationToken,
+) {
+    while let Some(Ok(())) = stop.run_until_cancelled(changes.changed()).await {
+        let activity = changes.borrow_and_update().activity.clone();
+        write(&client, &key, Some(activity)).await;
+        stop.run_until_cancelled(sleep(WRITE_INTERVAL)).await;
+    }
+}
+
+async fn write(client: &Client, key: &ObjectKey, activity: Option<Activity>) {
+    let text = activity.and_then(|activity| serde_json::to_string(&activity).ok());
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {PROGRESS: text}}}));
+    if let Err(error) = client.patch::<PersistentVolume>(key, patch).await {
+        tracing::debug!(volume = key.name, "cannot record progress: {error}");
+    }
+}
+
+/// Prints the progress of a volume and the errors of attempts, until it `is_done`.
+pub async fn follow(
+    client: &Client,
+    volume: &str,
+    is_done: impl Fn(&PersistentVolume) -> bool + Send,
+) -> Result<()> {
+    let mut printed = String::new();
+    loop {
+        let text = match client.get::<PersistentVolume>("", volume).await {
+            Ok(found) if is_done(&found) => return Ok(()),
+            Ok(found) => objects::stored::<Activity>(&found, PROGRESS).map(|activity| {
+                let claim = objects::claim_of(&found).map(|claim| claim.to_string());
+                format!("{}: {}", claim.as_deref().unwrap_or(volume), line(&activity))
+            }),
+            Err(error) if error.is_transient() => Some(format!("retrying: {error}")),
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(text) = text.filter(|text| *text != printed) {
+            Output.note(&text);
+            printed = text;
+        }
+        sleep(READ_INTERVAL).await;
+    }
+}
+
+/// Safe to print on a terminal.
+pub fn line(state: &Activity) -> String {
+    printable(&state.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_left_follows_the_rate_of_the_current_pass() {
+        let activity = r#"{"name": "move", "progress": {"done": 0, "total": 0}, "error": "full"}"#;
+        let mut state = State { activity: serde_json::from_str(activity).unwrap(), first: None };
+        assert_eq!(line(&state.activity), "move failed: full");
+        let start = Instant::now();
+        for (seconds, mebibytes, expected) in [
+            (0, 0, "move: 0.0 MiB of 2.0 GiB"),
+            (30, 512, "move: 512.0 MiB of 2.0 GiB, 1m30s left"),
+            (200, 0, "move: 0.0 MiB of 2.0 GiB"),
+            (202, 1024, "move: 1.0 GiB of 2.0 GiB, 2s left"),
+        ] {
+            let progress = Progress { done: mebibytes << 20, total: 2 << 30 };
+            state.advance(progress, start + Duration::from_secs(seconds));
+            assert_eq!(line(&state.activity), expected);
+        }
+    }
+}
