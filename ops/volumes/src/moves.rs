@@ -32,6 +32,8 @@ use crate::{context::Context, progress::Publisher};
 
 /// How long attempts may fail before a move is given up.
 const FAILING_MAX: Duration = Duration::from_secs(120);
+/// The same while pods are stopped. Noticing a silent node has taken as long already.
+const FAILING_STOPPED_MAX: Duration = Duration::from_secs(60);
 /// All their data passes through this server.
 const SOURCES_MAX: usize = 16;
 
@@ -101,7 +103,8 @@ async fn step(cx: &Context, source: &str, failing_since: &mut Option<Instant>) -
     if plan::is_copying(&group) && began.elapsed() > FAILING_MAX {
         *failing_since = None;
     }
-    let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_MAX;
+    let limit = if plan::is_copying(&group) { FAILING_MAX } else { FAILING_STOPPED_MAX };
+    let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() > limit;
     if step != Step::Transfer || !(is_overdue || error.is::<Refusal>()) {
         return Err(error);
     }
