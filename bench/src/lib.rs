@@ -9,7 +9,7 @@
 //! Results are in a [`report`]. [`store`] measures a store by etcd's API, [`tunnels`] what idle
 //! tunnels of agents cost, [`scrape`] what metrics cost, and [`node`] an agent with real containers.
 //! [`addresses`] measures how long an address takes to move to another host, and [`envtest`] the
-//! test suites of operators.
+//! test suites of operators. [`volumes`] measures snapshots, moves and backups of a database.
 
 pub mod addresses;
 pub mod admission;
@@ -33,5 +33,6 @@ pub mod scrape;
 pub mod store;
 pub mod target;
 pub mod tunnels;
+pub mod volumes;
 pub mod watch;
 pub mod workloads;

@@ -26,6 +26,7 @@ use kontiki_bench::{
     store::{self, StoreVerb},
     target::{Target, TargetArgs},
     tunnels::{self, TunnelArgs},
+    volumes::{self, VolumeArgs},
     workloads::{self, WorkloadArgs},
 };
 use tokio::signal::unix::{SignalKind, signal};
@@ -103,6 +104,8 @@ enum Verb {
         #[command(flatten)]
         args: TunnelArgs,
     },
+    /// Pauses, uploads and memory of snapshots, moves and backups of 1 GiB; needs root
+    Volumes(VolumeArgs),
     /// Time and CPU that controllers need for the pods of workloads, on nodes without machines
     Workloads {
         #[command(flatten)]
@@ -181,6 +184,7 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Tunnels { target, args } => {
             tunnels::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
+        Verb::Volumes(args) => volumes::run(&args).await,
         Verb::Workloads { target, args } => {
             workloads::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }

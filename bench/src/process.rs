@@ -51,7 +51,7 @@ impl Process {
 }
 
 /// The amount in a line such as `Rss: 12 kB`.
-fn bytes(text: &str, key: &str) -> u64 {
+pub(crate) fn bytes(text: &str, key: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(key));
     let number = line.and_then(|l| l.split_whitespace().next()?.parse::<u64>().ok());
     number.unwrap_or_default() * 1024

@@ -6,4 +6,5 @@ mod hostile_pods;
 mod load_balancer;
 mod replacements;
 mod upgrade;
+mod volume_data;
 mod volume_moves;

@@ -1,11 +1,14 @@
 """An S3 server for tests, which verifies signatures and is unreliable on purpose.
 
-    s3_server.py FOLDER
+    s3_server.py FOLDER [ADDRESS]
 
 FOLDER has `server.pem` with certificate and key. The objects of the bucket "bucket" are files below
 FOLDER/objects, and incomplete uploads are files in FOLDER/uploads that hold their key. The first
 request of each kind fails. While FOLDER/full exists, second parts are refused. It prints its port,
-and ends with its input.
+and ends with its input. With an ADDRESS of the lab it serves plain HTTP there until it is killed.
+
+While FOLDER/failing exists, all requests fail, and while FOLDER/slow exists, it carries 4 MiB a
+second. FOLDER/GET and FOLDER/PUT get a line with the bytes of each request for a volume's data.
 """
 
 import base64
@@ -14,10 +17,12 @@ import hmac
 import http.server
 import pathlib
 import re
+import socketserver
 import ssl
 import sys
 import threading
 import uuid
+from time import sleep
 from urllib.parse import parse_qsl, quote, unquote
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
@@ -25,8 +30,9 @@ from xml.sax.saxutils import escape
 FOLDER = pathlib.Path(sys.argv[1])
 OBJECTS, UPLOADS = FOLDER / "objects", FOLDER / "uploads"
 KEY_ID, SECRET, TOKEN, REGION = "test-key-id", "test/secret+key", "test-token", "test-region"
-PAGE = 2
-parts, failed_once = {}, set()
+ADDRESS = sys.argv[2] if len(sys.argv) > 2 else None
+PAGE = 50 if ADDRESS else 2
+parts, failed_once, lock = {}, set(), threading.Lock()
 
 
 class Refused(Exception):
@@ -64,8 +70,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         path, _, query = self.path.partition("?")
         path, query = unquote(path), dict(parse_qsl(query, keep_blank_values=True))
+        headers = {"ETag": etag(body), "Connection": "close"}
         try:
             self.verify(path, query, body)
+            require(not (FOLDER / "failing").exists(), 500, "InternalError")
             bucket, _, key = path[1:].partition("/")
             require(bucket == "bucket", 404, "NoSuchBucket")
             kind = (self.command, *sorted(query))
@@ -75,16 +83,22 @@ class Handler(http.server.BaseHTTPRequestHandler):
                     self.close_connection = True
                     return
                 raise Refused(200 if kind == ("POST", "uploadId") else 503, "SlowDown")
-            status, text = 200, self.change(key, query, body) if key else self.list(query)
+            with lock:
+                if key and self.command == "GET":
+                    status, data = self.read(key, headers)
+                else:
+                    text = self.change(key, query, body) if key else self.list(query)
+                    status, data = 200, text.encode()
+                self.account(key, len(body) + len(data))
         except Refused as refusal:
             status, code = refusal.args
             text = element("Error", element("Code", code), element("Message", "for ", KEY_ID))
+            data = text.encode()
         self.send_response(status)
-        self.send_header("ETag", etag(body))
-        self.send_header("Content-Length", len(text.encode()))
-        self.send_header("Connection", "close")
+        for name, value in {**headers, "Content-Length": len(data)}.items():
+            self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(text.encode())
+        self.wfile.write(data)
 
     do_GET = do_PUT = do_POST = do_DELETE = serve
 
@@ -110,6 +124,26 @@ class Handler(http.server.BaseHTTPRequestHandler):
         signed = "\n".join(["AWS4-HMAC-SHA256", time, "/".join(scope), sha256(canonical.encode())])
         expected = hmac.digest(key, signed.encode(), "sha256").hex()
         require(given["Signature"] == expected, 403, "SignatureDoesNotMatch")
+
+    def account(self, key, size):
+        if "volumes/" in key:
+            with (FOLDER / self.command).open("a") as counts:
+                counts.write(f"{size}\n")
+        if (FOLDER / "slow").exists():
+            sleep(size / (4 << 20))
+
+    def read(self, key, headers):
+        require((OBJECTS / key).is_file(), 404, "NoSuchKey")
+        wanted = re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers.get("range", ""))
+        if not wanted:
+            return 200, (OBJECTS / key).read_bytes()
+        size = (OBJECTS / key).stat().st_size
+        first, last = int(wanted[1]), min(int(wanted[2] or size), size - 1)
+        require(first <= last, 416, "InvalidRange")
+        headers["Content-Range"] = f"bytes {first}-{last}/{size}"
+        with (OBJECTS / key).open("rb") as file:
+            file.seek(first)
+            return 206, file.read(last + 1 - first)
 
     def list(self, query):
         if "uploads" in query:
@@ -138,7 +172,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if "uploadId" in query:
             return self.change_upload(key, query, body)
         if self.command == "PUT":
-            require(len(body) <= 8 << 20, 400, "EntityTooLarge")
+            require(len(body) <= (64 if "volumes/" in key else 8) << 20, 400, "EntityTooLarge")
             store(key, body)
         else:
             (OBJECTS / key).unlink(missing_ok=True)
@@ -173,6 +207,12 @@ def store(key, data):
 
 OBJECTS.mkdir(exist_ok=True)
 UPLOADS.mkdir(exist_ok=True)
+if ADDRESS:
+    # With threads, a host that loses power during its request does not block the others.
+    socketserver.ThreadingTCPServer.request_queue_size = 64
+    server = socketserver.ThreadingTCPServer((ADDRESS, 0), Handler)
+    print(server.server_address[1], flush=True)
+    server.serve_forever()
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 context.load_cert_chain(FOLDER / "server.pem")
 server = http.server.HTTPServer(("127.0.0.1", 0), Handler)

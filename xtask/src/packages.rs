@@ -39,7 +39,10 @@ pub(crate) const PEERS: &[Package] = &[
     ("etcd-client", "etcdctl, to test the store's API"),
     ("etcd-server", "compatibility tests of the store"),
     ("pebble", "an ACME authority for tests"),
+    ("postgresql-15", "the tests of snapshots, backups and moves of volumes"),
     ("prometheus", "the tests of scrapes and alerts"),
+    ("python3", "an S3 server for tests"),
+    ("restic", "another reader of the backups of volumes"),
     ("systemd", "the test of slices and scopes"),
     ("wireguard-go", "the test of WireGuard, where the kernel has none"),
 ];

@@ -178,7 +178,7 @@ impl Testbed {
 
     /// A path of a host, as this process reaches it.
     pub(crate) fn path(&self, host: &str, path: &str) -> Result<PathBuf> {
-        Ok(format!("/proc/{}/root{path}", self.lab().host(host)?.init_pid()?).into())
+        self.lab().host(host)?.path(path)
     }
 
     /// Cuts the power of hosts. Servers lose what they have not synced.

@@ -8,10 +8,14 @@ use std::{
     fs,
     io::{BufRead, BufReader, Read},
     net::{IpAddr, SocketAddr, TcpListener},
-    os::unix::process::CommandExt,
+    os::{
+        fd::AsRawFd,
+        unix::{fs::MetadataExt, process::CommandExt},
+    },
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
     sync::Mutex,
+    time::Duration,
 };
 
 use anyhow::{Context, bail, ensure};
@@ -21,6 +25,8 @@ use crate::{
     namespaces::{self, Network, Scope},
 };
 
+/// Where a node keeps its local volumes, seen from inside its host.
+pub const LOCAL_VOLUMES: &str = "/var/lib/kontiki/kubelet/local-volumes";
 const LOG_TAIL_LINES: usize = 20;
 
 /// Directories that programs insist on, each bound to a directory of the host's own disk.
@@ -107,6 +113,11 @@ impl Host {
         Ok(init.id())
     }
 
+    /// How this process reaches an absolute path of the host, with the host's mounts.
+    pub fn path(&self, inside: &str) -> anyhow::Result<PathBuf> {
+        Ok(format!("/proc/{}/root{inside}", self.init_pid()?).into())
+    }
+
     /// The host's network, for threads of this process that speak from inside it.
     pub fn network(&self) -> anyhow::Result<Network> {
         let pid = self.init_pid()?;
@@ -189,9 +200,28 @@ impl Host {
 
     /// Kills everything in the host and waits until it is gone.
     pub(crate) fn kill(&self) {
+        let volumes = self.mounted_volumes().unwrap_or_default();
         let Some(mut init) = self.lock().take() else { return };
         send(init.id(), Signal::Kill);
+        // A freeze is kept by the machine's kernel, and writers that wait for it cannot be killed.
+        while !volumes.is_empty() && matches!(init.try_wait(), Ok(None)) {
+            volumes.iter().for_each(thaw);
+            std::thread::sleep(Duration::from_millis(10));
+        }
         let _ = init.wait();
+        volumes.iter().for_each(thaw);
+    }
+
+    /// The roots of its local volumes. They are found by their mounts, because the disk may have failed.
+    fn mounted_volumes(&self) -> anyhow::Result<Vec<fs::File>> {
+        let mounts = fs::read_to_string(format!("/proc/{}/mounts", self.init_pid()?))?;
+        let machine = self.disk.metadata()?.dev();
+        let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+        Ok(points
+            .filter(|point| Path::new(point).parent() == Some(Path::new(LOCAL_VOLUMES)))
+            .filter_map(|point| fs::File::open(self.path(point).ok()?).ok())
+            .filter(|root| root.metadata().is_ok_and(|root| root.dev() != machine))
+            .collect())
     }
 
     fn start(&self, command: &mut Command, scope: Scope) -> anyhow::Result<Child> {
@@ -202,6 +232,15 @@ impl Host {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<Child>> {
         self.init.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+/// Does nothing to a file system that is not frozen.
+fn thaw(root: &fs::File) {
+    const FITHAW: libc::Ioctl = 0xc004_5878;
+    #[expect(unsafe_code, reason = "the ioctl does not use its argument")]
+    unsafe {
+        libc::ioctl(root.as_raw_fd(), FITHAW, 0);
     }
 }
 

@@ -17,6 +17,7 @@ pub mod balancer;
 pub mod busybox;
 pub mod cluster;
 mod daemon;
+pub mod disk;
 mod host;
 mod lab;
 mod namespaces;
@@ -29,7 +30,7 @@ mod wire;
 
 pub use self::{
     daemon::{Daemon, Signal, send},
-    host::Host,
+    host::{Host, LOCAL_VOLUMES},
     lab::{Lab, Options},
     namespaces::Network,
     registry::left_behind,

@@ -159,6 +159,7 @@ fn server_with_backups_that_cannot_work_does_not_start() -> Result<()> {
     let (backups, missing) = (text(directory.path()), text(&directory.path().join("missing")));
     for (flags, expected) in [
         (&["--store-only"][..], "--store-only schedules no backups"),
+        (&["--backup-volumes"], "--backup-volumes needs --backup-passphrase-file"),
         (&["--backup-passphrase-file", &missing], "--backup-passphrase-file: cannot read"),
     ] {
         let server = Server::new("one")?.with(&["--backup-dir", &backups]).with(flags);

@@ -9,7 +9,7 @@ use super::{downloads, linting, tests, timings::Timings};
 use crate::{
     build::{self, Profile},
     deny,
-    environment::{Environment, run as run_command},
+    environment::{Environment, run as run_command, say},
     fuzz, pgo, release,
     skip::{Requirement, Skipped},
     test_host,
@@ -56,6 +56,10 @@ pub(super) fn run(
         run_command(bench().args(["store", "failover", "--check", "--kontiki"]).arg(&product))?;
         run_command(bench().args(["addresses", "--kontiki"]).arg(&product))
     })?;
+    timings.step("data of volumes", || {
+        volume_data(environment, skipped, &product)?;
+        run_command(bench().args(["volumes", "--kontiki"]).arg(&product))
+    })?;
     timings.step("chaos scenarios", || {
         // Scenarios mostly wait: one after the other they take three times as long.
         run_command(chaos(environment, &product).args(["--all", "--jobs=3", "--load=30"]))?;
@@ -84,6 +88,17 @@ fn replacements(environment: &Environment, skipped: &Skipped, product: &Path) ->
     crate::conda::install(environment, "kube-proxy", "kubernetes-node=1.34.3")?
         .context("kube-proxy comes from conda-forge; install micromamba")?;
     let mut tests = tests(environment, skipped, "binary(faults) & test(/^replacements::/)");
+    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
+}
+
+/// Snapshots, backups and moves with large volumes and under faults.
+fn volume_data(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
+    let mut filter = "binary(faults) & test(/^volume_data::.*::/)".to_owned();
+    if std::env::var_os("KONTIKI_SNAPSHOTTER").is_none() {
+        say("leaving out upstream's snapshot-controller, because KONTIKI_SNAPSHOTTER is not set");
+        filter.push_str(" - test(upstreams_controller)");
+    }
+    let mut tests = tests(environment, skipped, &filter);
     run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
 }
 

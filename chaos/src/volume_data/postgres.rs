@@ -1,0 +1,48 @@
+//! Simple queries in PostgreSQL's protocol. Unlike a run of `psql`, they show when a commit was
+//! acknowledged.
+
+use std::{
+    io::{Read, Write},
+    net::{SocketAddr, TcpStream},
+    time::Duration,
+};
+
+use anyhow::{Result, bail};
+use kontiki_lab::Host;
+
+pub(super) struct Connection(TcpStream);
+
+impl Connection {
+    pub(super) fn open(from: &Host, to: SocketAddr, limit: Duration) -> Result<Connection> {
+        let connect = || TcpStream::connect_timeout(&to, Duration::from_secs(1));
+        let mut connection = Connection(from.network()?.run(connect)?);
+        connection.0.set_read_timeout(Some(limit))?;
+        connection.exchange(b"", b"\0\x03\0\0user\0postgres\0\0")?;
+        Ok(connection)
+    }
+
+    /// Runs statements as one transaction. Returns the last row, which must have one column.
+    pub(super) fn query(&mut self, sql: &str) -> Result<String> {
+        self.exchange(b"Q", format!("{sql}\0").as_bytes())
+    }
+
+    fn exchange(&mut self, kind: &[u8], body: &[u8]) -> Result<String> {
+        let length = u32::try_from(body.len() + 4)?.to_be_bytes();
+        self.0.write_all(&[kind, &length[..], body].concat())?;
+        let mut row = String::new();
+        loop {
+            let mut head = [0_u8; 5];
+            self.0.read_exact(&mut head)?;
+            let [kind, length @ ..] = head;
+            let mut body = vec![0; u32::from_be_bytes(length) as usize - 4];
+            self.0.read_exact(&mut body)?;
+            match kind {
+                // The number of columns and the length of the first come before its text.
+                b'D' => row = String::from_utf8_lossy(&body[6..]).into_owned(),
+                b'E' => bail!("{}", String::from_utf8_lossy(&body).replace('\0', " ")),
+                b'Z' => return Ok(row),
+                _ => {}
+            }
+        }
+    }
+}
