@@ -153,6 +153,9 @@ impl TestNode {
                 condition(&node, "Ready").then_some(())
             })
             .await;
+        // After a restart, the Node is still ready from before.
+        let address = self.options.listen;
+        self.eventually("the port", async || TcpStream::connect(address).await.is_ok()).await;
     }
 
     pub(crate) async fn stop_agent(&mut self) {
