@@ -1,6 +1,6 @@
 //! The API server: opened on a store, serving sockets and callers in this process.
 
-mod gateway;
+mod port;
 
 use std::{
     collections::BTreeSet,
@@ -11,33 +11,28 @@ use std::{
     task::{Context, Poll},
 };
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Either};
 use kontiki_access::{
     audit,
-    authn::{self, Authenticator, KeyError, certificate, service_account::TokenKeys},
+    authn::{self, Authenticator, KeyError, service_account::TokenKeys},
     authz::{Authorizer, Mode},
     flowcontrol::FlowControl,
 };
-use kontiki_api::{Catalogue, Status, user::UserInfo};
+use kontiki_api::{Catalogue, user::UserInfo};
 use kontiki_base::{
-    https::{self, Limits, Peer, RequestBody},
+    https::{self, Limits},
     open_files,
     tasks::{TaskKind, Tasks},
-    tls::{
-        self, Trust,
-        peer::{Validity, verify_client},
-    },
+    tls::{self, Trust},
 };
-use rustls::{RootCertStore, pki_types::UnixTime};
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, watch},
 };
 
-pub use self::gateway::{Caller, Gateway, GatewayBody};
+pub use self::port::{Caller, Gateway, GatewayBody};
+use self::port::{Port, handle};
 use crate::{
     admission, aggregation, bootstrap,
     cache::{Caches, reflector},
@@ -48,10 +43,9 @@ use crate::{
     metrics::parts::Part,
     node_usage::NodeUsages,
     options::Options,
-    pipeline,
     quota::Quotas,
-    request_context::{RequestContext, Source},
-    response::{self, Body, BodyError},
+    request_context::Source,
+    response::{Body, BodyError},
     server_state::ServerState,
     storage::{Storage, backend::Backend},
     streams::Streams,
@@ -71,7 +65,6 @@ const REGISTRATIONS: TaskKind = TaskKind::vital("registrations of API groups");
 const CUSTOM_RESOURCES: TaskKind = TaskKind::vital("custom resources");
 const QUOTAS: TaskKind = TaskKind::vital("resource quotas");
 const FLOW_CONTROL: TaskKind = TaskKind::vital("priority and fairness");
-const OIDC: TaskKind = TaskKind::logged("OIDC keys");
 const BOOTSTRAP: TaskKind = TaskKind::vital("API bootstrap");
 
 /// Most connections, if the process may open that many files. Half of the files are left to the
@@ -86,6 +79,9 @@ pub enum Error {
     /// The service account key is not usable.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// The file for authentication contradicts other settings.
+    #[error("--authentication-config: {0}")]
+    Authentication(String),
     /// The admission plugin flags are invalid.
     #[error(transparent)]
     Admission(#[from] admission::PluginError),
@@ -128,21 +124,18 @@ impl ApiServer {
         let caches = Arc::new(Caches::new(&catalogue, storage.keys()));
         let (enable, disable) =
             (&options.enable_admission_plugins, &options.disable_admission_plugins);
-        let admission = admission::Chain::select(enable, disable)?;
-        let log = options.audit.clone().map(audit::Log::open).transpose().map_err(Error::Audit)?;
+        let admission = admission::Chain::select(enable, disable, &options.admission)?;
+        let log = options.audit.clone().map(|options| audit::Log::open(options, tasks));
         let client_roots = options.kubelet_client.trust(&options.cluster_roots)?;
         let tunnels = Arc::new(Tunnels::new(options.is_worker, caches.clone(), tasks));
         let dialer = Dialer::new(&options.cluster_roots, &options.kubelet_client, tunnels, tasks)?;
         let network = Network { caches: caches.clone(), dialer: Arc::new(dialer) };
         let state = Arc::new(ServerState {
-            audit: log.map(Arc::new),
+            audit: log.transpose().map_err(Error::Audit)?.map(Arc::new),
             quotas: Quotas::new(admission.charges_quotas(), caches.clone(), storage.clone()),
             admission,
             authenticator: Authenticator::new(authentication(&options))?,
-            authorizer: ArcSwap::from_pointee(Authorizer {
-                modes: options.authorization_modes.clone(),
-                ..Authorizer::default()
-            }),
+            authorizer: Authorizer::new(options.authorization_modes.clone()),
             aggregated: aggregation::Servers::default(),
             dialer: network.dialer.clone(),
             converters: Arc::new(Converters::new(network)),
@@ -163,9 +156,13 @@ impl ApiServer {
             caches,
             options,
         });
+        state.authenticator.start(tasks).map_err(|why| Error::Authentication(why.to_string()))?;
         let (caches, storage) = (state.caches.clone(), state.storage.clone());
         tasks.spawn_infallible(FEED, reflector::run(caches, storage, tasks.shutdown()));
         tasks.spawn_infallible(COMPACTION, compaction::run(state.clone(), tasks.shutdown()));
+        if let Some(file) = state.options.authorization_file.clone() {
+            state.authorizer.follow(file, tasks);
+        }
         tasks.spawn_infallible(POLICY, sync::rbac::run(state.clone(), tasks.shutdown()));
         tasks.spawn_infallible(
             ADMISSION,
@@ -184,9 +181,6 @@ impl ApiServer {
             sync::custom_resources::run(state.clone(), tasks.shutdown()),
         );
         tasks.spawn_infallible(QUOTAS, sync::resource_quota::run(state.clone(), tasks.shutdown()));
-        if let Some(oidc) = &state.authenticator.oidc {
-            tasks.spawn_infallible(OIDC, oidc.keys.clone().run(tasks.shutdown()));
-        }
         tasks.spawn_infallible(
             FLOW_CONTROL,
             sync::flow_control::run(state.clone(), tasks.shutdown()),
@@ -261,6 +255,11 @@ impl ApiServer {
         InProcess { state: self.state.clone(), user: Arc::new(user) }
     }
 
+    /// The same for a component of the server, which does not depend on authorization webhooks.
+    pub fn for_component(&self, user: UserInfo) -> InProcess {
+        InProcess { state: self.state.clone(), user: self.state.authorizer.component(user) }
+    }
+
     /// Serves a listener until the tasks are stopped.
     pub fn serve(&self, listener: TcpListener, config: rustls::ServerConfig, tasks: &Tasks) {
         let limits = Limits::new(CONNECTION, open_files::share(2, CONNECTIONS_MAX));
@@ -304,87 +303,6 @@ fn inflight_limit(number: usize) -> Option<Arc<Semaphore>> {
     (number > 0).then(|| Arc::new(Semaphore::new(number)))
 }
 
-/// The HTTPS port of the API.
-struct Port {
-    /// The component whose metrics it serves in place of the API.
-    part: Option<Part>,
-    state: Arc<ServerState>,
-    client_roots: Trust,
-    gateway: Arc<OnceLock<Box<dyn Gateway>>>,
-}
-
-struct Connection {
-    peer: Peer,
-    /// The user of its certificate, and its validity, once it has been verified.
-    verified: OnceLock<(Arc<UserInfo>, Validity)>,
-}
-
-impl Connection {
-    /// The user of its certificate, if that is valid now. A failed verification is repeated: this
-    /// server's clock may have been wrong.
-    fn user(&self, roots: &RootCertStore, now: UnixTime) -> Option<Arc<UserInfo>> {
-        let (user, validity) = match self.verified.get() {
-            Some(verified) => verified,
-            None => {
-                let chain = &self.peer.certificates.as_ref()?.0;
-                let validity = verify_client(chain, roots, now).ok()?;
-                let user = Arc::new(certificate::user_of(chain.first()?)?);
-                self.verified.get_or_init(|| (user, validity))
-            }
-        };
-        crate::metrics::observe_client_certificate(validity.not_after, now);
-        validity.contains(now).then(|| user.clone())
-    }
-}
-
-impl Port {
-    /// Marks a request as one of this connection.
-    fn source<B>(&self, connection: &Connection, request: &mut Request<B>) -> Source {
-        connection.peer.introduce(request.extensions_mut());
-        Source::Network {
-            certificate: connection.user(&self.client_roots.store(), UnixTime::now()),
-        }
-    }
-}
-
-impl https::Serve for Port {
-    type Connection = Arc<Connection>;
-    type Body = Either<Body, GatewayBody>;
-
-    fn connected(&self, peer: Peer) -> Arc<Connection> {
-        Arc::new(Connection { peer, verified: OnceLock::new() })
-    }
-
-    async fn handle(
-        self: Arc<Self>,
-        connection: Arc<Connection>,
-        mut request: Request<RequestBody>,
-    ) -> Response<Self::Body> {
-        if let Some(part) = self.part {
-            if !matches!(request.uri().path(), "/metrics" | "/healthz" | "/livez" | "/readyz") {
-                return response::status(&Status::no_such_resource()).map(Either::Left);
-            }
-            request.extensions_mut().insert(part);
-        } else if let Some(gateway) = self.gateway.get().filter(|gateway| gateway.serves(&request))
-        {
-            let caller = Caller::new(self.clone(), connection);
-            return gateway.call(caller, request).await.map(Either::Right);
-        }
-        let source = self.source(&connection, &mut request);
-        handle(self.state.clone(), source, request).await.map(Either::Left)
-    }
-}
-
-async fn handle<B>(state: Arc<ServerState>, source: Source, request: Request<B>) -> Response<Body>
-where
-    B: http_body::Body<Data = Bytes> + Send + 'static,
-    B::Error: Into<BodyError>,
-{
-    let (parts, body) = request.into_parts();
-    let body = body.map_err(Into::into).boxed_unsync();
-    pipeline::handle(state, RequestContext::new(parts, body, source)).await
-}
-
 /// The API server for callers in this process: the whole pipeline except authentication.
 #[derive(Clone)]
 pub struct InProcess {
@@ -416,44 +334,15 @@ fn authentication(options: &Options) -> authn::Settings<'_> {
     authn::Settings {
         service_account_key: &options.service_account_key,
         service_account_issuer: &options.service_account_issuer,
+        service_accounts: options.service_accounts.clone(),
         static_tokens: options.static_tokens.clone(),
         oidc: options.oidc.clone(),
+        config: options.authentication_config.clone(),
+        webhook: options.token_webhook.clone(),
         // With AlwaysAllow an anonymous user could do everything, so anonymous requests are off, as
         // upstream.
         anonymous: options.anonymous_auth
             && !options.authorization_modes.contains(&Mode::AlwaysAllow),
         client_roots: options.kubelet_client.trust(&options.cluster_roots).ok(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use kontiki_base::{
-        pki::{Authority, CertificateRequest, LEAF_LIFETIME},
-        tls::peer::{PeerAddress, PeerCertificates},
-    };
-
-    use super::*;
-
-    #[test]
-    fn connection_opened_with_a_wrong_clock_works_once_it_is_corrected() {
-        let authority = Authority::generate("test").unwrap();
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(tls::certificates(&authority.certificate_pem).unwrap());
-        let identity = authority.issue(&CertificateRequest::client("ann", None)).unwrap();
-        let chain = tls::certificates(&identity.chain_pem).unwrap();
-        let peer = Peer {
-            address: PeerAddress(([127, 0, 0, 1], 1).into()),
-            certificates: Some(PeerCertificates(chain.into())),
-        };
-        let connection = Connection { peer, verified: OnceLock::new() };
-        let now = Duration::from_secs(UnixTime::now().as_secs());
-        let later = now + 2 * LEAF_LIFETIME;
-        for (time, expected) in [(later, None), (now, Some("ann")), (later, None)] {
-            let user = connection.user(&roots, UnixTime::since_unix_epoch(time));
-            assert_eq!(user.as_ref().map(|user| user.name.as_str()), expected);
-        }
     }
 }

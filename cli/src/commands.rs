@@ -15,8 +15,10 @@ use kontiki_command::{
     output::{Closed, Output},
 };
 use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, uncordon, version};
+use kontiki_envtest as envtest;
 use kontiki_explain::{plan, why};
 use kontiki_host::{doctor, reset, support, tools};
+use kontiki_images::command as image;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
@@ -45,6 +47,9 @@ enum Verb {
     Node(node::Verb),
     /// Show or change how pods of different nodes reach each other
     PodNetwork(pod_network::Arguments),
+    /// Archives of images on the nodes
+    #[command(subcommand)]
+    Image(image::Verb),
     /// Backups of the cluster's state
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
@@ -89,6 +94,14 @@ enum Verb {
     Ctr(tools::Arguments),
     /// Run the host's crictl with this node's containerd
     Crictl(tools::Arguments),
+    /// Fill a folder for KUBEBUILDER_ASSETS, so that the tests of operators run on Kontiki
+    Envtest(envtest::assets::Arguments),
+    /// Stand in for etcd under envtest
+    #[command(hide = true)]
+    EnvtestEtcd(envtest::etcd::Arguments),
+    /// Stand in for kube-apiserver under envtest
+    #[command(hide = true)]
+    EnvtestKubeApiserver(Box<envtest::apiserver::Arguments>),
     /// Print the versions of this binary and of the server
     Version(version::Arguments),
     /// Print a completion script for a shell
@@ -128,6 +141,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Member(verb) => done(block_on(member::run(verb))),
         Verb::Node(verb) => done(block_on(node::run(verb))),
         Verb::PodNetwork(arguments) => done(block_on(pod_network::run(arguments))),
+        Verb::Image(verb) => done(block_on(image::run(verb))),
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
         Verb::Upgrade(arguments) => upgrade::run(arguments),
@@ -149,6 +163,9 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Kubectl(arguments) => tools::kubectl(&arguments),
         Verb::Ctr(arguments) => tools::ctr(&arguments),
         Verb::Crictl(arguments) => tools::crictl(&arguments),
+        Verb::Envtest(arguments) => done(envtest::assets::run(&arguments)),
+        Verb::EnvtestEtcd(arguments) => done(block_on(envtest::etcd::run(arguments))),
+        Verb::EnvtestKubeApiserver(arguments) => done(envtest::apiserver::run(&arguments)),
         Verb::Version(arguments) => done(block_on(version::run(arguments))),
         Verb::Completions(arguments) => done(completions::run(&arguments)),
         Verb::ManPages(arguments) => done(man_pages::run(&arguments)),

@@ -153,6 +153,9 @@ impl TestNode {
                 condition(&node, "Ready").then_some(())
             })
             .await;
+        // After a restart, the Node is still ready from before.
+        let address = self.options.listen;
+        self.eventually("the port", async || TcpStream::connect(address).await.is_ok()).await;
     }
 
     pub(crate) async fn stop_agent(&mut self) {
@@ -248,6 +251,17 @@ impl TestNode {
         let answer = String::from_utf8_lossy(&answer).into_owned();
         let (_, body) = answer.split_once("\r\n\r\n").unwrap();
         unchunk(body)
+    }
+
+    /// Sends `METHOD /PATH` with further lines of headers, and returns the body of the response.
+    pub(crate) async fn send(&self, request: &str, headers: &str, body: &[u8]) -> String {
+        let mut stream = self.connect(Some(&self.admin)).await;
+        let head = format!("{request} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n", body.len());
+        stream.write_all(&[head.as_bytes(), body].concat()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer).await;
+        String::from_utf8_lossy(&answer).split_once("\r\n\r\n").unwrap().1.to_owned()
     }
 
     /// A connection on which a log arrives.

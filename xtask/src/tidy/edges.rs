@@ -9,11 +9,13 @@ use super::SourceFile;
 #[rustfmt::skip]
 const ALLOWED: &[(&str, &str)] = &[
     ("apiserver",              "apiserver raft lib/api lib/base lib/cel lib/json"),
-    ("apiserver/access",       "lib/api lib/base lib/client lib/json lib/routing"),
+    ("apiserver/access",       "apiserver/webhook lib/api lib/base lib/cel lib/client lib/files lib/json lib/routing"),
+    ("apiserver/admission",    "apiserver/webhook lib"),
     ("apiserver/grpc",         "lib"),
     ("apiserver/resources",    "apiserver/structural lib/api lib/base lib/cel lib/json"),
     ("apiserver/statemetrics", "lib"),
     ("apiserver/structural",   "lib/api lib/cel lib/json"),
+    ("apiserver/webhook",      "lib"),
     ("bench",                  "chaos lib tests"),
     ("chaos",                  "chaos lib tests"),
     ("cli",                    "apiserver controllers kubelet lib netproxy ops raft scheduler ui"),

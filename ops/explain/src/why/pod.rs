@@ -3,7 +3,6 @@
 use kontiki_api::meta;
 use kontiki_command::object::{condition, is_true, items, text};
 use kontiki_json::Value;
-use kontiki_scheduler::pod::DEFAULT_SCHEDULER;
 
 use super::{
     claim, container,
@@ -11,12 +10,13 @@ use super::{
     node,
     report::{Cause, Explanation, name, reason_and_message, reference, through},
 };
+use crate::placement::other_scheduler;
 
 /// Kinds of trouble that are explained for the pods of one object.
 const GROUPS_MAX: usize = 4;
 
 /// Parts of the scheduler's reasons, and what helps against each.
-const REMEDIES: [(&str, &str); 11] = [
+const REMEDIES: [(&str, &str); 12] = [
     ("no nodes available", "add a node with `kontiki agent`"),
     ("Insufficient", "lower the pod's requests, or add a node"),
     ("Too many pods", "add a node"),
@@ -24,6 +24,7 @@ const REMEDIES: [(&str, &str); 11] = [
     ("were unschedulable", "uncordon a node"),
     ("node affinity/selector", "label a node, or change the pod's nodeSelector or node affinity"),
     ("affinity rules", "relax the pod affinity or anti-affinity, or add a node"),
+    ("missing required label", "give nodes the label that is the constraint's topologyKey"),
     ("topology spread", "raise maxSkew, or add a node to the domain that lacks one"),
     ("free ports", "use another hostPort, or add a node"),
     ("olume", "make room where the pod's volumes are, or add a volume where there is room"),
@@ -102,8 +103,9 @@ pub(super) fn scheduling_causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
         condition(pod, "PodScheduled").map_or("", |condition| text(&condition["message"]));
     // What follows is about preemption.
     let recorded = recorded.split_once(". ").map_or(recorded, |(filters, _)| filters);
-    let scheduler = spec["schedulerName"].as_str().unwrap_or(DEFAULT_SCHEDULER);
-    if scheduler != DEFAULT_SCHEDULER {
+    let placement = facts.placement(pod);
+    let has_profile = placement.as_ref().and_then(|placement| placement.has_profile);
+    if let Some(scheduler) = other_scheduler(pod, has_profile) {
         let message = format!("its scheduler {scheduler} has not bound it");
         let remedy = "check that this scheduler runs, or remove spec.schedulerName";
         return vec![Cause::new(message, remedy).with([recorded])];
@@ -112,7 +114,7 @@ pub(super) fn scheduling_causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
         let message = format!("it waits for the pods that it has preempted on node {node}");
         return vec![Cause::new(message, "wait for the end of their grace period")];
     }
-    let cause = match facts.placement(pod) {
+    let cause = match placement {
         Some(now) if now.unschedulable > 0 => {
             unschedulable(&now.message).with(now.rejection_lines())
         }
