@@ -13,5 +13,5 @@ pub(super) fn leader(api: &ApiServer, store: &Store, tasks: &Tasks) -> Leader {
     // It writes PersistentVolumes and runs hooks in any pod, so a role would not confine it.
     let user = UserInfo::new("system:kontiki:volumes", &[MASTERS]);
     let client = Client::in_process(api.in_process(user));
-    Leader::new(api, client, store, components::fence(store, tasks), tasks)
+    Leader::new(api, &client, store, components::fence(store, tasks), tasks)
 }

@@ -35,7 +35,6 @@ use std::{
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use kontiki_api::Object;
 
 use crate::{
     Error, VolumeManager, filesystem, in_background, ownership, program,

@@ -49,7 +49,7 @@ pub struct Leader {
 impl Leader {
     pub fn new(
         api: &ApiServer,
-        client: Client,
+        client: &Client,
         store: &kontiki_raft::Store,
         fence: FenceReceiver,
         tasks: &Tasks,
