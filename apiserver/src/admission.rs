@@ -1,6 +1,7 @@
 //! Admission plugins: they may change or refuse an object before it is written.
 
 mod access_checks;
+mod backup_hooks;
 mod certificates;
 mod chain;
 mod conversion_gate;

@@ -17,10 +17,11 @@ const MIB: f64 = 1_048_576.0;
 const SMALL: u64 = 256;
 const LARGE: u64 = 1024;
 /// What the manual allows, by the keys of the report.
-const LIMITS: [(&str, f64); 5] = [
+const LIMITS: [(&str, f64); 6] = [
     ("snapshot_pause_ms", 2_000.0),
     ("move_pause_ms", 5_000.0),
     ("upload_after_64k_changes_percent", 5.0),
+    ("upload_after_8k_changes_percent", 5.0),
     ("backup_memory_growth_mib", 64.0),
     ("restore_memory_growth_mib", 64.0),
 ];

@@ -45,6 +45,7 @@ pub(crate) const PEERS: &[Package] = &[
     ("restic", "another reader of the backups of volumes"),
     ("systemd", "the test of slices and scopes"),
     ("wireguard-go", "the test of WireGuard, where the kernel has none"),
+    ("xfsprogs", "the test of snapshots with reflinks"),
 ];
 
 /// For tests in a browser.

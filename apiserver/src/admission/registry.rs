@@ -4,11 +4,11 @@ use kontiki_admission::Configuration;
 use kontiki_resources::kinds::validate_toleration_lists;
 
 use super::{
-    DynPlugin, certificates, conversion_gate, default_ingress_class, default_toleration_seconds,
-    device_access, images, limit_ranger, namespace_lifecycle, node_restriction, optional,
-    owner_references, placement, pod_network, pod_resize, pod_security, pod_topology_labels,
-    policy_params, priority, rbac_escalation, runtime_class, server_tokens, service_account,
-    storage, taint_nodes_by_condition, volume_gate,
+    DynPlugin, backup_hooks, certificates, conversion_gate, default_ingress_class,
+    default_toleration_seconds, device_access, images, limit_ranger, namespace_lifecycle,
+    node_restriction, optional, owner_references, placement, pod_network, pod_resize, pod_security,
+    pod_topology_labels, policy_params, priority, rbac_escalation, runtime_class, server_tokens,
+    service_account, storage, taint_nodes_by_condition, volume_gate,
 };
 
 /// A plugin in the table.
@@ -66,6 +66,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &policy_params::PolicyParams),
     enabled("", &device_access::DeviceAccess),
     enabled("", &conversion_gate::ConversionGate),
+    enabled("", &backup_hooks::BackupHooks),
     enabled("", &volume_gate::VolumeGate),
     enabled("", &pod_network::PodNetwork),
     enabled("", &server_tokens::ServerTokens),

@@ -7,6 +7,7 @@ use http::{Response, StatusCode};
 use kontiki_api::{Status, field, meta, status::ConflictReason};
 use kontiki_json::{Value, json};
 use kontiki_resources::schema::GroupVersionKind;
+use kontiki_transfer::state::HOOKS;
 
 use super::{ServeFuture, policies};
 use crate::{
@@ -69,6 +70,10 @@ fn validate(binding: &Value, pod: &str) -> Result<(), Status> {
         return Err(Status::bad_request(format!(
             "name in URL does not match name in Binding object: {pod} != {name}"
         )));
+    }
+    // The pod gets the annotations of its binding.
+    if let Some(key) = HOOKS.into_iter().find(|key| meta::annotation(binding, key).is_some()) {
+        return Err(Status::forbidden("", "pods", pod, &format!("a binding cannot set {key}")));
     }
     let path = field::Path::new("target");
     let mut errors = field::Errors::new();

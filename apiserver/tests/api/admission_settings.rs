@@ -90,6 +90,7 @@ async fn every_setting_has_its_effect() {
     resize(&admin).await;
     namespaces_and_events(&admin).await;
     owner_references(&cluster).await;
+    backup_hooks(&cluster).await;
     webhook_credentials(&admin, &mock).await;
 
     cluster.options.admission = load("closed.yaml");
@@ -219,6 +220,7 @@ async fn owner_references(cluster: &Cluster) {
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
     let role = json!({"metadata": {"name": "ann"}, "rules": [
         {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["create", "patch", "list"]},
+        {"apiGroups": [""], "resources": ["pods", "pods/status"], "verbs": ["patch"]},
         {"apiGroups": [""], "resources": ["pods/finalizers"], "verbs": ["update"]},
     ]});
     let binding = json!({
@@ -247,6 +249,20 @@ async fn owner_references(cluster: &Cluster) {
     check(&ann.merge(&uri, &adopted).await, 403, "on a resource you can't delete");
     cluster.user("system:kube-controller-manager", &[]).merge(&uri, &adopted).await.ok();
     ann.merge(&uri, &config_map("a")).await.ok();
+}
+
+/// Ann may patch pods, and not run commands in them.
+async fn backup_hooks(cluster: &Cluster) {
+    let (admin, ann) = (cluster.admin(), cluster.user("ann", &[]));
+    let uri = uri(&admin.create(PODS, &pod(&json!({}))).await.ok());
+    let mut hook = json!({"metadata": {"annotations": {"kontiki.dev/before-backup": "[\"id\"]"}}});
+    for path in [uri.clone(), format!("{uri}/status")] {
+        check(&ann.merge(&path, &hook).await, 403, "needs the right to create pods/exec");
+    }
+    admin.merge(&uri, &hook).await.ok();
+    ann.merge(&uri, &json!({"metadata": {"annotations": {"a": "b"}}})).await.ok();
+    hook["target"] = json!({"name": "n1"});
+    check(&admin.create(&format!("{uri}/binding"), &hook).await, 403, "a binding cannot set");
 }
 
 async fn webhook_credentials(admin: &Caller, mock: &Mock) {

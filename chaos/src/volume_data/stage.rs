@@ -32,6 +32,8 @@ deletionPolicy: Delete
 pub enum Disks {
     /// Each on its own ext4, which can fill up and lose power.
     Own,
+    /// Each on its own XFS.
+    Reflinks,
     /// On the machine's disk, so that no further loop device distorts measurements.
     Shared,
 }
@@ -44,16 +46,30 @@ pub struct Stage {
 
 impl Stage {
     pub fn start(binary: &Path, servers: usize, disks: Disks) -> Result<Stage> {
+        Stage::start_with(binary, servers, disks, Bucket::flags)
+    }
+
+    /// With other flags for the destination of backups.
+    pub fn start_with(
+        binary: &Path,
+        servers: usize,
+        disks: Disks,
+        flags: fn(&Bucket) -> String,
+    ) -> Result<Stage> {
         let cluster = Cluster::builder().binary(binary).servers(servers).workers(2).build()?;
         let bucket = Bucket::start(cluster.lab().lan())?;
         let flags =
-            format!("{} --backup-passphrase-file={}", bucket.flags(), bucket.path("passphrase"));
+            format!("{} --backup-passphrase-file={}", flags(&bucket), bucket.path("passphrase"));
         for server in cluster.servers() {
             cluster.add_flags(server, &Vec::from_iter(flags.split(' ')));
         }
         let stage = Stage { cluster, bucket, binary: binary.to_owned() };
-        if disks == Disks::Own {
-            stage.cluster.workers().iter().try_for_each(|worker| stage.add_disk(worker))?;
+        for worker in stage.cluster.workers() {
+            match disks {
+                Disks::Own => stage.add_disk(worker)?,
+                Disks::Reflinks => stage.disk(worker)?.create_xfs(DISK_BYTES)?,
+                Disks::Shared => {}
+            }
         }
         stage.cluster.form()?;
         busybox::import(&stage.cluster, &["w1", "w2"])?;

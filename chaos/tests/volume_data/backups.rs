@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::volume_data::{Database, Stage, text};
+use kontiki_chaos::volume_data::{Bucket, Database, Disks, Stage, text};
 use kontiki_json::json;
-use kontiki_lab::busybox;
+use kontiki_lab::{busybox, cluster::product};
 
 use super::{only_image_remains, with_database};
 
@@ -80,6 +80,31 @@ fn check_finds_damage_and_the_next_backup_is_whole() -> Result<()> {
         fs::write(pack, bytes)?;
         stage.refuses("backup check --read-data", "data-db-0")?;
         opens_as_copy(database, &take(database)?)
+    })
+}
+
+#[test]
+fn a_folder_keeps_the_last_backups_and_one_claim_goes_back_in_time() -> Result<()> {
+    let flags =
+        |bucket: &Bucket| format!("--backup-dir={} --backup-retention=2", bucket.path("objects"));
+    Stage::start_with(&product()?, 3, Disks::Own, flags)?.run(|stage| {
+        let database = &Database::create(stage, "shop", 1)?;
+        let [expired, kept, last] = [take(database)?, take(database)?, take(database)?];
+        let snapshots = fs::read_dir(repository(database)? + "/snapshots")?.count();
+        ensure!(snapshots == 2, "the repository has {snapshots} snapshots");
+        restic_reads(database)?;
+        stage.refuses(&format!("restore {} -n shop", expired.time), "there is no backup")?;
+
+        let line = format!("restore {} -n shop --only pvc/data-db-0 --overwrite", kept.time);
+        stage.refuses(&line, "the pod db-0 uses it")?;
+        database.kontiki("delete statefulset db")?;
+        stage.until("the pod is gone", || database.get("pod db-0").is_err())?;
+        stage.kontiki(&line)?;
+        stage.refuses("get statefulset db -n shop", "not found")?;
+        database.kontiki("restore latest --only statefulset/db")?;
+        database.verify(kept.rows)?;
+        ensure!(database.acknowledged() < last.rows, "the claim has kept its newer data");
+        only_image_remains(database)
     })
 }
 

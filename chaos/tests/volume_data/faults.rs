@@ -93,6 +93,30 @@ fn faults_during_moves_lose_no_row() -> Result<()> {
     })
 }
 
+#[test]
+fn a_move_is_cancelled_after_its_pod_was_stopped() -> Result<()> {
+    with_database(1, 1, |database| {
+        let (source, target) = (database.node()?, database.other_node()?);
+        let (line, evicted) = (prepare_move(database)?, pod_uid(database)?);
+        database.under_writes(|| {
+            start_until(database.stage, &line, || is_in_phase(database, target, "Switching"))?;
+            database.kontiki("volume move data-db-0 --cancel")?;
+            await_replacement(database, &evicted)
+        })?;
+        moves::has_arrived(database, &source)
+    })
+}
+
+fn pod_uid(database: &Database<'_>) -> Result<String> {
+    text(&database.get("pod db-0")?["metadata"]["uid"])
+}
+
+fn await_replacement(database: &Database<'_>, evicted: &str) -> Result<()> {
+    database
+        .stage
+        .until("the pod is replaced", || pod_uid(database).is_ok_and(|uid| uid != evicted))
+}
+
 /// Returns the command of a move whose pod is slow to stop, so that `Switching` can be seen.
 fn prepare_move(database: &Database<'_>) -> Result<String> {
     database.shell("touch /tmp/linger")?;
@@ -115,12 +139,11 @@ fn interrupt_move(database: &Database<'_>, phase: &str, fault: Fault<'_>) -> Res
 
 fn pod_returns_from_dead_target(database: &Database<'_>) -> Result<()> {
     let (stage, line, target) = (database.stage, prepare_move(database)?, database.other_node()?);
-    let uid = || text(&database.get("pod db-0")?["metadata"]["uid"]);
-    let evicted = uid()?;
+    let evicted = pod_uid(database)?;
     database.under_writes(|| {
         start_until(stage, &line, || is_in_phase(database, target, "Switching"))?;
         power_off(stage, target)?;
-        stage.until("the pod is replaced", || uid().is_ok_and(|uid| uid != evicted))
+        await_replacement(database, &evicted)
     })?;
     database.verify(database.acknowledged())?;
     power_on(stage, target)?;

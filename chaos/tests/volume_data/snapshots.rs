@@ -3,12 +3,12 @@
 use std::{path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::volume_data::{Database, Stage};
+use kontiki_chaos::volume_data::{Database, Disks, Stage};
 use kontiki_json::json;
-use kontiki_lab::Signal;
+use kontiki_lab::{Signal, cluster::product};
 use kontiki_testkit::{Wait, eventually_blocking};
 
-use super::{only_image_remains, with_database};
+use super::{backups, only_image_remains, with_database};
 
 #[test]
 fn large_database_is_copied_despite_a_killed_agent_and_a_full_disk() -> Result<()> {
@@ -21,6 +21,21 @@ fn large_database_is_copied_despite_a_killed_agent_and_a_full_disk() -> Result<(
         snapshot_opens_after(database, || kill_agent_while_frozen(database))?;
         full_disk_delays_snapshot(database)?;
         database.verify(database.acknowledged())
+    })
+}
+
+#[test]
+fn snapshots_share_blocks_where_the_node_has_reflinks() -> Result<()> {
+    Stage::start(&product()?, 1, Disks::Reflinks)?.run(|stage| {
+        let database = Database::create(stage, "shop", 32)?;
+        stage.define_snapshots()?;
+        snapshot_opens_after(&database, || {
+            database.await_snapshot("one")?;
+            let disk = stage.disk(&database.node()?)?;
+            let script = "filefrag -v $0/snapshots/* | grep shared";
+            disk.host.run(&["sh", "-c", script, disk.mount_point]).map(drop)
+        })?;
+        backups::opens_as_copy(&database, &backups::take(&database)?)
     })
 }
 

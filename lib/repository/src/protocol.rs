@@ -27,6 +27,7 @@ pub(crate) enum Job {
     },
     Prune {
         key: Key,
+        grace_hours: i64,
     },
     /// Its result describes the damage, if there is any.
     Check {

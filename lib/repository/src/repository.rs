@@ -19,6 +19,10 @@ use crate::{
     session::{Access, Session},
 };
 
+/// How long new packs are left alone, and marked ones are kept. Repositories have no locks, and a
+/// restore or another leader may be at work.
+const GRACE_HOURS: i64 = 2;
+
 /// Deriving a key from the passphrase takes 128 MiB.
 static DERIVATIONS: Semaphore = Semaphore::const_new(1);
 
@@ -98,7 +102,8 @@ impl Repository {
 
     /// Marks the data that no snapshot needs, and deletes what was marked long enough ago.
     pub async fn prune(&self) -> Result<()> {
-        let pruned = run(Job::Prune { key: self.key() }, &*self.objects, &self.path, &|_| {}).await;
+        let job = Job::Prune { key: self.key(), grace_hours: GRACE_HOURS };
+        let pruned = run(job, &*self.objects, &self.path, &|_| {}).await;
         pruned.map(drop).with_context(|| format!("cannot prune the repository {}", self.path))
     }
 

@@ -22,6 +22,7 @@ pub const BEFORE_BACKUP: &str = "kontiki.dev/before-backup";
 pub const AFTER_BACKUP: &str = "kontiki.dev/after-backup";
 /// Of a pod: the container of those commands, if it is not the first.
 pub const HOOK_CONTAINER: &str = "kontiki.dev/backup-container";
+pub const HOOKS: [&str; 3] = [BEFORE_BACKUP, AFTER_BACKUP, HOOK_CONTAINER];
 
 /// Whether pods have to wait for the PersistentVolume with these annotations.
 pub fn is_held(annotations: Option<&BTreeMap<String, String>>) -> bool {

@@ -55,6 +55,9 @@ struct Options {
     /// Replace existing objects, and the data of claims that no pod uses
     #[arg(long)]
     overwrite: bool,
+    /// Give an empty volume to a claim whose data is not in the backup
+    #[arg(long)]
+    allow_empty: bool,
 }
 
 pub async fn run(arguments: Arguments) -> Result<ExitCode> {

@@ -33,6 +33,14 @@ impl Disk<'_> {
         self.mount()
     }
 
+    /// The same with XFS, which has reflinks. It cannot be mounted again.
+    pub fn create_xfs(&self, size: u64) -> Result<()> {
+        let image = self.image();
+        File::create(&image)?.set_len(size)?;
+        self.host.run(&["mkfs.xfs", "-q", "-m", "reflink=1", &image])?;
+        self.host.run(&["mount", "-o", "loop,X-mount.mkdir", &image, self.mount_point]).map(drop)
+    }
+
     pub fn mount(&self) -> Result<()> {
         // Otherwise `mount` would reuse the file system that was shut down.
         eventually_blocking("the kernel releases a disk", Duration::from_secs(120), || {

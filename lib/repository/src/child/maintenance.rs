@@ -12,12 +12,9 @@ use super::backend::{Backend, describe};
 use crate::protocol::{Job, Request};
 
 /// The chunks of a full volume. The index in memory grows with their number.
-const CHUNKS: u64 = 65_536;
+const CHUNKS: u64 = 131_072;
 /// Several packs are in memory at a time.
 const PACK_BYTES: u64 = 8 << 20;
-/// How long new packs are left alone, and marked ones are kept. Repositories have no locks, and a
-/// restore or another leader may be at work.
-const GRACE_HOURS: i64 = 2;
 
 pub(super) fn run(backend: &Backend, job: Job) -> Result<()> {
     let result = match job {
@@ -33,8 +30,8 @@ pub(super) fn run(backend: &Backend, job: Job) -> Result<()> {
                 opened => Some(serde_json::to_string(&opened?.key())?),
             }
         }
-        Job::Prune { key } => {
-            let (repository, grace) = (backend.open(&key)?, Span::new().hours(GRACE_HOURS));
+        Job::Prune { key, grace_hours } => {
+            let (repository, grace) = (backend.open(&key)?, Span::new().hours(grace_hours));
             let options = PruneOptions::default().keep_pack(grace).keep_delete(grace);
             repository.prune(&options, repository.prune_plan(&options)?)?;
             None
@@ -59,7 +56,7 @@ fn config(capacity: u64) -> ConfigOptions {
 }
 
 fn chunk_bytes(capacity: u64) -> u64 {
-    (capacity / CHUNKS).next_power_of_two().clamp(32 << 10, PACK_BYTES)
+    (capacity / CHUNKS).next_power_of_two().clamp(16 << 10, PACK_BYTES)
 }
 
 fn check(backend: &Backend, key: &Key, read_data: bool) -> Result<()> {
@@ -81,7 +78,7 @@ mod tests {
     #[test]
     fn chunks_grow_with_the_volume() {
         for (gibibytes, kibibytes) in
-            [(0, 32), (2, 32), (3, 64), (100, 2048), (512, 8192), (9000, 8192)]
+            [(0, 16), (2, 16), (3, 32), (100, 1024), (1024, 8192), (9000, 8192)]
         {
             assert_eq!(chunk_bytes(gibibytes << 30), kibibytes << 10, "{gibibytes} GiB");
         }

@@ -164,6 +164,31 @@ async fn backups_are_incremental_and_restored_exactly_and_damage_is_found() {
 }
 
 #[tokio::test]
+async fn pruning_frees_expired_data_and_keeps_what_later_backups_share() {
+    let (memory, directory) = (Arc::new(Memory::default()), tempfile::tempdir().unwrap());
+    let [image, copy] = ["image", "copy"].map(|name| directory.path().join(name));
+    let repository = Repository::create(memory.clone(), "r", "right", SIZE as u64).await.unwrap();
+    let leftover = format!("r/data/aa/{}", "a".repeat(64));
+    memory.put(&leftover, "of an interrupted backup".into()).await.unwrap();
+    let (mut contents, mut expired) = (vec![0; SIZE / 4], None);
+    for changed in [8, 7, 6, 5, 4, 3, 0, 0, 0, 0] {
+        rand::rng().fill_bytes(&mut contents[..SIZE / 32 * changed]);
+        fs::write(&image, &contents).unwrap();
+        let backup = back_up(&repository, &image).await.unwrap();
+        if let Some(id) = expired.replace(backup.snapshot.clone().unwrap()) {
+            memory.remove(&format!("r/snapshots/{id}")).await.unwrap();
+        }
+        let job = Job::Prune { key: repository.key(), grace_hours: 0 };
+        run(job, &*memory, "r", &|_| {}).await.unwrap();
+        assert!(restore(&repository, &backup, &copy).await.unwrap() == contents);
+    }
+    repository.check(true, &|_| {}).await.unwrap();
+    let stored: u64 = memory.list("r/").await.unwrap().iter().map(|(_, size)| size).sum();
+    assert!(stored < SIZE as u64 / 3, "{stored} bytes remain");
+    assert!(!memory.files.lock().contains_key(&leftover));
+}
+
+#[tokio::test]
 async fn a_node_can_only_read_and_add() {
     let memory = Arc::new(Memory::default());
     let repository =

@@ -15,7 +15,7 @@ use kontiki_command::{
     session::Accept,
 };
 use kontiki_json::Value;
-use kontiki_transfer::state::{SOURCE, Saved, Source};
+use kontiki_transfer::state::{OPT_OUT, SOURCE, Saved, Source};
 use kontiki_volumes::objects::{annotation, new_volume};
 
 use super::{
@@ -110,7 +110,16 @@ impl<'a> Claims<'a> {
                 self.writer.write(&volume).await?;
                 format!("with the present data of its volume {}", meta::name(&volume))
             }
-            Err(why) => format!("empty: the backup has no data for it, and {why}"),
+            Err(why) => {
+                let why = format!("the backup has no data for it, and {why}");
+                let is_expected = self.contents.volume_of(saved).is_none()
+                    || meta::annotation(saved, OPT_OUT) == Some("false");
+                ensure!(
+                    is_expected || self.writer.options.allow_empty,
+                    "{why}; name another backup, or give --allow-empty"
+                );
+                format!("empty: {why}")
+            }
         };
         self.writer.write(&claim).await?;
         Ok(format!("{} {outcome}", self.writer.done("created")))

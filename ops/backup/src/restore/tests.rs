@@ -94,6 +94,21 @@ async fn an_interrupted_restore_starts_no_workload_and_is_completed_by_the_next(
 }
 
 #[tokio::test]
+async fn a_claim_loses_its_data_only_on_request() {
+    for (annotation, allow_empty, restored) in
+        [("true", false, 0), ("true", true, 1), ("false", false, 1)]
+    {
+        let ((api, session), mut contents) = (cluster(), backup());
+        contents.claims[0].saved = None;
+        meta::set_annotation(&mut contents.objects[3], "kontiki.dev/backup", annotation);
+        let options = Options { allow_empty, ..Options::default() };
+        assert_eq!(restore(&session, &contents, &options).await.is_ok(), restored == 1);
+        assert_eq!(api.list("persistentvolumeclaims").len(), restored);
+        assert_eq!(api.list("replicationcontrollers").len(), restored);
+    }
+}
+
+#[tokio::test]
 async fn objects_are_replaced_only_on_request_and_claims_only_if_unused() {
     let ((api, session), mut contents) = (cluster(), backup());
     restore(&session, &contents, &Options::default()).await.unwrap();
