@@ -99,12 +99,61 @@ fn a_folder_keeps_the_last_backups_and_one_claim_goes_back_in_time() -> Result<(
         stage.refuses(&line, "the pod db-0 uses it")?;
         database.kontiki("delete statefulset db")?;
         stage.until("the pod is gone", || database.get("pod db-0").is_err())?;
+        refused_claim_keeps_its_volume(database, &line)?;
         stage.kontiki(&line)?;
         stage.refuses("get statefulset db -n shop", "not found")?;
         database.kontiki("restore latest --only statefulset/db")?;
         database.verify(kept.rows)?;
         ensure!(database.acknowledged() < last.rows, "the claim has kept its newer data");
         only_image_remains(database)
+    })
+}
+
+fn refused_claim_keeps_its_volume(database: &Database<'_>, overwrite: &str) -> Result<()> {
+    let (stage, former) = (database.stage, database.volume()?);
+    let quota = json!({
+        "apiVersion": "v1", "kind": "ResourceQuota",
+        "metadata": {"name": "none", "namespace": "shop"},
+        "spec": {"hard": {"persistentvolumeclaims": "0"}},
+    });
+    stage.cluster.apply(&quota.to_string())?;
+    stage.refuses(overwrite, &format!("{former} is retained"))?;
+    database.kontiki("delete resourcequota none")?;
+    stage.kontiki(overwrite)?;
+    let files = [stage.files("w1")?, stage.files("w2")?].concat();
+    ensure!(files.contains(&format!("{former}.img")), "{files:?}");
+    let volume = json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": former},
+        "spec": {"persistentVolumeReclaimPolicy": "Delete"},
+    });
+    stage.cluster.apply(&volume.to_string()).map(drop)
+}
+
+#[test]
+fn a_backup_never_gets_later_data() -> Result<()> {
+    let flags = |bucket: &Bucket| {
+        fs::write(bucket.path("config.yaml"), "backup-volumes: false").unwrap();
+        format!("{} --config={}", bucket.flags(), bucket.path("config.yaml"))
+    };
+    Stage::start_with(&product()?, 1, Disks::Own, flags)?.run(|stage| {
+        let database = &Database::create(stage, "shop", 1)?;
+        let plan = |time: &str| format!("restore {time} -n shop --to copy --dry-run");
+        let without = take(database)?;
+        stage.cluster.lab().power_off("s1")?;
+        stage.cluster.lab().power_on("s1")?;
+        stage.cluster.add_flags("s1", &["--backup-volumes=true"]);
+        stage.cluster.start_again("s1")?;
+        let saved = || text(&database.annotation("last-backup")?["snapshot"]);
+        let first = stage.until("the volume is saved", saved)?;
+        stage.refuses(&plan(&without.time), "the backup has no data")?;
+
+        fs::write(stage.bucket.path("passphrase"), "another passphrase of some length")?;
+        // Orders wait for what an earlier one has caused.
+        for _ in 0..3 {
+            stage.refuses("backup check", "another passphrase")?;
+        }
+        ensure!(saved()? == first, "a check has replaced a backup");
+        Ok(())
     })
 }
 

@@ -80,6 +80,9 @@ pub async fn run(arguments: Arguments) -> Result<ExitCode> {
 
 /// Writes the objects. Returns the PersistentVolumes that still wait for their data.
 async fn restore(session: &Session, contents: &Contents, options: &Options) -> Result<Vec<String>> {
+    if options.node.is_some() {
+        volumes::Storage::read(session).await?.choose(options.node.as_deref(), "", &[])?;
+    }
     let mut catalogue = session.catalogue().await?;
     let versions = contents.objects.iter().filter_map(|object| object["apiVersion"].as_str());
     for version in versions.collect::<BTreeSet<_>>() {

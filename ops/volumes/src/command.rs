@@ -39,7 +39,9 @@ impl Move {
     pub async fn run(self) -> Result<()> {
         let session = self.connection.open()?;
         let client = &session.client;
-        let claim = client.get::<PersistentVolumeClaim>(&session.namespace, &self.claim).await?;
+        let name =
+            self.claim.trim_start_matches("pvc/").trim_start_matches("persistentvolumeclaim/");
+        let claim = client.get::<PersistentVolumeClaim>(&session.namespace, name).await?;
         let key = ObjectKey::from_object(&claim);
         let mut owners = claim.metadata.owner_references.iter().flatten();
         ensure!(

@@ -125,7 +125,12 @@ pub async fn follow(
             Ok(found) if is_done(&found) => return Ok(()),
             Ok(found) => objects::stored::<Activity>(&found, PROGRESS).map(|activity| {
                 let claim = objects::claim_of(&found).map(|claim| claim.to_string());
-                format!("{}: {}", claim.as_deref().unwrap_or(volume), line(&activity))
+                let next = if activity.error.is_some() {
+                    " (still waiting; the leader goes on)"
+                } else {
+                    ""
+                };
+                format!("{}: {}{next}", claim.as_deref().unwrap_or(volume), line(&activity))
             }),
             Err(error) if error.is_transient() => Some(format!("retrying: {error}")),
             Err(error) => return Err(error.into()),

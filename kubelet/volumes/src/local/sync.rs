@@ -409,7 +409,8 @@ async fn claim_of(
     volume: &PersistentVolume,
 ) -> Result<Option<PersistentVolumeClaim>, Error> {
     let bound = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-    let Some(bound) = bound else { return Ok(None) };
+    // Without a uid the volume is only reserved, and the node may not read that claim.
+    let Some(bound) = bound.filter(|bound| bound.uid.is_some()) else { return Ok(None) };
     let namespace = bound.namespace.as_deref().unwrap_or_default();
     let name = bound.name.as_deref().unwrap_or_default();
     let found = manager.node.client.find::<PersistentVolumeClaim>(namespace, name).await;

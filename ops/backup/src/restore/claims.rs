@@ -9,12 +9,12 @@ use kontiki_api::{
     local_volumes::{NODE_LABEL, volume_name},
     meta,
 };
-use kontiki_client::{DeleteOptions, ListOptions, ObjectKey};
+use kontiki_client::{DeleteOptions, ListOptions, ObjectKey, Patch};
 use kontiki_command::{
     object::{items, text},
     session::Accept,
 };
-use kontiki_json::Value;
+use kontiki_json::{Value, json};
 use kontiki_transfer::state::{OPT_OUT, SOURCE, Saved, Source};
 use kontiki_volumes::objects::{annotation, new_volume};
 
@@ -70,16 +70,40 @@ impl<'a> Claims<'a> {
             self.delete(&unbound).await?;
         }
         let volume = self.reserve(&storage, saved, node, data).await?;
+        claim["spec"]["volumeName"] = volume.as_str().into();
         if let Some(live) = &live {
             // The present data stays until the backup has proved readable.
             volumes::wait_for_data(writer.session, &volume).await?;
             self.check_unused(live).await?;
-            self.delete(live).await?;
+            self.replace(live, &claim).await?;
+        } else {
+            writer.write(&claim).await?;
         }
-        claim["spec"]["volumeName"] = volume.as_str().into();
-        writer.write(&claim).await?;
         self.filling.push(volume);
         Ok(outcome)
+    }
+
+    /// A quota can refuse the new claim when the former is gone, so its volume is retained until then.
+    async fn replace(&self, live: &Value, claim: &Value) -> Result<()> {
+        let (session, name) = (self.writer.session, text(&live["spec"]["volumeName"]));
+        let path = format!("/api/v1/persistentvolumes/{name}");
+        let is_reclaimed = session.find(&path).await?.is_some_and(|volume| {
+            volume["spec"]["claimRef"]["uid"] == meta::uid(live)
+                && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
+        });
+        let set_policy = async |policy: &str| {
+            if is_reclaimed {
+                let patch =
+                    Patch::Merge(json!({"spec": {"persistentVolumeReclaimPolicy": policy}}));
+                session.client.patch::<PersistentVolume>(&ObjectKey::new("", name), patch).await?;
+            }
+            anyhow::Ok(())
+        };
+        set_policy("Retain").await?;
+        let kept = || format!("the former claim is deleted, and its volume {name} is retained");
+        self.delete(live).await?;
+        self.writer.create_when_counted(claim).await.with_context(kept)?;
+        set_policy("Delete").await
     }
 
     async fn keep(&mut self, live: &Value) -> Result<String> {
@@ -95,6 +119,17 @@ impl<'a> Claims<'a> {
 
     async fn restore_without_data(&self, saved: &Value, mut claim: Value) -> Result<String> {
         let Writer { session, .. } = self.writer;
+        // A clone that had no volume yet is made from its restored original.
+        let source = &saved["spec"]["dataSource"];
+        if saved["spec"]["volumeName"].is_null() && source["kind"] == plan::CLAIM {
+            claim["spec"]["dataSource"] = source.clone();
+            self.writer.write(&claim).await?;
+            return Ok(format!(
+                "{} as a clone of {}",
+                self.writer.done("created"),
+                text(&source["name"])
+            ));
+        }
         let volumes = session.get("/api/v1/persistentvolumes", Accept::Json).await?;
         let claims = session.get("/api/v1/persistentvolumeclaims", Accept::Json).await?;
         let volume = self.contents.volume_of(saved).ok_or("it had no volume").and_then(|former| {

@@ -62,7 +62,12 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
         Recovery { session, arguments, storage, entries, is_gone, filling: Vec::new(), failed: 0 };
     let lost = Box::pin(recovery.lost_volumes()).await?;
     if lost.is_empty() {
-        Output.line(&format!("No claim has lost its volume on {}.", recovery.arguments.node))?;
+        let node = &recovery.arguments.node;
+        ensure!(
+            recovery.storage.node(node).is_some(),
+            "there is no node {node:?}, and no claim has its volume there; see `kontiki volume list`"
+        );
+        Output.line(&format!("No claim has lost its volume on {node}."))?;
     }
     for (namespace, volumes) in lost {
         if let Err(error) = Box::pin(recovery.recover_together(&namespace, volumes)).await {

@@ -109,6 +109,19 @@ async fn a_claim_loses_its_data_only_on_request() {
 }
 
 #[tokio::test]
+async fn an_unknown_node_changes_nothing_and_a_pending_clone_stays_one() {
+    let ((api, session), mut contents) = (cluster(), backup());
+    let source = json!({"kind": plan::CLAIM, "name": "data"});
+    contents.objects.push(object(plan::CLAIM, "clone", &json!({"spec": {"dataSource": source}})));
+    let options = Options { node: Some("n9".into()), ..Options::default() };
+    restore(&session, &contents, &options).await.unwrap_err();
+    assert!(api.list("namespaces").is_empty());
+    restore(&session, &contents, &Options::default()).await.unwrap();
+    let clone = api.get("/api/v1/namespaces/shop/persistentvolumeclaims/clone").unwrap();
+    assert_eq!(clone["spec"]["dataSource"], source);
+}
+
+#[tokio::test]
 async fn objects_are_replaced_only_on_request_and_claims_only_if_unused() {
     let ((api, session), mut contents) = (cluster(), backup());
     restore(&session, &contents, &Options::default()).await.unwrap();

@@ -20,6 +20,7 @@ use super::{Options, plan};
 /// Of an object that was created before its owners, so that a later run may still connect it.
 const LACKS_OWNERS: &str = "kontiki.dev/restored-without-owners";
 const RETRIES_MAX: u32 = 6;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 pub(super) struct Writer<'a> {
     pub(super) session: &'a Session,
@@ -53,7 +54,7 @@ impl<'a> Writer<'a> {
 
     /// Returns what was done. Controllers write the same objects, so conflicts are expected.
     pub(super) async fn restore(&self, saved: &Value) -> Result<String> {
-        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+        let mut backoff = BACKOFF;
         let may_pass = |error: &Error| {
             error.is_conflict() || error.is_already_exists() || error.is_transient()
         };
@@ -73,7 +74,14 @@ impl<'a> Writer<'a> {
         };
         ensure!(!meta::is_deleting(&live), "it is being deleted; wait until it is gone");
         let replacement = plan::replacement(&new, &live);
-        let changes = diff::changes(&live, &replacement);
+        let changes =
+            match plan::without_node_ports(&live).zip(plan::without_node_ports(&replacement)) {
+                // The original has the node ports of a copy's backup.
+                Some((live, new)) if self.namespace != self.session.namespace => {
+                    diff::changes(&live, &new)
+                }
+                _ => diff::changes(&live, &replacement),
+            };
         // A controller creates this account as soon as the namespace exists.
         let is_placeholder = self.is_namespace_new && plan::kind(saved) == "ServiceAccount";
         let mut outcome = if changes.is_empty() {
@@ -107,6 +115,20 @@ impl<'a> Writer<'a> {
     /// Updates an object that has a resourceVersion, and creates any other.
     pub(super) async fn write(&self, object: &Value) -> Result<()> {
         self.send(object, self.options.dry_run).await
+    }
+
+    /// Creates an object in the place of a deleted one, which a quota counts for a moment longer.
+    pub(super) async fn create_when_counted(&self, object: &Value) -> Result<()> {
+        let mut backoff = BACKOFF;
+        for _ in 0..RETRIES_MAX {
+            match self.write(object).await {
+                Err(error) if error.downcast_ref().is_some_and(Error::is_forbidden) => {
+                    backoff.wait().await
+                }
+                outcome => return outcome,
+            }
+        }
+        self.write(object).await
     }
 
     /// Fails if the object could not be created, for another reason than its name.

@@ -11,6 +11,7 @@ mod worker;
 use std::{future::pending, sync::Arc, time::Duration};
 
 use anyhow::Result;
+use jiff::Timestamp;
 use kontiki_apiserver::server_state::ServerState;
 use kontiki_base::backoff::Backoff;
 use kontiki_client::EventRecorder;
@@ -59,6 +60,7 @@ impl Volumes {
             hooks: Hooks::new(store, state, cx.client.clone(), events.clone()),
             contents: self.contents.clone(),
             destination: self.destination.clone(),
+            began: Timestamp::now(),
             events,
             cx,
         };
@@ -97,6 +99,12 @@ impl Volumes {
         if let Some(name) = newest
             && (newest != last.backup || last.retry.is_some_and(|at| at <= Instant::now()))
         {
+            // Data of today must not become a part of a backup from before volumes were turned on.
+            let is_inherited =
+                last.backup.is_none() && name.time.as_second() < worker.began.as_second();
+            if self.is_enabled && is_inherited && pass::lacks_volumes(worker, name).await {
+                return Box::pin(self.execute(worker, Job::Backup, last)).await.map(drop);
+            }
             self.attempt(worker, name, last).await;
             return Ok(());
         }
@@ -118,12 +126,7 @@ impl Volumes {
             let name = Box::pin(self.scheduler.take_now()).await?;
             return Ok(self.attempt(worker, name, last).await);
         }
-        let result = Box::pin(check::all(worker, &self.store, job == Job::CheckData)).await?;
-        if !result.failures.is_empty() {
-            // Claims with a damaged repository get a new one at once.
-            (last.backup, last.retry) = (None, None);
-        }
-        Ok(result)
+        Box::pin(check::all(worker, &self.store, job == Job::CheckData)).await
     }
 
     async fn attempt(&self, worker: &Worker, name: Name, last: &mut Attempt) -> RunResult {

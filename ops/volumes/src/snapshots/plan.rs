@@ -102,6 +102,15 @@ impl Cache {
     fn is_ours(&self, snapshot: &Snapshot) -> bool {
         self.class(snapshot).is_some_and(|class| class.driver == PROVISIONER)
             || self.claim(snapshot).is_some_and(|claim| self.claims.bound_volume(&claim).is_some())
+            || self.has_no_other_driver(snapshot)
+    }
+
+    /// Whether neither a class nor a volume names a driver, and all classes are ours.
+    fn has_no_other_driver(&self, snapshot: &Snapshot) -> bool {
+        snapshot.claim().is_some()
+            && snapshot.class().is_none()
+            && self.claim(snapshot).is_none_or(|claim| named_volume(&claim).is_none())
+            && self.classes.list().iter().all(|class| class.driver == PROVISIONER)
     }
 
     fn class(&self, snapshot: &Snapshot) -> Option<Arc<Class>> {
@@ -118,6 +127,11 @@ impl Cache {
         else {
             bail!("the VolumeSnapshotContent {} does not exist", snapshot.content());
         };
+        let claim =
+            self.claim(snapshot).with_context(|| format!("the claim {name} does not exist"))?;
+        let volume = self.claims.bound_volume(&claim);
+        let volume =
+            volume.with_context(|| format!("the claim {name} is not bound to a local volume"))?;
         let Some(class_name) = snapshot.class() else { return self.set_default_class(snapshot) };
         let class = self.class(snapshot).filter(|class| class.driver == PROVISIONER).with_context(
             || {
@@ -129,11 +143,6 @@ impl Cache {
         if let Some(key) = class.parameters.as_object().and_then(|all| all.keys().next()) {
             bail!("the parameter {key} is not supported. Remove it from the class {class_name}");
         }
-        let claim =
-            self.claim(snapshot).with_context(|| format!("the claim {name} does not exist"))?;
-        let volume = self.claims.bound_volume(&claim);
-        let volume =
-            volume.with_context(|| format!("the claim {name} is not bound to a local volume"))?;
         if let Some(write) = Write::add_finalizers(&*claim, &[CLAIM_FINALIZER]) {
             ensure!(!claim.is_deleting(), "the claim {name} is being deleted");
             return Ok(write);

@@ -154,7 +154,8 @@ async fn waiting_snapshot_keeps_its_claim_and_follows_the_volume() {
 async fn invalid_snapshots_are_refused() {
     type Set = fn(&Fake, &str, &Value);
     let time = "2026-01-01T00:00:00Z";
-    let cases: [(Set, &str, Value, &str); 6] = [
+    let cases: [(Set, &str, Value, &str); 7] = [
+        (Fake::set::<Claim>, "data", json!({"spec": {"volumeName": null}}), "is not bound"),
         (Fake::set::<Class>, "c", json!({"driver": "csi"}), "has 0 default"),
         (Fake::set::<Class>, "c", json!({"parameters": {"fast": "1"}}), "parameter fast"),
         (Fake::set::<Snapshot>, "s", json!({"spec": {"volumeSnapshotClassName": "x"}}), "Class x"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result};
 use jiff::Timestamp;
 use kontiki_raft::Store;
 use kontiki_repository::Damaged;
@@ -62,9 +62,9 @@ async fn check(worker: &Worker, entry: &mut Entry, read_data: bool) -> Option<St
             return None;
         }
         Ok(Some(damage)) => {
-            let message = plan::message(&damage.context(format!("{path} has failed its check")));
-            (entry.checked, entry.error) = (None, Some(message.clone()));
-            message
+            // The entry keeps its snapshot, which may be intact, and the only one of its time.
+            entry.checked = None;
+            format!("{}; `kontiki backup now` begins a new repository", plan::message(&damage))
         }
         Err(error) => plan::message(&error.context(format!("cannot check {path}"))),
     };
@@ -78,9 +78,8 @@ async fn find_damage(
     read_data: bool,
     report: Report<'_>,
 ) -> Result<Option<anyhow::Error>> {
-    let Some(repository) = worker.open(path).await? else {
-        return Ok(Some(anyhow!("it is missing, or has another passphrase")));
-    };
+    let repository =
+        worker.open(path).await?.context("it is missing, or has another passphrase")?;
     match repository.check(read_data, report).await {
         Err(error) if error.is::<Damaged>() => Ok(Some(error)),
         checked => checked.map(|()| None),

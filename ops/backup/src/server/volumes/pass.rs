@@ -53,6 +53,12 @@ pub(super) async fn run(worker: &Worker, name: Name) -> Result<RunResult> {
     Ok(RunResult { backup: None, volumes: Some(saved), failures })
 }
 
+/// Whether the cluster has volumes, and no pass has begun for this backup.
+pub(super) async fn lacks_volumes(worker: &Worker, name: Name) -> bool {
+    !worker.cx.volumes.list().is_empty()
+        && matches!(catalog::read(&worker.destination, name).await, Ok(None))
+}
+
 /// Reads the catalog of a backup, or begins it. A cluster that never had a volume gets none.
 async fn open_catalog(worker: &Worker, name: Name) -> Result<Option<Catalog>> {
     let (destination, client) = (&worker.destination, &worker.cx.client);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kontiki_client::{EventRecorder, EventType, Regarding};
 use kontiki_repository::Repository;
@@ -14,6 +15,7 @@ use crate::server::{contents::Contents, destination::Destination, metrics};
 
 pub(super) struct Worker {
     pub(super) cx: Context,
+    pub(super) began: Timestamp,
     pub(super) contents: Arc<Contents>,
     pub(super) destination: Arc<Destination>,
     pub(super) events: EventRecorder,
