@@ -141,7 +141,9 @@ fn a_backup_never_gets_later_data() -> Result<()> {
         let without = take(database)?;
         stage.cluster.lab().power_off("s1")?;
         stage.cluster.lab().power_on("s1")?;
-        stage.cluster.add_flags("s1", &["--backup-volumes=true"]);
+        fs::write(stage.bucket.path("config.yaml"), "backup-volumes: true")?;
+        // The times of backups are whole seconds.
+        std::thread::sleep(std::time::Duration::from_secs(1));
         stage.cluster.start_again("s1")?;
         let saved = || text(&database.annotation("last-backup")?["snapshot"]);
         let first = stage.until("the volume is saved", saved)?;
