@@ -178,8 +178,8 @@ async fn pruning_frees_expired_data_and_keeps_what_later_backups_share() {
         if let Some(id) = expired.replace(backup.snapshot.clone().unwrap()) {
             memory.remove(&format!("r/snapshots/{id}")).await.unwrap();
         }
-        let job = Job::Prune { key: repository.key(), grace_hours: 0 };
-        run(job, &*memory, "r", &|_| {}).await.unwrap();
+        let job = super::Job::Prune { key: repository.key(), grace_hours: 0 };
+        super::run(job, &*memory, "r", &|_| {}).await.unwrap();
         assert!(restore(&repository, &backup, &copy).await.unwrap() == contents);
     }
     repository.check(true, &|_| {}).await.unwrap();
