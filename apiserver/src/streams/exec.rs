@@ -12,20 +12,19 @@ use tokio::{
 };
 
 use super::{exec_translator, spdy};
-use crate::{kubelets, server_state::ServerState};
+use crate::dial::{DialTarget, Dialer};
 
 const STATUS_BYTES_MAX: usize = 16 << 10;
 
 /// Returns why the command has failed, if it has; an error means that its end was not seen. `path` is
 /// the kubelet's, and asks for stderr only. That is discarded, because it may have secrets.
 pub async fn run(
-    state: &ServerState,
-    node: &str,
+    dialer: &Dialer,
+    target: &DialTarget,
     path: &str,
     limit: Duration,
 ) -> Result<Option<String>, Status> {
-    let target = kubelets::target(state, node)?;
-    let dialed = timeout(limit, exec_translator::dial(&state.dialer, &target, path)).await;
+    let dialed = timeout(limit, exec_translator::dial(dialer, target, path)).await;
     let kubelet = dialed.map_err(|_| Status::internal_error("the kubelet does not answer"))??;
     match timeout(limit, wait(TokioIo::new(kubelet))).await {
         Ok(ended) => ended.map_err(|error| Status::internal_error(&error.to_string())),

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
-use kontiki_apiserver::{server_state::ServerState, streams::exec};
+use kontiki_apiserver::{kubelets, server_state::ServerState, streams::exec};
 use kontiki_base::backoff::Backoff;
 use kontiki_client::{Client, EventRecorder, EventType, ListOptions, Regarding, client::escape};
 use kontiki_raft::{Delete, KeyRange, Op, Put, RangeRequest, Store, Txn};
@@ -158,7 +158,11 @@ impl Hooks {
         let words: Vec<String> = command.iter().map(|word| escape(word)).collect();
         let words = words.join("&command=");
         let path = format!("/exec/{namespace}/{pod}/{uid}/{container}?error=1&command={words}");
-        match exec::run(&self.state, node, &path, COMMAND_MAX).await {
+        let running = async {
+            let target = kubelets::target(&self.state, node)?;
+            exec::run(&self.state.dialer, &target, &path, COMMAND_MAX).await
+        };
+        match running.await {
             Ok(failure) => Ok(failure),
             Err(status) => bail!("cannot run a command in pod {pod}: {}", status.message),
         }
