@@ -1,6 +1,7 @@
 //! Admission plugins: they may change or refuse an object before it is written.
 
 mod access_checks;
+mod backup_hooks;
 mod certificates;
 mod chain;
 mod conversion_gate;
@@ -32,6 +33,7 @@ mod server_tokens;
 mod service_account;
 pub(crate) mod storage;
 mod taint_nodes_by_condition;
+mod volume_gate;
 mod webhooks;
 
 pub use chain::Chain;
