@@ -8,6 +8,7 @@
 //! One reflector feeds all caches in the order of the store, so one revision says how far they are.
 //! A read that needs everything up to a revision waits for it with [`Caches::wait_for`].
 
+pub mod contents;
 mod converted;
 mod custom;
 pub mod event;
@@ -377,7 +378,7 @@ impl ObjectReader for Caches {
     }
 
     fn pods_on_node(&self, namespace: &str, node: &str) -> Vec<Bytes> {
-        let pods = self.builtin("", "pods").cache.snapshot(self.revision());
+        let pods = self.builtin("", "pods").cache.snapshot_of_node(node, self.revision());
         let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
         let pods = pods.index.walk(&prefix, "");
         pods.filter(|pod| pod.field("spec.nodeName") == Some(node)).map(|pod| pod.json()).collect()

@@ -211,11 +211,10 @@ impl RequestContext {
         Ok(resource.clone())
     }
 
-    /// How often a watch sends bookmarks when the revision moves. Only callers in this process can
-    /// ask for it.
+    /// The revisions that the caller waits for. Only informers in this process tell them.
     pub fn prompt_bookmarks(&self) -> Option<PromptBookmarks> {
         match self.source {
-            Source::InProcess { .. } => self.parts.extensions.get().copied(),
+            Source::InProcess { .. } => self.parts.extensions.get().cloned(),
             Source::Network { .. } => None,
         }
     }

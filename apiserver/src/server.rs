@@ -267,7 +267,8 @@ impl ApiServer {
 
     /// Serves a listener until the tasks are stopped.
     pub fn serve(&self, listener: TcpListener, config: rustls::ServerConfig, tasks: &Tasks) {
-        let limits = Limits::new(CONNECTION, open_files::share(2, CONNECTIONS_MAX));
+        // Two thirds of all files, because each node has two connections.
+        let limits = Limits::new(CONNECTION, 2 * open_files::share(3, CONNECTIONS_MAX / 2));
         self.listen(None, limits, listener, config, tasks);
     }
 

@@ -11,6 +11,7 @@ pub mod encryption;
 pub mod envelope;
 mod keys;
 mod leases;
+mod pages;
 mod replicated;
 pub mod upgrade;
 

@@ -17,6 +17,7 @@ pub mod patch;
 pub mod request_body;
 pub mod response_body;
 pub mod selection;
+mod snapshot;
 pub mod stored;
 pub mod update;
 pub mod watch;

@@ -10,10 +10,12 @@
 //! tunnels of agents cost, [`scrape`] what metrics cost, and [`node`] an agent with real containers.
 //! [`addresses`] measures how long an address takes to move to another host, and [`envtest`] the
 //! test suites of operators. [`volumes`] measures snapshots, moves and backups of a database.
+//! [`cluster`] measures servers with thousands of hollow agents.
 
 pub mod addresses;
 pub mod admission;
 pub mod api;
+pub mod cluster;
 pub mod connection;
 pub mod custom;
 pub mod envtest;

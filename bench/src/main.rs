@@ -16,6 +16,7 @@ use kontiki_bench::{
         self, ApiArgs,
         servers::{self, ServerArgs},
     },
+    cluster::{self, ClusterArgs},
     custom::{self, CustomArgs},
     envtest::{self, EnvtestArgs},
     idle::{self, IdleArgs},
@@ -60,6 +61,8 @@ enum Verb {
         #[command(flatten)]
         args: ApiArgs,
     },
+    /// Servers with thousands of hollow agents and their pods, under changes; needs root
+    Cluster(ClusterArgs),
     /// What custom resources cost compared with pods, and what 1,000 definitions cost
     Custom {
         #[command(flatten)]
@@ -170,6 +173,7 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Custom { target, args } => {
             custom::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
+        Verb::Cluster(args) => cluster::run(args).await,
         Verb::Envtest(args) => envtest::run(&args).await,
         Verb::Idle(args) => idle::run(&args).await,
         Verb::Ingress(args) => ingress::run(&args).await,

@@ -108,6 +108,24 @@ pub fn running_pod_status(now: &str) -> Value {
     })
 }
 
+/// The same with all conditions and the status of its container.
+pub fn whole_pod_status(number: usize, restarts: u32) -> Value {
+    const TIME: &str = "2026-01-01T00:00:00Z";
+    let mut patch = running_pod_status(TIME);
+    if let Value::Array(conditions) = &mut patch["status"]["conditions"] {
+        conditions
+            .push(json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": TIME}));
+    }
+    patch["status"]["containerStatuses"] = json!([{
+        "name": "web", "ready": true, "restartCount": restarts,
+        "image": "registry.example/team/web:1.2.3",
+        "imageID": format!("registry.example/team/web@sha256:{:064x}", 1),
+        "containerID": format!("containerd://{number:064x}"),
+        "state": { "running": { "startedAt": TIME } },
+    }]);
+    patch
+}
+
 /// What a kubelet would report of a pod whose containers have exited with code 0.
 pub fn succeeded_pod_status(now: &str) -> Value {
     let completed = |kind: &str| {

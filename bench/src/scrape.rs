@@ -8,7 +8,6 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use http::Method;
 use kontiki_base::tasks::Tasks;
-use kontiki_json::{Value, json};
 
 use crate::{
     connection::Connection,
@@ -120,19 +119,7 @@ async fn set_status(
     number: usize,
     restarts: u32,
 ) -> Result<()> {
-    const TIME: &str = "2026-01-01T00:00:00Z";
-    let mut patch = objects::running_pod_status(TIME);
-    if let Value::Array(conditions) = &mut patch["status"]["conditions"] {
-        conditions
-            .push(json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": TIME}));
-    }
-    patch["status"]["containerStatuses"] = json!([{
-        "name": "web", "ready": true, "restartCount": restarts,
-        "image": "registry.example/team/web:1.2.3",
-        "imageID": format!("registry.example/team/web@sha256:{:064x}", 1),
-        "containerID": format!("containerd://{number:064x}"),
-        "state": { "running": { "startedAt": TIME } },
-    }]);
+    let patch = objects::whole_pod_status(number, restarts);
     let path = format!("/api/v1/namespaces/{run}/pods/web-{number}/status");
     let body = Some(("application/merge-patch+json", Bytes::from(patch.to_string())));
     connection.call(Method::PATCH, &path, body).await?.success().map(drop)

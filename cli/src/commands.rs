@@ -24,6 +24,8 @@ use kontiki_images::command as image;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
+use crate::agent::hollow;
+
 /// Kubernetes in one binary, highly available.
 #[derive(Parser, Debug)]
 #[command(name = "kontiki", version, about, max_term_width = 100, propagate_version = true)]
@@ -112,6 +114,9 @@ enum Verb {
     /// Stand in for kube-apiserver under envtest
     #[command(hide = true)]
     EnvtestKubeApiserver(Box<envtest::apiserver::Arguments>),
+    /// Run many agents without containers, for benchmarks of servers
+    #[command(hide = true)]
+    HollowAgents(Box<hollow::Arguments>),
     /// Hold the freeze of a local volume for the agent
     #[command(hide = true)]
     VolumeGuard(volume_guard::Arguments),
@@ -185,6 +190,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Envtest(arguments) => done(envtest::assets::run(&arguments)),
         Verb::EnvtestEtcd(arguments) => done(block_on(envtest::etcd::run(arguments))),
         Verb::EnvtestKubeApiserver(arguments) => done(envtest::apiserver::run(&arguments)),
+        Verb::HollowAgents(arguments) => done(block_on(hollow::run(arguments))),
         Verb::VolumeGuard(arguments) => done(block_on(volume_guard::run(arguments))),
         Verb::VolumeRepository { image } => kontiki_repository::child::main(image),
         Verb::Version(arguments) => done(block_on(version::run(arguments))),

@@ -146,6 +146,7 @@ impl Running {
             .context("cannot start the API server")?;
         kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
         confirmations::serve(&api);
+        kontiki_feed_server::start(&api, &base.api_tasks);
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
@@ -240,6 +241,7 @@ impl Running {
             name,
             heartbeats: Heartbeats::new(self.base.node_addresses[0], true),
             addresses: self.base.node_addresses.clone(),
+            size: Default::default(),
             store_dir: Some(config.common.data_dir.join("store")),
         };
         let client = self.client(&format!("system:node:{}", identity.name), &["system:nodes"]);

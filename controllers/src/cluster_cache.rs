@@ -22,6 +22,7 @@ mod observed;
 mod outages;
 mod partial_object;
 mod pod;
+mod pod_index;
 mod pod_of_job;
 mod pod_requests;
 mod resource;
@@ -34,7 +35,7 @@ mod unreadable;
 mod volume_index;
 mod volumes;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{any::Any, collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -63,6 +64,7 @@ pub use outages::{Outage, Outages};
 pub use partial_object::PartialObject;
 pub(crate) use pod::declines_early_eviction;
 pub use pod::{CachedPod, EphemeralVolume, NamedPort, PodClaim};
+pub use pod_index::PodIndex;
 pub(crate) use pod_of_job::{
     COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING_FINALIZER,
 };
@@ -127,7 +129,9 @@ impl ClusterCache {
         let old_cron_job = self.cron_jobs.get(&key).filter(|_| T::CACHED_KIND == Kind::CronJob);
         let old_cron_job = old_cron_job.cloned();
         self.index_volumes(T::CACHED_KIND, &key, volume_index::Change::Remove, now.instant);
+        let new = object.clone();
         let old = T::table_mut(self).insert(key.clone(), object);
+        self.index_pod(old.as_ref(), Some(&new));
         self.index_volumes(T::CACHED_KIND, &key, volume_index::Change::Add, now.instant);
         if let Some(scaler) = self.horizontal_pod_autoscalers.get(&key)
             && T::CACHED_KIND == Kind::HorizontalPodAutoscaler
@@ -141,11 +145,21 @@ impl ClusterCache {
         old
     }
 
+    fn index_pod<T: Cached>(&mut self, old: Option<&Arc<T>>, new: Option<&Arc<T>>) {
+        if let Some(old) = old.and_then(|old| <dyn Any>::downcast_ref(old)) {
+            self.pod_index.remove(old);
+        }
+        if let Some(new) = new.and_then(|new| <dyn Any>::downcast_ref(new)) {
+            self.pod_index.add(new);
+        }
+    }
+
     /// Removes an object and returns it.
     pub fn remove<T: Cached>(&mut self, key: &Key, now: Moment) -> Option<Arc<T>> {
         self.graph.remove(T::CACHED_KIND, key);
         self.index_volumes(T::CACHED_KIND, key, volume_index::Change::Remove, now.instant);
         let old = T::table_mut(self).remove(key);
+        self.index_pod(old.as_ref(), None);
         match T::CACHED_KIND {
             Kind::Node => {
                 self.health.node_removed(&key.name, now.instant);

@@ -86,8 +86,7 @@ fn daemon_sets_of(cache: &ClusterCache, pod: &CachedPod) -> Vec<Key> {
     }
     let selects = |one: &&std::sync::Arc<DaemonSet>| {
         one.spec.as_ref().is_some_and(|spec| {
-            !labels::is_empty(&spec.selector)
-                && labels::matches(&spec.selector, &pod.metadata.labels)
+            !labels::is_empty(&spec.selector) && labels::matches(&spec.selector, &*pod.labels)
         })
     };
     let candidates = cache.daemon_sets.in_namespace(pod.namespace());
@@ -239,7 +238,7 @@ fn old_revisions(
         labels.as_ref().and_then(|labels| labels.get(POD_LABEL)).cloned()
     };
     let used: BTreeSet<String> =
-        claimed.pods.iter().filter_map(|pod| hash(&pod.metadata.labels)).collect();
+        claimed.pods.iter().filter_map(|pod| pod.labels.get(POD_LABEL).cloned()).collect();
     revisions.delete_oldest(surplus, |revision| {
         revision.name() == current.name
             || hash(&revision.metadata().labels).is_some_and(|hash| used.contains(&hash))

@@ -104,7 +104,7 @@ fn affects_budgets(delta: &Delta<'_, CachedPod>) -> bool {
     let state = |pod: &CachedPod| (pods::is_ready(pod), pod.is_deleting());
     state(old) != state(new)
         || old.uid() != new.uid()
-        || old.metadata.labels != new.metadata.labels
+        || old.labels != new.labels
         || old.metadata.owner_references != new.metadata.owner_references
 }
 
@@ -140,7 +140,7 @@ fn selects(budget: &PodDisruptionBudget, pod: &CachedPod) -> bool {
     let selector = &budget.spec()["selector"];
     !selector.is_null()
         && typed::label_selector(selector)
-            .is_ok_and(|selector| labels::matches(&selector, &pod.metadata.labels))
+            .is_ok_and(|selector| labels::matches(&selector, &*pod.labels))
 }
 
 /// `status.expectedPods` and `status.desiredHealthy`.
@@ -157,8 +157,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp, responses: &
     let pods: Vec<&CachedPod> = match typed::label_selector(&budget.spec()["selector"]) {
         Ok(_) if budget.spec()["selector"].is_null() => Vec::new(),
         Ok(selector) => {
-            let all = cache.pods.in_namespace(&key.namespace).map(|pod| &**pod);
-            all.filter(|pod| labels::matches(&selector, &pod.metadata.labels)).collect()
+            cache.pod_index.selected(&key.namespace, |all| labels::matches(&selector, all))
         }
         Err(error) => return fail_safe(budget, &error.to_string(), now),
     };

@@ -12,7 +12,7 @@ use k8s_openapi::{
     api::{core::v1::Service, discovery::v1::EndpointPort},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
-use kontiki_api::{Object, selector::labels};
+use kontiki_api::Object;
 use kontiki_json::{Value, json};
 
 pub(crate) use self::mirror::EndpointSliceMirroring;
@@ -21,7 +21,7 @@ use crate::{
     cluster_cache::{Change, ClusterCache, Endpoints, Key, Kind},
     controller::{Controller, Keys},
     endpointslice::{
-        HEADLESS, address_types, endpoint, is_headless, ports, selector_of, unreachable,
+        HEADLESS, address_types, endpoint, is_headless, ports, selected, selector_of, unreachable,
         wake_by_pod,
     },
     pods,
@@ -172,10 +172,9 @@ fn subsets(
     let publish_not_ready = spec.and_then(|spec| spec.publish_not_ready_addresses).unwrap_or(false);
     let family = address_types(service)[0];
     let excluded = unreachable::excluded(cache, service, pairs, family);
-    for pod in cache.pods.in_namespace(service.namespace()) {
-        let selected = labels::contain(&pod.metadata.labels, pairs);
+    for pod in selected(cache, service, pairs) {
         let counts = !pods::is_terminal(pod) && (publish_not_ready || !pod.is_deleting());
-        if !selected || !counts {
+        if !counts {
             continue;
         }
         let serving = pods::is_ready(pod) && !excluded.contains(pod.name());

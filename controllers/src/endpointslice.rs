@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::{
     api::{
-        core::v1::Service,
+        core::v1::{Node, Service},
         discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
     },
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
@@ -60,17 +60,18 @@ impl Controller for EndpointSliceController {
                 }
             }
             Change::Pod(delta) => wake_by_pod(cache, delta, keys),
-            Change::Node(delta)
-                if delta.old.and_then(endpoint::zone_of)
-                    != delta.new.and_then(endpoint::zone_of) =>
-            {
-                self.all(cache, keys);
-            }
-            Change::Node(delta)
-                if delta.old.and_then(hints::capacity) != delta.new.and_then(hints::capacity) =>
-            {
-                let services = cache.services.iter().filter(|one| hints::is_by_capacity(one));
-                keys.extend(services.map(|service| Key::from_object(&**service)));
+            Change::Node(delta) => {
+                let has_moved =
+                    delta.old.and_then(endpoint::zone_of) != delta.new.and_then(endpoint::zone_of);
+                if has_moved {
+                    wake_by_node(cache, delta, keys);
+                }
+                if has_moved
+                    || delta.old.and_then(hints::capacity) != delta.new.and_then(hints::capacity)
+                {
+                    let services = cache.services.iter().filter(|one| hints::is_by_capacity(one));
+                    keys.extend(services.map(|service| Key::from_object(&**service)));
+                }
             }
             _ => {}
         }
@@ -92,14 +93,32 @@ pub(crate) fn wake_by_pod(cache: &ClusterCache, delta: &Delta<'_, CachedPod>, ke
     {
         return;
     }
-    for pod in delta.sides() {
+    // A pod without an address is no endpoint.
+    for pod in
+        delta.sides().filter(|pod| pod.status.pod_ip.is_some() || pod.status.pod_ips.is_some())
+    {
         for service in cache.services.in_namespace(pod.namespace()) {
             let pairs = selector_of(service);
-            if pairs.is_some_and(|pairs| labels::contain(&pod.metadata.labels, pairs)) {
+            if pairs.is_some_and(|pairs| labels::contain(&*pod.labels, pairs)) {
                 keys.insert(Key::from_object(&**service));
             }
         }
     }
+}
+
+/// Adds the Services that select pods of a node.
+fn wake_by_node(cache: &ClusterCache, delta: &Delta<'_, Node>, keys: &mut Keys) {
+    for pod in cache.pod_index.on_node(delta.latest().map_or("", Object::name)) {
+        wake_by_pod(cache, &Delta { old: None, new: Some(pod) }, keys);
+    }
+}
+
+pub(crate) fn selected<'a>(
+    cache: &'a ClusterCache,
+    service: &Service,
+    pairs: &BTreeMap<String, String>,
+) -> Vec<&'a CachedPod> {
+    cache.pod_index.selected(service.namespace(), |all| labels::contain(all, pairs))
 }
 
 /// The selector of a Service; `None` if it is empty.
@@ -197,9 +216,8 @@ fn groups(
         .iter()
         .map(|family| unreachable::excluded(cache, service, pairs, family))
         .collect();
-    for pod in cache.pods.in_namespace(service.namespace()) {
-        let selected = labels::contain(&pod.metadata.labels, pairs);
-        if !selected || pods::is_terminal(pod) {
+    for pod in selected(cache, service, pairs) {
+        if pods::is_terminal(pod) {
             continue;
         }
         for (address_type, excluded) in families.iter().zip(&excluded) {

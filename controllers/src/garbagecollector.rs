@@ -66,7 +66,7 @@ impl Controller for GarbageCollector {
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
-        let relevant = |entry: &&Entry| !entry.owners.is_empty() || entry.deleting;
+        let relevant = |entry: &&Entry| entry.deleting || !has_living_owners(cache, entry);
         keys.extend(cache.graph.iter().filter(relevant).map(|entry| key_of(&entry.uid)));
     }
 
@@ -250,13 +250,25 @@ fn without_finalizer(entry: &Entry, finalizer: &str) -> Action {
 }
 
 fn unblock(entry: &Entry) -> Option<Action> {
-    let mut owners = entry.owners.clone();
+    let mut owners = entry.owners.to_vec();
     let mut changed = false;
     for owner in &mut owners {
         changed |= owner.block_owner_deletion == Some(true);
         owner.block_owner_deletion = Some(false);
     }
     changed.then(|| Action::patch_metadata(entry, &json!({ "ownerReferences": owners })))
+}
+
+/// True of nearly all objects, so a new leader need not plan for them.
+fn has_living_owners(cache: &ClusterCache, entry: &Entry) -> bool {
+    entry.owners.iter().all(|reference| {
+        cache.graph.by_uid(&reference.uid).is_some_and(|owner| {
+            !owner.deleting
+                && owner.key.name == reference.name
+                && (owner.key.namespace.is_empty() || owner.key.namespace == entry.key.namespace)
+                && Kind::from_reference(&reference.api_version, &reference.kind) == Some(owner.kind)
+        })
+    })
 }
 
 #[cfg(test)]

@@ -214,9 +214,9 @@ fn mark_pods_not_ready(
         return;
     }
     let actions = cache
-        .pods
-        .iter()
-        .filter(|pod| pod.bound_node() == Some(node.name()) && pods::is_ready(pod))
+        .pod_index
+        .on_node(node.name())
+        .filter(|pod| pods::is_ready(pod))
         .filter_map(|pod| not_ready(pod, context));
     let actions: Vec<Action> = actions.collect();
     plan.step(actions, Concurrency::Together);

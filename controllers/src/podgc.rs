@@ -62,8 +62,7 @@ impl Controller for PodGarbageCollector {
                 let stopped = delta.new.is_some_and(nodes::is_out_of_service);
                 let name = delta.latest().map(Object::name).unwrap_or_default();
                 if gone || stopped {
-                    let on_node = cache.pods.iter().filter(|pod| pod.bound_node() == Some(name));
-                    keys.extend(on_node.map(|pod| Key::from_object(&**pod)));
+                    keys.extend(cache.pod_index.on_node(name).map(Key::from_object));
                 }
             }
             _ => {}
@@ -173,11 +172,14 @@ fn delete_surplus(options: &Options, cache: &ClusterCache) -> Plan {
     if options.terminated_pod_gc_threshold == 0 {
         return Plan::nothing("the threshold for terminated pods is disabled");
     }
-    let terminated = cache.pods.iter().filter(|pod| pods::is_terminal(pod) && !pod.is_deleting());
+    if cache.pod_index.terminal().len() <= options.terminated_pod_gc_threshold {
+        return Plan::default();
+    }
+    let terminated = cache.pod_index.terminal().filter(|pod| !pod.is_deleting());
     let mut by_age: BTreeMap<_, &CachedPod> = BTreeMap::new();
     for pod in terminated {
         let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        by_age.insert((created, Key::from_object(&**pod)), pod);
+        by_age.insert((created, Key::from_object(pod)), pod);
     }
     let surplus = by_age.len().saturating_sub(options.terminated_pod_gc_threshold);
     let mut plan = Plan::default();

@@ -200,7 +200,7 @@ fn has_template_labels<T: Replicated>(rs: &T, pod: &CachedPod) -> bool {
         .template()
         .and_then(|template| template.metadata.as_ref())
         .and_then(|metadata| metadata.labels.as_ref());
-    labels.is_none_or(|labels| labels::contain(&pod.metadata.labels, labels))
+    labels.is_none_or(|labels| labels::contain(&*pod.labels, labels))
 }
 
 #[cfg(test)]

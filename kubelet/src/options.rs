@@ -7,8 +7,9 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::Taint;
+use k8s_openapi::api::core::v1::{Node, Pod, Service, Taint};
 use kontiki_base::tls::{Credentials, Roots};
+use kontiki_client::Store;
 use kontiki_kubelet_core::paths::Paths;
 use tokio::sync::watch;
 
@@ -136,6 +137,18 @@ pub struct Options {
     pub log_size_max: u64,
     /// Rotated logs kept per container, the current one included.
     pub log_files_max: u32,
+    /// What another part of the process keeps current. Without it the kubelet has watches of its own.
+    pub watched: Option<Watched>,
+    /// Whether containers and the machine exist only in memory, for benchmarks of servers.
+    pub is_hollow: bool,
+}
+
+/// All Services, and the node's own Node and pods.
+#[derive(Clone, Debug)]
+pub struct Watched {
+    pub services: Store<Service>,
+    pub nodes: Store<Node>,
+    pub pods: Store<Pod>,
 }
 
 impl Options {
@@ -204,6 +217,8 @@ impl Options {
             version: kontiki_api::GIT_VERSION.to_owned(),
             log_size_max: 10 << 20,
             log_files_max: 5,
+            watched: None,
+            is_hollow: false,
             image_archive_dir: data_dir.join("images"),
             data_dir,
         }

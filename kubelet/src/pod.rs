@@ -12,6 +12,7 @@ pub mod admission;
 pub mod backoff;
 pub mod backoff_events;
 pub mod create;
+pub(crate) mod hollow_runtime;
 pub mod inbox;
 pub mod lifecycle;
 pub mod observe;

@@ -4,6 +4,7 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use futures::future::BoxFuture;
@@ -17,7 +18,8 @@ type HostPorts = Vec<(IpAddr, ContainerPort)>;
 type Forwarded = BoxFuture<'static, Result<(), String>>;
 type Forward = dyn Fn(HostPorts) -> Forwarded + Send + Sync;
 /// The endpoints of a pod, once no node sends new connections to them.
-type Withdrawn = BoxFuture<'static, Vec<SocketAddr>>;
+/// With how long that may take.
+type Withdrawn = (BoxFuture<'static, Vec<SocketAddr>>, Duration);
 type Withdraw = dyn Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync;
 
 /// Prepares the network for the addresses of a pod, which are known here before the API has them.

@@ -54,7 +54,9 @@ impl Service {
         let own = tasks.child();
         let runtime = Runtime::new(&runtime_startup::socket(&self.options));
         let context = Arc::new(Context::open(self.options, self.client, runtime, &own));
-        server::start(&context, &own).await?;
+        if context.hollow.is_none() {
+            server::start(&context, &own).await?;
+        }
         tokio::select! { biased;
             () = shutdown.cancelled() => {}
             () = Box::pin(start_loops(&context, &own)) => shutdown.cancelled().await,
@@ -74,15 +76,21 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
         tasks.spawn_infallible(TaskKind::logged(name), run_until_shutdown(shutdown.clone(), work));
     };
     run("node lease", Box::pin(lease::renew_periodically(context.clone(), nodes.clone())));
-    run("fencing deadline", Box::pin(context.fencing.clone().follow_deadlines()));
-    run("fenced pods", Box::pin(context.fencing.clone().sync_periodically()));
     run("local volumes", Box::pin(context.volumes.clone().sync_local_volumes()));
     let status = registration::sync_periodically(context.clone(), nodes.clone());
-    run("device plugins", Box::pin(context.devices.clone().serve_registration()));
-    run("ResourceSlices", Box::pin(context.claims.clone().remove_abandoned_slices()));
-    run("pod resources", Box::pin(pod_resources::serve(context.clone())));
     let csi_node_exists = Arc::new(Notify::new());
     run("CSINode", Box::pin(context.volumes.clone().sync_csi_node(csi_node_exists.clone())));
+    run("ResourceSlices", Box::pin(context.claims.clone().remove_abandoned_slices()));
+    if context.hollow.is_some() {
+        // All other loops look after the machine.
+        context.state.set_runtime_ready();
+        run("node status", Box::pin(status));
+        return sources::api::follow(context);
+    }
+    run("fencing deadline", Box::pin(context.fencing.clone().follow_deadlines()));
+    run("fenced pods", Box::pin(context.fencing.clone().sync_periodically()));
+    run("device plugins", Box::pin(context.devices.clone().serve_registration()));
+    run("pod resources", Box::pin(pod_resources::serve(context.clone())));
     run("plugin registration", Box::pin(register_plugins(context.clone(), csi_node_exists)));
     let mut startup = Box::pin(runtime_startup::start_runtime(context, tasks));
     let is_ready = timeout(RUNTIME_START_TIMEOUT, &mut startup).await.is_ok();

@@ -14,9 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use k8s_openapi::api::core::v1::Service;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_feed::EndpointSlice;
 use kontiki_json::json;
 use kontiki_netproxy::{
     nftables::Netlink,

@@ -25,6 +25,7 @@ pub mod dns;
 pub mod firewall;
 mod forwarding;
 pub mod health;
+pub mod hollow;
 pub mod host_ports;
 pub mod listeners;
 mod metrics;
@@ -39,5 +40,5 @@ pub mod ruleset;
 pub mod service;
 pub mod tables;
 
-pub use service::{Error, Objects, Options, Service};
+pub use service::{Error, Options, Service};
 pub use tables::TABLES;

@@ -14,7 +14,7 @@ use std::{
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::load_balancer::{PORTS_IN_USE_ANNOTATION, port_name};
 use kontiki_base::tasks::Tasks;
-use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use kontiki_client::{Client, ObjectKey, Store};
 
 use crate::{
     annotation::Annotation,
@@ -51,19 +51,11 @@ impl Listeners {
         }
     }
 
-    /// Watches the pods of `node`, and tells `observed` when their ports change.
-    pub fn watch_pods(
-        &mut self,
-        client: &Client,
-        node: &str,
-        observed: &Arc<Observed>,
-        tasks: &Tasks,
-    ) {
+    /// Follows the node's pods, and tells `observed` when their ports change.
+    pub fn watch_pods(&mut self, pods: &Store<Pod>, observed: &Arc<Observed>) {
         if self.pods.is_some() {
             return;
         }
-        let own = ListOptions::default().fields(&format!("spec.nodeName={node}"));
-        let pods = Informer::start::<Pod>(client.clone(), own, tasks);
         let observed = observed.clone();
         pods.on_change(move |change| {
             let ports = |pod: Option<&Arc<Pod>>| pod.map(|pod| host_ports(pod)).unwrap_or_default();
@@ -71,7 +63,7 @@ impl Listeners {
                 observed.mark_host_ports_changed();
             }
         });
-        self.pods = Some(pods);
+        self.pods = Some(pods.clone());
     }
 
     /// Reads the kernel's tables. Returns whether something has changed for the node's `addresses`.

@@ -12,12 +12,10 @@ use std::{
     },
 };
 
-use k8s_openapi::api::{
-    core::v1::{Node, Service},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Node, Service};
 use kontiki_api::typed::Object;
 use kontiki_client::ObjectKey;
+use kontiki_feed::EndpointSlice;
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::{sync::Notify, time::Instant};
 
@@ -46,7 +44,8 @@ pub struct State {
     services: HashMap<ObjectKey, Arc<Service>>,
     slices: HashMap<ObjectKey, BTreeMap<ObjectKey, Arc<EndpointSlice>>>,
     nodes: BTreeMap<String, Arc<Node>>,
-    by_address: HashMap<IpAddr, BTreeSet<ObjectKey>>,
+    /// An entry for each endpoint in the cluster, so the keys are shared. `None` only bounds ranges.
+    by_address: BTreeSet<(IpAddr, Option<Arc<ObjectKey>>)>,
     namespaces: BTreeMap<String, usize>,
     own_node: String,
     /// The addresses of endpoints on this node, with the number of slices that have each.
@@ -141,12 +140,7 @@ impl Observed {
             let spec = service.and_then(|service| service.spec.as_ref());
             spec.into_iter().flat_map(cluster_addresses).collect()
         };
-        for address in addresses(old.as_ref()) {
-            remove(&mut state.by_address, address, key);
-        }
-        for address in addresses(new) {
-            state.by_address.entry(address).or_default().insert(key.clone());
-        }
+        state.reindex(key, addresses(old.as_ref()), addresses(new));
         match (old.is_some(), new.is_some()) {
             (false, true) => *state.namespaces.entry(key.namespace.clone()).or_default() += 1,
             (true, false) => {
@@ -181,21 +175,17 @@ impl Observed {
                     state.slices.remove(&service);
                 }
             }
-            for address in slice_addresses(old) {
-                remove(&mut state.by_address, address, &service);
-            }
             // Another slice of the service may contain the same address.
-            let rest: Vec<_> =
-                state.slices.get(&service).into_iter().flat_map(BTreeMap::values).collect();
-            for address in rest.into_iter().flat_map(|slice| slice_addresses(slice)) {
-                state.by_address.entry(address).or_default().insert(service.clone());
-            }
+            let rest = state.slices(&service);
+            state.reindex(
+                &service,
+                slice_addresses(old),
+                rest.iter().flat_map(|one| slice_addresses(one)),
+            );
             state.pending.services.insert(service);
         }
         if let Some((new, service)) = new.and_then(|new| Some((new, service_of(new)?))) {
-            for address in slice_addresses(new) {
-                state.by_address.entry(address).or_default().insert(service.clone());
-            }
+            state.reindex(&service, [], slice_addresses(new));
             state.slices.entry(service.clone()).or_default().insert(key.clone(), new.clone());
             state.pending.services.insert(service);
         }
@@ -274,7 +264,22 @@ impl State {
 
     /// The services that have `address`, as their own or as an endpoint's.
     pub fn services_at(&self, address: IpAddr) -> impl Iterator<Item = &ObjectKey> {
-        self.by_address.get(&address).into_iter().flatten()
+        let found =
+            self.by_address.range((address, None)..).take_while(move |(at, _)| *at == address);
+        found.filter_map(|(_, key)| key.as_deref())
+    }
+
+    fn reindex(
+        &mut self,
+        service: &ObjectKey,
+        old: impl IntoIterator<Item = IpAddr>,
+        new: impl IntoIterator<Item = IpAddr>,
+    ) {
+        let key = Some(Arc::new(service.clone()));
+        for address in old {
+            self.by_address.remove(&(address, key.clone()));
+        }
+        self.by_address.extend(new.into_iter().map(|address| (address, key.clone())));
     }
 
     /// Whether a namespace has any service.
@@ -300,17 +305,7 @@ fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 }
 
 fn slice_addresses(slice: &EndpointSlice) -> impl Iterator<Item = IpAddr> {
-    let endpoints = slice.endpoints.iter().flatten();
-    endpoints.filter_map(|endpoint| endpoint.addresses.first()?.parse().ok())
-}
-
-fn remove(index: &mut HashMap<IpAddr, BTreeSet<ObjectKey>>, address: IpAddr, key: &ObjectKey) {
-    if let Some(keys) = index.get_mut(&address) {
-        keys.remove(key);
-        if keys.is_empty() {
-            index.remove(&address);
-        }
-    }
+    slice.endpoints.iter().map(|endpoint| endpoint.address)
 }
 
 #[cfg(test)]

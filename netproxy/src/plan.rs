@@ -11,10 +11,8 @@ mod types;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
-use k8s_openapi::api::{
-    core::v1::{Service, ServicePort, ServiceSpec},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use kontiki_feed::EndpointSlice;
 
 pub use self::{
     balancer::{pool_addresses, ports_in_use, uses_node_addresses},

@@ -30,3 +30,11 @@ mod wireguard;
 pub use kontiki_api::pod_network::Mode;
 
 pub use self::service::{Options, Service};
+pub(crate) use self::{
+    mode::follow as follow_mode,
+    peer::{NETWORKS_ANNOTATION, NO_NETWORKS},
+};
+
+/// The annotations that a node reads of other Nodes.
+pub const PEER_ANNOTATIONS: [&str; 3] =
+    [NETWORKS_ANNOTATION, peer::KEY_ANNOTATION, peer::DROPPED_ANNOTATION];

@@ -1,9 +1,9 @@
 //! Enforces NetworkPolicies for the pods of this node.
 //!
 //! Everything is decided by pure functions: [`spec`] reads a policy, [`Cluster`] has what policies
-//! need to know of all pods and namespaces, and [`Table`] computes the smallest nftables transaction.
-//! [`service`] watches the objects and applies the transactions. Without any policy there is no
-//! table, and no pod is watched.
+//! need to know of pods and namespaces, and [`Table`] computes the smallest nftables transaction.
+//! [`service`] applies the transactions, and asks the feed for the pods of other nodes that the rules
+//! allow. Without any policy there is no table.
 //!
 //! ```text
 //!   to4      10.42.0.2 : goto to4-1       to4-1    ip saddr @pods4-7 tcp . 80  return
@@ -20,8 +20,11 @@
 
 mod address_range;
 mod cluster;
+pub(crate) mod hollow;
+mod members;
 mod observed;
 mod pod;
+mod remote;
 mod rules;
 mod service;
 mod spec;
@@ -29,8 +32,9 @@ mod table;
 
 pub use self::{
     cluster::{Cluster, Direction},
+    members::Members,
     observed::Observed,
-    pod::PodInfo,
+    pod::{LabelText, NamedPort, PodInfo},
     service::Service,
     table::{TABLE, Table},
 };

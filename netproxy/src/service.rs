@@ -7,16 +7,13 @@ mod options;
 use std::{net::Ipv6Addr, pin::pin, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    core::v1::{Node, Service as KubeService},
-    discovery::v1::EndpointSlice,
-};
 use kontiki_base::{
     backoff::Backoff,
     errors::error_chain,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::{Client, Informer, ListOptions, Store};
+use kontiki_client::Client;
+use kontiki_feed::{Feed, Objects};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval_at, timeout},
@@ -54,20 +51,12 @@ pub enum Error {
     Domain(String),
 }
 
-/// The objects that the proxy watches, for other parts of the node.
-#[derive(Clone, Default)]
-pub struct Objects {
-    pub services: Store<KubeService>,
-    pub slices: Store<EndpointSlice>,
-    pub nodes: Store<Node>,
-}
-
 /// The proxy of a node.
 pub struct Service {
     options: Options,
     client: Client,
     servers: Option<Servers>,
-    objects: Objects,
+    feed: Arc<Feed>,
     observed: Arc<Observed>,
     policies: Arc<policy::Observed>,
     resolvers: settings::Shared,
@@ -79,7 +68,7 @@ pub struct Service {
 
 impl Service {
     /// A proxy that watches through `client`.
-    pub fn new(options: Options, client: Client) -> Service {
+    pub fn new(options: Options, client: Client, feed: Arc<Feed>) -> Service {
         let policies = Arc::new(policy::Observed::new(&options.node_name));
         if options.serves_dns {
             policies.set_dns(options.dns_addresses.clone());
@@ -89,7 +78,7 @@ impl Service {
             options,
             client,
             servers: None,
-            objects: Objects::default(),
+            feed,
             observed,
             policies,
             resolvers: settings::Shared::default(),
@@ -126,11 +115,6 @@ impl Service {
         self.routed.clone()
     }
 
-    /// The objects that it watches while it runs.
-    pub fn objects(&self) -> &Objects {
-        &self.objects
-    }
-
     /// Runs until the tasks are stopped. The rules stay in the kernel.
     pub async fn run(mut self, tasks: &Tasks) -> Result<(), Error> {
         forwarding::enable(&self.options.cluster_cidrs, &self.options.node_ips);
@@ -160,7 +144,7 @@ impl Service {
         Ok(())
     }
 
-    /// Starts the informers, and waits until they have synced. The DNS server starts when it knows all
+    /// Follows the objects, and waits until they have synced. The DNS server starts when it knows all
     /// names, or before that if no other node can answer.
     async fn watch_with_dns(&self, server: Server, tasks: &Tasks) {
         let mut server = Some(server);
@@ -208,14 +192,15 @@ impl Service {
             wireguard_key: self.options.wireguard_key.clone(),
             may_roll_back: self.options.may_roll_back,
         };
-        let (client, nodes) = (self.client.clone(), self.objects.nodes.clone());
+        let (client, nodes) = (self.client.clone(), self.feed.objects.nodes.clone());
         let mut network = pod_network::Service::new(options, client, nodes, self.pod_mtu.clone());
         network.is_suspected = self.is_suspected.clone();
         tasks.spawn_infallible(TaskKind::logged("pod network"), network.run(tasks.clone()));
     }
 
     fn start_policies(&self, tasks: &Tasks) {
-        let service = policy::Service::new(self.client.clone(), self.policies.clone());
+        let service =
+            policy::Service::new(self.client.clone(), self.feed.clone(), self.policies.clone());
         let running = service.run(self.options.network_policies, tasks.clone());
         tasks.spawn_infallible(TaskKind::logged("network policies"), running);
     }
@@ -227,13 +212,9 @@ impl Service {
         ServiceHealth::new(observed, health, &self.options.node_name, address, tasks)
     }
 
-    /// Starts the informers, and waits until they have synced.
+    /// Follows the objects, and waits until they have synced.
     async fn watch(&self, tasks: &Tasks) {
-        let all = ListOptions::default;
-        let Objects { services, slices, nodes } = &self.objects;
-        Informer::fill(services, self.client.clone(), all(), tasks);
-        Informer::fill(slices, self.client.clone(), all(), tasks);
-        Informer::fill(nodes, self.client.clone(), all(), tasks);
+        let Objects { services, slices, nodes, .. } = &self.feed.objects;
         let observed = self.observed.clone();
         services.on_change(move |change| observed.set_service(&change.key, change.new.as_ref()));
         let observed = self.observed.clone();
@@ -328,8 +309,7 @@ impl Service {
                     }
                     backoff.reset();
                     if kernel.listeners.matter() {
-                        let node = &self.options.node_name;
-                        kernel.listeners.watch_pods(&self.client, node, &self.observed, tasks);
+                        kernel.listeners.watch_pods(&self.feed.own_pods, &self.observed);
                     }
                 }
                 Err(error) => {

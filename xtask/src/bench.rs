@@ -48,9 +48,10 @@ fn measure(product: &Path, arguments: &[String]) -> Result<()> {
             run_command(generator().args(arguments).arg("--proxy").arg(proxy))
         }
         Some(("store", rest)) => run_command(generator().args(store_arguments(rest, &path))),
-        Some((verb @ ("addresses" | "api" | "envtest" | "idle" | "node" | "volumes"), rest)) => {
-            run_command(generator().args(with_product(verb, rest, &path)))
-        }
+        Some((
+            verb @ ("addresses" | "api" | "cluster" | "envtest" | "idle" | "node" | "volumes"),
+            rest,
+        )) => run_command(generator().args(with_product(verb, rest, &path))),
         Some(("admission" | "custom" | "workloads", _)) if !names_target(arguments) => {
             let server = Server::start(Command::new(product))?;
             server.wait_until_ready()?;

@@ -117,6 +117,7 @@ impl RequestInfo {
     /// Whether it is exempt from the request timeout.
     pub fn is_long_running(&self) -> bool {
         self.verb == "watch"
+            || self.path == kontiki_api::FEED_PATH
             || matches!(
                 self.subresource.as_str(),
                 "attach" | "exec" | "log" | "portforward" | "proxy"

@@ -20,9 +20,7 @@ use kontiki_resources::custom::{self, CachedDefinition, Version};
 use tokio::sync::watch;
 
 use super::{
-    Caches, ConvertedVersions, Resource, ResourceStrategy,
-    object::Object,
-    reflector::{decode, list},
+    Caches, ConvertedVersions, Resource, ResourceStrategy, object::Object, reflector::fill,
     watch_cache::WatchCache,
 };
 use crate::storage::{Storage, backend::BackendError};
@@ -200,12 +198,8 @@ async fn serve(
     let mut versions = custom::versions(definition, object);
     versions.retain(|version| is_free(caches, &version.row));
     let versions = resources(caches, definition, versions);
-    if let Some(first) = versions.first() {
-        let stored = list(storage, &first.prefix, revision).await?;
-        for resource in with_own_cache(&versions) {
-            let objects = stored.iter().filter_map(|kv| decode(resource, kv)).collect();
-            resource.cache.reset(objects, revision);
-        }
+    for resource in with_own_cache(&versions) {
+        fill(storage, resource, revision).await?;
     }
     let is_terminating = meta::is_deleting(definition).into();
     Ok(Definition { source: source(definition), is_terminating, versions })

@@ -44,6 +44,12 @@ impl Index {
         chunk.get(at)
     }
 
+    /// The object with the next lower key, or another one close to the key.
+    pub fn neighbour(&self, key: &str) -> Option<&Arc<Object>> {
+        let chunk = self.chunks.get(self.chunk_of(key))?;
+        chunk.get(chunk.partition_point(|object| object.key.as_ref() < key).saturating_sub(1))
+    }
+
     /// Inserts an object; returns the one it replaces.
     pub fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let at = self.chunk_of(&object.key);

@@ -228,7 +228,7 @@ mod tests {
     #[tokio::test]
     async fn event_wakes_only_matching_watchers() {
         let cache = WatchCache::default();
-        cache.reset(Vec::new(), Revision(1));
+        cache.reset(Default::default(), Revision(1));
         let start = cache.snapshot(Revision(1)).cursor;
         let text = str::to_owned;
         let interests = [
@@ -268,7 +268,7 @@ mod tests {
     #[tokio::test]
     async fn watcher_does_not_expire_by_unrelated_events() {
         let cache = WatchCache::default();
-        cache.reset(Vec::new(), Revision(1));
+        cache.reset(Default::default(), Revision(1));
         let start = cache.snapshot(Revision(1)).cursor;
         let on = |node: &str| Interest::Field("spec.nodeName".into(), node.to_owned());
         let (mut quiet, mut busy) = (cache.watch(on("n1"), start), cache.watch(on("n2"), start));
@@ -282,7 +282,7 @@ mod tests {
         quiet.woken().await;
         assert_eq!(quiet.take(10).unwrap()[0].revision, Revision(10_000));
         // A reset disconnects all watchers.
-        cache.reset(Vec::new(), Revision(20_000));
+        cache.reset(Default::default(), Revision(20_000));
         quiet.woken().await;
         assert!(quiet.take(10).is_err());
     }
@@ -290,7 +290,7 @@ mod tests {
     #[tokio::test]
     async fn remaining_events_are_returned_next() {
         let cache = WatchCache::default();
-        cache.reset(Vec::new(), Revision(1));
+        cache.reset(Default::default(), Revision(1));
         let mut watcher = cache.watch(Interest::All, cache.snapshot(Revision(1)).cursor);
         for revision in 2..7 {
             cache.put(object("a/x", revision, "", ""));

@@ -1,6 +1,7 @@
 //! A cached object: its JSON as clients get it, and the fields that selectors need.
 
 mod json;
+mod packed;
 mod packed_strings;
 mod peek;
 
@@ -13,6 +14,7 @@ use kontiki_raft::types::Revision;
 
 use crate::storage::{envelope, upgrade};
 use json::Json;
+pub use packed::Packer;
 pub use packed_strings::{Labels, PackedStrings};
 
 /// An object as of one revision.
@@ -60,6 +62,10 @@ impl Object {
         Object::open(key, &envelope::seal_as(value, form).into(), revision, row)
     }
 
+    pub(super) fn is_event(&self) -> bool {
+        self.row.resource == "events" && self.row.schema.is_none()
+    }
+
     /// The version of its JSON.
     pub fn version(&self) -> &str {
         &self.row.version
@@ -100,7 +106,7 @@ impl Object {
     pub fn with_json<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
         match &self.json {
             Json::Plain { json, .. } => read(json),
-            Json::Compressed { .. } => read(&self.json()),
+            Json::Compressed { .. } | Json::Packed { .. } => read(&self.json()),
         }
     }
 

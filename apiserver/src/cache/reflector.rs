@@ -10,7 +10,7 @@ use kontiki_raft::types::{
 };
 use tokio::time::Instant;
 
-use super::{Caches, Resource, custom, object::Object};
+use super::{Caches, Resource, contents::Contents, custom, event::Event, object::Object};
 use crate::{
     metrics,
     storage::{
@@ -24,8 +24,9 @@ use crate::{
 const RESUMABLE_REVISIONS: u64 = 2_000;
 /// How often old events are dropped from all caches.
 const TRIM_EVERY: Duration = Duration::from_secs(15);
-/// Keys read at a time while a cache is filled.
-const PAGE: u64 = 1_000;
+/// Changes in one revision from which uncached objects are decoded only for watchers: the Events of a
+/// minute expire together.
+const BULK_MIN: usize = 1_000;
 
 /// Runs until `shutdown`, or until this member may not serve any more.
 pub async fn run(caches: Arc<Caches>, storage: Arc<Storage>, shutdown: CancellationToken) {
@@ -117,7 +118,7 @@ async fn watch(storage: &Storage, after: Revision) -> Result<Box<dyn WatchStream
     // none of their objects.
     let everything = KeyRange::prefix(Bytes::new());
     let from = Some(Revision(after.0 + 1));
-    storage.backend().watch(WatchRequest { range: everything, from, previous: false }).await
+    storage.backend().watch(WatchRequest { range: everything, from, previous: true }).await
 }
 
 /// Fills all caches as of one revision, some history back if it is not compacted.
@@ -147,14 +148,12 @@ async fn load_at(
     if revision == Revision(0) {
         // The store is empty.
         for resource in &caches.resources {
-            resource.cache.reset(Vec::new(), revision);
+            resource.cache.reset(Default::default(), revision);
         }
         return Ok(revision);
     }
     for resource in &caches.resources {
-        let kvs = list(storage, &resource.prefix, revision).await?;
-        let objects = kvs.iter().filter_map(|kv| decode(resource, kv)).collect();
-        resource.cache.reset(objects, revision);
+        fill(storage, resource, revision).await?;
     }
     custom::load(caches, storage, revision).await?;
     let claims = list(storage, &caches.reservations_prefix, revision).await?;
@@ -166,28 +165,47 @@ async fn load_at(
     Ok(revision)
 }
 
-pub(super) async fn list(
+/// Fills one cache page by page: all stored values at once would take several times its memory.
+pub(super) async fn fill(
+    storage: &Storage,
+    resource: &Resource,
+    revision: Revision,
+) -> Result<(), BackendError> {
+    let mut contents = Contents::default();
+    let mut pages = storage.pages(&resource.prefix, revision);
+    let mut page = pages.next().await?;
+    while let Some(kvs) = page {
+        let insert = async {
+            for object in kvs.iter().filter_map(|kv| decode(resource, kv)) {
+                if contents.uncached.is_none() {
+                    contents.insert(Arc::new(object));
+                }
+            }
+        };
+        // The store reads on its own threads meanwhile.
+        page = tokio::join!(pages.next(), insert).0?;
+        if contents.uncached.is_some() {
+            contents.uncached = Some(storage.count(&resource.prefix, revision).await?);
+            break;
+        }
+    }
+    resource.cache.reset(contents, revision);
+    Ok(())
+}
+
+async fn list(
     storage: &Storage,
     prefix: &str,
     revision: Revision,
 ) -> Result<Vec<KeyValue>, BackendError> {
-    let mut range = KeyRange::prefix(prefix.to_owned());
-    let mut all = Vec::new();
-    loop {
-        let page = storage.page(range.clone(), revision, PAGE).await?;
-        if let Some(last) = page.kvs.last() {
-            let mut next = last.key.to_vec();
-            next.push(0);
-            range.start = next.into();
-        }
-        all.extend(page.kvs);
-        if !page.more {
-            return Ok(all);
-        }
+    let (mut pages, mut all) = (storage.pages(prefix, revision), Vec::new());
+    while let Some(kvs) = pages.next().await? {
+        all.extend(kvs);
     }
+    Ok(all)
 }
 
-pub(super) fn decode(resource: &Resource, kv: &KeyValue) -> Option<Object> {
+pub(crate) fn decode(resource: &Resource, kv: &KeyValue) -> Option<Object> {
     let key = std::str::from_utf8(&kv.key).ok()?.strip_prefix(&resource.prefix)?;
     match resource.open(key, &kv.value, kv.mod_revision) {
         Ok(object) => Some(object),
@@ -203,6 +221,7 @@ pub(super) fn decode(resource: &Resource, kv: &KeyValue) -> Option<Object> {
 fn apply(caches: &Caches, batch: WatchBatch) -> Vec<String> {
     let definitions = &caches.builtin(custom::GROUP, custom::DEFINITIONS).prefix;
     let mut changed = Vec::new();
+    let is_bulk = batch.events.len() >= BULK_MIN;
     for event in batch.events {
         let Ok(key) = std::str::from_utf8(&event.kv.key) else { continue };
         if let Some(claim) = key.strip_prefix(&caches.reservations_prefix) {
@@ -226,7 +245,11 @@ fn apply(caches: &Caches, batch: WatchBatch) -> Vec<String> {
         let mut is_builtin = false;
         for resource in caches.by_key(key) {
             is_builtin = true;
-            put_or_delete(resource, key, &event, batch.revision);
+            if resource.cache.is_uncached() {
+                pass_on(resource, &event, batch.revision, is_bulk);
+            } else {
+                put_or_delete(resource, key, &event, batch.revision);
+            }
         }
         if !is_builtin && let Some((group, resource)) = caches.keys.split_custom(key) {
             for resource in custom::with_own_cache(&caches.custom.versions(group, resource)) {
@@ -248,4 +271,19 @@ fn put_or_delete(resource: &Resource, key: &str, event: &WatchEvent, revision: R
         // An object that cannot be decoded is left out; it can still be deleted by name.
         None => resource.cache.delete(&key[resource.prefix.len()..], revision),
     }
+}
+
+fn pass_on(resource: &Resource, change: &WatchEvent, revision: Revision, is_bulk: bool) {
+    let is_put = change.kind == WatchEventKind::Put;
+    let added = if is_put { isize::from(change.kv.version == 1) } else { -1 };
+    if is_bulk && resource.cache.skip(revision, added) {
+        return;
+    }
+    let open = |kv: Option<&KeyValue>| decode(resource, kv?).map(Arc::new);
+    let event = match (open(is_put.then_some(&change.kv)), open(change.previous.as_ref())) {
+        (Some(object), previous) => Event::put(object, previous),
+        (None, Some(previous)) => Event::delete(previous, revision),
+        (None, None) => return,
+    };
+    resource.cache.pass_on(event, added);
 }

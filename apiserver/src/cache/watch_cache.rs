@@ -11,12 +11,16 @@ use parking_lot::RwLock;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    contents::Contents,
     event::Event,
     index::Index,
     interest::{Interest, Interests, Signal},
     object::Object,
     window::Window,
 };
+
+/// The usual size of an Event.
+const UNCACHED_BYTES: usize = 1_000;
 
 /// The watch cache of one resource.
 pub struct WatchCache {
@@ -28,7 +32,7 @@ pub struct WatchCache {
 
 #[derive(Default)]
 struct State {
-    index: Index,
+    contents: Contents,
     window: Window,
     /// Revision of the last event.
     applied: Revision,
@@ -51,6 +55,8 @@ pub struct Snapshot {
     pub revision: Revision,
     /// Where a watch continues.
     pub cursor: Cursor,
+    /// Whether the objects have to be read from the store, and the index is empty.
+    pub is_uncached: bool,
 }
 
 /// A position in the window.
@@ -76,16 +82,12 @@ impl Default for WatchCache {
 
 impl WatchCache {
     /// Replaces all objects. Watches end with [`Expired`].
-    pub fn reset(&self, objects: Vec<Object>, revision: Revision) {
-        let mut index = Index::default();
-        for object in objects {
-            index.insert(Arc::new(object));
-        }
+    pub(super) fn reset(&self, contents: Contents, revision: Revision) {
         let mut state = self.state.write();
         let window = Window::after(&state.window, revision);
         let interests = std::mem::take(&mut state.interests);
         let woken = interests.expire_all();
-        *state = State { index, window, applied: revision, interests, is_retired: false };
+        *state = State { contents, window, applied: revision, interests, is_retired: false };
         drop(state);
         self.notify(&woken);
     }
@@ -103,7 +105,7 @@ impl WatchCache {
     pub fn put(&self, object: Object) {
         let object = Arc::new(object);
         let mut state = self.state.write();
-        let previous = state.index.insert(object.clone());
+        let previous = state.contents.insert(object.clone());
         let woken = state.push(Event::put(object, previous), self.second());
         drop(state);
         self.notify(&woken);
@@ -113,10 +115,37 @@ impl WatchCache {
     pub fn delete(&self, key: &str, revision: Revision) {
         let mut state = self.state.write();
         state.applied = revision;
-        let Some(previous) = state.index.remove(key) else { return };
+        let Some(previous) = state.contents.remove(key) else { return };
         let woken = state.push(Event::delete(previous, revision), self.second());
         drop(state);
         self.notify(&woken);
+    }
+
+    /// Whether the objects are only in the store. Their changes can still be watched.
+    pub fn is_uncached(&self) -> bool {
+        self.state.read().contents.uncached.is_some()
+    }
+
+    /// Passes on the change of an uncached object, which has added so many objects.
+    pub(super) fn pass_on(&self, event: Event, added: isize) {
+        let mut state = self.state.write();
+        state.count(added);
+        let woken = state.push(event, self.second());
+        drop(state);
+        self.notify(&woken);
+    }
+
+    /// Only counts such a change if nothing watches, and returns whether it did. No watch can start
+    /// before it then.
+    pub(super) fn skip(&self, revision: Revision, added: isize) -> bool {
+        let mut state = self.state.write();
+        let is_unwatched = state.interests.everyone().is_empty();
+        if is_unwatched {
+            state.count(added);
+            state.applied = revision;
+            state.window = Window::after(&state.window, revision);
+        }
+        is_unwatched
     }
 
     /// Drops old events, for resources without new ones.
@@ -135,17 +164,18 @@ impl WatchCache {
     }
 
     pub fn get(&self, key: &str) -> Option<Arc<Object>> {
-        self.state.read().index.get(key).cloned()
+        self.state.read().contents.index.get(key).cloned()
     }
 
     pub fn len(&self) -> usize {
-        self.state.read().index.len()
+        self.state.read().contents.len()
     }
 
     /// Number of objects, and their average size by a sample.
     pub fn size(&self) -> (usize, usize) {
         let state = self.state.read();
-        (state.index.len(), state.index.bytes_each())
+        let Contents { index, uncached, .. } = &state.contents;
+        (state.contents.len(), uncached.map_or_else(|| index.bytes_each(), |_| UNCACHED_BYTES))
     }
 
     /// Whether there are none.
@@ -155,9 +185,16 @@ impl WatchCache {
 
     /// A snapshot at `revision` or later. The caller has waited for that revision.
     pub fn snapshot(&self, revision: Revision) -> Snapshot {
+        self.snapshot_of_node("", revision)
+    }
+
+    /// The same with only the objects of a node, unless its name is empty.
+    pub fn snapshot_of_node(&self, node: &str, revision: Revision) -> Snapshot {
         let state = self.state.read();
+        let contents = &state.contents;
         Snapshot {
-            index: state.index.clone(),
+            index: if node.is_empty() { contents.index.clone() } else { contents.on_node(node) },
+            is_uncached: contents.uncached.is_some(),
             revision: revision.max(state.applied),
             cursor: Cursor(state.window.end()),
         }
@@ -202,6 +239,11 @@ impl WatchCache {
 }
 
 impl State {
+    fn count(&mut self, added: isize) {
+        let uncached = &mut self.contents.uncached;
+        *uncached = uncached.map(|count| count.saturating_add_signed(added));
+    }
+
     /// Adds an event; returns the watchers to wake.
     fn push(&mut self, mut event: Event, second: u32) -> Vec<Arc<Signal>> {
         let mut woken = Vec::new();
@@ -249,7 +291,7 @@ mod tests {
 
     fn cache_with(count: u64) -> WatchCache {
         let cache = WatchCache::default();
-        cache.reset(Vec::new(), Revision(10));
+        cache.reset(Default::default(), Revision(10));
         for revision in 11..11 + count {
             cache.put(Object::for_tests("a/x", revision));
         }
@@ -294,7 +336,7 @@ mod tests {
     fn reset_expires_all_watchers() {
         let cache = cache_with(1);
         let mut follower = cache.watch(Interest::All, cache.snapshot(Revision(11)).cursor);
-        cache.reset(Vec::new(), Revision(30));
+        cache.reset(Default::default(), Revision(30));
         assert!(follower.take(10).is_err());
         assert!(cache.cursor_after(Revision(30)).is_ok());
     }

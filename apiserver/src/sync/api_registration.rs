@@ -13,10 +13,11 @@ use kontiki_json::{Value, json};
 
 use crate::{
     aggregation::{GROUP, RESOURCE, client_ca, local},
-    cache::ObjectRef,
+    cache::{ObjectRef, interest::Interest},
     discovery,
     metrics::queue::wait_in_queue,
     server_state::ServerState,
+    storage::object_key,
     verbs::{
         create, delete,
         options::DeleteOptions,
@@ -38,12 +39,16 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
         _ = ready.wait_for(|ready| *ready) => {}
     }
     let mut registrations = state.caches.builtin(GROUP, RESOURCE).cache.subscribe();
-    let mut config_maps = state.caches.builtin("", "configmaps").cache.subscribe();
+    let config_maps = &state.caches.builtin("", "configmaps").cache;
+    let own = Interest::Key(object_key(client_ca::NAMESPACE, client_ca::NAME));
+    let mut config_map =
+        config_maps.watch(own, config_maps.snapshot(state.caches.revision()).cursor);
     let definitions = state.caches.builtin("apiextensions.k8s.io", "customresourcedefinitions");
     let mut definitions = definitions.cache.subscribe();
     loop {
         registrations.mark_unchanged();
-        config_maps.mark_unchanged();
+        // Only a watcher that has taken its events is woken again.
+        let _ = config_map.take(usize::MAX);
         let defined = definitions.has_changed().unwrap_or_default();
         definitions.mark_unchanged();
         let done = tokio::select! { biased;
@@ -53,7 +58,7 @@ pub(crate) async fn run(state: Arc<ServerState>, shutdown: CancellationToken) {
         tokio::select! { biased;
             () = shutdown.cancelled() => return,
             _ = registrations.changed() => {}
-            _ = config_maps.changed() => {}
+            () = config_map.woken() => {}
             _ = definitions.changed() => definitions.mark_changed(),
             () = tokio::time::sleep(RETRY), if !done => continue,
         }

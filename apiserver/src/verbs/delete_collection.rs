@@ -26,7 +26,7 @@ pub(super) async fn serve(
     let writer = context.writer(options.dry_run);
     state.catch_up().await?;
     let resource = get::renewed(state, &resource)?;
-    let snapshot = resource.cache.snapshot(state.caches.revision());
+    let snapshot = super::snapshot::take(state, &resource, &selection).await?;
     let mut revision = snapshot.revision;
     let mut items: Vec<Value> = Vec::new();
     let mut objects: Box<dyn Iterator<Item = Arc<Object>> + Send> =

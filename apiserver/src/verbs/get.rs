@@ -11,7 +11,10 @@ use kontiki_raft::types::Revision;
 
 use super::{negotiation, node_view::NodeView, response_body};
 use crate::{
-    cache::Resource, request_context::RequestContext, response::Body, server_state::ServerState,
+    cache::{Resource, reflector::decode},
+    request_context::RequestContext,
+    response::Body,
+    server_state::ServerState,
     storage::object_key,
 };
 
@@ -28,7 +31,11 @@ pub(super) async fn serve(
         .await?;
     let resource = renewed(state, &resource)?;
     let key = object_key(resource.scope(&context.info.namespace), &context.info.name);
-    let object = resource.cache.get(&key);
+    let mut object = resource.cache.get(&key);
+    if resource.cache.is_uncached() {
+        let stored = state.storage.read(format!("{}{key}", resource.prefix).into()).await?;
+        object = stored.and_then(|kv| decode(&resource, &kv)).map(Arc::new);
+    }
     let object =
         object.ok_or_else(|| Status::object_not_found(&resource.row, &context.info.name))?;
     let object = if context.is_controller() {

@@ -26,9 +26,10 @@ use super::{
     node_view::NodeView,
     response_body,
     selection::Selection,
+    snapshot,
 };
 use crate::{
-    cache::{Resource, object::Object},
+    cache::{Resource, object::Object, watch_cache::Snapshot},
     request_context::RequestContext,
     response::{self, Body},
     server_state::ServerState,
@@ -103,7 +104,10 @@ pub(super) async fn serve(
         None if converts(context, &resource) => {
             converted(state, context, &resource, &request).await?
         }
-        None => from_cache(state, &resource, &request),
+        None if request.limit > 0 && resource.cache.is_uncached() => {
+            from_store(state, context, &resource, &request, state.caches.revision()).await?
+        }
+        None => from_cache(&snapshot::take(state, &resource, &request.selection).await?, &request),
     };
     if let Some(view) = NodeView::for_request(context, &resource, Some(&request.selection)) {
         page.objects = Box::new(page.objects.map(move |pod| view.show(pod)));
@@ -182,8 +186,7 @@ fn decode_token(text: &str) -> Result<ContinueToken, Status> {
         .ok_or_else(|| Status::bad_request("continue key is not valid: cannot be decoded"))
 }
 
-fn from_cache(state: &ServerState, resource: &Resource, request: &ListRequest) -> Page {
-    let snapshot = resource.cache.snapshot(state.caches.revision());
+fn from_cache(snapshot: &Snapshot, request: &ListRequest) -> Page {
     let selection = request.selection.clone();
     let revision = snapshot.revision;
     let walk = snapshot.index.walk(&selection.narrowest_prefix(), &request.start);
@@ -294,7 +297,8 @@ async fn from_store(
             let key = String::from_utf8_lossy(&kv.key[resource.prefix.len()..]).into_owned();
             if objects.len() == limit {
                 let rest = usize::try_from(left).unwrap_or(usize::MAX);
-                let next = Some((key, selection.is_everything().then_some(rest)));
+                // Counting beyond the page would read all keys.
+                let next = Some((key, (selection.is_everything() && !page.more).then_some(rest)));
                 return Ok(Page { revision, objects: Box::new(objects.into_iter()), next });
             }
             left = left.saturating_sub(1);
@@ -344,6 +348,8 @@ fn respond(
                 r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{metadata},"items":["#
             );
             let chunks = Chunks::new(head, Box::new(page.objects.map(|object| object.json())));
+            let is_informer = context.prompt_bookmarks().is_some();
+            let chunks = if is_informer { chunks.in_lines() } else { chunks };
             let keeps_type = row.schema.is_some() || context.expects_repetition();
             if keeps_type { chunks } else { chunks.without_type(&row.kind, &version) }
         }

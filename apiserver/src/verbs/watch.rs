@@ -52,8 +52,6 @@ use crate::{
 const BATCH: usize = 256;
 /// Bytes sent at a time.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Delay of the bookmarks for caches in this process, so that several revisions share one.
-const PROMPT_BOOKMARK_DELAY: Duration = Duration::from_millis(20);
 
 pub(super) async fn serve(
     state: &Arc<ServerState>,
@@ -251,18 +249,10 @@ impl Watcher {
     /// Waits for events or the next bookmark; false at the end of the watch.
     async fn wait(&mut self) -> bool {
         let bookmark = self.bookmarks.as_ref().map(|bookmarks| bookmarks.next);
-        let bookmark_at = self.bookmarks.as_ref().and_then(Bookmarks::prompt_at);
+
         let bookmark = bookmark.unwrap_or(self.deadline).min(self.deadline);
         let sent = self.sent_revision;
-        let moved = async {
-            if let Some(at) = bookmark_at {
-                let _ = self.cache_revision.wait_for(|revision| *revision > sent).await;
-                // Revisions that follow within the delay share this bookmark.
-                tokio::time::sleep_until(at.max(Instant::now() + PROMPT_BOOKMARK_DELAY)).await;
-            } else {
-                std::future::pending::<()>().await;
-            }
-        };
+        let moved = bookmarks::demanded(self.bookmarks.as_mut(), &mut self.cache_revision, sent);
         tokio::select! { biased;
         () = self.cache_stopped.cancelled() => false,
         () = self.changes.woken() => true,
@@ -295,7 +285,7 @@ impl Watcher {
         let objects = events
             .iter()
             .flat_map(|event| std::iter::once(event.object.clone()).chain(previous(event)));
-        let converted = converters.watched(&self.resource, objects.collect()).await?;
+        let converted = Box::pin(converters.watched(&self.resource, objects.collect())).await?;
         let mut converted = converted.into_iter();
         let convert = |event: Arc<Event>| {
             let object = converted.next()?;
@@ -322,7 +312,7 @@ impl Watcher {
             }
             // Others may have the seats while a webhook is asked.
             self.seat = None;
-            let mut objects = converters.watched(&self.resource, next).await?;
+            let mut objects = Box::pin(converters.watched(&self.resource, next)).await?;
             objects.retain(|object| self.selection.selects(object));
             self.converted = objects.into_iter();
         }
@@ -332,6 +322,8 @@ impl Watcher {
         let mut chunk = Vec::new();
         while chunk.len() < CHUNK_BYTES {
             let Some(object) = self.next_initial().await? else {
+                // The walk would keep its snapshot of the cache for as long as the watch lasts.
+                self.initial = Box::new(std::iter::empty());
                 if let Some(revision) = self.initial_end.take() {
                     self.encoder.bookmark(&mut chunk, revision, true);
                 }
@@ -373,7 +365,7 @@ impl Watcher {
         if passed <= self.sent_revision && bookmarks.prompt.is_some() {
             return None;
         }
-        bookmarks.last = Instant::now();
+
         self.sent_revision = self.sent_revision.max(passed);
         Some(self.sent_revision)
     }

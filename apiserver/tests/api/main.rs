@@ -26,6 +26,7 @@ mod kinds;
 mod kubectl;
 mod lists;
 mod logs;
+mod many_events;
 mod node_csi;
 mod node_guards;
 mod node_view;

@@ -117,9 +117,11 @@ async fn prompt_bookmarks_follow_writes_of_other_kinds() {
     let mut request = Request::get("/api/v1/pods?watch=true&allowWatchBookmarks=true")
         .body(Full::new(Bytes::new()))
         .unwrap();
-    request.extensions_mut().insert(PromptBookmarks { every: std::time::Duration::ZERO });
+    let (wait, awaited) = tokio::sync::watch::channel(0);
+    request.extensions_mut().insert(PromptBookmarks { awaited });
     let mut watch = admin.watch_request(request).await;
     let written = admin.create(CONFIG_MAPS, &config_map("a")).await.revision;
+    wait.send_replace(written);
     loop {
         let event = watch.event().await;
         let revision: u64 =

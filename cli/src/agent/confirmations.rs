@@ -1,30 +1,27 @@
 //! Connects the kubelet, which holds stop signals back, with the proxy and Ingress, which know when
 //! an endpoint is out of use.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
 
 use kontiki_base::tunnel::Channels;
-use kontiki_confirmation::{Agent, CHANNEL};
-use kontiki_ingress::Usage;
+use kontiki_confirmation::{Agent, CHANNEL, lifetime};
+use kontiki_feed::{Feed, Objects};
 use kontiki_kubelet::PodNetwork;
 use kontiki_raft::mutations::Mutation;
 
 /// Makes `network` wait for the confirmations of all nodes, and gives those of this node.
 pub(super) fn connect(
     network: PodNetwork,
-    proxy: &kontiki_netproxy::Service,
-    ingress: Arc<Usage>,
+    feed: &Feed,
+    is_free: impl Fn(u64, &[SocketAddr]) -> bool + Send + Sync + 'static,
     channels: &mut Channels,
 ) -> PodNetwork {
-    let kontiki_netproxy::Objects { services, slices, .. } = proxy.objects().clone();
-    let rules = proxy.routed();
-    let agent = Agent::new(services, slices, move |revision, endpoints| {
-        rules.is_free_of(revision, endpoints) && ingress.is_free_of(revision, endpoints)
-    });
+    let (Objects { services, slices, .. }, size) = (feed.objects.clone(), feed.size.clone());
+    let agent = Agent::new(services, slices, size.clone(), is_free);
     let serving = agent.clone();
     channels.register(CHANNEL, move |channel| serving.clone().serve(channel));
     if Mutation::SkipConfirmation.is_on() {
         return network;
     }
-    network.with_withdrawal(move |pod| agent.withdrawn(pod))
+    network.with_withdrawal(move |pod| Some((agent.withdrawn(pod)?, lifetime(size.pause()))))
 }

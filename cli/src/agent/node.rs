@@ -12,13 +12,15 @@ use kontiki_base::{
     tls::{Credentials, Roots},
     tunnel::Channels,
 };
-use kontiki_client::Client;
+use kontiki_client::{Client, ClusterSize};
 use kontiki_config::{ClusterSettings, Common, Component};
+use kontiki_feed::{Feed, Objects, Role};
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_host::node_record::NodeRecord;
 use kontiki_kubelet::{
     PodNetwork,
     fencing::{BootTime, Deadlines},
+    options::Watched,
     runtime::cni_options::CniOptions,
 };
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
@@ -39,6 +41,7 @@ pub(crate) struct NodeIdentity {
     /// The directory of the store, on a server.
     pub(crate) store_dir: Option<PathBuf>,
     pub(crate) heartbeats: Heartbeats,
+    pub(crate) size: ClusterSize,
 }
 
 /// Starts the kubelet, the service proxy and Ingress. Returns their channels for the tunnels.
@@ -49,13 +52,22 @@ pub(crate) fn start(
     servers: Servers,
     tasks: &Tasks,
 ) -> Channels {
-    let proxy = kontiki_netproxy::Service::new(proxy_options(config, identity), client.clone());
+    let feed = Feed::new(&identity.name, Objects::default(), Role::Applies, identity.size.clone());
+    feed.start(client, tasks);
+    let proxy = kontiki_netproxy::Service::new(
+        proxy_options(config, identity),
+        client.clone(),
+        feed.clone(),
+    );
     let proxy = proxy.announcing(servers);
     let policies = proxy.policies();
     let prepare = move |pod: &Pod, addresses: &[IpAddr]| policies.prepare(pod, addresses);
     let (mut channels, usage) = (Channels::default(), Arc::new(kontiki_ingress::Usage::default()));
-    let network =
-        confirmations::connect(PodNetwork::new(prepare), &proxy, usage.clone(), &mut channels);
+    let (rules, requests) = (proxy.routed(), usage.clone());
+    let is_free = move |revision, endpoints: &[SocketAddr]| {
+        rules.is_free_of(revision, endpoints) && requests.is_free_of(revision, endpoints)
+    };
+    let network = confirmations::connect(PodNetwork::new(prepare), &feed, is_free, &mut channels);
     let options = kontiki_kubelet::Options {
         pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),
@@ -66,7 +78,7 @@ pub(crate) fn start(
             client,
             tasks,
         ),
-        ..kubelet_options(config, identity)
+        ..kubelet_options(config, identity, &feed)
     };
     kontiki_upgrade::node_format::record(&config.data_dir, config.may_roll_back, client, tasks);
     record(config, &options);
@@ -74,12 +86,12 @@ pub(crate) fn start(
     // A server gets the orders for its worker too.
     if identity.store_dir.is_none() {
         let worker = kontiki_upgrade::node::Worker::new(&identity.name, client);
-        kontiki_upgrade::node::follow_orders(worker, &proxy.objects().nodes, tasks);
+        kontiki_upgrade::node::follow_orders(worker, &feed.own_node, tasks);
     }
     let kubelet = kontiki_kubelet::Service::new(options, client.clone());
     let kubelet_tasks = tasks.clone();
     tasks.spawn(KUBELET, async move { kubelet.run(&kubelet_tasks).await });
-    let kontiki_netproxy::Objects { services, slices, nodes } = proxy.objects().clone();
+    let Objects { services, slices, nodes, .. } = feed.objects.clone();
     let proxy_tasks = tasks.clone();
     tasks.spawn(PROXY, async move { proxy.run(&proxy_tasks).await });
     if let Some(disabled) = identity.cluster.disabled.as_ref().filter(|all| !all.is_empty()) {
@@ -118,7 +130,11 @@ fn fencing_deadlines(identity: &NodeIdentity) -> Deadlines {
     identity.heartbeats.deadlines()
 }
 
-fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet::Options {
+pub(super) fn kubelet_options(
+    config: &Common,
+    identity: &NodeIdentity,
+    feed: &Feed,
+) -> kontiki_kubelet::Options {
     let cluster = &identity.cluster;
     let interval = config.node_status_update_frequency;
     let mut defaults = kontiki_kubelet::Options::new(
@@ -134,6 +150,11 @@ fn kubelet_options(config: &Common, identity: &NodeIdentity) -> kontiki_kubelet:
     config.resources.apply(&mut defaults);
     defaults.store_dir.clone_from(&identity.store_dir);
     kontiki_kubelet::Options {
+        watched: Some(Watched {
+            services: feed.objects.services.clone(),
+            nodes: feed.own_node.clone(),
+            pods: feed.own_pods.clone(),
+        }),
         fencing_deadlines: Some(fencing_deadlines(identity)),
         manifest_dir: Some(config.data_dir.join("manifests")),
         image_archive_dir: config.data_dir.join("images"),

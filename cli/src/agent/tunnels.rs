@@ -28,18 +28,11 @@ pub(crate) fn start(
     identity: &NodeIdentity,
     credentials: Credentials,
     servers: watch::Receiver<Vec<String>>,
-    mut channels: Channels,
+    channels: Channels,
     tasks: &Tasks,
 ) -> Result<()> {
-    let destinations = Destinations {
-        node: identity.addresses.clone(),
-        pods: identity.cluster.cluster_cidr.clone(),
-    };
-    let options = Options { roots: identity.roots.clone(), credentials, destinations };
-    let service = Service::new(options).context("cannot set up the tunnels to the servers")?;
+    let service = service(identity, credentials, channels)?;
     let (heartbeats, group) = (identity.heartbeats.clone(), tasks.clone());
-    heartbeats.register(&mut channels);
-    let service = service.with_channels(channels);
     let (end, ended) = oneshot::channel();
     thread::Builder::new()
         .name("tunnels".to_owned())
@@ -63,14 +56,36 @@ fn run(
 ) -> io::Result<()> {
     allocator::share_arena();
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let tunnels = service.run(heartbeats.recipients(), tasks);
-    runtime.block_on(async {
-        tokio::select! { biased;
-            () = tunnels => {}
-            () = heartbeats.run(servers) => {}
-        }
-    });
+    runtime.block_on(keep(service, heartbeats, servers, tasks));
     // The lookup of a server's name may hang.
     runtime.shutdown_background();
     Ok(())
+}
+
+pub(super) fn service(
+    identity: &NodeIdentity,
+    credentials: Credentials,
+    mut channels: Channels,
+) -> Result<Service> {
+    let destinations = Destinations {
+        node: identity.addresses.clone(),
+        pods: identity.cluster.cluster_cidr.clone(),
+    };
+    let options = Options { roots: identity.roots.clone(), credentials, destinations };
+    let service = Service::new(options).context("cannot set up the tunnels to the servers")?;
+    identity.heartbeats.register(&mut channels);
+    Ok(service.with_channels(channels))
+}
+
+pub(super) async fn keep(
+    service: Service,
+    heartbeats: Heartbeats,
+    servers: watch::Receiver<Vec<String>>,
+    tasks: Tasks,
+) {
+    tokio::select! {
+        biased;
+        () = service.run(heartbeats.recipients(), tasks) => {}
+        () = heartbeats.run(servers) => {}
+    }
 }

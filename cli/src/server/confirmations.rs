@@ -10,6 +10,7 @@ use std::{
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, taints};
 use kontiki_apiserver::{ApiServer, cache::Caches};
+use kontiki_client::ClusterSize;
 use kontiki_confirmation::{CHANNEL, Cluster, Server};
 use kontiki_raft::Revision;
 use parking_lot::Mutex;
@@ -46,7 +47,8 @@ impl Cluster for Cached {
 
     fn live_nodes(&self) -> Arc<[String]> {
         let mut nodes = self.nodes.lock();
-        if nodes.listed_at.is_none_or(|at| at.elapsed() > LIST_AGE_MAX) {
+        let age_max = LIST_AGE_MAX.max(ClusterSize::pause_for(nodes.live.len()) / 2);
+        if nodes.listed_at.is_none_or(|at| at.elapsed() > age_max) {
             let mut known = BTreeMap::new();
             for node in self.caches.in_namespace("", "nodes", "") {
                 let is_live = match nodes.known.get(node.name()) {
@@ -57,6 +59,8 @@ impl Cluster for Cached {
             }
             let live = known.iter().filter(|(_, (_, is_live))| *is_live);
             let live = live.map(|(name, _)| name.clone()).collect();
+            // Questions with the same list share the search for a node.
+            let live = if live == nodes.live { nodes.live.clone() } else { live };
             *nodes = Nodes { listed_at: Some(Instant::now()), live, known };
         }
         nodes.live.clone()

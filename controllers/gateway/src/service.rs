@@ -54,7 +54,7 @@ impl Service {
             let _informers = over.clone().drop_guard();
             let leading = async {
                 if let Some(fence) = fence {
-                    let client = self.client.with_usual_bookmarks().with_fence(fence);
+                    let client = self.client.with_fence(fence);
                     Box::pin(lead(&self.options, &client, &term)).await;
                 }
                 pending().await

@@ -48,8 +48,7 @@ impl FailedPods {
         let mut owners = pod.metadata.owner_references.iter().flatten();
         let owner = owners.find(|one| one.controller == Some(true) && one.kind == "DaemonSet");
         let (Some(owner), Some(node)) = (owner, pod.bound_node()) else { return };
-        let labels = pod.metadata.labels.as_ref();
-        let template = labels.and_then(|labels| labels.get(TEMPLATE_HASH)).cloned();
+        let template = pod.labels.get(TEMPLATE_HASH).cloned();
         if !self.by_owner.contains_key(&owner.uid) {
             // Pods may fail after their DaemonSet was deleted. Nothing else removes those entries.
             self.by_owner.retain(|_, nodes| nodes.values().any(|one| now < one.delete_at + MEMORY));

@@ -8,6 +8,7 @@ use std::{
 };
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kontiki_client::Interner;
 
 use super::{Key, Kind};
 
@@ -18,7 +19,7 @@ pub struct Entry {
     pub key: Key,
     pub uid: String,
     pub resource_version: String,
-    pub owners: Vec<OwnerReference>,
+    pub owners: Arc<Vec<OwnerReference>>,
     pub finalizers: Vec<String>,
     /// Whether its deletion was requested.
     pub deleting: bool,
@@ -42,6 +43,7 @@ pub struct Graph {
     by_uid: HashMap<String, Id>,
     dependents: HashMap<String, BTreeSet<Id>>,
     uncontrolled: BTreeSet<Id>,
+    owners: Interner<Vec<OwnerReference>>,
 }
 
 impl Graph {
@@ -92,7 +94,7 @@ impl Graph {
             key: key.clone(),
             uid: metadata.uid.clone().unwrap_or_default(),
             resource_version: metadata.resource_version.clone().unwrap_or_default(),
-            owners: metadata.owner_references.clone().unwrap_or_default(),
+            owners: self.owners.intern(metadata.owner_references.as_ref()),
             finalizers: metadata.finalizers.clone().unwrap_or_default(),
             deleting: metadata.deletion_timestamp.is_some(),
         };
@@ -106,7 +108,7 @@ impl Graph {
             self.remove(kind, key);
         }
         let id = Arc::new(id);
-        for owner in &entry.owners {
+        for owner in entry.owners.iter() {
             self.dependents.entry(owner.uid.clone()).or_default().insert(id.clone());
         }
         if !entry.owners.iter().any(|owner| owner.controller == Some(true)) {
@@ -121,7 +123,7 @@ impl Graph {
         let entry = self.entries.remove(&id)?;
         self.by_uid.remove(&entry.uid);
         self.uncontrolled.remove(&id);
-        for owner in &entry.owners {
+        for owner in entry.owners.iter() {
             if let Some(ids) = self.dependents.get_mut(&owner.uid) {
                 ids.remove(&id);
                 if ids.is_empty() {

@@ -26,8 +26,8 @@ use tokio::time::Instant;
 
 use super::{
     CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, NodeHealth, Outages, PartialObject,
-    Resource, ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table, Taints,
-    Unreadable, VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
+    PodIndex, Resource, ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table,
+    Taints, Unreadable, VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
 };
 
 /// A kind whose objects are kept in a table of the cache.
@@ -163,6 +163,7 @@ pub $partial_table: Table<$partial>,
 )*
 /// Ownership between objects of all kinds.
 pub graph: Graph,
+            pub pod_index: PodIndex,
 /// The kinds of custom resources.
 pub custom_kinds: CustomKinds,
 /// When each node last reported.

@@ -4,7 +4,7 @@
 //! There are no containers: a pod cannot be compared with its template. Compare the hash label
 //! that the pod was created with instead.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::{
     api::core::v1::{PodResourceClaim, Toleration},
@@ -24,13 +24,16 @@ use super::{PodOfJob, PodRequests};
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const EARLY_EVICTION: &str = "kontiki.dev/early-eviction";
 
+static LABELS: Interner<BTreeMap<String, String>> = Interner::new();
 static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
 
 /// A pod in the cache.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CachedPod {
-    /// Metadata without annotations.
+    /// Metadata without annotations and labels.
     pub metadata: ObjectMeta,
+    /// `metadata.labels`, which the pods of a workload share.
+    pub labels: Arc<BTreeMap<String, String>>,
     /// The annotation `controller.kubernetes.io/pod-deletion-cost`; 0 if it is not set.
     pub deletion_cost: i32,
     /// What `kontiki drain` asks of its controller.
@@ -124,9 +127,11 @@ impl From<&slim::Pod> for CachedPod {
         CachedPod {
             metadata: ObjectMeta {
                 annotations: None,
+                labels: None,
                 managed_fields: None,
                 ..pod.metadata.clone()
             },
+            labels: LABELS.intern(pod.metadata.labels.as_ref()),
             deletion_cost: cost.unwrap_or(0),
             replacement: annotations
                 .and_then(|all| Replacement::parse(all.get(drain::ANNOTATION)?)),
@@ -192,7 +197,7 @@ fn named_ports(spec: &slim::PodSpec) -> Vec<NamedPort> {
             number: port.container_port,
         })
     });
-    named.collect()
+    named.collect::<Box<[_]>>().into()
 }
 
 fn claims(pod: &str, spec: &slim::PodSpec) -> Vec<PodClaim> {
@@ -246,10 +251,11 @@ impl Object for CachedPod {
     }
     /// What controllers change of a pod: metadata and status.
     fn to_value(&self) -> Value {
+        let labels = (!self.labels.is_empty()).then(|| BTreeMap::clone(&self.labels));
         let status = slim::Pod { status: Some(self.status.clone()), ..slim::Pod::default() };
         json!({
         "apiVersion": Self::api_version(), "kind": Self::KIND,
-        "metadata": typed::metadata_value(&self.metadata),
+        "metadata": typed::metadata_value(&ObjectMeta { labels, ..self.metadata.clone() }),
         "status": status.to_value()["status"],
         })
     }

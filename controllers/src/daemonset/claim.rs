@@ -34,7 +34,8 @@ pub(super) fn plan<'a>(
 ) -> Claimed<'a> {
     let mut claimed = Claimed::default();
     for (key, pod) in cache.unreadable.by_kind(Kind::Pod) {
-        let owners = cache.graph.get(Kind::Pod, key).into_iter().flat_map(|entry| &entry.owners);
+        let owners =
+            cache.graph.get(Kind::Pod, key).into_iter().flat_map(|entry| entry.owners.iter());
         if owners.into_iter().any(|owner| owner.uid == daemon_set.uid()) {
             claimed.unreadable.push(pod["spec"]["nodeName"].as_str());
         }
@@ -43,7 +44,7 @@ pub(super) fn plan<'a>(
         if !pods::is_controlled_by(&pod.metadata, daemon_set.uid()) {
             continue;
         }
-        if labels::matches(selector, &pod.metadata.labels) {
+        if labels::matches(selector, &*pod.labels) {
             claimed.pods.push(pod);
         } else if !pod.is_deleting() {
             claimed.actions.extend(release(daemon_set, pod));
@@ -51,7 +52,7 @@ pub(super) fn plan<'a>(
     }
     for key in cache.graph.uncontrolled(Kind::Pod, daemon_set.namespace()) {
         let Some(pod) = cache.pods.get(key) else { continue };
-        if !pod.is_deleting() && labels::matches(selector, &pod.metadata.labels) {
+        if !pod.is_deleting() && labels::matches(selector, &*pod.labels) {
             claimed.actions.extend(adopt(daemon_set, pod));
             claimed.pods.push(pod);
         }

@@ -57,7 +57,7 @@ impl<'a> Template<'a> {
 
     /// Whether a pod was created from it.
     pub(super) fn is_of(&self, pod: &CachedPod) -> bool {
-        let label = |name: &str| pod.metadata.labels.as_ref()?.get(name).map(String::as_str);
+        let label = |name: &str| pod.labels.get(name).map(String::as_str);
         label(POD_LABEL) == Some(self.hash)
             || (self.generation.is_some() && label(GENERATION_LABEL) == self.generation)
     }

@@ -95,7 +95,5 @@ pub(crate) fn differs(old: &CachedPod, new: &CachedPod) -> bool {
             pod.bound_node().map(str::to_owned),
         )
     };
-    endpoint(old) != endpoint(new)
-        || old.metadata.labels != new.metadata.labels
-        || old.uid() != new.uid()
+    endpoint(old) != endpoint(new) || old.labels != new.labels || old.uid() != new.uid()
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Service;
-use kontiki_api::{Object, selector::labels, taints::is_unreachable};
+use kontiki_api::{Object, taints::is_unreachable};
 
-use super::{endpoint, ports, wake_by_pod};
+use super::{endpoint, ports, selected, wake_by_node};
 use crate::{
-    cluster_cache::{CachedPod, Change, ClusterCache, Delta, Key},
+    cluster_cache::{CachedPod, Change, ClusterCache, Key},
     controller::Keys,
     pods,
 };
@@ -21,14 +21,7 @@ pub(crate) fn wake(cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
     if delta.old.is_none_or(is_unreachable) == delta.new.is_none_or(is_unreachable) {
         return;
     }
-    let name = delta.latest().map(Object::name);
-    // All Nodes are new to a server that starts, and the search reads all pods.
-    if delta.old.is_none() && cache.leading_since.is_none() {
-        return;
-    }
-    for pod in cache.pods.iter().filter(|pod| pod.bound_node() == name) {
-        wake_by_pod(cache, &Delta { old: None, new: Some(&**pod) }, keys);
-    }
+    wake_by_node(cache, delta, keys);
 }
 
 /// The names of the ready pods that do not serve in an address family: their nodes are lost, and
@@ -39,11 +32,9 @@ pub(crate) fn excluded<'a>(
     pairs: &BTreeMap<String, String>,
     family: &str,
 ) -> BTreeSet<&'a str> {
-    let ready = cache.pods.in_namespace(service.namespace()).map(|pod| &**pod).filter(|pod| {
-        labels::contain(&pod.metadata.labels, pairs)
-            && pods::is_ready(pod)
-            && endpoint::address(pod, family).is_some()
-    });
+    let ready = selected(cache, service, pairs)
+        .into_iter()
+        .filter(|pod| pods::is_ready(pod) && endpoint::address(pod, family).is_some());
     let (lost, mut others): (Vec<&CachedPod>, Vec<&CachedPod>) =
         ready.partition(|pod| is_lost(cache, pod));
     others.retain(|pod| pods::is_active(pod));

@@ -43,7 +43,7 @@ impl Owners {
         };
         let mut awaits = Vec::new();
         let revision: u64 = entry.resource_version.parse().unwrap_or(0);
-        for owner in &entry.owners {
+        for owner in entry.owners.iter() {
             let Some(kind) = kind_of(cache, owner) else {
                 owners.exists = true;
                 owners.unknown = true;

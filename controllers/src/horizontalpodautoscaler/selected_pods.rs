@@ -39,13 +39,12 @@ impl Observed<'_> {
             });
         }
         let namespace = self.scaler.namespace();
-        let pods = self.cache.pods.in_namespace(namespace).map(|pod| &**pod);
-        let pods: Vec<&CachedPod> =
-            pods.filter(|pod| self.scale.pods.matches(&pod.metadata.labels)).collect();
+        let pods =
+            self.cache.pod_index.selected(namespace, |labels| self.scale.pods.matches(labels));
         let scalers = self.cache.horizontal_pod_autoscalers.in_namespace(namespace);
         let selecting = scalers.filter(|other| {
             scale::resolve(self.cache, other, self.context.responses)
-                .is_ok_and(|scale| pods.iter().any(|pod| scale.pods.matches(&pod.metadata.labels)))
+                .is_ok_and(|scale| pods.iter().any(|pod| scale.pods.matches(&*pod.labels)))
         });
         let selecting: Vec<String> =
             selecting.map(|other| format!("{{{} {namespace}}}", other.name())).collect();

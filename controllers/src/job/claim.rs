@@ -23,7 +23,7 @@ pub(super) struct Claimed<'a> {
 pub(super) fn selects(job: &Job, pod: &CachedPod) -> bool {
     let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     selector.is_some_and(|selector| {
-        !labels::is_empty(selector) && labels::matches(selector, &pod.metadata.labels)
+        !labels::is_empty(selector) && labels::matches(selector, &*pod.labels)
     })
 }
 

@@ -63,7 +63,7 @@ impl Controller for TaintEvictionController {
                 if old.unwrap_or_default() != new.unwrap_or_default()
                     && let Some(node) = delta.new
                 {
-                    keys.extend(on_node(cache, node.name()).map(Key::from_object));
+                    keys.extend(cache.pod_index.on_node(node.name()).map(Key::from_object));
                 }
             }
             _ => {}
@@ -72,23 +72,19 @@ impl Controller for TaintEvictionController {
 
     fn wake_by_verdict(&self, cache: &ClusterCache, node: &str, keys: &mut Keys) {
         if cache.outages.verdict(node).is_some_and(|verdict| verdict.is_unreachable()) {
-            keys.extend(on_node(cache, node).map(Key::from_object));
+            keys.extend(cache.pod_index.on_node(node).map(Key::from_object));
         }
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         for node in cache.nodes.iter().filter(|node| may_evict(node)) {
-            keys.extend(on_node(cache, node.name()).map(Key::from_object));
+            keys.extend(cache.pod_index.on_node(node.name()).map(Key::from_object));
         }
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
         plan(self.early, cache, key, context)
     }
-}
-
-fn on_node<'a>(cache: &'a ClusterCache, node: &'a str) -> impl Iterator<Item = &'a CachedPod> {
-    cache.pods.iter().map(|pod| &**pod).filter(move |pod| pod.bound_node() == Some(node))
 }
 
 fn node_of<'a>(cache: &'a ClusterCache, pod: &CachedPod) -> Option<&'a Node> {

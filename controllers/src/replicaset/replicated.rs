@@ -44,8 +44,7 @@ impl Replicated for ReplicaSet {
     }
     fn selects(&self, pod: &CachedPod) -> bool {
         self.spec.as_ref().is_some_and(|spec| {
-            !labels::is_empty(&spec.selector)
-                && labels::matches(&spec.selector, &pod.metadata.labels)
+            !labels::is_empty(&spec.selector) && labels::matches(&spec.selector, &*pod.labels)
         })
     }
     fn status(&self) -> ReplicaSetStatus {
@@ -70,9 +69,8 @@ impl Replicated for ReplicationController {
     }
     fn selects(&self, pod: &CachedPod) -> bool {
         let selector = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        selector.is_some_and(|selector| {
-            !selector.is_empty() && labels::contain(&pod.metadata.labels, selector)
-        })
+        selector
+            .is_some_and(|selector| !selector.is_empty() && labels::contain(&*pod.labels, selector))
     }
     fn status(&self) -> ReplicaSetStatus {
         let status = self.status.clone().unwrap_or_default();

@@ -123,7 +123,7 @@ fn forget(informers: &Informers, kind: Kind) {
             name: Some(entry.key.name.clone()),
             namespace: Some(entry.key.namespace.clone()).filter(|name| !name.is_empty()),
             uid: Some(entry.uid),
-            owner_references: Some(entry.owners),
+            owner_references: Some(entry.owners.to_vec()),
             ..ObjectMeta::default()
         };
         let delta = Delta { old: Some(&metadata), new: None };

@@ -1,6 +1,6 @@
 //! Informers of all cached kinds: they update the cache and queue the keys that a change concerns.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use kontiki_api::Object;
 use kontiki_base::tasks::Tasks;
@@ -19,9 +19,6 @@ use crate::{
     },
     controller::Keys,
 };
-
-/// How often kinds of which only metadata is kept report the revision that they have reached.
-const METADATA_BOOKMARKS: Duration = Duration::from_millis(100);
 
 /// The informers' stores by kind.
 pub(crate) type Stores = BTreeMap<Kind, Box<dyn Progress>>;
@@ -99,14 +96,9 @@ impl KindVisitor for Informers {
     }
 
     fn metadata(&mut self, kind: Kind) {
-        let client = match kind {
-            // There may be many, and no plan waits for their revisions.
-            Kind::Custom(_) => self.client.with_usual_bookmarks(),
-            _ => self.client.with_bookmarks_every(METADATA_BOOKMARKS),
-        };
         let path = kind.resource().path("", "", None);
         let store: Store<PartialObjectMetadata> =
-            Informer::follow(client, path, ListOptions::default(), &self.tasks);
+            Informer::follow(self.client.clone(), path, ListOptions::default(), &self.tasks);
         self.register(kind, &store);
         let (cache, loops) = (self.cache.clone(), self.loops.clone());
         store.on_change(move |change| {
@@ -128,6 +120,10 @@ impl KindVisitor for Informers {
 pub(super) fn wake(loops: &[Arc<ControllerLoop>], cache: &ClusterCache, change: &Change<'_>) {
     if metrics::is_leading() {
         metrics::observe_change(change);
+    }
+    // A term begins with all keys.
+    if cache.leading_since.is_none() {
+        return;
     }
     for one in loops {
         let mut keys = Keys::new();

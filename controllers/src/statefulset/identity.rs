@@ -78,7 +78,7 @@ fn mount_claims(set: &StatefulSet, spec: &StatefulSetSpec, ordinal: i64, pod: &m
 pub(super) fn restore(set: &StatefulSet, pod: &CachedPod) -> Option<Action> {
     let name = pod.name();
     let mut restored = pod.clone();
-    let labels = restored.metadata.labels.get_or_insert_default();
+    let labels = std::sync::Arc::make_mut(&mut restored.labels);
     if labels.get(POD_NAME).is_some_and(|label| label == name) {
         return None;
     }

@@ -48,8 +48,8 @@ pub(super) fn claim<'a>(
 ) -> Claimed<'a> {
     let mut claimed = Claimed { pods: BTreeMap::new(), actions: Vec::new() };
     let member = |pod: &CachedPod| {
-        let is_selected = !labels::is_empty(&spec.selector)
-            && labels::matches(&spec.selector, &pod.metadata.labels);
+        let is_selected =
+            !labels::is_empty(&spec.selector) && labels::matches(&spec.selector, &*pod.labels);
         ordinal(set.name(), pod.name()).filter(|_| is_selected)
     };
     for pod in cache.owned::<CachedPod>(set.uid()) {

@@ -125,7 +125,11 @@ fn create_one(
     }
     let (revision, template) = rollout.for_new_pod(observed, ordinal)?;
     let created = identity::new_pod(set, observed.spec, ordinal, revision, template);
-    let planned = CachedPod { metadata: created.metadata.clone(), ..CachedPod::default() };
+    let planned = CachedPod {
+        metadata: created.metadata.clone(),
+        labels: created.metadata.labels.clone().unwrap_or_default().into(),
+        ..CachedPod::default()
+    };
     if let Some(claim) = volume_claims::find_stale(observed, ordinal, &planned) {
         return Err(format!("the claim {claim} is deleted with the former {name}"));
     }

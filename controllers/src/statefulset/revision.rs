@@ -32,8 +32,7 @@ pub(super) struct Rollout<'a> {
 
 /// The revision that a pod was created with.
 pub(super) fn from_pod(pod: &CachedPod) -> &str {
-    let labels = pod.metadata.labels.as_ref();
-    labels.and_then(|labels| labels.get(revisions::POD_LABEL)).map_or("", String::as_str)
+    pod.labels.get(revisions::POD_LABEL).map_or("", String::as_str)
 }
 
 fn was_rolled_out(revision: &ControllerRevision) -> bool {

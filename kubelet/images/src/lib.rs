@@ -118,10 +118,7 @@ impl Request<'_> {
     }
 
     fn report_present(&self, manager: &ImageManager) {
-        let message = format!(
-            "Container image {:?} already present on machine and can be accessed by the pod",
-            self.image
-        );
+        let message = present_message(self.image);
         self.event(manager, "Pulled", &message);
     }
 }
@@ -244,4 +241,9 @@ async fn status(runtime: &Runtime, image: &str) -> Result<Option<cri::Image>, Er
 
 fn spec(image: &str) -> cri::ImageSpec {
     cri::ImageSpec { image: image.to_owned(), ..cri::ImageSpec::default() }
+}
+
+/// The Event of an image that needs no pull.
+pub fn present_message(image: &str) -> String {
+    format!("Container image {image:?} already present on machine and can be accessed by the pod")
 }

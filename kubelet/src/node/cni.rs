@@ -50,6 +50,10 @@ pub(super) async fn sync(context: &Context, node: &Node) -> bool {
     if cidrs.is_empty() || options.cni.is_external {
         return false;
     }
+    if let Some(hollow) = &context.hollow {
+        hollow.set_ranges(cidrs);
+        return false;
+    }
     let mtu = match &options.pod_mtu {
         Some(known) => match *known.borrow() {
             Some(mtu) => Some(mtu),

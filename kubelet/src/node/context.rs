@@ -20,8 +20,8 @@ use crate::{
         allocation::WaitingPods, containers::Containers, host_ports::HostPorts, machine::Machine,
         pinning::Pinning, pressure::Signal, state::NodeState,
     },
-    options::Options,
-    pod::workers::Workers,
+    options::{Options, Watched},
+    pod::{hollow_runtime::HollowRuntime, workers::Workers},
     resources::{
         hierarchy::{Driver, Hierarchy},
         huge_pages,
@@ -37,6 +37,8 @@ pub struct Context {
     pub(crate) state: NodeState,
     pub(crate) cache: ApiCache,
     pub(crate) runtime: Runtime,
+    /// Takes the place of `runtime` in a hollow agent.
+    pub(crate) hollow: Option<HollowRuntime>,
     pub(crate) workers: Arc<Workers>,
     pub(crate) containers: Containers,
     pub(crate) host_ports: HostPorts,
@@ -63,12 +65,20 @@ pub(crate) struct ApiCache {
 }
 
 impl ApiCache {
-    fn start(NodeHandle { name, client, tasks, .. }: &NodeHandle) -> ApiCache {
+    fn start(
+        NodeHandle { name, client, tasks, .. }: &NodeHandle,
+        watched: Option<Watched>,
+    ) -> ApiCache {
         let own = |field: &str| ListOptions::default().fields(&format!("{field}={name}"));
-        ApiCache {
+        let Watched { services, nodes, pods } = watched.unwrap_or_else(|| Watched {
             services: Informer::start(client.clone(), ListOptions::default(), tasks),
             pods: Informer::start(client.clone(), own("spec.nodeName"), tasks),
             nodes: Informer::start(client.clone(), own("metadata.name"), tasks),
+        });
+        ApiCache {
+            services,
+            nodes,
+            pods,
             references: Arc::new(ReferencedObjects::new(client.clone(), tasks.child())),
             tokens: Arc::new(Tokens::new(client.clone())),
         }
@@ -98,7 +108,7 @@ impl Context {
             workers: workers.clone(),
             status: StatusTrigger::default(),
         };
-        let cache = ApiCache::start(&node);
+        let cache = ApiCache::start(&node, options.watched.clone());
         let (data_dir, paths) = (&options.data_dir, options.paths());
         let plugin_root = volumes::link_plugin_root(data_dir, options.well_known_dir.as_deref());
         let machine = Machine::read(data_dir);
@@ -148,6 +158,7 @@ impl Context {
             pinning: Pinning::open(&options),
             waiting_pods: WaitingPods::default(),
             cgroup_driver: OnceLock::new(),
+            hollow: options.is_hollow.then(HollowRuntime::default),
             options,
             machine,
             node,

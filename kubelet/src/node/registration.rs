@@ -260,6 +260,9 @@ impl NodeStatusUpdater {
     }
 
     async fn fetch_runtime_status(&mut self) -> RuntimeStatus {
+        if let Some(hollow) = &self.context.hollow {
+            return RuntimeStatus::hollow(hollow.has_network());
+        }
         let runtime = &self.context.runtime;
         let reply = runtime.status(cri::StatusRequest::default()).await;
         let mut old = self.runtime_status.take().unwrap_or_default();

@@ -2,6 +2,7 @@
 //! worker. All decisions are in the plan.
 
 mod error;
+mod hollow;
 mod hooks;
 mod images;
 mod isolation;
@@ -89,6 +90,9 @@ pub async fn execute(
     action: PodAction,
 ) -> (Operation, OperationResult) {
     let operation = action.operation();
+    if let Some(runtime) = &pod_context.context.hollow {
+        return (operation, hollow::execute(runtime, &pod_context, action).boxed().await);
+    }
     let kind = match action {
         PodAction::PrepareVolumes | PodAction::CreateSandbox { .. } | PodAction::Start(_) => {
             "create"
@@ -124,6 +128,9 @@ pub async fn execute(
 /// Updates the volumes whose contents the kubelet writes.
 pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, OperationResult) {
     let OperationContext { context, pod, mounted, cancellable, .. } = &pod_context;
+    if context.hollow.is_some() {
+        return (Operation::RefreshVolumes, hollow::read_volumes(&pod_context).await);
+    }
     let outcome = match context.volumes.prepare(pod, &mounted.volumes, cancellable).await {
         Ok(mounted) => arm(context, pod, mounted).await,
         Err(errors) => failed_volumes(&errors),
@@ -179,9 +186,7 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
         return OperationResult::Failed { reason: "FailedMount", message: error.to_string() };
     }
     // Watch before the first read, so that no change is missed.
-    let mut references = PodReferences::for_volumes(pod);
-    references.extend(PodReferences::for_containers(pod));
-    context.cache.references.watch(pod, &references, &context.workers.on_reference_change());
+    watch_references(context, pod);
     context.fencing.before_mount(pod, &pod_context.cancellable).await;
     match context.volumes.prepare(pod, &BTreeMap::new(), &pod_context.cancellable).await {
         Ok(mounted) => arm(context, pod, mounted).await,
@@ -197,6 +202,12 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
             failed_volumes(&errors)
         }
     }
+}
+
+fn watch_references(context: &Context, pod: &Pod) {
+    let mut references = PodReferences::for_volumes(pod);
+    references.extend(PodReferences::for_containers(pod));
+    context.cache.references.watch(pod, &references, &context.workers.on_reference_change());
 }
 
 /// The volumes of a fenced pod are ready when the guard knows them.

@@ -85,6 +85,10 @@ impl PodProbes {
         if self.running.contains_key(&key) {
             return;
         }
+        if self.context.hollow.is_some() {
+            self.running.insert(key, CancellationToken::new());
+            return self.inbox.report_probe_result(&container.id, kind, true);
+        }
         let age = container
             .started_at
             .map_or(Duration::ZERO, |started| elapsed(started, Timestamp::now()));

@@ -52,6 +52,8 @@ pub struct StatusReporter {
     /// The object does not exist any more.
     object_gone: bool,
     is_static: bool,
+    /// Whether both statuses are those that needed no write: comparing them as JSON is slow.
+    is_settled: bool,
 }
 
 impl StatusReporter {
@@ -70,6 +72,7 @@ impl StatusReporter {
             deleted: false,
             object_gone: false,
             is_static: pod.is_static(),
+            is_settled: false,
         }
     }
 
@@ -84,13 +87,15 @@ impl StatusReporter {
         if revision(pod) < std::mem::replace(&mut self.watched, revision(pod)) {
             self.revision = 0;
         }
-        if revision(pod) >= self.revision {
+        if revision(pod) >= self.revision && pod.status.as_ref() != Some(&self.api_status) {
+            self.is_settled = false;
             self.api_status = pod.status.clone().unwrap_or_default();
         }
     }
 
     pub fn report(&mut self, context: &Arc<Context>, pod: &Pod, status: PodStatus) {
         crate::metrics::pods::count_terminations(self.reported(), &status);
+        self.is_settled &= self.desired.as_ref() == Some(&status);
         self.desired = Some(status);
         self.sync(context, pod);
     }
@@ -110,7 +115,9 @@ impl StatusReporter {
         } else {
             pod.uid().to_owned()
         };
-        let Some(sent) = self.next_write() else { return };
+        let next = if self.is_settled { None } else { self.next_write() };
+        self.is_settled = next.is_none();
+        let Some(sent) = next else { return };
         let patch = json!({ "metadata": { "uid": uid }, "status": sent.changes });
         let (key, client) = (ObjectKey::from_object(pod), context.node.client.clone());
         let write = async move {

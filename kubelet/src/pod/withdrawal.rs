@@ -25,7 +25,6 @@ use crate::{
     resources::hierarchy::container_cgroup,
 };
 
-const WAIT_MAX: Duration = Duration::from_secs(2);
 /// For the first packet of a connection that a node translated just before its rules changed. The
 /// node's confirmation has gone a longer way already, through a server.
 const TRANSIT: Duration = Duration::from_millis(20);
@@ -43,7 +42,7 @@ pub type Withdrawal = Shared<BoxFuture<'static, ()>>;
 
 /// The longest wait. A container keeps at least half of its grace period.
 pub(crate) fn limit(grace: Duration) -> Duration {
-    WAIT_MAX.min(grace / 2)
+    grace / 2
 }
 
 /// Whether a pod leaves its Services while its containers still run. A forced deletion waits for
@@ -61,9 +60,9 @@ pub(crate) fn begin(
 ) -> Option<Withdrawal> {
     let sandbox = container_cgroup(&context.cgroups().pod(pod), &runtime.ready_sandbox()?.id);
     let published = if pod.is_static() { context.cache.mirror(pod)? } else { pod.clone() };
-    let confirmed = context.options.pod_network.withdrawn(&published)?;
+    let (confirmed, wait_max) = context.options.pod_network.withdrawn(&published)?;
     let (started, name) = (Instant::now(), pod.log_name());
-    let deadline = started + limit(grace);
+    let deadline = started + limit(grace).min(wait_max);
     let wait = async move {
         let result = match timeout_at(deadline, confirmed).await {
             Ok(endpoints) => match timeout_at(deadline, closed(sandbox, endpoints)).await {

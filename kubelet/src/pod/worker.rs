@@ -223,7 +223,10 @@ impl Worker {
         if plan.gone && self.reporter.finish(&self.context, &self.pod, self.state.removed) {
             return NextSync::Finished;
         }
-        let mut next = Instant::now() + RESYNC_INTERVAL;
+        // Nothing happens in a hollow runtime that the worker could have missed.
+        let interval =
+            if self.context.hollow.is_some() { Duration::from_hours(24) } else { RESYNC_INTERVAL };
+        let mut next = Instant::now() + interval;
         let times = [plan.recheck_at, self.retry_of_stop(now), self.mounted.refresh_at];
         for time in times.into_iter().flatten() {
             next = next.min(Instant::now() + elapsed(now, time));

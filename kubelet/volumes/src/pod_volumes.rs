@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use kontiki_api::{Object, PodReferences};
 use kontiki_base::errors::error_chain;
@@ -31,6 +32,12 @@ impl VolumeManager {
         let mounted = prepare_contents(self, pod, current).await.map_err(|error| vec![error])?;
         self.prepared.insert(pod.uid());
         Ok(mounted)
+    }
+
+    /// For a hollow agent: reads the objects and tokens of a pod's volumes, and sets nothing up.
+    pub async fn prepare_hollow(&self, pod: &Pod) -> Result<MountedVolumes, MountError> {
+        let (_, _, refresh_at) = fetch_contents(self, pod).await?;
+        Ok(MountedVolumes { volumes: BTreeMap::new(), refresh_at })
     }
 
     /// Removes all volumes of a pod whose containers have exited, but not its other files.
@@ -64,19 +71,17 @@ fn token_projections(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTo
     })
 }
 
-/// Sets up the volumes that end with the pod.
-async fn prepare_contents(
+/// What a pod's volumes need from the API, and when its first token has to be renewed.
+async fn fetch_contents(
     manager: &VolumeManager,
     pod: &Pod,
-    current: BTreeMap<String, MountedVolume>,
-) -> Result<MountedVolumes, MountError> {
-    let pod_error = |reason: String| MountError::for_volume("", &reason);
+) -> Result<(environment::Objects, Tokens, Option<Timestamp>), MountError> {
     let objects = manager
         .references
         .fetch(pod, &PodReferences::for_volumes(pod))
         .await
-        .map_err(|error| pod_error(error_chain(&error)))?;
-    let mut refresh_at = current.values().filter_map(|volume| volume.refresh_at).min();
+        .map_err(|error| MountError::for_volume("", &error_chain(&error)))?;
+    let mut refresh_at: Option<Timestamp> = None;
     let mut tokens = Tokens::new();
     for (volume, projection) in token_projections(pod) {
         let wanted = PodTokenRequest::projection(pod, projection);
@@ -89,6 +94,18 @@ async fn prepare_contents(
         refresh_at = Some(refresh_at.map_or(token.refresh_at, |time| time.min(token.refresh_at)));
         tokens.insert(wanted.key(), token.token);
     }
+    Ok((objects, tokens, refresh_at))
+}
+
+/// Sets up the volumes that end with the pod.
+async fn prepare_contents(
+    manager: &VolumeManager,
+    pod: &Pod,
+    current: BTreeMap<String, MountedVolume>,
+) -> Result<MountedVolumes, MountError> {
+    let pod_error = |reason: String| MountError::for_volume("", &reason);
+    let (objects, tokens, token_due) = fetch_contents(manager, pod).await?;
+    let refresh_at = current.values().filter_map(|volume| volume.refresh_at).chain(token_due).min();
     let paths = manager.options.paths.clone();
     let allocatable = manager.options.allocatable;
     let node_addresses = manager.options.node_addresses.clone();

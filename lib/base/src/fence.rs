@@ -4,8 +4,6 @@
 //! compares it when the write is applied, so a deposed leader's late write is refused instead of
 //! racing its successor.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 /// The store's leader in one term.
@@ -23,12 +21,12 @@ impl std::fmt::Display for Fence {
     }
 }
 
-/// Asks for watch bookmarks as soon as the store's revision moves, instead of once a minute.
+/// Asks for watch bookmarks whenever the client waits for a revision, instead of once a minute.
 ///
 /// A request extension of in-process clients: their caches learn from it that they have passed a
 /// revision even where nothing of their kind was written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct PromptBookmarks {
-    /// The shortest time between two bookmarks.
-    pub every: Duration,
+    /// The highest revision that the client has waited for.
+    pub awaited: tokio::sync::watch::Receiver<u64>,
 }

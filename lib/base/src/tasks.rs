@@ -143,6 +143,8 @@ impl Tasks {
     {
         let (root, failure) = (self.root.clone(), self.failure.clone());
         let counted = RunningTask::new(kind.name, self.running.clone());
+        // Otherwise the task has room for it twice: as it is captured, and as it is awaited.
+        let future = Box::pin(future);
         let task = self.tracker.track_future(async move {
             let _counted = counted;
             let outcome = AssertUnwindSafe(future).catch_unwind().await;

@@ -4,33 +4,29 @@
 //! [`kontiki_api::typed`], so that no (de)serialisation code is compiled in the crates that use
 //! them.
 
+mod list;
 mod options;
 mod paths;
-
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
-use kontiki_api::{Object, typed::DecodeError};
+use kontiki_api::Object;
 use kontiki_base::{Fence, fence::PromptBookmarks};
 use kontiki_json::Value;
-use serde::Deserialize;
-use serde_json::value::RawValue;
+
 use tower::{BoxError, ServiceExt, util::BoxCloneSyncService};
 
 use self::paths::object_path;
 pub use self::{
+    list::List,
     options::{DeleteOptions, ListOptions, Patch, Propagation},
     paths::{collection, escape, path, segment},
 };
-use crate::{Body, Error, ObjectKey, Unreadable, metrics};
+use crate::{Body, Error, ObjectKey, metrics};
 
 /// The header of a response to a write that carries the store's revision.
 pub const REVISION_HEADER: &str = "kontiki-revision";
-
-/// The shortest interval between bookmarks of in-process watches.
-const BOOKMARK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A client of the API server. Cheap to clone.
 #[derive(Clone)]
@@ -49,45 +45,12 @@ pub struct Written<T> {
     pub revision: u64,
 }
 
-/// One page of a list.
-#[derive(Clone, Debug)]
-pub struct List<T> {
-    pub items: Vec<T>,
-    /// Objects that could not be decoded. They do not make the list fail.
-    pub unreadable: Vec<Unreadable>,
-    pub revision: u64,
-    /// The token of the next page, if there is one.
-    pub continue_token: Option<String>,
-}
-
 /// A complete response of the API server.
 #[derive(Clone, Debug)]
 pub struct Reply {
     pub body: Bytes,
     /// The revision of a write; 0 for reads.
     pub revision: u64,
-}
-
-#[derive(Deserialize)]
-struct ListBody<'a> {
-    #[serde(default)]
-    metadata: ListMetadata,
-    #[serde(borrow, default)]
-    items: Option<Vec<&'a RawValue>>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "camelCase")]
-struct ListMetadata {
-    #[serde(default)]
-    resource_version: String,
-    #[serde(default, rename = "continue")]
-    continue_token: String,
-}
-
-#[derive(Deserialize)]
-struct ObjectRevision {
-    metadata: ListMetadata,
 }
 
 impl Client {
@@ -124,13 +87,12 @@ impl Client {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let bookmarks = Some(PromptBookmarks { every: BOOKMARK_INTERVAL });
         let service = Client::new(service).service;
         let counted = tower::service_fn(move |request: Request<Body>| {
             let method = request.method().clone();
             metrics::counted(metrics::IN_PROCESS, method, service.clone().oneshot(request))
         });
-        Client { service: BoxCloneSyncService::new(counted), fence: None, bookmarks }
+        Client { service: BoxCloneSyncService::new(counted), fence: None, bookmarks: None }
     }
 
     /// Sends a request as it is, for what the other methods do not cover.
@@ -147,16 +109,9 @@ impl Client {
         Client { fence: Some(fence), ..self.clone() }
     }
 
-    /// The same client, whose watches receive bookmarks no more often than this. Only in-process
-    /// transports support it.
-    pub fn with_bookmarks_every(&self, every: Duration) -> Client {
-        let bookmarks = self.bookmarks.map(|_| PromptBookmarks { every });
-        Client { bookmarks, ..self.clone() }
-    }
-
-    /// The same client, whose watches receive bookmarks once a minute, as those of other clients.
-    pub fn with_usual_bookmarks(&self) -> Client {
-        Client { bookmarks: None, ..self.clone() }
+    /// The same client, whose watches get bookmarks on demand. Only in-process transports support it.
+    pub(crate) fn with_bookmarks(&self, bookmarks: PromptBookmarks) -> Client {
+        Client { bookmarks: Some(bookmarks), ..self.clone() }
     }
 
     pub async fn get<T: Object>(&self, namespace: &str, name: &str) -> Result<T, Error> {
@@ -175,33 +130,8 @@ impl Client {
 
     /// Lists objects with a linearizable read. Those that cannot be decoded are listed separately.
     pub async fn list<T: Object>(&self, options: &ListOptions) -> Result<List<T>, Error> {
-        self.list_at(&collection::<T>(options.namespace.as_deref()), options, T::decode).await
-    }
-
-    /// Lists the collection at a path with a decoder, so that one type can be used for many kinds.
-    pub(crate) async fn list_at<T: Object>(
-        &self,
-        path: &str,
-        options: &ListOptions,
-        decode: fn(&[u8]) -> Result<T, DecodeError>,
-    ) -> Result<List<T>, Error> {
-        let uri = format!("{path}?{}", options.query());
-        let reply = self.call(Method::GET, &uri, None).await?;
-        let body: ListBody<'_> = parse("list", &reply.body)?;
-        let (mut items, mut unreadable) = (Vec::new(), Vec::new());
-        for json in body.items.unwrap_or_default() {
-            let json = json.get().as_bytes();
-            match decode(json) {
-                Ok(object) => items.push(object),
-                Err(error) => unreadable.push(Unreadable::new(json, &error)),
-            }
-        }
-        Ok(List {
-            items,
-            unreadable,
-            revision: body.metadata.resource_version.parse().unwrap_or(0),
-            continue_token: Some(body.metadata.continue_token).filter(|t| !t.is_empty()),
-        })
+        let uri = format!("{}?{}", collection::<T>(options.namespace.as_deref()), options.query());
+        List::decode(&self.call(Method::GET, &uri, None).await?.body, T::decode)
     }
 
     pub async fn create<T: Object>(&self, object: &T) -> Result<Written<T>, Error> {
@@ -284,8 +214,7 @@ impl Client {
     /// A revision at which all writes acknowledged before this call are visible.
     pub async fn read_index(&self) -> Result<u64, Error> {
         let reply = self.call(Method::GET, "/api/v1/namespaces?limit=1", None).await?;
-        let body: ObjectRevision = parse("list", &reply.body)?;
-        body.metadata.resource_version.parse().map_err(|_| {
+        list::revision(&reply.body)?.ok_or_else(|| {
             Error::InvalidRequest("the server's list carries no resourceVersion".to_owned())
         })
     }
@@ -319,7 +248,17 @@ impl Client {
 
     /// Sends any request and returns the body as a stream. An error status is returned as an error.
     pub async fn stream(&self, uri: &str) -> Result<Body, Error> {
-        let response = self.send(Method::GET, uri, None).await?;
+        self.open(Method::GET, uri, None).await
+    }
+
+    /// [`Client::stream`] with any method and body.
+    pub async fn open(
+        &self,
+        method: Method,
+        uri: &str,
+        body: Option<(&str, Vec<u8>)>,
+    ) -> Result<Body, Error> {
+        let response = self.send(method, uri, body).await?;
         let status = response.status();
         let body = response.into_body();
         if status.is_success() {
@@ -347,7 +286,7 @@ impl Client {
         if let Some(fence) = self.fence {
             request = request.extension(fence);
         }
-        if let Some(bookmarks) = self.bookmarks {
+        if let Some(bookmarks) = self.bookmarks.clone() {
             request = request.extension(bookmarks);
         }
         let request = request
@@ -371,11 +310,6 @@ impl Client {
         let own = object.metadata().resource_version.as_deref().and_then(|v| v.parse().ok());
         Ok(Written { revision: reply.revision.max(own.unwrap_or(0)), object })
     }
-}
-
-fn parse<'a, B: Deserialize<'a>>(kind: &'static str, json: &'a [u8]) -> Result<B, Error> {
-    serde_json::from_slice(json)
-        .map_err(|error| Error::Decode(DecodeError { kind, reason: error.to_string() }))
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ struct Recorder {
     tasks: Tasks,
     /// The queues of the writers. A writer starts with its first Event: a server has many recorders,
     /// and most record nothing.
-    queues: [OnceLock<mpsc::Sender<Occurrence>>; WRITERS],
+    queues: [OnceLock<mpsc::Sender<Box<Occurrence>>>; WRITERS],
 }
 
 impl EventRecorder {
@@ -117,14 +117,14 @@ impl EventRecorder {
         occurrence.regarding.key.hash(&mut hasher);
         let writer = usize::try_from(hasher.finish() % WRITERS as u64).unwrap_or_default();
         let queue = self.0.queues[writer].get_or_init(|| self.0.start_writer());
-        if queue.try_send(occurrence).is_err() {
+        if queue.try_send(Box::new(occurrence)).is_err() {
             tracing::debug!(reason, "Event dropped: the queue of {QUEUE_MAX} is full");
         }
     }
 }
 
 impl Recorder {
-    fn start_writer(&self) -> mpsc::Sender<Occurrence> {
+    fn start_writer(&self) -> mpsc::Sender<Box<Occurrence>> {
         let (queue, receiver) = mpsc::channel(QUEUE_MAX);
         let mut writer = Writer {
             client: self.client.clone(),
@@ -151,13 +151,13 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(&mut self, mut receiver: mpsc::Receiver<Occurrence>) {
+    async fn run(&mut self, mut receiver: mpsc::Receiver<Box<Occurrence>>) {
         while let Some(occurrence) = receiver.recv().await {
             let now = Timestamp::now();
             if !self.limits.allow(&occurrence.regarding, Instant::now()) {
                 continue;
             }
-            self.write(occurrence, now).await;
+            Box::pin(self.write(*occurrence, now)).await;
         }
     }
 

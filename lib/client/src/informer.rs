@@ -6,6 +6,7 @@
 //! Objects have no `managedFields`.
 
 mod lines;
+mod list;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use kontiki_api::{Object, typed::DecodeError};
 use kontiki_base::{
     backoff::{Backoff, retry},
     errors::error_chain,
+    fence::PromptBookmarks,
     tasks::{TaskKind, Tasks},
 };
 use lines::{Event, Lines, TooLong, without_managers};
@@ -97,11 +99,12 @@ async fn run<T: Object>(source: &Source, store: &Store<T>) {
     loop {
         state = match state {
             State::Listing => {
-                retry(backoff, &format!("list {}", source.path), || relist(source, store)).await;
+                retry(backoff, &format!("list {}", source.path), || list::relist(source, store))
+                    .await;
                 backoff.reset();
                 State::Connecting
             }
-            State::Connecting => match connect(source, store.revision()).await {
+            State::Connecting => match connect(source, store.revision(), store.bookmarks()).await {
                 Ok(body) => State::Watching(body),
                 Err(error) => recover(&source.path, error, &mut backoff).await,
             },
@@ -140,25 +143,6 @@ async fn recover(path: &str, error: Error, backoff: &mut Backoff) -> State {
     }
 }
 
-async fn relist<T: Object>(source: &Source, store: &Store<T>) -> Result<(), Error> {
-    let mut options = source.options.clone();
-    let (mut items, mut unreadable) = (Vec::new(), Vec::new());
-    let revision = loop {
-        let page = source.client.list_at(&source.path, &options, decode::<T>).await?;
-        items.extend(page.items);
-        unreadable.extend(page.unreadable);
-        // All pages have the revision of the first one.
-        options.continue_token = page.continue_token;
-        if options.continue_token.is_none() {
-            break page.revision;
-        }
-    };
-    for unreadable in store.replace_readable(items, unreadable, revision) {
-        unreadable.report(T::KIND, &source.path);
-    }
-    Ok(())
-}
-
 #[derive(Deserialize)]
 struct Bookmark {
     metadata: BookmarkMetadata,
@@ -170,14 +154,18 @@ struct BookmarkMetadata {
     resource_version: String,
 }
 
-async fn connect(source: &Source, revision: u64) -> Result<Body, Error> {
+async fn connect(
+    source: &Source,
+    revision: u64,
+    bookmarks: PromptBookmarks,
+) -> Result<Body, Error> {
     let uri = format!(
         "{}?watch=true&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={}&{}",
         source.path,
         revision,
         ListOptions { limit: None, ..source.options.clone() }.query(),
     );
-    source.client.stream(&uri).await
+    source.client.with_bookmarks(bookmarks).stream(&uri).await
 }
 
 async fn apply_events<T: Object>(body: Body, store: &Store<T>, path: &str) -> Result<(), Error> {
@@ -196,10 +184,11 @@ async fn apply_events<T: Object>(body: Body, store: &Store<T>, path: &str) -> Re
 #[expect(clippy::redundant_clone, reason = "the copy is smaller")]
 fn decode<T: Object>(json: &[u8]) -> Result<T, DecodeError> {
     let object = T::decode(&without_managers(json))?;
-    // Every node keeps all of these. Decoded lists have room for at least four items, which is more
-    // than a third of such an object; those of a copy have none to spare.
-    let is_on_all_nodes = matches!(T::RESOURCE, "endpointslices" | "ingresses" | "services");
-    Ok(if is_on_all_nodes { object.clone() } else { object })
+    // Decoded lists have room for at least four items, which is more than a third of such an object;
+    // those of a copy have none to spare.
+    let has_many_lists =
+        matches!(T::RESOURCE, "endpointslices" | "ingresses" | "nodes" | "pods" | "services");
+    Ok(if has_many_lists { object.clone() } else { object })
 }
 
 /// Applies one event. An object that cannot be decoded is skipped.

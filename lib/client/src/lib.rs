@@ -7,6 +7,7 @@
 
 mod body;
 pub mod client;
+mod cluster_size;
 pub mod discovery;
 pub mod error;
 pub mod events;
@@ -23,6 +24,7 @@ pub mod unreadable;
 
 pub use body::{Body, BodyError};
 pub use client::{Client, DeleteOptions, List, ListOptions, Patch, Propagation, Written};
+pub use cluster_size::{ClusterSize, Pacer};
 pub use error::{Cause, Details, Error};
 pub use events::{EventRecorder, EventType, Regarding};
 pub use informer::Informer;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use kontiki_api::Object;
+use kontiki_base::fence::PromptBookmarks;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -50,6 +51,8 @@ struct Inner<T> {
     handlers: RwLock<Handlers<T>>,
     /// 0 until the first list.
     revision: watch::Sender<u64>,
+    /// The highest revision that was waited for.
+    awaited: watch::Sender<u64>,
 }
 
 /// A shared view of an informer's objects. Cheap to clone.
@@ -58,6 +61,12 @@ pub struct Store<T>(Arc<Inner<T>>);
 impl<T> Clone for Store<T> {
     fn clone(&self) -> Store<T> {
         Store(self.0.clone())
+    }
+}
+
+impl<T: Object> std::fmt::Debug for Store<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.len(), T::RESOURCE)
     }
 }
 
@@ -74,6 +83,7 @@ impl<T: Object> Store<T> {
             unreadable: RwLock::default(),
             handlers: RwLock::new(Handlers { changes: Vec::new(), skipped: Vec::new() }),
             revision: watch::Sender::new(0),
+            awaited: watch::Sender::new(0),
         }))
     }
 
@@ -103,6 +113,10 @@ impl<T: Object> Store<T> {
     /// Whether there are no objects.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    pub(crate) fn is_unused(&self) -> bool {
+        self.revision() == 0 && self.is_empty() && self.0.unreadable.read().is_empty()
     }
 
     /// Adds a handler. It is called at once with every existing object.
@@ -143,6 +157,10 @@ impl<T: Object> Store<T> {
 
     /// Waits until all changes up to `revision` were seen.
     pub async fn passed(&self, revision: u64) {
+        if self.revision() >= revision {
+            return;
+        }
+        raise(&self.0.awaited, revision);
         let mut receiver = self.0.revision.subscribe();
         let reached = receiver.wait_for(|current| *current >= revision).await;
         reached.expect("the store itself keeps the sender");
@@ -220,11 +238,11 @@ impl<T: Object> Store<T> {
 
     /// Records that all changes up to `revision` were seen.
     pub fn advance(&self, revision: u64) {
-        self.0.revision.send_if_modified(|current| {
-            let moved = revision > *current;
-            *current = revision.max(*current);
-            moved
-        });
+        raise(&self.0.revision, revision);
+    }
+
+    pub(crate) fn bookmarks(&self) -> PromptBookmarks {
+        PromptBookmarks { awaited: self.0.awaited.subscribe() }
     }
 
     fn change(&self, key: ObjectKey, new: Option<Arc<T>>, revision: u64) {
@@ -253,6 +271,10 @@ impl<T: Object> Store<T> {
         }
         self.advance(revision);
     }
+}
+
+fn raise(highest: &watch::Sender<u64>, to: u64) {
+    highest.send_if_modified(|now| std::mem::replace(now, to.max(*now)) < to);
 }
 
 /// A store of any kind whose revision can be awaited.

@@ -8,6 +8,7 @@
 //! for expired ones.
 
 mod connector;
+mod probes;
 mod route;
 mod timeouts;
 
@@ -34,7 +35,7 @@ use self::{
     connector::{Pool, pool},
     timeouts::{AdaptiveTimeouts, LEVELS},
 };
-use crate::{Body, Client, failures::Failures, metrics::counted};
+use crate::{Body, Client, ClusterSize, failures::Failures, metrics::counted};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -43,6 +44,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub struct ServerList {
     servers: Arc<RwLock<Vec<String>>>,
     preferred: Arc<AtomicUsize>,
+    /// Connections are probed less often in large clusters.
+    pub size: ClusterSize,
 }
 
 impl ServerList {
@@ -52,6 +55,7 @@ impl ServerList {
         ServerList {
             servers: Arc::new(RwLock::new(servers)),
             preferred: Arc::new(AtomicUsize::new(preferred)),
+            size: ClusterSize::default(),
         }
     }
 

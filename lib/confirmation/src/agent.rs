@@ -11,16 +11,14 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use k8s_openapi::api::{
-    core::v1::{Pod, Service},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kontiki_api::Object;
 use kontiki_base::{
     backoff::Backoff,
     tunnel::{Channel, ChannelError},
 };
-use kontiki_client::Store;
+use kontiki_client::{ClusterSize, Store};
+use kontiki_feed::EndpointSlice;
 use parking_lot::Mutex;
 use tokio::{
     sync::mpsc,
@@ -30,8 +28,8 @@ use tokio::{
 use crate::{
     endpoints,
     wire::{
-        Ask, ENDPOINTS_MAX, IDS_MAX, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, Removal, ToAgent,
-        ToServer,
+        Ask, ENDPOINTS_MAX, IDS_MAX, PER_NODE_MAX, QUESTIONS_MAX, Removal, ToAgent, ToServer,
+        lifetime,
     },
 };
 
@@ -49,6 +47,7 @@ type Link = mpsc::Sender<(Ask, mpsc::Sender<()>)>;
 pub struct Agent {
     services: Store<Service>,
     slices: Store<EndpointSlice>,
+    size: ClusterSize,
     is_free: Box<IsFree>,
     links: Mutex<Vec<Link>>,
     next_id: AtomicU64,
@@ -60,10 +59,11 @@ impl Agent {
     pub fn new(
         services: Store<Service>,
         slices: Store<EndpointSlice>,
+        size: ClusterSize,
         is_free: impl Fn(u64, &[SocketAddr]) -> bool + Send + Sync + 'static,
     ) -> Arc<Agent> {
         let (links, next_id) = (Mutex::default(), AtomicU64::new(0));
-        Arc::new(Agent { services, slices, is_free: Box::new(is_free), links, next_id })
+        Arc::new(Agent { services, slices, size, is_free: Box::new(is_free), links, next_id })
     }
 
     /// The endpoints of an ending pod once no live node uses them, which may be never. `None` if
@@ -117,7 +117,7 @@ impl Agent {
             let taken =
                 latest_first.find(|link| link.try_send((ask.clone(), reply.clone())).is_ok());
             asked.extend(taken);
-            if timeout(NEXT_SERVER_AFTER, confirmed.recv()).await.is_ok() {
+            if timeout(NEXT_SERVER_AFTER + 2 * self.size.pause(), confirmed.recv()).await.is_ok() {
                 return;
             }
         }
@@ -147,7 +147,7 @@ impl Agent {
                 }
                 message = channel.receiver.receive::<ToAgent>() => match message? {
                     ToAgent::Check(new) => {
-                        let expires = Instant::now() + LIFETIME;
+                        let expires = Instant::now() + lifetime(self.size.pause());
                         let new = new.into_iter().take(QUESTIONS_MAX - checks.len());
                         checks.extend(new.map(|(id, removal)| OpenCheck { id, removal, expires }));
                     }
@@ -158,6 +158,7 @@ impl Agent {
                     }
                 },
                 _ = polls.tick(), if !checks.is_empty() => {
+                    polls.reset_after(POLL_INTERVAL.max(self.size.pause() / 2));
                     for ids in self.take_free(&mut checks).chunks(IDS_MAX) {
                         channel.sender.send(&ToServer::Free(ids.to_vec())).await?;
                     }

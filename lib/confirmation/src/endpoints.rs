@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
-use k8s_openapi::api::{
-    core::v1::{Pod, Service},
-    discovery::v1::{Endpoint, EndpointSlice},
-};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kontiki_api::{Object, selector::labels};
+use kontiki_feed::{Endpoint, EndpointSlice};
 
 use crate::wire::Removal;
 
@@ -33,13 +31,14 @@ pub(crate) fn removal(
     let (mut revision, mut endpoints) = (0_u64, BTreeSet::new());
     for service in services.iter().filter(|service| leaves(pod, service)) {
         let own = slices.iter().filter(|slice| service_of(slice) == Some(service.name()));
-        let entries: Vec<_> = own.filter_map(|slice| Some((slice, entry(pod, slice)?))).collect();
+        let entries: Vec<_> =
+            own.filter_map(|slice| Some((slice, slice.endpoint_of(pod.uid())?))).collect();
         if entries.is_empty() || !entries.iter().all(|(_, entry)| shows_end(pod, entry)) {
             return None;
         }
         for (slice, entry) in entries {
             revision = revision.max(slice.metadata.resource_version.as_ref()?.parse().ok()?);
-            let address = entry.addresses.first()?.parse().ok()?;
+            let address = entry.address;
             let ports = slice.ports.iter().flatten();
             let ports = ports.filter_map(|port| u16::try_from(port.port?).ok());
             endpoints.extend(ports.map(|port| SocketAddr::new(address, port)));
@@ -52,15 +51,7 @@ fn service_of(slice: &EndpointSlice) -> Option<&str> {
     slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL).map(String::as_str)
 }
 
-fn entry<'a>(pod: &Pod, slice: &'a EndpointSlice) -> Option<&'a Endpoint> {
-    slice.endpoints.iter().flatten().find(|entry| {
-        entry.target_ref.as_ref().is_some_and(|target| target.uid.as_deref() == Some(pod.uid()))
-    })
-}
-
 /// An entry that is merely not ready may be from before the pod became ready.
 fn shows_end(pod: &Pod, entry: &Endpoint) -> bool {
-    entry.conditions.as_ref().is_some_and(|all| {
-        all.ready == Some(false) && (all.terminating == Some(true) || !pod.is_deleting())
-    })
+    !entry.is_ready() && (entry.terminating == Some(true) || !pod.is_deleting())
 }

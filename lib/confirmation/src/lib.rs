@@ -16,7 +16,7 @@ mod wire;
 pub use self::{
     agent::Agent,
     server::{Cluster, Server},
-    wire::CHANNEL,
+    wire::{CHANNEL, lifetime},
 };
 
 #[cfg(test)]

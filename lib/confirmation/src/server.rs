@@ -5,6 +5,7 @@ mod questions;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use kontiki_base::tunnel::{Channel, ChannelError};
+use kontiki_client::{ClusterSize, Pacer};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
@@ -12,11 +13,10 @@ use tokio::{
 };
 
 use self::questions::Questions;
-use crate::wire::{Ask, ENDPOINTS_MAX, PER_NODE_MAX, TO_SERVER_BYTES_MAX, ToAgent, ToServer};
+use crate::wire::{
+    Ask, ENDPOINTS_MAX, Encoded, PER_NODE_MAX, TO_SERVER_BYTES_MAX, ToAgent, ToServer,
+};
 
-/// The pause between two rounds of checks to a node, for each connected node. Checks gather
-/// meanwhile, so the server's rate of messages does not grow with the cluster.
-const PAUSE_PER_NODE: Duration = Duration::from_micros(100);
 /// After so many messages of a node its channel is not read for a moment.
 const BURST: usize = 32;
 const BURST_PAUSE: Duration = Duration::from_millis(20);
@@ -58,7 +58,7 @@ impl Server {
     pub async fn serve(self: Arc<Self>, channel: Channel) {
         let Channel { peer: node, mut sender, mut receiver, .. } = channel;
         receiver.limit(TO_SERVER_BYTES_MAX);
-        let (outbox, mut outgoing) = mpsc::channel::<ToAgent>(1);
+        let (outbox, mut outgoing) = mpsc::channel::<ToAgent<Encoded>>(1);
         let (reply, mut confirmed) = mpsc::channel::<u64>(PER_NODE_MAX);
         let read = async {
             loop {
@@ -91,10 +91,13 @@ impl Server {
     }
 
     /// Gives a node the checks that it has to answer, also those from before it connected.
-    async fn pass_on(&self, node: &str, outbox: &mpsc::Sender<ToAgent>) {
+    async fn pass_on(&self, node: &str, outbox: &mpsc::Sender<ToAgent<Encoded>>) {
         let (mut added, mut next_id) = (self.added.subscribe(), 0);
         added.mark_changed();
+        let mut pacer = Pacer::default();
         while added.changed().await.is_ok() {
+            pacer.wait(ClusterSize::pause_for(self.added.receiver_count())).await;
+            added.mark_unchanged();
             let end = self.questions.lock().next_id();
             while next_id < end {
                 let checks = self.questions.lock().checks(node, &mut next_id, Instant::now());
@@ -102,8 +105,6 @@ impl Server {
                     return;
                 }
             }
-            let nodes = u32::try_from(self.added.receiver_count()).unwrap_or(u32::MAX);
-            sleep(PAUSE_PER_NODE * nodes).await;
         }
     }
 

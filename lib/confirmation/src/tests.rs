@@ -6,16 +6,14 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::{
-    core::v1::{Pod, Service},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kontiki_api::Object;
 use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tunnel::Channel,
 };
 use kontiki_client::Store;
+use kontiki_feed::EndpointSlice;
 use kontiki_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -80,7 +78,7 @@ fn agent(lag: u64) -> Arc<Agent> {
     services.apply(service(json!({"selector": {"app": "web"}})), 1);
     slices.apply(slice("1", false, true), 7);
     let removed = Instant::now() + Duration::from_millis(lag);
-    Agent::new(services, slices, move |_, _| Instant::now() >= removed)
+    Agent::new(services, slices, Default::default(), move |_, _| Instant::now() >= removed)
 }
 
 fn connect(server: &Arc<Server>, node: &str, tasks: &Tasks) -> Channel {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the channel on tunnels.
 pub const CHANNEL: &str = "confirmations";
 
-/// How long a question is kept. No kubelet waits longer.
+/// How long a question is kept in a small cluster.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(2);
 /// Open questions of a server.
 pub(crate) const QUESTIONS_MAX: usize = 4_096;
@@ -19,6 +19,12 @@ pub(crate) const ENDPOINTS_MAX: usize = 128;
 pub(crate) const IDS_MAX: usize = 256;
 /// Size of a message to a server. The limits above keep below it.
 pub(crate) const TO_SERVER_BYTES_MAX: usize = 8 << 10;
+
+/// How long a question is kept, and a kubelet waits. The change has to reach the pod's node, and then the
+/// question all others, each after a pause.
+pub fn lifetime(pause: Duration) -> Duration {
+    LIFETIME + 2 * pause
+}
 
 /// The endpoints that a pod leaves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,9 +54,12 @@ pub(crate) enum ToServer {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum ToAgent {
+pub(crate) enum ToAgent<R = Removal> {
     /// Removals to confirm, by the server's ids.
-    Check(Vec<(u64, Removal)>),
+    Check(Vec<(u64, R)>),
     /// All live nodes have confirmed the question with this id of the agent.
     Confirmed(u64),
 }
+
+/// A [`Removal`] as JSON: a server encodes it once for all nodes.
+pub(crate) type Encoded = std::sync::Arc<serde_json::value::RawValue>;

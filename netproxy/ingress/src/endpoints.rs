@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use kontiki_feed::{Endpoint, EndpointSlice};
 
 /// Addresses for requests to a port: those of ready pods. While no pod is ready, pods that are
 /// terminating and still serve get the requests, as in the service proxy.
@@ -10,26 +10,16 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 /// Pods with addresses of both families count once: IPv4 comes first.
 pub fn addresses(slices: &[Arc<EndpointSlice>], port: &str) -> BTreeSet<SocketAddr> {
     let of_family = |family: &str| {
-        let ready = select(slices, port, family, |endpoint| {
-            condition(endpoint, |all| all.ready).unwrap_or(true)
-        });
+        let ready = select(slices, port, family, Endpoint::is_ready);
         if !ready.is_empty() {
             return ready;
         }
         select(slices, port, family, |endpoint| {
-            condition(endpoint, |all| all.terminating) == Some(true)
-                && condition(endpoint, |all| all.serving).unwrap_or(true)
+            endpoint.terminating == Some(true) && endpoint.serving.unwrap_or(true)
         })
     };
     let ipv4 = of_family("IPv4");
     if ipv4.is_empty() { of_family("IPv6") } else { ipv4 }
-}
-
-fn condition(
-    endpoint: &Endpoint,
-    field: fn(&k8s_openapi::api::discovery::v1::EndpointConditions) -> Option<bool>,
-) -> Option<bool> {
-    endpoint.conditions.as_ref().and_then(field)
 }
 
 fn select(
@@ -43,9 +33,8 @@ fn select(
         let ports = slice.ports.iter().flatten();
         let mut named = ports.filter(|one| one.name.as_deref().unwrap_or_default() == port);
         let Some(number) = named.find_map(|port| u16::try_from(port.port?).ok()) else { continue };
-        let endpoints = slice.endpoints.iter().flatten().filter(|endpoint| wanted(endpoint));
-        let addresses = endpoints.filter_map(|endpoint| endpoint.addresses.first()?.parse().ok());
-        found.extend(addresses.map(|address| SocketAddr::new(address, number)));
+        let endpoints = slice.endpoints.iter().filter(|endpoint| wanted(endpoint));
+        found.extend(endpoints.map(|endpoint| SocketAddr::new(endpoint.address, number)));
     }
     found
 }

@@ -5,12 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::{
-    core::v1::{Node, Service as KubeService},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Node, Service as KubeService};
 use kontiki_api::Object;
 use kontiki_client::{ObjectKey, Store};
+use kontiki_feed::EndpointSlice;
 use kontiki_routing::{Host, Source};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

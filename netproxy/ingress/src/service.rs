@@ -5,7 +5,11 @@ use std::{error::Error, sync::Arc, time::Duration};
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::Ingress;
-use kontiki_base::{backoff::Backoff, errors::error_chain, tasks::Tasks};
+use kontiki_base::{
+    backoff::Backoff,
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_client::{Client, EventRecorder, ListOptions};
 use parking_lot::Mutex;
 
@@ -69,6 +73,21 @@ impl Service {
     /// It records in `usage` which endpoints have requests.
     pub fn recording(self, usage: Arc<Usage>) -> Service {
         Service { usage, ..self }
+    }
+
+    /// Starts the watches of a hollow agent, which serves nothing.
+    pub async fn start_hollow(client: &Client, tasks: &Tasks) {
+        let objects = Objects::default();
+        objects.services.advance(1);
+        objects.slices.advance(1);
+        objects.nodes.advance(1);
+        allowed(client).await;
+        let sources = Sources::start(client, &objects, false, tasks).await;
+        let shutdown = tasks.shutdown();
+        tasks.spawn_infallible(TaskKind::logged("ingress"), async move {
+            shutdown.cancelled().await;
+            drop(sources);
+        });
     }
 
     /// Runs until the tasks are stopped.

@@ -7,12 +7,10 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::{
-    core::v1::{Node, Service},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Node, Service};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::ObjectKey;
+use kontiki_feed::EndpointSlice;
 use tokio::{sync::watch, time::timeout};
 
 use super::{

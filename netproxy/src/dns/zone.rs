@@ -18,11 +18,9 @@ use hickory_proto::rr::{
     rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT},
 };
 use ipnet::IpNet;
-use k8s_openapi::api::{
-    core::v1::{Service, ServicePort},
-    discovery::v1::{Endpoint, EndpointSlice},
-};
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use kontiki_client::ObjectKey;
+use kontiki_feed::{Endpoint, EndpointSlice};
 
 use crate::{
     observed::State,
@@ -247,15 +245,16 @@ fn ready_endpoints(state: &State, key: &ObjectKey) -> Vec<(Endpoint, IpAddr)> {
 }
 
 fn ready_in(slice: &EndpointSlice) -> impl Iterator<Item = (&Endpoint, IpAddr)> {
-    let ready = slice.endpoints.iter().flatten().filter(|endpoint| {
-        endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
-    });
-    ready.filter_map(|endpoint| Some((endpoint, endpoint.addresses.first()?.parse().ok()?)))
+    slice.endpoints.iter().filter(|one| one.is_ready()).map(|one| (one, one.address))
 }
 
 /// The label of an endpoint: its hostname if it has one, else its address.
 fn hostname(endpoint: &Endpoint, address: IpAddr) -> String {
-    endpoint.hostname.clone().unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"))
+    endpoint
+        .details()
+        .hostname
+        .clone()
+        .unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"))
 }
 
 fn dashed_address(label: &str) -> Option<IpAddr> {

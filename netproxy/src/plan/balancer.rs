@@ -2,11 +2,9 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use k8s_openapi::api::{
-    core::v1::{Service, ServiceSpec},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use kontiki_api::load_balancer::{ADDRESSES_ANNOTATION, FROM_NODES, FROM_POOL};
+use kontiki_feed::EndpointSlice;
 
 use super::types::{Backend, ClientScope, Frontend, LocalNode, Port, Protocol, Route};
 
@@ -68,9 +66,8 @@ fn is_own_endpoint(slice: &EndpointSlice, (protocol, port): Port, here: LocalNod
         one.port == Some(i32::from(port))
             && Protocol::parse(one.protocol.as_deref()) == Some(protocol)
     });
-    let is_here = |text: &String| text.parse().is_ok_and(|one| here.addresses.contains(&one));
-    let endpoints = slice.endpoints.iter().flatten();
-    has_port && endpoints.flat_map(|endpoint| &endpoint.addresses).any(is_here)
+    let mut addresses = slice.endpoints.iter().flat_map(|endpoint| endpoint.addresses());
+    has_port && addresses.any(|one| here.addresses.contains(&one))
 }
 
 /// Whether packets to a frontend are for a process of this node.

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kontiki_feed::EndpointSlice;
 
 use super::types::{Endpoint, Family, LocalNode};
 
@@ -62,21 +62,13 @@ pub fn candidates(
         let same_name = ports.filter(|p| p.name.as_deref().unwrap_or("") == port.unwrap_or(""));
         let numbers: Vec<u16> =
             same_name.filter_map(|p| u16::try_from(p.port?).ok()).filter(|n| *n > 0).collect();
-        for entry in slice.endpoints.iter().flatten() {
-            // The API defines every address of an entry to be the same endpoint.
-            let Some(address) = entry.addresses.first().and_then(|text| text.parse().ok()) else {
-                continue;
-            };
-            let conditions = entry.conditions.clone().unwrap_or_default();
-            let is_ready = conditions.ready.unwrap_or(true);
-            let is_serving = conditions.serving.unwrap_or(is_ready);
-            let is_terminating = conditions.terminating.unwrap_or(false);
-            let is_local = entry.node_name.as_deref() == Some(here.name);
-            let hints = entry.hints.as_ref();
-            let nodes = hints.and_then(|hints| hints.for_nodes.as_ref()).into_iter().flatten();
-            let zones = hints.and_then(|hints| hints.for_zones.as_ref()).into_iter().flatten();
-            let for_nodes = Hint::new(nodes.map(|node| node.name.as_str()), Some(here.name));
-            let for_zones = Hint::new(zones.map(|zone| zone.name.as_str()), here.zone);
+        for entry in &slice.endpoints {
+            let (address, is_ready, hints) = (entry.address, entry.is_ready(), entry.details());
+            let is_serving = entry.serving.unwrap_or(is_ready);
+            let is_terminating = entry.terminating.unwrap_or(false);
+            let is_local = entry.node_name == here.name;
+            let for_nodes = Hint::new(hints.for_nodes.iter().map(String::as_str), Some(here.name));
+            let for_zones = Hint::new(hints.for_zones.iter().map(String::as_str), here.zone);
             for port in &numbers {
                 let endpoint = Endpoint { address, port: *port };
                 let is_serving_last = is_serving && is_terminating;
@@ -150,12 +142,9 @@ fn usable(candidates: &[Candidate], is_preferred: impl Fn(&Candidate) -> bool) -
 
 /// How many endpoints on this node are ready.
 pub fn count_ready_local(slices: &[Arc<EndpointSlice>], node: &str) -> usize {
-    let entries = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-    let ready = entries.filter(|entry| {
-        let is_ready = entry.conditions.as_ref().and_then(|conditions| conditions.ready);
-        entry.node_name.as_deref() == Some(node) && is_ready.unwrap_or(true)
-    });
-    let addresses: BTreeSet<&String> = ready.filter_map(|entry| entry.addresses.first()).collect();
+    let entries = slices.iter().flat_map(|slice| &slice.endpoints);
+    let ready = entries.filter(|entry| entry.node_name == node && entry.is_ready());
+    let addresses: BTreeSet<IpAddr> = ready.map(|entry| entry.address).collect();
     addresses.len()
 }
 
@@ -165,7 +154,5 @@ pub fn local_addresses<'a>(
     slice: &'a EndpointSlice,
     node: &'a str,
 ) -> impl Iterator<Item = IpAddr> + 'a {
-    let entries = slice.endpoints.iter().flatten();
-    let local = entries.filter(move |entry| entry.node_name.as_deref() == Some(node));
-    local.filter_map(|entry| entry.addresses.first()?.parse().ok())
+    slice.endpoints.iter().filter(move |entry| entry.node_name == node).map(|entry| entry.address)
 }

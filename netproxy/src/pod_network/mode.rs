@@ -15,7 +15,7 @@ const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps the ConfigMap with the mode in `maps`. Returns when the mode is known, so that a node that
 /// restarts does not send in clear text for a moment after a change to WireGuard.
-pub(super) async fn follow(maps: &Store<ConfigMap>, client: &Client, tasks: &Tasks) {
+pub(crate) async fn follow(maps: &Store<ConfigMap>, client: &Client, tasks: &Tasks) {
     let options = ListOptions::namespace(NAMESPACE).fields(&format!("metadata.name={CONFIG_MAP}"));
     if is_readable(client).await {
         Informer::fill(maps, client.clone(), options, tasks);

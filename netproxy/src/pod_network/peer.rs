@@ -10,10 +10,10 @@ use crate::{plan::Family, routes};
 
 /// Annotation of a Node: the networks whose hosts it reaches without a gateway, as in
 /// `192.168.7.0/24,fd12::/64`, or [`NO_NETWORKS`]. Nodes of releases that only have routes lack it.
-pub(super) const NETWORKS_ANNOTATION: &str = "kontiki.dev/connected-networks";
+pub(crate) const NETWORKS_ANNOTATION: &str = "kontiki.dev/connected-networks";
 
 /// The annotation of a node that reaches all others through a gateway.
-pub(super) const NO_NETWORKS: &str = "none";
+pub(crate) const NO_NETWORKS: &str = "none";
 
 /// Annotation of a Node: its public key for WireGuard.
 pub(super) const KEY_ANNOTATION: &str = "kontiki.dev/wireguard-public-key";

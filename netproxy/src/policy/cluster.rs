@@ -8,13 +8,16 @@ use std::{
 
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kontiki_api::{Object, selector::Selector};
+use kontiki_api::Object;
 use kontiki_client::ObjectKey;
+use kontiki_feed::{SetChange, wire::SetId};
 
 use super::{
+    members::Members,
     pod::{LabelText, PodInfo},
-    rules::{self, Members, Permission},
-    spec::{Namespaces, Peers, Policy},
+    remote::Remote,
+    rules::{self, Permission},
+    spec::Policy,
 };
 use crate::plan::{Family, Protocol};
 
@@ -57,6 +60,9 @@ pub struct Cluster {
     owners: HashMap<IpAddr, Vec<Arc<PodInfo>>>,
     /// The addresses of this node's pods as the kubelet knows them, which is before the API.
     assigned: HashMap<ObjectKey, Vec<IpAddr>>,
+    remote: Remote,
+    /// Whether `remote` knows which sets the current pods and policies need.
+    has_needs: bool,
     pending: Pending,
 }
 
@@ -69,10 +75,6 @@ struct Namespace {
 }
 
 impl Namespace {
-    fn is_selected(&self, selector: &Selector) -> bool {
-        self.labels.as_ref().is_some_and(|labels| selector.matches(labels))
-    }
-
     fn is_empty(&self) -> bool {
         self.labels.is_none() && self.pods.is_empty() && self.policies.is_empty()
     }
@@ -140,6 +142,7 @@ impl Cluster {
             self.pending.members.extend(&pod.addresses);
             if *pod.node == *self.node {
                 self.pending.local.extend(&pod.addresses);
+                self.has_needs = false;
             }
         }
     }
@@ -187,6 +190,7 @@ impl Cluster {
             };
             let local = namespace.pods.values().filter(|pod| *pod.node == *self.node);
             self.pending.local.extend(local.flat_map(|pod| &pod.addresses));
+            self.has_needs = false;
         }
         self.tidy(&key.namespace);
     }
@@ -201,15 +205,23 @@ impl Cluster {
         self.namespaces.values().map(|namespace| namespace.policies.len()).sum()
     }
 
-    /// Forgets everything but the policies.
-    pub fn forget_pods(&mut self) {
-        self.owners = HashMap::new();
-        self.assigned = HashMap::new();
-        self.namespaces.retain(|_, namespace| {
-            namespace.labels = None;
-            namespace.pods = BTreeMap::new();
-            !namespace.is_empty()
-        });
+    /// The sets that the rules of this node's pods name, also of pods without an address yet.
+    pub(super) fn sets(&mut self) -> &Remote {
+        if !std::mem::replace(&mut self.has_needs, true) {
+            self.remote.need(self.namespaces.values().flat_map(|namespace| {
+                let local = namespace.pods.values().filter(|pod| *pod.node == *self.node);
+                local.flat_map(|pod| rules::sets(pod, &namespace.policies.values()))
+            }));
+        }
+        &self.remote
+    }
+
+    pub(super) fn change_set(&mut self, id: SetId, change: SetChange) {
+        self.pending.members.extend(self.remote.apply(id, change));
+    }
+
+    pub(super) fn is_local(&self, pod: &PodInfo) -> bool {
+        *pod.node == *self.node
     }
 
     /// The changes since the last call.
@@ -248,50 +260,36 @@ impl Cluster {
 
     /// The elements of a set that have an address.
     pub fn elements_at(&self, members: &Members, address: IpAddr) -> Vec<Element> {
-        let Some(pod) =
-            self.owner(address).filter(|pod| self.selects(&members.peers, pod, address))
-        else {
-            return Vec::new();
-        };
-        let element = |port| Element { address, port };
-        match &members.port {
-            None => vec![element(None)],
-            Some((protocol, name)) => {
-                let numbers = pod.ports_named(*protocol, name);
-                numbers.map(|number| element(Some((*protocol, number)))).collect()
+        let found = match self.owner(address) {
+            Some(pod) if self.selects(members, pod) => members.elements(address, &pod.ports),
+            // The node knows who has its own addresses before the servers do.
+            None if !self.ranges.iter().any(|range| range.contains(&address)) => {
+                self.remote.elements_at(members, address)
             }
-        }
+            _ => Vec::new(),
+        };
+        let protocol = members.port.as_ref().map(|(protocol, _)| *protocol);
+        found
+            .into_iter()
+            .map(|(address, number)| Element { address, port: protocol.zip(number) })
+            .collect()
     }
 
     pub fn elements(&self, members: &Members, family: Family) -> BTreeSet<Element> {
-        let namespaces: Vec<&Namespace> = match &*members.peers {
-            Peers::Pods(Namespaces::Own(name), _) => {
-                self.namespaces.get(name).into_iter().collect()
-            }
-            Peers::Pods(Namespaces::Matching(selector), _) => {
-                let selected = |namespace: &&Namespace| namespace.is_selected(selector);
-                self.namespaces.values().filter(selected).collect()
-            }
-            Peers::Everyone | Peers::Addresses(_) => self.namespaces.values().collect(),
-        };
-        let pods = namespaces.into_iter().flat_map(|namespace| namespace.pods.values());
-        let addresses = pods.flat_map(|pod| pod.addresses.iter().copied());
+        let namespaces = self
+            .namespaces
+            .iter()
+            .filter(|(name, one)| members.selects_namespace(name, one.labels.as_ref()));
+        let pods = namespaces.flat_map(|(_, namespace)| namespace.pods.values());
+        let addresses = pods
+            .flat_map(|pod| pod.addresses.iter().copied())
+            .chain(self.remote.addresses(members));
         let addresses = addresses.filter(|address| Family::from_address(*address) == family);
         addresses.flat_map(|address| self.elements_at(members, address)).collect()
     }
 
-    fn selects(&self, peers: &Peers, pod: &PodInfo, address: IpAddr) -> bool {
-        match peers {
-            Peers::Everyone => true,
-            Peers::Addresses(ranges) => ranges.iter().any(|range| range.contains(address)),
-            Peers::Pods(Namespaces::Own(name), pods) => {
-                pod.namespace() == name && pods.matches(&pod.labels)
-            }
-            Peers::Pods(Namespaces::Matching(namespaces), pods) => {
-                let namespace = self.namespaces.get(pod.namespace());
-                namespace.is_some_and(|namespace| namespace.is_selected(namespaces))
-                    && pods.matches(&pod.labels)
-            }
-        }
+    fn selects(&self, members: &Members, pod: &PodInfo) -> bool {
+        let labels = self.namespaces.get(pod.namespace()).and_then(|one| one.labels.as_ref());
+        members.selects_namespace(pod.namespace(), labels) && members.selects_pod(&pod.labels)
     }
 }

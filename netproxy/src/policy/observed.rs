@@ -96,7 +96,7 @@ impl Observed {
     }
 
     /// Adds the DNS server to the pods.
-    pub(super) fn add_dns(&self) {
+    fn add_dns(&self) {
         let dns = Arc::new(PodInfo::dns_server(DNS_NAMESPACE, &self.state.lock().dns));
         // No pod has an empty name.
         let key = ObjectKey::new(DNS_NAMESPACE, "");
@@ -136,10 +136,6 @@ impl Observed {
         async move {
             let mut written = observed.written.subscribe();
             let wait = async {
-                let known = written.wait_for(|written| *written != Written::Unknown).await;
-                if known.is_ok_and(|written| *written == Written::Nothing) {
-                    return;
-                }
                 let change = observed.update(|cluster| cluster.assign(&key, &pod, &addresses));
                 let is_done = |written: &Written| match written {
                     Written::Unknown => false,

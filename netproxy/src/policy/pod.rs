@@ -1,8 +1,8 @@
-//! What policies need to know of a pod. Nodes keep this of every pod in the cluster, so it is small.
+//! What policies need to know of a pod.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kontiki_api::{Object, selector::Labels, typed::DecodeError};
 use kontiki_json::{Value, json};
 use serde::Deserialize;
@@ -24,7 +24,7 @@ pub struct PodInfo {
 }
 
 /// A named port of a container.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NamedPort {
     pub name: Box<str>,
     pub protocol: Protocol,
@@ -33,7 +33,7 @@ pub struct NamedPort {
 
 /// Labels as one text: keys and values, each followed by a zero byte, which neither contains. A map
 /// takes several times the memory.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LabelText(Box<str>);
 
 impl LabelText {
@@ -118,6 +118,7 @@ struct Metadata {
     namespace: Option<String>,
     uid: Option<String>,
     resource_version: Option<String>,
+    deletion_timestamp: Option<Time>,
     labels: Option<BTreeMap<String, String>>,
 }
 
@@ -183,6 +184,7 @@ impl From<Pod> for PodInfo {
                 name: pod.metadata.name,
                 namespace: pod.metadata.namespace,
                 uid: pod.metadata.uid,
+                deletion_timestamp: pod.metadata.deletion_timestamp,
                 resource_version: pod.metadata.resource_version,
                 ..ObjectMeta::default()
             },

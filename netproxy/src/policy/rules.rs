@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::{
     cluster::Direction,
+    members::Members,
     pod::PodInfo,
     spec::{Peers, Policy, Port, PortRange, Rule},
 };
-use crate::plan::Protocol;
 
 /// Allows connections with some peers to some ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,14 +16,6 @@ pub struct Permission {
     pub members: Option<Members>,
     /// The ports; `None` for all.
     pub ports: Option<Vec<PortRange>>,
-}
-
-/// What a set in the kernel contains.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Members {
-    pub peers: Arc<Peers>,
-    /// With a port: each peer with the number that this name has there.
-    pub port: Option<(Protocol, String)>,
 }
 
 /// What the policies that select a pod allow in one direction; `None` if they do not restrict it.
@@ -78,4 +70,14 @@ fn from_rule(rule: &Rule, pod: &PodInfo, direction: Direction) -> Vec<Permission
         }));
     }
     permissions
+}
+
+/// The sets of pods that the rules of a pod name.
+pub(super) fn sets<'a>(
+    pod: &PodInfo,
+    policies: &(impl Iterator<Item = &'a Policy> + Clone),
+) -> Vec<Members> {
+    let directions = Direction::ALL.into_iter().filter(|_| pod.has_network);
+    let all = directions.filter_map(|direction| permissions(pod, policies.clone(), direction));
+    all.flatten().filter_map(|permission| permission.members).filter(Members::are_pods).collect()
 }

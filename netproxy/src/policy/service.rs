@@ -1,11 +1,11 @@
-//! Watches policies and, while there are any, pods and namespaces, and writes the rules.
+//! Follows policies, the node's pods and the sets that their rules name, and writes the rules.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use k8s_openapi::api::{core::v1::Namespace, networking::v1::NetworkPolicy};
 use kontiki_base::{backoff::Backoff, errors::error_chain, tasks::Tasks};
-use kontiki_client::{Client, Error, Informer, ListOptions};
-use tokio::time::{Instant, sleep, sleep_until};
+use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
+use kontiki_feed::{Feed, wire::SetId};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Observed, PodInfo, TABLE, Table, observed::Written};
 use crate::{
@@ -14,9 +14,11 @@ use crate::{
     nftables::TableCheck,
 };
 
-/// How often access is asked for that this node does not have: the cluster's first server of this
-/// release grants it.
-const ACCESS_RETRY: Duration = Duration::from_secs(30);
+/// How long the former rules stay while new sets are on their way. After that these allow no pod of
+/// another node until they arrive.
+const SETS_WAIT: Duration = Duration::from_secs(2);
+/// The same for the rules of an earlier process, whose server may be starting too.
+const FIRST_SETS_WAIT: Duration = Duration::from_secs(60);
 
 /// How soon the removal of the table is retried.
 const REMOVAL_RETRY: Duration = Duration::from_secs(10);
@@ -33,18 +35,19 @@ const PAGE: u32 = 500;
 /// Enforces the policies of the pods of this node.
 pub struct Service {
     client: Client,
+    feed: Arc<Feed>,
     observed: Arc<Observed>,
 }
 
 impl Service {
-    /// Enforces policies with what `client` sees.
-    pub fn new(client: Client, observed: Arc<Observed>) -> Service {
-        Service { client, observed }
+    pub fn new(client: Client, feed: Arc<Feed>, observed: Arc<Observed>) -> Service {
+        Service { client, feed, observed }
     }
 
     /// Runs until the tasks are stopped. The rules stay in the kernel. If policies are not to be
     /// enforced, it only removes what an earlier process has left.
     pub async fn run(self, enforced: bool, tasks: Tasks) {
+        self.follow_own_pods();
         let running = async {
             match enforced {
                 true => self.follow(&tasks).await,
@@ -55,18 +58,26 @@ impl Service {
     }
 
     async fn follow(&self, tasks: &Tasks) {
-        self.wait_for_access().await;
-        let all = ListOptions::default();
-        let policies = Informer::start::<NetworkPolicy>(self.client.clone(), all, tasks);
-        let observed = self.observed.clone();
-        policies.on_change(move |change| {
+        let (objects, observed) = (&self.feed.objects, self.observed.clone());
+        objects.policies.on_change(move |change| {
             observed.update(|cluster| cluster.set_policy(&change.key, change.new.as_deref()));
         });
-        policies.synced().await;
+        let observed = self.observed.clone();
+        objects.namespaces.on_change(move |change| {
+            let labels =
+                change.new.as_ref().map(|new| new.metadata.labels.clone().unwrap_or_default());
+            observed.update(|cluster| cluster.set_namespace(&change.key.name, labels.as_ref()));
+        });
+        let observed = self.observed.clone();
+        self.feed.on_set(move |id, change| {
+            observed.update(|cluster| cluster.change_set(id, change));
+        });
+        objects.policies.synced().await;
         loop {
-            if self.has_policies() {
+            while self.has_policies() {
                 self.enforce(tasks).await;
             }
+            METRICS.restricted_pods.set(0);
             // An earlier process may have left the table.
             self.remove_table().await;
             while !self.has_policies() {
@@ -88,37 +99,86 @@ impl Service {
         policies > 0
     }
 
-    /// Waits until this node may list policies. Servers of older releases do not allow it.
-    async fn wait_for_access(&self) {
-        let mut backoff = Backoff::new(Duration::from_millis(100), ACCESS_RETRY);
-        loop {
-            let one = ListOptions { limit: Some(1), ..ListOptions::default() };
-            match self.client.list::<NetworkPolicy>(&one).await {
-                Ok(_) => return,
-                Err(Error::Api { code: 403, message, .. }) => {
-                    tracing::debug!("network policies are not enforced yet: {message}");
-                    self.observed.set_written(Written::Nothing);
-                    sleep(ACCESS_RETRY).await;
-                }
-                Err(error) => backoff.failed("list network policies", error_chain(&error)).await,
-            }
-        }
+    /// Also without policies, because it removes the pods that the kubelet has announced.
+    fn follow_own_pods(&self) {
+        let observed = self.observed.clone();
+        self.feed.own_pods.on_change(move |change| {
+            let pod = change.new.as_deref().map(|pod| Arc::new(PodInfo::from_pod(pod)));
+            observed.update(|cluster| cluster.set_pod(&change.key, pod.as_ref()));
+        });
     }
 
-    /// Enforces policies until there are none.
+    /// Enforces policies until there are none, or until the pods of other nodes have another source.
     async fn enforce(&self, tasks: &Tasks) {
         // Pods that start from now on wait for their rules.
         self.observed.set_written(Written::Rules(0));
+        self.feed.own_pods.synced().await;
+        self.feed.objects.namespaces.synced().await;
+        tracing::info!("network policies are enforced");
         let watches = tasks.child();
-        self.watch(&watches).await;
+        let is_watching = *self.feed.is_watching().borrow();
+        let others = if is_watching { self.watch_all_pods(&watches).await } else { Store::new() };
+        self.write_changes(is_watching).await;
+        watches.stop().await;
+        // Its handler takes them out of the cluster.
+        others.replace(Vec::new(), 0);
+        self.feed.want(BTreeSet::new());
+    }
+
+    /// The next transaction and its version, once the sets that it names have arrived or are `overdue`.
+    async fn with_sets(
+        &self,
+        table: &mut Table,
+        overdue: &mut BTreeSet<SetId>,
+        limit: Duration,
+    ) -> (String, u64) {
+        let waiting = async {
+            loop {
+                let next = self.observed.with(|cluster, version| {
+                    self.feed.want(cluster.sets().needed());
+                    let missing = cluster.sets().missing();
+                    overdue.retain(|id| missing.contains(id));
+                    (missing == *overdue).then(|| (table.change(cluster), version))
+                });
+                match next {
+                    Some(next) => return next,
+                    None => self.observed.changed().await,
+                }
+            }
+        };
+        if let Ok(next) = timeout(limit, waiting).await {
+            return next;
+        }
+        tracing::warn!(
+            "no server has sent the pods that a network policy allows; those of other nodes are denied until one does"
+        );
+        self.observed.with(|cluster, version| {
+            *overdue = cluster.sets().missing();
+            (table.change(cluster), version)
+        })
+    }
+
+    async fn write_changes(&self, is_watching: bool) {
+        let mut source = self.feed.is_watching();
+        let (mut overdue, mut limit) = (BTreeSet::new(), FIRST_SETS_WAIT);
         let mut table = Table::new();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut check = TableCheck::new(TABLE);
         let mut clean_at = None;
         while self.has_policies() {
+            let next = async {
+                match is_watching {
+                    true => self.observed.with(|cluster, version| (table.change(cluster), version)),
+                    false => self.with_sets(&mut table, &mut overdue, limit).await,
+                }
+            };
+            let (text, version) = tokio::select! {
+                biased;
+                _ = source.wait_for(|now| *now != is_watching) => return,
+                next = next => next,
+            };
+            limit = SETS_WAIT;
             let started = std::time::Instant::now();
-            let (text, version) =
-                self.observed.with(|cluster, version| (table.change(cluster), version));
             if !text.is_empty() {
                 if !apply(&text).await {
                     METRICS.policy_sync_failures.inc();
@@ -145,35 +205,28 @@ impl Service {
                     }
                 }
                 () = self.observed.changed() => {}
+                _ = source.changed() => {}
                 () = check.removed() => table = Table::new(),
             }
         }
-        watches.stop().await;
-        METRICS.restricted_pods.set(0);
-        self.observed.with(|cluster, _| cluster.forget_pods());
     }
 
-    /// Starts the informers of pods and namespaces, and waits until they have synced.
-    async fn watch(&self, tasks: &Tasks) {
+    /// For servers without a feed. Returns when the pods are listed.
+    async fn watch_all_pods(&self, tasks: &Tasks) -> Store<PodInfo> {
         let living =
             ListOptions { limit: Some(PAGE), ..ListOptions::default() }.fields(LIVING_PODS);
         let pods = Informer::start::<PodInfo>(self.client.clone(), living, tasks);
-        let all = ListOptions::default();
-        let namespaces = Informer::start::<Namespace>(self.client.clone(), all, tasks);
         pods.synced().await;
-        namespaces.synced().await;
-        let observed = self.observed.clone();
-        namespaces.on_change(move |change| {
-            let labels = change.new.as_ref().map(|new| new.metadata.labels.clone());
-            let labels = labels.map(Option::unwrap_or_default);
-            observed.update(|cluster| cluster.set_namespace(&change.key.name, labels.as_ref()));
-        });
         let observed = self.observed.clone();
         pods.on_change(move |change| {
-            observed.update(|cluster| cluster.set_pod(&change.key, change.new.as_ref()));
+            // The node's own pods come by another watch, and one of them may have had this name.
+            let key = ObjectKey::new(&change.key.namespace, format!("other/{}", change.key.name));
+            observed.update(|cluster| {
+                let pod = change.new.as_ref().filter(|pod| !cluster.is_local(pod));
+                cluster.set_pod(&key, pod);
+            });
         });
-        self.observed.add_dns();
-        tracing::info!(pods = pods.len(), "network policies are enforced");
+        pods
     }
 }
 

@@ -4,6 +4,7 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     process::Command,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,7 +13,9 @@ use hickory_proto::{
     rr::{Name, RData, Record, RecordType, rdata::A},
 };
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_client::{Body, Client};
 use kontiki_fake_api::FakeApi;
+use kontiki_feed::{Feed, Role};
 use kontiki_json::{Value, json};
 use kontiki_netproxy::{Options, Service};
 use kontiki_testkit::Wait;
@@ -35,6 +38,22 @@ pub(crate) fn api_with(lists: &[(&'static str, &[Value])]) -> FakeApi {
         None
     });
     api
+}
+
+/// The view of n1 from a server without the feed's route, as in release 0.2.0.
+pub(crate) fn feed(api: Client, tasks: &Tasks) -> Arc<Feed> {
+    let server = tower::service_fn(move |request: http::Request<Body>| {
+        let api = api.clone();
+        async move {
+            if request.uri() == kontiki_feed::wire::PATH {
+                return Ok(http::Response::builder().status(404).body(Body::empty())?);
+            }
+            api.send_request(request).await
+        }
+    });
+    let feed = Feed::new("n1", Default::default(), Role::Applies, Default::default());
+    feed.start(&Client::new(server), tasks);
+    feed
 }
 
 pub(crate) fn put(api: &FakeApi, kind: &'static str, object: &Value) {
@@ -249,7 +268,8 @@ fn proxy_follows_api_and_works_without_it() {
             ..Options::default()
         };
         let tasks = Tasks::new();
-        let (service, group) = (Service::new(options, client), tasks.clone());
+        let (service, group) =
+            (Service::new(options, client.clone(), feed(client, &tasks)), tasks.clone());
         tasks.spawn(TaskKind::vital("netproxy"), async move { service.run(&group).await });
 
         let is_fine = |port| health(port).is_some_and(|line| line == "HTTP/1.1 200 OK");
@@ -309,7 +329,8 @@ fn load_balancer_leaves_its_port_to_a_pod_with_host_port() {
         let options =
             Options { node_name: "n1".to_owned(), dns_addresses: Vec::new(), ..Options::default() };
         let tasks = Tasks::new();
-        let (service, group) = (Service::new(options, api.client()), tasks.clone());
+        let (service, group) =
+            (Service::new(options, api.client(), feed(api.client(), &tasks)), tasks.clone());
         tasks.spawn(TaskKind::vital("netproxy"), async move { service.run(&group).await });
 
         let ask = || world.ask("outside", "10.99.0.11:8085").map(|answer| answer.pod);
@@ -356,7 +377,8 @@ fn client_stays_with_its_endpoint_when_the_proxy_restarts() {
                 ..Options::default()
             };
             let tasks = Tasks::new();
-            let (service, group) = (Service::new(options, api.client()), tasks.clone());
+            let (service, group) =
+                (Service::new(options, api.client(), feed(api.client(), &tasks)), tasks.clone());
             tasks.spawn(TaskKind::vital("netproxy"), async move { service.run(&group).await });
             until("it is healthy", || health(10256).is_some_and(|line| line.ends_with("200 OK")));
             let found = clients.map(|(from, to)| ask(from, to).expect("there are endpoints"));

@@ -231,7 +231,7 @@ fn packets_to_services_are_judged_by_their_endpoint() {
 }
 
 #[test]
-fn proxy_watches_pods_only_while_there_are_policies() {
+fn without_a_feed_all_pods_are_watched_only_while_there_are_policies() {
     inside(|| {
         let world = World::new();
         let api = node::api();
@@ -239,14 +239,19 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         let _context = runtime.enter();
         let options = Options { node_name: "n1".to_owned(), ..Options::default() };
         let tasks = Tasks::new();
-        let (service, group) = (Service::new(options, api.client()), tasks.clone());
+        // Another server, which does not have the watch of the node's own pods.
+        let others = node::api();
+        let (service, group) = (
+            Service::new(options, others.client(), node::feed(api.client(), &tasks)),
+            tasks.clone(),
+        );
         let policies = service.policies();
         tasks.spawn(TaskKind::vital("netproxy"), async move { service.run(&group).await });
 
         let has_table = || nft("list tables").contains("kontiki-policies");
         let asks = |from: &str| reaches(from, "10.42.0.3:8080".parse().unwrap(), false, false);
         node::until("policies are watched", || api.is_watched("networkpolicies"));
-        assert!(asks("pod1") && !api.is_watched("pods") && !has_table());
+        assert!(asks("pod1") && !others.is_watched("pods") && !has_table());
 
         let policy = json!({
             "metadata": {"namespace": "default", "name": "deny"},
@@ -255,7 +260,9 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         node::put(&api, "networkpolicies", &policy);
         node::until("the first policy applies", || !asks("pod1"));
         assert!(
-            asks("node") && api.is_watched("pods") && world.ask("node", "10.42.0.2:8080").is_ok()
+            asks("node")
+                && others.is_watched("pods")
+                && world.ask("node", "10.42.0.2:8080").is_ok()
         );
         let mut changed = policy.clone();
         changed["spec"]["ingress"] = json!([{"from": [{"podSelector": {}}]}]);
@@ -272,7 +279,7 @@ fn proxy_watches_pods_only_while_there_are_policies() {
         assert!(reaches("pod3", "10.42.0.3:8080".parse().unwrap(), false, false));
 
         api.remove("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/deny");
-        node::until("nothing is left", || !has_table() && !api.is_watched("pods"));
+        node::until("nothing is left", || !has_table() && !others.is_watched("pods"));
         node::put(&api, "networkpolicies", &policy);
         node::until("it applies again", || !asks("pod1"));
 

@@ -9,9 +9,10 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use k8s_openapi::api::core::v1::Service;
 use kontiki_api::typed::Object;
 use kontiki_client::ObjectKey;
+use kontiki_feed::EndpointSlice;
 use kontiki_netproxy::{
     conntrack,
     firewall::Firewall,

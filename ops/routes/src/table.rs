@@ -67,6 +67,8 @@ routes! {
         "takes a step of a rotation",
     Announce          "POST"   Exact(ANNOUNCEMENTS_PATH)   Nodes
         "takes the heartbeat of a node that announces addresses of load balancers",
+    Feed              "POST"   Exact(FEED_PATH)            Nodes
+        "streams what a node needs of Services, endpoints, other nodes and network policies",
     UpgradeOrder      "GET"    Exact(ORDER_PATH)           Nodes
         "returns the order of an upgrade for the node that asks",
     ImageArchives     "*"      Exact(IMAGES_PATH)          Administrators

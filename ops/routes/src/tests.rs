@@ -45,7 +45,7 @@ fn users_who_are_no_administrators_reach_only_their_routes() {
         ("system:anonymous", "system:unauthenticated", &[]),
         ("developer", "system:authenticated", &[]),
         ("system:node:w1", "system:authenticated", &[]),
-        ("system:node:w1", "system:nodes", &[Renew, ListServers, Announce, UpgradeOrder]),
+        ("system:node:w1", "system:nodes", &[Renew, ListServers, Announce, Feed, UpgradeOrder]),
         ("system:bootstrap:abcdef", Role::Agent.group(), &[JoinAgent]),
         ("system:bootstrap:abcdef", Role::Server.group(), &[JoinAgent, JoinServer]),
     ];

@@ -32,7 +32,7 @@ pub fn start(
     client: &Client,
     tasks: &Tasks,
 ) {
-    let client = client.with_usual_bookmarks();
+    let client = client.clone();
     kontiki_routes::mount(api, ORDER_PATH, AgentOrders(client.clone()));
     let server = Server {
         name: name.to_owned(),
@@ -53,7 +53,7 @@ pub fn start(
 /// Follows the orders for a witness whose store is ready. `client` is an administrator of the other
 /// servers.
 pub fn start_witness(name: &str, store: &Store, client: &Client, tasks: &Tasks) {
-    let client = client.with_usual_bookmarks();
+    let client = client.clone();
     follow(Server { name: name.to_owned(), store: store.clone(), worker: None, client }, tasks);
 }
 

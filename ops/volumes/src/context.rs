@@ -55,8 +55,7 @@ impl Leader {
         tasks: &Tasks,
     ) -> Leader {
         Leader {
-            // Prompt bookmarks would wake these watches at every write to the cluster.
-            client: client.with_usual_bookmarks(),
+            client: client.clone(),
             nodes: Nodes::new(api.state()),
             ready: api.ready(),
             store: store.clone(),

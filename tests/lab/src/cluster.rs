@@ -2,6 +2,7 @@
 
 mod builder;
 mod formation;
+mod hollow;
 mod wait;
 
 use std::{

@@ -5,6 +5,8 @@ mod address_families;
 mod bundle;
 mod cis;
 mod diagnosis;
+mod feed;
+mod hollow;
 mod host_ports;
 mod install_script;
 mod kubectl;

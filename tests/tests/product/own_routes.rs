@@ -22,6 +22,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/kontiki/v1/join/server", "server"),
     ("GET", "/kontiki/v1/servers", "node"),
     ("POST", "/kontiki/v1/announcements", "node"),
+    ("POST", "/kontiki/v1/feed", "node"),
     ("GET", "/kontiki/upgrade/v1/order", "node"),
     ("GET", "/kontiki/v1/members", ""),
     ("POST", "/kontiki/v1/members", ""),

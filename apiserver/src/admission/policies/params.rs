@@ -28,6 +28,9 @@ pub(super) fn collect(
     convert: Convert<'_>,
 ) -> Result<Vec<Value>, String> {
     let (Some(resource), Some(param)) = (resource, param) else { return Ok(vec![Value::Null]) };
+    if resource.cache.is_uncached() {
+        return Err("there are too many Events to use them as `paramKind`; use another kind".into());
+    }
     let given = param.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let namespace = match given {
         Some(_) if !resource.row.namespaced() => {

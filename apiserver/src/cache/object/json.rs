@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use kontiki_raft::types::Revision;
 
+use super::packed::Packed;
 use crate::storage::{
     compressed::Compressed,
     envelope::{self, Envelope},
@@ -14,6 +15,8 @@ pub(super) enum Json {
     Plain { json: Bytes, slot: usize },
     /// Without resourceVersion, and the offset where it belongs.
     Compressed { json: Compressed, slot: usize },
+    /// As clients get it, by its differences from a similar object.
+    Packed { json: Packed, slot: usize },
 }
 
 impl Json {
@@ -28,6 +31,7 @@ impl Json {
     pub(super) fn with_revision(&self, revision: Revision) -> Bytes {
         match self {
             Json::Plain { json, .. } => json.clone(),
+            Json::Packed { json, .. } => json.unpack().into(),
             Json::Compressed { json, slot } => {
                 let json = json.json().expect("it was read when it was cached");
                 envelope::splice(&json, *slot, revision)
@@ -37,7 +41,10 @@ impl Json {
 
     /// The same JSON with another resourceVersion than it has now.
     pub(super) fn at_revision(&self, now: Revision, revision: Revision) -> Json {
-        let Json::Plain { json, slot } = self else { return self.clone() };
+        let (Json::Plain { slot, .. } | Json::Packed { slot, .. }) = self else {
+            return self.clone();
+        };
+        let json = self.with_revision(now);
         let member = format!("\"resourceVersion\":\"{now}\",").len();
         let bare = [&json[..*slot], &json[slot + member..]].concat();
         Json::Plain { json: envelope::splice(&bare, *slot, revision), slot: *slot }
@@ -47,6 +54,7 @@ impl Json {
         match self {
             Json::Plain { json, .. } => json.len(),
             Json::Compressed { json, .. } => json.json_len(),
+            Json::Packed { json, .. } => json.json_len(),
         }
     }
 
@@ -54,6 +62,7 @@ impl Json {
         match self {
             Json::Plain { json, .. } => json.len(),
             Json::Compressed { json, .. } => json.bytes().len(),
+            Json::Packed { json, .. } => json.bytes_held(),
         }
     }
 }

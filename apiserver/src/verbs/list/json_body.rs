@@ -11,6 +11,8 @@ pub(super) struct Chunks {
     items: Items,
     /// What items begin with and are sent without, but for its opening brace.
     omitted: String,
+    /// What comes before each item, and before the end.
+    line_break: &'static [u8],
     first: bool,
     done: bool,
 }
@@ -20,12 +22,24 @@ type Items = Box<dyn Iterator<Item = Bytes> + Send>;
 
 impl Chunks {
     pub(super) fn new(head: String, items: Items) -> Chunks {
-        Chunks { head: Some(head), items, omitted: String::new(), first: true, done: false }
+        Chunks {
+            head: Some(head),
+            items,
+            omitted: String::new(),
+            line_break: b"",
+            first: true,
+            done: false,
+        }
     }
 
     /// Leaves kind and apiVersion out of the items. Stored objects begin with these two.
     pub(super) fn without_type(self, kind: &str, api_version: &str) -> Chunks {
         Chunks { omitted: format!(r#"{{"kind":"{kind}","apiVersion":"{api_version}","#), ..self }
+    }
+
+    /// Puts each item on a line of its own, so that informers can decode one at a time.
+    pub(super) fn in_lines(self) -> Chunks {
+        Chunks { line_break: b"\n", ..self }
     }
 
     /// A list of one chunk is sent with its length.
@@ -50,6 +64,7 @@ impl Iterator for Chunks {
         }
         while chunk.len() < CHUNK_BYTES {
             let Some(item) = self.items.next() else {
+                chunk.extend_from_slice(self.line_break);
                 chunk.extend_from_slice(b"]}\n");
                 self.done = true;
                 break;
@@ -59,6 +74,7 @@ impl Iterator for Chunks {
             } else {
                 chunk.reserve(CHUNK_BYTES.min(4 * item.len()));
             }
+            chunk.extend_from_slice(self.line_break);
             match item.strip_prefix(self.omitted.as_bytes()).filter(|_| !self.omitted.is_empty()) {
                 Some(rest) => {
                     chunk.extend_from_slice(b"{");

@@ -1,9 +1,10 @@
 //! When a watch sends bookmarks.
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
 use kontiki_base::fence::PromptBookmarks;
-use tokio::time::Instant;
+use kontiki_raft::types::Revision;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{request_context::RequestContext, server_state::ServerState};
 
@@ -23,7 +24,7 @@ pub(super) fn bookmarks(
     }
     let interval = state.options.bookmark_interval;
     let now = Instant::now();
-    Some(Bookmarks { prompt, interval, next: next_bookmark(now, interval, deadline), last: now })
+    Some(Bookmarks { prompt, interval, next: next_bookmark(now, interval, deadline) })
 }
 
 /// The time of the next bookmark: after the interval, or shortly before the watch ends, so that its
@@ -38,14 +39,20 @@ pub(super) struct Bookmarks {
     pub(super) prompt: Option<PromptBookmarks>,
     pub(super) interval: Duration,
     pub(super) next: Instant,
-    pub(super) last: Instant,
 }
 
-impl Bookmarks {
-    /// When the next prompt bookmark may be sent.
-    pub(super) fn prompt_at(&self) -> Option<Instant> {
-        Some(self.last + self.prompt?.every)
+/// Waits until the client waits for a revision after `sent`, and the caches have one.
+pub(super) async fn demanded(
+    bookmarks: Option<&mut Bookmarks>,
+    caches: &mut watch::Receiver<Revision>,
+    sent: Revision,
+) {
+    let prompt = bookmarks.and_then(|bookmarks| bookmarks.prompt.as_mut());
+    let Some(PromptBookmarks { awaited }) = prompt else { return pending().await };
+    if awaited.wait_for(|awaited| *awaited > sent.0).await.is_err() {
+        return pending().await;
     }
+    let _ = caches.wait_for(|revision| *revision > sent).await;
 }
 
 #[cfg(test)]

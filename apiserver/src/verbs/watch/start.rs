@@ -14,7 +14,7 @@ use crate::{
     },
     request_context::RequestContext,
     server_state::ServerState,
-    verbs::{get, list, selection::Selection},
+    verbs::{get, list, selection::Selection, snapshot},
 };
 
 /// The start of a watch.
@@ -52,7 +52,7 @@ pub(super) async fn start(
         return Ok(Start { cursor, revision, initial: empty, initial_end: None, expired });
     }
     get::wait_for_resource_version(state, version).await?;
-    let snapshot = resource.cache.snapshot(state.caches.revision());
+    let snapshot = snapshot::take(state, resource, selection).await?;
     let (revision, cursor) = (snapshot.revision, snapshot.cursor);
     let wanted = selection.clone();
     let initial: Box<dyn Iterator<Item = Arc<Object>> + Send> = if send_initial == Some(false) {

@@ -20,11 +20,29 @@ pub(super) async fn kill(
     grace: Duration,
     reason: KillReason,
 ) -> OperationResult {
+    let hook = Box::pin(pre_stop(pod_context, id, name, grace));
+    let left = before_signal(pod_context, name, grace, reason, hook).await;
+    match pod_context.context.runtime.stop_container(id, left).await {
+        Ok(()) => OperationResult::Done,
+        Err(error) => {
+            OperationResult::Failed { reason: "FailedKillPod", message: error.message().to_owned() }
+        }
+    }
+}
+
+/// Waits for the hook and the withdrawal. Returns what is left of the grace period.
+pub(super) async fn before_signal(
+    pod_context: &OperationContext,
+    name: &str,
+    grace: Duration,
+    reason: KillReason,
+    hook: impl Future<Output = ()>,
+) -> Duration {
     let OperationContext { context, pod, .. } = pod_context;
     context.node.event(pod, Some(name), "Killing", &kill_message(name, reason));
     let started = Instant::now();
     let hook = async {
-        pre_stop(pod_context, id, name, grace).await;
+        hook.await;
         started.elapsed()
     };
     let withdrawn = async {
@@ -34,13 +52,7 @@ pub(super) async fn kill(
         }
     };
     let (hook_took, ()) = tokio::join!(hook, withdrawn);
-    let left = grace_left(grace, hook_took, started.elapsed());
-    match context.runtime.stop_container(id, left).await {
-        Ok(()) => OperationResult::Done,
-        Err(error) => {
-            OperationResult::Failed { reason: "FailedKillPod", message: error.message().to_owned() }
-        }
-    }
+    grace_left(grace, hook_took, started.elapsed())
 }
 
 /// The time from the stop signal to SIGKILL. The runtime counts whole seconds, so a wait after the

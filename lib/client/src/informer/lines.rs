@@ -27,6 +27,10 @@ impl Lines {
     pub(super) fn next(&mut self, bytes_max: usize) -> Result<Option<Bytes>, TooLong> {
         let Some(offset) = memchr(b'\n', &self.buffer[self.searched..]) else {
             self.searched = self.buffer.len();
+            if self.buffer.is_empty() {
+                // Most watches are idle, and should not keep the memory of their last burst.
+                self.buffer = BytesMut::new();
+            }
             return if self.buffer.len() > bytes_max { Err(TooLong) } else { Ok(None) };
         };
         let line = self.buffer.split_to(self.searched + offset).freeze();

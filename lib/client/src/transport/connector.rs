@@ -24,11 +24,10 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{
     BoxError, Route,
+    probes::{self, ProbeTimer},
     timeouts::{AdaptiveTimeouts, Failure, LEVELS},
 };
 
-/// How often an open connection is probed.
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time for handshakes through a proxy. It is client-go's limit for TLS.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a packet's acknowledgement, as a multiple of what the connection took to open.
@@ -46,9 +45,9 @@ pub(super) fn pool(
 ) -> Pool {
     legacy::Client::builder(TokioExecutor::new())
         .http2_only(route.is_direct())
-        .timer(TokioTimer::new())
+        .timer(ProbeTimer(timeouts.servers.size.clone()))
         .pool_timer(TokioTimer::new())
-        .http2_keep_alive_interval(PROBE_INTERVAL)
+        .http2_keep_alive_interval(probes::INTERVAL)
         .http2_keep_alive_timeout(LEVELS[level].server)
         .http2_keep_alive_while_idle(true)
         .build(Connector { tls, route, timeouts, level })
@@ -143,7 +142,8 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let Connector { timeouts, level, route, .. } = &self.opened_by;
         // Only HTTP/2 has probes.
-        if route.is_direct() && self.heard.elapsed() >= LEVELS[0].server {
+        let usual = timeouts.servers.size.pause() * 2;
+        if route.is_direct() && self.heard.elapsed() >= LEVELS[0].server + usual {
             timeouts.failed(&self.server, *level, Failure::Silent);
         }
     }

@@ -45,7 +45,7 @@ pub(super) enum Failure {
 
 /// The level of time limits in use, and the failures that it follows from.
 pub(super) struct AdaptiveTimeouts {
-    servers: ServerList,
+    pub(super) servers: ServerList,
     state: Mutex<State>,
 }
 

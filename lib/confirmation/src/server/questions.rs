@@ -5,9 +5,10 @@ use std::{
     sync::Arc,
 };
 
+use kontiki_client::ClusterSize;
 use tokio::{sync::mpsc, time::Instant};
 
-use crate::wire::{Ask, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, Removal};
+use crate::wire::{Ask, Encoded, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, lifetime};
 
 /// A message is full with so many endpoints, where a check itself counts as two. Each has less
 /// than 64 bytes, so one more check still fits the channel's limit.
@@ -25,6 +26,7 @@ pub(super) struct Questions {
 
 struct Question {
     ask: Ask,
+    encoded: Encoded,
     reply: mpsc::Sender<u64>,
     expires: Instant,
     nodes: Arc<[String]>,
@@ -33,11 +35,20 @@ struct Question {
     missing: usize,
 }
 
-impl Question {
-    /// The place of a node whose answer is missing.
-    fn waits_for(&self, node: &str) -> Option<usize> {
-        let place = self.nodes.binary_search_by(|name| name.as_str().cmp(node)).ok()?;
-        (!self.has_answered[place]).then_some(place)
+/// Finds a node in questions. Most have the same list of nodes, which is searched once.
+struct Place<'a> {
+    node: &'a str,
+    found: Option<(Arc<[String]>, Option<usize>)>,
+}
+
+impl Place<'_> {
+    /// The place of the node, if its answer is missing.
+    fn awaited_by(&mut self, question: &Question) -> Option<usize> {
+        let nodes = &question.nodes;
+        self.found.take_if(|(searched, _)| !Arc::ptr_eq(searched, nodes));
+        let search =
+            || (nodes.clone(), nodes.binary_search_by(|name| name.as_str().cmp(self.node)).ok());
+        self.found.get_or_insert_with(search).1.filter(|place| !question.has_answered[*place])
     }
 }
 
@@ -63,8 +74,9 @@ impl Questions {
         now: Instant,
     ) {
         let (has_answered, missing) = (vec![false; nodes.len()], nodes.len());
-        let question =
-            Question { ask, reply, expires: now + LIFETIME, nodes, has_answered, missing };
+        let encoded = serde_json::value::to_raw_value(&ask.removal).expect("it is JSON").into();
+        let expires = now + lifetime(ClusterSize::pause_for(nodes.len()));
+        let question = Question { ask, encoded, reply, expires, nodes, has_answered, missing };
         self.open.insert(self.next_id, question);
         self.next_id += 1;
     }
@@ -79,18 +91,19 @@ impl Questions {
         node: &str,
         from: &mut u64,
         now: Instant,
-    ) -> Vec<(u64, Removal)> {
+    ) -> Vec<(u64, Encoded)> {
         self.expire(now);
         let (mut checks, mut weight) = (Vec::new(), 0);
         let first = std::mem::replace(from, self.next_id);
+        let mut node = Place { node, found: None };
         for (id, question) in self.open.range(first..) {
             if weight >= MESSAGE_WEIGHT {
                 *from = *id;
                 break;
             }
-            if question.waits_for(node).is_some() {
+            if node.awaited_by(question).is_some() {
                 weight += 2 + question.ask.removal.endpoints.len();
-                checks.push((*id, question.ask.removal.clone()));
+                checks.push((*id, question.encoded.clone()));
             }
         }
         checks
@@ -98,9 +111,10 @@ impl Questions {
 
     /// Records the answers of a node.
     pub(super) fn confirm(&mut self, node: &str, ids: &[u64]) {
+        let mut node = Place { node, found: None };
         for id in ids {
             let Some(question) = self.open.get_mut(id) else { continue };
-            let Some(place) = question.waits_for(node) else { continue };
+            let Some(place) = node.awaited_by(question) else { continue };
             question.has_answered[place] = true;
             question.missing -= 1;
             if question.missing == 0 {

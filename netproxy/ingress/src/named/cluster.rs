@@ -8,11 +8,9 @@ use std::{
 };
 
 use ipnet::IpNet;
-use k8s_openapi::api::{
-    core::v1::{Node, Service, ServicePort},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Node, Service, ServicePort};
 use kontiki_client::ObjectKey;
+use kontiki_feed::EndpointSlice;
 use kontiki_routing::listener::Port;
 
 use super::guard::Refusal;
@@ -65,11 +63,11 @@ impl Cluster {
         let cluster_ip = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
         if pod.is_some() || cluster_ip == Some("None") {
             let slices = self.slices(&ObjectKey::from_object(&*service));
-            let all = slices.iter().flat_map(|slice| &slice.endpoints).flatten();
+            let all = slices.iter().flat_map(|slice| &slice.endpoints);
             let ready = all
-                .filter(|one| one.conditions.as_ref().and_then(|all| all.ready) != Some(false))
-                .filter(|one| pod.is_none() || one.hostname.as_deref() == pod);
-            let ips = ready.filter_map(|one| one.addresses.first()?.parse().ok());
+                .filter(|one| one.is_ready())
+                .filter(|one| pod.is_none() || one.details().hostname.as_deref() == pod);
+            let ips = ready.map(|one| one.address);
             return Some(Ok(ips.map(|ip| SocketAddr::new(ip, number)).collect()));
         }
         let port = tcp_ports(&service).find(|port| port.port == i32::from(number));
@@ -117,8 +115,8 @@ impl Cluster {
     /// Whether a node or a server has an address.
     pub(super) fn has_host(&self, ip: IpAddr) -> bool {
         let servers = self.slices(&api_service());
-        let servers = servers.iter().flat_map(|slice| &slice.endpoints).flatten();
-        servers.flat_map(|server| &server.addresses).any(|text| text.parse() == Ok(ip))
+        let servers = servers.iter().flat_map(|slice| &slice.endpoints);
+        servers.flat_map(|server| server.addresses()).any(|address| address == ip)
             || self.objects.nodes.list().iter().any(|node| is_of_node(node, ip))
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     plan::Family,
     policy::{
         cluster::{Cluster, Element},
-        rules::Members,
+        members::Members,
         spec::Peers,
     },
 };

@@ -1,0 +1,39 @@
+//! The objects that a list, a watch or the deletion of a collection begins with.
+
+use std::sync::Arc;
+
+use kontiki_api::Status;
+
+use super::selection::Selection;
+use crate::{
+    cache::{
+        Resource, contents::NODE_FIELD, object::Packer, reflector::decode, watch_cache::Snapshot,
+    },
+    server_state::ServerState,
+};
+
+/// A snapshot with at least the selected objects.
+pub(super) async fn take(
+    state: &ServerState,
+    resource: &Resource,
+    selection: &Selection,
+) -> Result<Snapshot, Status> {
+    // A conversion may change the field.
+    let node =
+        selection.fields.requires_exact_match(NODE_FIELD).filter(|_| resource.converted.is_none());
+    let mut snapshot =
+        resource.cache.snapshot_of_node(node.unwrap_or_default(), state.caches.revision());
+    if !snapshot.is_uncached {
+        return Ok(snapshot);
+    }
+    let prefix = format!("{}{}", resource.prefix, selection.narrowest_prefix());
+    let (mut pages, mut packer) =
+        (state.storage.pages(&prefix, snapshot.revision), Packer::default());
+    while let Some(kvs) = pages.next().await? {
+        let objects = kvs.iter().filter_map(|kv| decode(resource, kv));
+        for object in objects.filter(|object| selection.selects(object)) {
+            snapshot.index.insert(Arc::new(packer.pack(&object, None).unwrap_or(object)));
+        }
+    }
+    Ok(snapshot)
+}

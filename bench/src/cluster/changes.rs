@@ -1,0 +1,134 @@
+//! Deletes pods at a steady rate, and times the deletions and the starts of the replacements.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use futures::{StreamExt, stream::FuturesUnordered};
+use kontiki_api::{Object, k8s_openapi::api::core::v1::ConfigMap, slim::Pod};
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Client, DeleteOptions, Informer, ListOptions, ObjectKey};
+use kontiki_lab::cluster::Cluster;
+use kontiki_testkit::eventually;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use super::workload::SERVED;
+use crate::{latency::Latencies, objects, report::Report};
+
+/// How long the last changes may take.
+const END_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+struct Pods {
+    running: Vec<ObjectKey>,
+    /// When the watch showed each new pod.
+    starting: HashMap<ObjectKey, Instant>,
+    starts: Latencies,
+    ending: HashMap<ObjectKey, Instant>,
+    ends: Latencies,
+    failed: usize,
+}
+
+pub(super) struct Changes {
+    client: Client,
+    pods: Arc<Mutex<Pods>>,
+}
+
+impl Changes {
+    pub(super) async fn follow(client: &Client, tasks: &Tasks) -> Changes {
+        let store =
+            Informer::start::<Pod>(client.clone(), ListOptions::default().labels(SERVED), tasks);
+        store.synced().await;
+        let changes = Changes { client: client.clone(), pods: Arc::default() };
+        let pods = changes.pods.clone();
+        store.on_change(move |change| {
+            let (mut pods, key) = (pods.lock(), change.key.clone());
+            let runs = |pod: &Pod| {
+                pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Running")
+            };
+            match (change.old.as_deref().map(runs), change.new.as_deref().map(runs)) {
+                (None, Some(false)) => drop(pods.starting.insert(key, Instant::now())),
+                (None | Some(false), Some(true)) => {
+                    if let Some(created) = pods.starting.remove(&key) {
+                        pods.starts.record(created.elapsed());
+                    }
+                    pods.running.push(key);
+                }
+                (_, None) => {
+                    if let Some(deleted) = pods.ending.remove(&key) {
+                        pods.ends.record(deleted.elapsed());
+                    }
+                }
+                _ => {}
+            }
+        });
+        changes
+    }
+
+    /// Returns the latencies of the deletions. They count from when each was due, and none waits for another.
+    pub(super) async fn make(&self, rate: u32, seconds: u32) -> Latencies {
+        let started = Instant::now();
+        let due = |number| started + Duration::from_secs(1) * number / rate;
+        let mut all: FuturesUnordered<_> = (1..=rate.saturating_mul(seconds))
+            .map(|number| async move {
+                sleep_until(due(number)).await;
+                Box::pin(self.delete(due(number))).await
+            })
+            .collect();
+        let mut writes = Latencies::default();
+        while let Some(outcome) = all.next().await {
+            match outcome {
+                Some(latency) => writes.record(latency),
+                None => self.pods.lock().failed += 1,
+            }
+        }
+        writes
+    }
+
+    async fn delete(&self, due: Instant) -> Option<Duration> {
+        let key = {
+            let running = &mut self.pods.lock().running;
+            (!running.is_empty())
+                .then(|| running.swap_remove(rand::random_range(0..running.len())))?
+        };
+        self.pods.lock().ending.insert(key.clone(), due);
+        if self.client.delete::<Pod>(&key, &DeleteOptions::default()).await.is_err() {
+            self.pods.lock().ending.remove(&key);
+            return None;
+        }
+        Some(due.elapsed())
+    }
+
+    pub(super) async fn report(&self, writes: &Latencies, report: &mut Report) {
+        let unfinished = || {
+            let pods = self.pods.lock();
+            writes.len().saturating_sub(pods.starts.len()) + pods.ending.len()
+        };
+        let _ = eventually("all changes are done", END_MAX, async || unfinished() == 0).await;
+        report.add_count("changes", writes.len());
+        report.add_count("changes_unfinished", unfinished());
+        let pods = self.pods.lock();
+        report.add_count("changes_failed", pods.failed);
+        for (name, latencies) in
+            [("write", writes), ("pod_start", &pods.starts), ("pod_end", &pods.ends)]
+        {
+            for percent in [50, 99] {
+                report.add_ms(&format!("{name}_p{percent}"), latencies.percentile(percent));
+            }
+        }
+    }
+}
+
+/// Powers the leader off. Returns the time until another server has acknowledged a write.
+pub(super) async fn kill(cluster: &Cluster, leader: &str) -> Result<Duration> {
+    let others = cluster.servers().iter().map(String::as_str).filter(|name| *name != leader);
+    let client = cluster.client(&Vec::from_iter(others))?;
+    client.read_index().await?;
+    let started = Instant::now();
+    cluster.lab().set_link(leader, false)?;
+    client.create(&ConfigMap::read(&objects::config_map("default", "after-kill", 1))?).await?;
+    let gap = started.elapsed();
+    // This waits until the kernel has freed the server's memory, so the link went first.
+    cluster.lab().power_off(leader)?;
+    Ok(gap)
+}

@@ -1,0 +1,61 @@
+//! Makes an agent a member of its cluster, and keeps it one: certificates, servers and its name.
+
+use anyhow::Result;
+use kontiki_base::{
+    tasks::Tasks,
+    tls::{self, Credentials},
+};
+use kontiki_client::{Client, ServerList};
+use kontiki_config::Common;
+use kontiki_heartbeat::agent::Heartbeats;
+use kontiki_membership::{
+    agent::{enroll, name, renew::Renewal},
+    join::state::DataDirectory,
+    servers,
+};
+use tokio::sync::watch;
+
+use super::node::NodeIdentity;
+
+pub(super) struct Member {
+    pub(super) identity: NodeIdentity,
+    pub(super) client: Client,
+    pub(super) credentials: Credentials,
+    pub(super) servers: watch::Receiver<Vec<String>>,
+}
+
+pub(super) async fn join(
+    config: &Common,
+    directory: DataDirectory,
+    tasks: &Tasks,
+) -> Result<Member> {
+    let mut node = enroll::enroll(config, &directory).await?;
+    let servers = ServerList::new(node.state.servers.clone());
+    let (join, size) = (config.join.clone(), servers.size.clone());
+    servers.update(servers::with_join(&node.state.servers, join.as_deref()));
+    let tls = tls::renewable_client_config(&node.roots, &node.client, &[b"h2"])?;
+    let client = Client::remote_with(servers.clone(), tls);
+    node.follow_settings(servers::cluster_settings(&client).await, &directory)?;
+    let addresses = node.addresses(config).await?;
+    let (known, followed) = watch::channel(node.state.servers.clone());
+    let mut state = node.state.clone();
+    let announced = servers::follow(client.clone(), tasks, move |found| {
+        servers.update(servers::with_join(&found, join.as_deref()));
+        known.send_replace(found.clone());
+        state.servers = found;
+        directory.save_state(&state)
+    });
+    Renewal::new(&node, &addresses, &client).keep(announced, tasks)?;
+    name::hold(&node.name, &config.data_dir, &client, tasks);
+    let identity = NodeIdentity {
+        size,
+        name: node.name,
+        heartbeats: Heartbeats::new(addresses[0], false),
+        addresses,
+        serving: node.serving,
+        roots: node.roots,
+        cluster: node.state.cluster,
+        store_dir: None,
+    };
+    Ok(Member { identity, client, credentials: node.client, servers: followed })
+}

@@ -1,0 +1,46 @@
+//! Watches in place of the feed, which servers of releases 0.1.0 and 0.2.0 do not have.
+
+use std::time::Duration;
+
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kontiki_base::{
+    backoff::Backoff,
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::{Client, Informer, ListOptions};
+
+use crate::objects::Objects;
+
+/// How often access is asked for that nodes do not have in release 0.1.0.
+const ACCESS_RETRY: Duration = Duration::from_secs(30);
+
+pub(crate) fn watch(objects: &Objects, client: &Client, tasks: &Tasks) {
+    let all = ListOptions::default;
+    Informer::fill(&objects.services, client.clone(), all(), tasks);
+    Informer::fill(&objects.slices, client.clone(), all(), tasks);
+    Informer::fill(&objects.nodes, client.clone(), all(), tasks);
+    let (objects, client, group) = (objects.clone(), client.clone(), tasks.clone());
+    tasks.spawn_infallible(TaskKind::logged("access to policies"), async move {
+        if group.shutdown().run_until_cancelled(wait_for_access(&objects, &client)).await.is_some()
+        {
+            Informer::fill(&objects.policies, client.clone(), all(), &group);
+            Informer::fill(&objects.namespaces, client, all(), &group);
+        }
+    });
+}
+
+async fn wait_for_access(objects: &Objects, client: &Client) {
+    let mut backoff = Backoff::new(Duration::from_millis(100), ACCESS_RETRY);
+    let one = ListOptions { limit: Some(1), ..ListOptions::default() };
+    while let Err(error) = client.list::<NetworkPolicy>(&one).await {
+        if error.is_forbidden() {
+            tracing::debug!("network policies are not enforced yet: {error}");
+            // Pods wait until it is known whether there are policies.
+            objects.policies.advance(1);
+            tokio::time::sleep(ACCESS_RETRY).await;
+        } else {
+            backoff.failed("list network policies", error_chain(&error)).await;
+        }
+    }
+}

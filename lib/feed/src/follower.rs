@@ -1,0 +1,194 @@
+//! Keeps a stream of the feed open, to any server, and goes on where the last one ended.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use http::Method;
+use http_body_util::BodyExt;
+use kontiki_base::{
+    backoff::Backoff,
+    errors::error_chain,
+    tasks::{TaskKind, Tasks},
+};
+use kontiki_client::{Body, BodyError, Client, Error, Informer, ListOptions};
+use prometheus::{IntCounter, register_int_counter};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    fallback,
+    frames::Frames,
+    handle::{Feed, Position, Role},
+    objects::SetChange,
+    wire::{self, Header, Invalid, SetId, Subscription},
+};
+
+const RETRY_FIRST: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// How often a server of an earlier release is asked again.
+const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(30);
+
+static RECEIVED: LazyLock<IntCounter> = LazyLock::new(|| {
+    register_int_counter!(
+        "kubeproxy_feed_received_bytes_total",
+        "Bytes that the node has received by the feed."
+    )
+    .expect("registered once")
+});
+
+#[derive(Debug, thiserror::Error)]
+enum Ended {
+    #[error(transparent)]
+    Refused(#[from] Error),
+    #[error(transparent)]
+    Interrupted(#[from] BodyError),
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    #[error("the server has closed the stream")]
+    Closed,
+}
+
+impl Feed {
+    /// Keeps the view current until the tasks are stopped.
+    pub fn start(self: &Arc<Self>, client: &Client, tasks: &Tasks) {
+        let own = |field: &str| ListOptions::default().fields(&format!("{field}={}", self.name));
+        Informer::fill(&self.own_pods, client.clone(), own("spec.nodeName"), tasks);
+        Informer::fill(&self.own_node, client.clone(), own("metadata.name"), tasks);
+        let mut follower = Follower {
+            feed: self.clone(),
+            client: client.clone(),
+            tasks: tasks.clone(),
+            subscribed: BTreeSet::new(),
+            watches: None,
+        };
+        let shutdown = tasks.shutdown();
+        tasks.spawn_infallible(TaskKind::vital("feed"), async move {
+            shutdown.run_until_cancelled(Box::pin(follower.run())).await;
+        });
+    }
+}
+
+struct Follower {
+    feed: Arc<Feed>,
+    client: Client,
+    tasks: Tasks,
+    subscribed: BTreeSet<SetId>,
+    /// The informers that stand in for the feed.
+    watches: Option<Tasks>,
+}
+
+impl Follower {
+    async fn run(&mut self) {
+        // A synced store of Nodes has the own one, if it exists.
+        self.feed.own_node.synced().await;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+        loop {
+            let started = Instant::now();
+            let outcome = match self.open().await {
+                Ok(body) => self.read(body).await,
+                Err(error) => Err(error.into()),
+            };
+            let was_open = !matches!(outcome, Err(Ended::Refused(_)));
+            if outcome.is_ok() || was_open && started.elapsed() > RETRY_MAX {
+                backoff.reset();
+            }
+            match outcome {
+                Ok(()) => {}
+                Err(Ended::Refused(Error::Api { code: 403..=405, .. })) => {
+                    self.start_watches();
+                    backoff.reset();
+                    sleep(UPGRADE_POLL_INTERVAL).await;
+                }
+                Err(error) => {
+                    if matches!(error, Ended::Invalid(_)) {
+                        self.feed.position.send_replace(Position::default());
+                    }
+                    backoff.failed("follow the feed", error_chain(&error)).await;
+                }
+            }
+        }
+    }
+
+    async fn open(&mut self) -> Result<Body, Error> {
+        // This stream serves all who have asked for a new one so far.
+        std::pin::pin!(self.feed.reopen.notified()).enable();
+        let wanted = self.feed.wanted.lock().clone();
+        self.subscribe(wanted);
+        let known = self.feed.position.borrow().sets.clone();
+        let subscription =
+            Subscription { since: self.feed.revision(), missing: &self.subscribed - &known, known };
+        self.client
+            .open(Method::POST, wire::PATH, Some(("application/json", wire::line(&subscription))))
+            .await
+    }
+
+    fn subscribe(&mut self, sets: BTreeSet<SetId>) {
+        self.subscribed
+            .difference(&sets)
+            .for_each(|id| self.feed.set_changed(*id, SetChange::Dropped));
+        self.feed.position.send_modify(|position| position.sets.retain(|id| sets.contains(id)));
+        self.subscribed = sets;
+    }
+
+    /// Returns when another subscription is needed.
+    async fn read(&mut self, mut body: Body) -> Result<(), Ended> {
+        let (mut frames, mut has_frame) = (Frames::default(), false);
+        frames.discards_records = self.feed.role == Role::Discards;
+        loop {
+            // Each stream brings a whole frame, however often the subscription changes.
+            let may_leave = has_frame && frames.is_between_frames();
+            let next = tokio::select! {
+                biased;
+                () = self.feed.reopen.notified(), if may_leave => return Ok(()),
+                next = body.frame() => next.ok_or(Ended::Closed)??,
+            };
+            let mut chunk = next.into_data().unwrap_or_default();
+            RECEIVED.inc_by(chunk.len() as u64);
+            while let Some((header, records)) = frames.next(&mut chunk)? {
+                self.stop_watches().await;
+                self.apply(header, &records)?;
+                has_frame = true;
+            }
+        }
+    }
+
+    fn apply(&self, header: Header, records: &[u8]) -> Result<(), Invalid> {
+        let feed = &self.feed;
+        if feed.role == Role::Applies {
+            feed.objects
+                .apply(&header, records, &feed.name, |id, change| feed.set_changed(id, change))?;
+        }
+        feed.size.set(feed.objects.nodes.len());
+        feed.position.send_modify(|position| {
+            position.revision = header.revision;
+            for id in &header.outdated {
+                position.sets.remove(id);
+            }
+            position.sets.extend(header.complete);
+        });
+        Ok(())
+    }
+
+    fn start_watches(&mut self) {
+        if self.watches.is_some() {
+            return;
+        }
+        tracing::info!("the server has no feed; watching whole objects until it is upgraded");
+        self.feed.is_watching.send_replace(true);
+        self.subscribe(BTreeSet::new());
+        self.feed.position.send_replace(Position::default());
+        let watches = self.watches.insert(self.tasks.child());
+        if self.feed.role == Role::Applies {
+            fallback::watch(&self.feed.objects, &self.client, watches);
+        }
+    }
+
+    async fn stop_watches(&mut self) {
+        let Some(watches) = self.watches.take() else { return };
+        watches.stop().await;
+        self.feed.is_watching.send_replace(false);
+        self.feed.copy_own_node();
+    }
+}

@@ -1,0 +1,138 @@
+//! What the parts of a node share of the feed.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kontiki_client::{ClusterSize, ObjectKey, Store};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use crate::{
+    objects::{Objects, SetChange},
+    wire::SetId,
+};
+
+/// With shorter pauses of the feed, what was written before a pod arrives before the pod can start.
+const HARMLESS_PAUSE: Duration = Duration::from_millis(25);
+
+type OnSet = Box<dyn Fn(SetId, SetChange) + Send + Sync>;
+
+/// What a node does with the records that it receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Applies,
+    /// Hollow agents share their [`Objects`], which one of them keeps current.
+    Discards,
+}
+
+/// How far a node has come.
+#[derive(Default)]
+pub(crate) struct Position {
+    pub(crate) revision: u64,
+    pub(crate) sets: BTreeSet<SetId>,
+}
+
+/// A node's view of the cluster.
+pub struct Feed {
+    pub objects: Objects,
+    /// Has only this node's object. It and the pods come by watches, whole and without a pause.
+    pub own_node: Store<Node>,
+    pub own_pods: Store<Pod>,
+    pub size: ClusterSize,
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    pub(crate) position: watch::Sender<Position>,
+    pub(crate) wanted: Mutex<BTreeSet<SetId>>,
+    pub(crate) reopen: Notify,
+    pub(crate) is_watching: watch::Sender<bool>,
+    on_set: OnceLock<OnSet>,
+}
+
+impl Feed {
+    /// Nothing is known until it is [started](Feed::start).
+    pub fn new(node: &str, objects: Objects, role: Role, size: ClusterSize) -> Arc<Feed> {
+        let feed = Arc::new(Feed {
+            objects,
+            own_node: Store::new(),
+            own_pods: Store::new(),
+            size,
+            name: node.to_owned(),
+            role,
+            position: watch::Sender::default(),
+            wanted: Mutex::default(),
+            reopen: Notify::new(),
+            is_watching: watch::Sender::new(false),
+            on_set: OnceLock::new(),
+        });
+        let weak = Arc::downgrade(&feed);
+        feed.own_node.on_change(move |_| {
+            if let Some(feed) = weak.upgrade() {
+                feed.copy_own_node();
+            }
+        });
+        let weak = Arc::downgrade(&feed);
+        feed.own_pods.on_change(move |change| {
+            // A new stream begins without a pause, and brings the pod's policies and Services.
+            if let Some(feed) = weak.upgrade()
+                && change.old.is_none()
+                && feed.size.pause() > HARMLESS_PAUSE
+            {
+                feed.reopen.notify_one();
+            }
+        });
+        feed
+    }
+
+    pub(crate) fn copy_own_node(&self) {
+        // Under the lock, so that of two callers the later one writes last.
+        self.is_watching.send_if_modified(|is_watching| {
+            let key = ObjectKey::new("", &self.name);
+            match self.own_node.get(&key) {
+                _ if *is_watching || self.role == Role::Discards => {}
+                Some(node) => self.objects.nodes.apply(Node::clone(&node), 0),
+                None => self.objects.nodes.remove(&key, 0),
+            }
+            false
+        });
+    }
+
+    /// Whether the server is of an earlier release. The objects come by watches then, and no sets come.
+    pub fn is_watching(&self) -> watch::Receiver<bool> {
+        self.is_watching.subscribe()
+    }
+
+    /// The revision of the last frame.
+    pub fn revision(&self) -> u64 {
+        self.position.borrow().revision
+    }
+
+    /// Sets the one handler of sets, before any is wanted. It must be quick.
+    pub fn on_set(&self, handler: impl Fn(SetId, SetChange) + Send + Sync + 'static) {
+        self.on_set.get_or_init(|| Box::new(handler));
+    }
+
+    pub(crate) fn set_changed(&self, id: SetId, change: SetChange) {
+        if let Some(handler) = self.on_set.get() {
+            handler(id, change);
+        }
+    }
+
+    /// Follows these sets, and no others.
+    pub fn want(&self, sets: BTreeSet<SetId>) {
+        let mut wanted = self.wanted.lock();
+        if *wanted != sets {
+            *wanted = sets;
+            self.reopen.notify_one();
+        }
+    }
+
+    /// Waits until all wanted sets have arrived.
+    pub async fn has_sets(&self) {
+        let mut position = self.position.subscribe();
+        let _ = position.wait_for(|position| self.wanted.lock().is_subset(&position.sets)).await;
+    }
+}

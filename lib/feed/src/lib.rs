@@ -1,0 +1,20 @@
+//! The feed: one stream by which a node learns what it needs of the rest of the cluster.
+//!
+//! Watches would send each node whole objects, every report of every other node, and all pods. The feed
+//! has reduced objects, single endpoints, and the addresses behind the policies of the node's own pods.
+//! This crate has its messages ([`wire`]) and the node's side ([`Feed`]); `ops/feed` has the servers'.
+
+mod fallback;
+mod follower;
+mod frames;
+mod handle;
+mod objects;
+pub mod slice;
+pub mod wire;
+
+pub use self::{
+    frames::Frames,
+    handle::{Feed, Role},
+    objects::{Objects, SetChange},
+    slice::{Endpoint, EndpointSlice},
+};

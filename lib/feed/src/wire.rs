@@ -1,0 +1,106 @@
+//! The messages of the feed. Releases share them: a change that older nodes cannot ignore needs another
+//! [`PATH`].
+//!
+//! A node posts a [`Subscription`]. The response is a series of frames, each a [`Header`] and its
+//! [`Record`]s, all as lines of JSON. Positions are revisions of the store, so they hold on every server.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use kontiki_base::digest::sha256;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::slice::{Edit, EndpointSlice};
+
+pub const PATH: &str = kontiki_api::FEED_PATH;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Subscription {
+    /// The revision of the last frame that the node has applied; 0 if there was none.
+    pub since: u64,
+    /// The sets that it has as of that revision.
+    pub known: BTreeSet<SetId>,
+    /// Further sets that it needs.
+    pub missing: BTreeSet<SetId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Header {
+    /// With this frame the node has everything up to this revision.
+    pub revision: u64,
+    /// The length of the records.
+    pub bytes: usize,
+    /// Whether the records are all objects, and not changes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub snapshot: bool,
+    /// Known sets whose changes are not available. They are sent whole, now or later.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated: Vec<SetId>,
+    /// The sets that this frame has whole.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub complete: Vec<SetId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kind {
+    Namespace,
+    NetworkPolicy,
+    Node,
+    Service,
+    EndpointSlice,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Record {
+    /// An object in the form of the API, with only the fields that nodes use.
+    Put(Kind, Box<RawValue>),
+    /// With namespace and name.
+    Delete(Kind, String, String),
+    Slice(Box<EndpointSlice>),
+    Edit(Edit),
+    /// All elements of a set.
+    Set(SetId, Vec<Element>),
+    /// All elements of a set that have one address.
+    Peer(SetId, IpAddr, Vec<Element>),
+}
+
+impl Record {
+    pub fn put(kind: Kind, object: &kontiki_json::Value) -> Record {
+        Record::Put(kind, serde_json::value::to_raw_value(object).expect("it is JSON"))
+    }
+}
+
+/// The address of a pod, and its number of the port if the set is for a named one.
+pub type Element = (IpAddr, Option<u16>);
+
+/// Names the pods that a rule of a NetworkPolicy allows. Equal rules share it, and no user can make
+/// another rule that has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SetId(u128);
+
+impl SetId {
+    pub fn new(description: &str) -> SetId {
+        SetId(u128::from_be_bytes(*sha256(description).first_chunk().expect("32 bytes")))
+    }
+}
+
+/// A message as it is sent.
+pub fn line(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).expect("messages are JSON");
+    line.push(b'\n');
+    line
+}
+
+/// Why a node cannot go on with a stream. It starts again without a position.
+#[derive(Debug, thiserror::Error)]
+pub enum Invalid {
+    #[error("invalid message: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("a frame has more than {0} bytes")]
+    TooLarge(usize),
+    #[error("a change is for another version of EndpointSlice {0}")]
+    Gap(kontiki_client::ObjectKey),
+}

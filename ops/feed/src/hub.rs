@@ -1,0 +1,150 @@
+//! What nodes need of the cluster at one revision, and the next frame for a node. It does no I/O.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use k8s_openapi::api::{core::v1::Namespace, networking::v1::NetworkPolicy};
+use kontiki_api::Object;
+use kontiki_client::ObjectKey;
+use kontiki_feed::{
+    EndpointSlice,
+    slice::Edit,
+    wire::{Header, Kind, Record, Subscription, line},
+};
+use kontiki_json::Value;
+
+use crate::{lines::Lines, log::Log, peers::Peers, reduce::reduce};
+
+/// A frame ends with the revision or the set that brings it to this size.
+const FRAME_BYTES: usize = 32 << 10;
+/// Whole sets in a frame. Changes of the hub wait while they are worked out.
+const FRAME_SETS_MAX: usize = 32;
+
+#[derive(Default)]
+pub(crate) struct Hub {
+    pub(crate) revision: u64,
+    pub(crate) log: Log,
+    pub(crate) peers: Peers,
+    lines: Lines,
+    slices: BTreeMap<ObjectKey, EndpointSlice>,
+}
+
+pub(crate) struct Frame {
+    pub(crate) header: Header,
+    /// The records of a snapshot, which come first.
+    pub(crate) shared: Vec<Bytes>,
+    pub(crate) records: Vec<u8>,
+    /// Whether the next one can be made at once.
+    pub(crate) has_more: bool,
+}
+
+impl Hub {
+    /// Takes an object as the API has it, or its deletion. Changes come in the order of revisions.
+    pub(crate) fn set(&mut self, kind: Kind, key: ObjectKey, json: Option<&[u8]>, revision: u64) {
+        let record = match json {
+            None => {
+                self.select(kind, &key, None, revision);
+                if kind == Kind::EndpointSlice {
+                    self.slices.remove(&key);
+                }
+                self.lines.set(kind, key.clone(), None);
+                Some(line(&Record::Delete(kind, key.namespace, key.name)))
+            }
+            Some(json) if kind == Kind::EndpointSlice => match EndpointSlice::decode(json) {
+                Ok(slice) => Some(self.put_slice(key, slice)),
+                Err(error) => {
+                    tracing::warn!("nodes do not get {key}: {error}");
+                    return self.set(kind, key, None, revision);
+                }
+            },
+            Some(json) => {
+                let object = reduce(kind, Value::parse(json).unwrap_or_default());
+                self.select(kind, &key, Some(&object), revision);
+                let new = line(&Record::put(kind, &object));
+                self.lines.set(kind, key, Some(&new)).then_some(new)
+            }
+        };
+        if let Some(record) = record {
+            self.log.push(revision, None, &record);
+        }
+    }
+
+    fn put_slice(&mut self, key: ObjectKey, new: EndpointSlice) -> Vec<u8> {
+        let edit = self.slices.get(&key).and_then(|old| Edit::between(old, &new));
+        let whole = line(&Record::Slice(Box::new(new.clone())));
+        self.lines.set(Kind::EndpointSlice, key.clone(), Some(&whole));
+        self.slices.insert(key, new);
+        edit.map_or(whole, |edit| line(&Record::Edit(edit)))
+    }
+
+    /// Follows the objects that decide which pods are in which set.
+    fn select(&mut self, kind: Kind, key: &ObjectKey, object: Option<&Value>, revision: u64) {
+        if kind == Kind::NetworkPolicy {
+            let policy = object.and_then(|object| NetworkPolicy::read(object).ok());
+            self.peers.set_policy(key, policy.as_ref(), revision);
+        } else if kind == Kind::Namespace {
+            let namespace = object.and_then(|object| Namespace::read(object).ok());
+            let labels = namespace.map(|namespace| namespace.metadata.labels.unwrap_or_default());
+            self.peers.set_namespace(&key.name, labels.as_ref(), revision);
+        }
+    }
+
+    /// Frees what has become old.
+    pub(crate) fn trim(&mut self) {
+        self.log.trim();
+        self.lines.trim();
+    }
+
+    /// The next frame for a node, whose subscription is moved past it.
+    pub(crate) fn frame(&self, node: &mut Subscription) -> Frame {
+        let snapshot = node.since == 0 || !(self.log.floor..=self.revision).contains(&node.since);
+        let is_outdated =
+            |id: &_| snapshot || self.peers.since(*id).is_none_or(|since| since > node.since);
+        let outdated: Vec<_> = node.known.extract_if(.., is_outdated).collect();
+        node.missing.extend(&outdated);
+        let mut header = Header { snapshot, outdated, ..Header::default() };
+        let mut records = Vec::new();
+        let mut shared = Vec::new();
+        if snapshot {
+            (node.since, shared) = (self.revision, self.lines.all());
+        }
+        self.add_changes(node, &mut records);
+        let has_more =
+            node.since < self.revision || !self.add_sets(node, &mut header, &mut records);
+        (header.revision, header.bytes) =
+            (node.since, shared.iter().map(Bytes::len).sum::<usize>() + records.len());
+        Frame { header, shared, records, has_more }
+    }
+
+    fn add_changes(&self, node: &mut Subscription, records: &mut Vec<u8>) {
+        for entry in self.log.since(node.since) {
+            if records.len() >= FRAME_BYTES && entry.revision > node.since {
+                return;
+            }
+            node.since = entry.revision;
+            if entry.set.is_none_or(|id| node.known.contains(&id)) {
+                records.extend_from_slice(&entry.line);
+            }
+        }
+        node.since = self.revision;
+    }
+
+    /// Returns whether all missing sets that exist have fitted.
+    fn add_sets(
+        &self,
+        node: &mut Subscription,
+        header: &mut Header,
+        records: &mut Vec<u8>,
+    ) -> bool {
+        let exists = |id: &_| self.peers.since(*id).is_some_and(|since| since <= self.revision);
+        for id in node.missing.extract_if(.., exists) {
+            records.extend(line(&Record::Set(id, self.peers.elements(id))));
+            header.complete.push(id);
+            node.known.insert(id);
+            if records.len() >= FRAME_BYTES || header.complete.len() >= FRAME_SETS_MAX {
+                return false;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,32 @@
+//! The servers' side of the feed (`lib/feed`). Each server works out once what changes mean for nodes.
+//!
+//! ```text
+//! watch caches -> source -> hub: reduced objects, peers -> log of records -> a stream for each node
+//! ```
+//!
+//! Records depend only on the store's history, so all servers make the same, and nothing is stored.
+
+mod hub;
+mod lines;
+mod log;
+mod peers;
+mod reduce;
+mod source;
+mod streams;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use kontiki_apiserver::ApiServer;
+use kontiki_base::tasks::{TaskKind, Tasks};
+
+/// Serves the feed on the API's port.
+pub fn start(api: &ApiServer, tasks: &Tasks) {
+    let shared = Arc::new(source::Shared::default());
+    kontiki_routes::mount(api, kontiki_feed::wire::PATH, streams::Streams::new(shared.clone()));
+    let (caches, shutdown) = (api.caches(), tasks.shutdown());
+    tasks.spawn_infallible(TaskKind::vital("feed of nodes"), async move {
+        shutdown.run_until_cancelled(source::follow(&caches, &shared)).await;
+    });
+}

@@ -1,0 +1,58 @@
+//! The current record of each object, for snapshots.
+//!
+//! Thousands of nodes may need a snapshot at once while objects change. So records are kept in buckets,
+//! and snapshots share the bytes of all buckets that are the same in them.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    sync::OnceLock,
+};
+
+use bytes::Bytes;
+use kontiki_client::ObjectKey;
+use kontiki_feed::wire::Kind;
+
+/// For each kind.
+const BUCKETS: u64 = 64;
+
+#[derive(Default)]
+struct Bucket {
+    lines: BTreeMap<ObjectKey, Box<[u8]>>,
+    joined: OnceLock<Bytes>,
+}
+
+#[derive(Default)]
+pub(crate) struct Lines {
+    buckets: BTreeMap<(Kind, u64), Bucket>,
+    hasher: RandomState,
+}
+
+impl Lines {
+    /// Returns whether that is a change.
+    pub(crate) fn set(&mut self, kind: Kind, key: ObjectKey, line: Option<&[u8]>) -> bool {
+        let bucket = self.buckets.entry((kind, self.hasher.hash_one(&key) % BUCKETS)).or_default();
+        let old = match line {
+            Some(line) => bucket.lines.insert(key, line.into()),
+            None => bucket.lines.remove(&key),
+        };
+        let is_changed = old.as_deref() != line;
+        if is_changed {
+            bucket.joined.take();
+        }
+        is_changed
+    }
+
+    pub(crate) fn all(&self) -> Vec<Bytes> {
+        let join = |bucket: &Bucket| {
+            Vec::from_iter(bucket.lines.values().map(|line| &**line)).concat().into()
+        };
+        let filled = self.buckets.values().filter(|bucket| !bucket.lines.is_empty());
+        filled.map(|bucket| bucket.joined.get_or_init(|| join(bucket)).clone()).collect()
+    }
+
+    /// Frees what only snapshots need.
+    pub(crate) fn trim(&mut self) {
+        self.buckets.values_mut().for_each(|bucket| drop(bucket.joined.take()));
+    }
+}

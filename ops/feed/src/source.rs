@@ -1,0 +1,234 @@
+//! Keeps the hub in line with the watch caches.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use futures::future::select_all;
+use kontiki_api::Object as _;
+use kontiki_apiserver::cache::{
+    Caches,
+    event::Event,
+    interest::Interest,
+    object::Object,
+    watch_cache::{CacheWatcher, Expired, Snapshot},
+};
+use kontiki_client::ObjectKey;
+use kontiki_feed::wire::Kind;
+use kontiki_netproxy::policy::PodInfo;
+use kontiki_raft::Revision;
+use parking_lot::RwLock;
+use tokio::{
+    sync::{Notify, watch},
+    task::coop::consume_budget,
+    time::{MissedTickBehavior, interval},
+};
+
+use crate::{hub::Hub, log::Log, peers::Pods};
+
+const RESOURCES: [(Kind, &str, &str); 5] = [
+    (Kind::Namespace, "", "namespaces"),
+    (Kind::NetworkPolicy, "networking.k8s.io", "networkpolicies"),
+    (Kind::Node, "", "nodes"),
+    (Kind::Service, "", "services"),
+    (Kind::EndpointSlice, "discovery.k8s.io", "endpointslices"),
+];
+const TRIM_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The hub, between its source and the streams.
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub(crate) hub: RwLock<Hub>,
+    /// Changes when there may be something to send.
+    pub(crate) changed: watch::Sender<()>,
+    revision: watch::Sender<u64>,
+    demand: Notify,
+}
+
+impl Shared {
+    /// Waits until the hub has a revision that the caches have.
+    pub(crate) async fn passed(&self, revision: u64) {
+        self.demand.notify_one();
+        let _ = self.revision.subscribe().wait_for(|reached| *reached >= revision).await;
+    }
+}
+
+/// The changes of one resource.
+struct Changes {
+    /// `None` for pods.
+    kind: Option<Kind>,
+    watcher: CacheWatcher,
+    /// Events of a revision that not all caches had reached.
+    early: VecDeque<Arc<Event>>,
+}
+
+impl Changes {
+    fn open(
+        caches: &Caches,
+        kind: Option<Kind>,
+        group: &str,
+        resource: &str,
+    ) -> (Changes, Snapshot) {
+        let cache = &caches.builtin(group, resource).cache;
+        let snapshot = cache.snapshot(caches.revision());
+        (
+            Changes {
+                kind,
+                watcher: cache.watch(Interest::All, snapshot.cursor),
+                early: VecDeque::new(),
+            },
+            snapshot,
+        )
+    }
+
+    fn take(&mut self) -> Result<(), Expired> {
+        self.early.extend(self.watcher.take(usize::MAX)?);
+        Ok(())
+    }
+}
+
+struct Source<'a> {
+    caches: &'a Caches,
+    all: Vec<Changes>,
+    /// Pods that were listed, and are not in the hub yet.
+    listed: Option<(Pods, u64)>,
+}
+
+/// Ends when the caches do.
+pub(crate) async fn follow(caches: &Caches, shared: &Shared) {
+    while !caches.stopped().is_cancelled() && caches.wait_for(Revision(1)).await.is_ok() {
+        let mut source = Source { caches, all: Vec::new(), listed: None };
+        if let Some(Err(_)) = caches.stopped().run_until_cancelled(source.run(shared)).await {
+            tracing::debug!("the feed has fallen behind the caches, and starts again");
+        }
+    }
+}
+
+impl Source<'_> {
+    async fn run(&mut self, shared: &Shared) -> Result<(), Expired> {
+        let mut hub = self.list().await?;
+        self.step(&mut hub)?;
+        *shared.hub.write() = hub;
+        let (mut trims, mut head) = (interval(TRIM_INTERVAL), None);
+        trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let needs_pods = {
+                let mut hub = shared.hub.write();
+                self.step(&mut hub)?;
+                shared.revision.send_replace(hub.revision);
+                if head.replace(hub.log.head()) != head {
+                    shared.changed.send_replace(());
+                }
+                hub.peers.needs_pods()
+            };
+            match (needs_pods, self.all.iter().any(|changes| changes.kind.is_none())) {
+                (true, false) => {
+                    self.list_pods().await?;
+                    head = None;
+                    continue;
+                }
+                (false, true) => {
+                    self.all.retain(|changes| changes.kind.is_some());
+                    shared.hub.write().peers.set_pods(None);
+                }
+                _ => {}
+            }
+            tokio::select! {
+                biased;
+                _ = trims.tick() => shared.hub.write().trim(),
+                () = self.changed() => {}
+                () = shared.demand.notified() => {}
+            }
+            consume_budget().await;
+        }
+    }
+
+    async fn changed(&self) {
+        match self.all.iter().find_map(|changes| changes.early.front()) {
+            Some(event) => drop(self.caches.wait_for(event.revision).await),
+            None => {
+                drop(select_all(self.all.iter().map(|one| Box::pin(one.watcher.woken()))).await)
+            }
+        }
+    }
+
+    /// A hub that is whole after the next step: each resource is listed at a revision of its own.
+    async fn list(&mut self) -> Result<Hub, Expired> {
+        let opened = RESOURCES.map(|(kind, group, resource)| {
+            (kind, Changes::open(self.caches, Some(kind), group, resource))
+        });
+        let floor =
+            opened.iter().map(|(_, (_, snapshot))| snapshot.revision).max().unwrap_or_default();
+        let mut hub = Hub::default();
+        hub.log = Log::after(floor.0);
+        for (kind, (changes, snapshot)) in opened {
+            self.all.push(changes);
+            for object in snapshot.index.walk("", "") {
+                hub.set(kind, key(&object), Some(&object.json()), floor.0);
+                self.keep_up().await?;
+            }
+        }
+        let _ = self.caches.wait_for(floor).await;
+        Ok(hub)
+    }
+
+    async fn list_pods(&mut self) -> Result<(), Expired> {
+        let (changes, snapshot) = Changes::open(self.caches, None, "", "pods");
+        self.all.push(changes);
+        let mut pods = Pods::default();
+        for object in snapshot.index.walk("", "") {
+            if let Some(pod) = pod(&object) {
+                pods.add(&object.key, &pod, object.revision.0);
+            }
+            self.keep_up().await?;
+        }
+        let _ = self.caches.wait_for(snapshot.revision).await;
+        self.listed = Some((pods, snapshot.revision.0));
+        Ok(())
+    }
+
+    /// During a long list, lets other tasks run and takes events before they leave their windows.
+    async fn keep_up(&mut self) -> Result<(), Expired> {
+        consume_budget().await;
+        self.all.iter_mut().try_for_each(Changes::take)
+    }
+
+    /// Brings the hub to the revision of the caches, or leaves it as it is.
+    fn step(&mut self, hub: &mut Hub) -> Result<(), Expired> {
+        // In this order: the events that are taken afterwards cover the revision.
+        let revision = self.caches.revision();
+        self.all.iter_mut().try_for_each(Changes::take)?;
+        let mut events = Vec::new();
+        for Changes { kind, early, .. } in &mut self.all {
+            let due = early.partition_point(|event| event.revision <= revision);
+            events.extend(early.drain(..due).map(|event| (*kind, event)));
+        }
+        events.sort_by_key(|(_, event)| event.revision);
+        if self.listed.is_some() {
+            hub.peers.set_pods(self.listed.take());
+        }
+        for (kind, event) in events {
+            let (object, at) = ((!event.deleted).then_some(&*event.object), event.revision.0);
+            match kind {
+                Some(kind) => {
+                    hub.set(kind, key(&event.object), object.map(Object::json).as_deref(), at)
+                }
+                None => hub.peers.set_pod(
+                    &event.object.key,
+                    object.and_then(pod).as_ref(),
+                    at,
+                    &mut hub.log,
+                ),
+            }
+        }
+        hub.revision = revision.0;
+        Ok(())
+    }
+}
+
+fn key(object: &Object) -> ObjectKey {
+    ObjectKey::new(object.namespace(), object.name())
+}
+
+fn pod(object: &Object) -> Option<PodInfo> {
+    let has_address = object.field("status.podIP") != Some("");
+    has_address.then(|| object.with_json(PodInfo::decode).ok())?
+}

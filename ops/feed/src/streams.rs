@@ -1,0 +1,130 @@
+//! The route of the feed, and the stream of one node.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, LazyLock, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http::{Request, StatusCode};
+use kontiki_api::user::UserInfo;
+use kontiki_apiserver::{Body, cache::watch_cache::WatchCache, response};
+use kontiki_base::CancellationToken;
+use kontiki_client::{ClusterSize, Pacer};
+use kontiki_feed::wire::{Subscription, line};
+use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, server_state};
+use parking_lot::Mutex;
+use prometheus::{IntCounter, register_int_counter};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+use crate::{hub::Frame, source::Shared};
+
+/// A node learns the revision this often, so that another server's log still has its position.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+/// A stream lasts up to twice as long, like a watch. Then the node's credentials are checked again.
+const LIFETIME_MIN: Duration = Duration::from_mins(30);
+
+static SNAPSHOTS: LazyLock<IntCounter> = LazyLock::new(|| {
+    register_int_counter!(
+        "kontiki_feed_snapshots_total",
+        "Times that a node was sent all objects instead of changes."
+    )
+    .expect("registered once")
+});
+
+pub(crate) struct Streams {
+    shared: Arc<Shared>,
+    /// What ends the stream of each node. It has one, so it cannot multiply the server's work.
+    open: Mutex<HashMap<String, Weak<CancellationToken>>>,
+}
+
+impl Streams {
+    pub(crate) fn new(shared: Arc<Shared>) -> Streams {
+        LazyLock::force(&SNAPSHOTS);
+        Streams { shared, open: Mutex::default() }
+    }
+
+    fn replace(&self, node: &str, end: &Arc<CancellationToken>) {
+        let mut open = self.open.lock();
+        if open.len() == open.capacity() {
+            open.retain(|_, end| end.strong_count() > 0);
+        }
+        if let Some(former) =
+            open.insert(node.to_owned(), Arc::downgrade(end)).and_then(|former| former.upgrade())
+        {
+            former.cancel();
+        }
+    }
+}
+
+impl Handler for Streams {
+    async fn handle(&self, _: Route, user: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
+        let (state, subscription) = (server_state(request)?, decode(request)?);
+        // The node may come from a server that is ahead. One that is still ahead afterwards has a
+        // history that a restored backup has undone.
+        self.shared.passed(state.catch_up().await?.0).await;
+        // Without a quorum the stream would stay silent while the cluster goes on.
+        let end = Arc::new(state.caches.stale().child_token());
+        self.replace(calling_node(user)?, &end);
+        let node = Node {
+            shared: self.shared.clone(),
+            changed: self.shared.changed.subscribe(),
+            nodes: state.caches.builtin("", "nodes").cache.clone(),
+            subscription,
+            pacer: Pacer::default(),
+            has_more: true,
+            progress_at: Instant::now(),
+            ends_at: Instant::now() + LIFETIME_MIN.mul_f64(1.0 + rand::random::<f64>()),
+        };
+        let frames = stream::unfold((node, end), |(mut node, end)| async move {
+            let chunks = end.run_until_cancelled(node.next()).await??;
+            Some((stream::iter(chunks).map(Ok), (node, end)))
+        });
+        Ok(response::typed(StatusCode::OK, "application/jsonl", Body::stream(frames.flatten())))
+    }
+}
+
+struct Node {
+    shared: Arc<Shared>,
+    changed: watch::Receiver<()>,
+    nodes: Arc<WatchCache>,
+    subscription: Subscription,
+    pacer: Pacer,
+    has_more: bool,
+    /// From when on a frame is sent even if it is empty.
+    progress_at: Instant,
+    ends_at: Instant,
+}
+
+impl Node {
+    /// The parts of the next frame; `None` at the end of the stream.
+    async fn next(&mut self) -> Option<Vec<Bytes>> {
+        while Instant::now() < self.ends_at {
+            if !self.has_more {
+                let _ = timeout_at(self.progress_at, self.changed.changed()).await;
+                self.pacer.wait(ClusterSize::pause_for(self.nodes.len())).await;
+            }
+            self.changed.mark_unchanged();
+            let Frame { header, shared, records, has_more } =
+                self.shared.hub.read().frame(&mut self.subscription);
+            self.has_more = has_more;
+            let is_empty = header.bytes == 0 && !header.snapshot && header.outdated.is_empty();
+            if is_empty && Instant::now() < self.progress_at {
+                continue;
+            }
+            self.progress_at = Instant::now() + PROGRESS_INTERVAL;
+            if !header.snapshot {
+                return Some(vec![[line(&header), records].concat().into()]);
+            }
+            SNAPSHOTS.inc();
+            let sets = (!records.is_empty()).then(|| records.into());
+            return Some([line(&header).into()].into_iter().chain(shared).chain(sets).collect());
+        }
+        None
+    }
+}

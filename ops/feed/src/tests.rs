@@ -1,0 +1,259 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kontiki_api::Object;
+use kontiki_client::ObjectKey;
+use kontiki_feed::{
+    EndpointSlice, Objects, SetChange,
+    wire::{Element, Kind, SetId, Subscription},
+};
+use kontiki_json::{Value, json};
+use kontiki_netproxy::policy::{Members, PodInfo};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use crate::{hub::Hub, log::Log, peers::Pods};
+
+/// The store, and servers that follow it. Pods have no kind.
+#[derive(Default)]
+struct World {
+    revision: u64,
+    objects: BTreeMap<(Option<Kind>, ObjectKey), (Value, u64)>,
+    hubs: Vec<Hub>,
+}
+
+impl World {
+    fn new() -> World {
+        let mut world = World { revision: 1, ..World::default() };
+        world.hubs = vec![world.start(), world.start()];
+        world
+    }
+
+    fn start(&self) -> Hub {
+        let (mut hub, mut pods) = (Hub::default(), Pods::default());
+        (hub.log, hub.revision) = (Log::after(self.revision), self.revision);
+        for ((kind, key), (object, written)) in &self.objects {
+            match kind {
+                Some(kind) => hub.set(*kind, key.clone(), Some(&object.to_vec()), self.revision),
+                None => pods.add(&key.to_string(), &PodInfo::read(object).unwrap(), *written),
+            }
+        }
+        hub.peers.set_pods(Some((pods, self.revision)));
+        hub
+    }
+
+    fn write(
+        &mut self,
+        kind: Option<Kind>,
+        namespace: &str,
+        name: &str,
+        mut object: Option<Value>,
+    ) {
+        self.revision += 1;
+        let (key, revision) = (ObjectKey::new(namespace, name), self.revision);
+        self.objects.remove(&(kind, key.clone()));
+        if let Some(object) = &mut object {
+            for (field, text) in [
+                ("namespace", namespace),
+                ("name", name),
+                ("resourceVersion", &revision.to_string()),
+            ] {
+                object["metadata"][field] = text.into();
+            }
+            self.objects.insert((kind, key.clone()), (object.clone(), revision));
+        }
+        for hub in &mut self.hubs {
+            match kind {
+                Some(kind) => hub.set(
+                    kind,
+                    key.clone(),
+                    object.as_ref().map(Value::to_vec).as_deref(),
+                    revision,
+                ),
+                None => {
+                    let pod = object.as_ref().map(|pod| PodInfo::read(pod).unwrap());
+                    hub.peers.set_pod(&key.to_string(), pod.as_ref(), revision, &mut hub.log);
+                }
+            }
+            hub.revision = revision;
+        }
+    }
+
+    fn all<T: Object>(&self, kind: Kind) -> Vec<T> {
+        self.objects
+            .iter()
+            .filter(|((of, _), _)| *of == Some(kind))
+            .map(|(_, (object, _))| T::read(object).unwrap())
+            .collect()
+    }
+
+    fn sets(&self) -> BTreeSet<SetId> {
+        self.all::<NetworkPolicy>(Kind::NetworkPolicy)
+            .iter()
+            .flat_map(Members::of_policy)
+            .map(|members| members.id())
+            .collect()
+    }
+}
+
+#[derive(Default)]
+struct Node {
+    subscription: Subscription,
+    objects: Objects,
+    sets: BTreeMap<SetId, BTreeSet<Element>>,
+    snapshots: usize,
+}
+
+impl Node {
+    /// Returns the records.
+    fn follow(&mut self, hub: &Hub, wanted: &BTreeSet<SetId>) -> String {
+        self.sets.retain(|id, _| wanted.contains(id));
+        self.subscription.known.retain(|id| wanted.contains(id));
+        self.subscription.missing = wanted - &self.subscription.known;
+        let mut text = String::new();
+        loop {
+            let frame = hub.frame(&mut self.subscription);
+            let records = [frame.shared.concat(), frame.records].concat();
+            assert_eq!(records.len(), frame.header.bytes);
+            self.snapshots += usize::from(frame.header.snapshot);
+            self.objects
+                .apply(&frame.header, &records, "own", |id, change| {
+                    let set = self.sets.entry(id).or_default();
+                    match change {
+                        SetChange::Whole(all) => *set = all.into_iter().collect(),
+                        SetChange::At(address, some) => {
+                            set.retain(|(at, _)| *at != address);
+                            set.extend(some);
+                        }
+                        SetChange::Dropped => unreachable!(),
+                    }
+                })
+                .unwrap();
+            text += str::from_utf8(&records).unwrap();
+            if !frame.has_more {
+                return text;
+            }
+        }
+    }
+}
+
+fn slice(hosts: impl Iterator<Item = u32>) -> Value {
+    let endpoints = hosts.map(|host| json!({"addresses": [format!("10.0.0.{host}")], "nodeName": "n", "targetRef": {"uid": "u"}}));
+    json!({"addressType": "IPv4", "endpoints": Vec::from_iter(endpoints)})
+}
+
+fn pod(app: &str, host: u32) -> Value {
+    let spec = json!({"containers": [{"ports": [{"name": app, "containerPort": 80}]}]});
+    json!({"metadata": {"labels": {"app": app}}, "spec": spec, "status": {"podIP": format!("10.0.0.{host}")}})
+}
+
+fn policy(selector: &str, app: &str) -> Value {
+    json!({"spec": {"ingress": [{"from": [{selector: {"matchLabels": {"app": app}}}]}]}})
+}
+
+fn change(world: &mut World, random: &mut StdRng) {
+    let [namespace, name, app] = [(); 3].map(|()| ["a", "b", "c"][random.random_range(0..3)]);
+    let (kind, namespace, object) = match random.random_range(0..10) {
+        0 => (Some(Kind::Namespace), "", json!({"metadata": {"labels": {"app": app}}})),
+        1 => (Some(Kind::NetworkPolicy), namespace, policy("podSelector", app)),
+        2 => (Some(Kind::NetworkPolicy), namespace, policy("namespaceSelector", app)),
+        3 => (
+            Some(Kind::NetworkPolicy),
+            namespace,
+            json!({"spec": {"egress": [{"ports": [{"port": app}]}]}}),
+        ),
+        4 | 5 => {
+            (Some(Kind::EndpointSlice), namespace, slice((0..4).map(|_| random.random_range(0..6))))
+        }
+        _ => (None, namespace, pod(app, random.random_range(0..6))),
+    };
+    world.write(kind, namespace, name, random.random_bool(0.8).then_some(object));
+}
+
+#[test]
+fn a_node_that_changes_servers_has_what_a_new_one_gets_from_a_new_server() {
+    for seed in 0..10 {
+        let (mut random, mut world, mut node) =
+            (StdRng::seed_from_u64(seed), World::new(), Node::default());
+        let has_restarts = seed % 2 == 0;
+        for _ in 0..50 {
+            (0..random.random_range(0..8)).for_each(|_| change(&mut world, &mut random));
+            if has_restarts && random.random_bool(0.2) {
+                world.hubs[1] = world.start();
+            }
+            let wanted = world.sets().into_iter().filter(|_| random.random_bool(0.9)).collect();
+            node.follow(&world.hubs[random.random_range(0..2)], &wanted);
+            let mut new = Node::default();
+            new.follow(&world.start(), &wanted);
+            assert_eq!(node.sets, new.sets, "seed {seed}");
+            assert_eq!(node.sets.len(), wanted.len());
+            assert_eq!(node.objects.policies.list(), new.objects.policies.list());
+            let slices = world.all::<EndpointSlice>(Kind::EndpointSlice);
+            assert!(node.objects.slices.list().iter().map(|one| &**one).eq(&slices), "seed {seed}");
+        }
+        assert!(has_restarts || node.snapshots == 1);
+    }
+}
+
+/// This is also the format that nodes of earlier releases expect.
+#[test]
+fn a_change_costs_only_what_concerns_the_node() {
+    let (mut world, mut node) = (World::new(), Node::default());
+    let report = |time: &str, status: &str| {
+        Some(
+            json!({"status": {"conditions": [{"type": "Ready", "status": status, "lastHeartbeatTime": time}]}}),
+        )
+    };
+    world.write(Some(Kind::NetworkPolicy), "a", "own", Some(policy("podSelector", "web")));
+    let wanted = world.sets();
+    world.write(Some(Kind::NetworkPolicy), "a", "other", Some(policy("podSelector", "db")));
+    world.write(Some(Kind::Node), "", "n", report("1", "True"));
+    world.write(Some(Kind::EndpointSlice), "a", "s", Some(slice(0..100)));
+    node.follow(&world.hubs[0], &wanted);
+
+    world.write(Some(Kind::Node), "", "n", report("2", "True"));
+    world.write(None, "a", "db", Some(pod("db", 1)));
+    world.write(None, "b", "web", Some(pod("web", 2)));
+    assert_eq!(node.follow(&world.hubs[0], &wanted), "");
+
+    world.write(Some(Kind::Node), "", "n", report("2", "Unknown"));
+    world.write(Some(Kind::EndpointSlice), "a", "s", Some(slice(1..101)));
+    world.write(Some(Kind::EndpointSlice), "a", "t", Some(slice(0..0)));
+    world.write(Some(Kind::EndpointSlice), "a", "t", None);
+    world.write(None, "a", "web", Some(pod("web", 3)));
+    expect_test::expect![""].assert_eq(&node.follow(&world.hubs[1], &wanted));
+}
+
+#[test]
+fn a_pod_does_not_inherit_the_rights_of_its_address() {
+    let (mut world, mut node) = (World::new(), Node::default());
+    world.write(Some(Kind::NetworkPolicy), "a", "p", Some(policy("podSelector", "web")));
+    let mut ending = pod("web", 1);
+    ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+    for (name, pod, allowed) in
+        [("old", pod("web", 1), 1), ("new", pod("db", 1), 0), ("old", ending, 0)]
+    {
+        world.write(None, "a", name, Some(pod));
+        node.follow(&world.hubs[0], &world.sets());
+        assert_eq!(node.sets.values().flatten().count(), allowed);
+    }
+}
+
+#[test]
+fn a_position_of_another_history_gets_a_snapshot_and_unknown_sets_get_nothing() {
+    let (world, mut node) = (World::new(), Node::default());
+    node.subscription.since = 1_000;
+    assert_eq!(node.follow(&world.hubs[0], &[SetId::new("all")].into()), "");
+    assert_eq!((node.snapshots, node.subscription.since), (1, 1));
+}
+
+#[test]
+fn much_is_sent_in_several_frames() {
+    let (mut world, mut node) = (World::new(), Node::default());
+    node.follow(&world.hubs[0], &world.sets());
+    for name in (0..300).map(|number| format!("p{number}")) {
+        world.write(Some(Kind::NetworkPolicy), "a", &name, Some(policy("podSelector", &name)));
+    }
+    assert!(world.hubs[0].frame(&mut node.subscription.clone()).has_more);
+    node.follow(&world.hubs[0], &world.sets());
+    assert_eq!((node.objects.policies.len(), node.sets.len(), node.snapshots), (300, 300, 1));
+}

@@ -1,0 +1,48 @@
+//! Hollow agents: many nodes on one host of the lab, whose kernel answers for all their addresses.
+
+use anyhow::Result;
+
+use super::Cluster;
+use crate::daemon::Daemon;
+
+const BASE_ADDRESS: &str = "10.100.0.0";
+const RANGE: &str = "10.100.0.0/16";
+/// Each has up to eight open files, of a usual limit of 20,000.
+const PER_PROCESS_MAX: usize = 2_000;
+/// In memory, so that their files do not compete with the servers' for the disk.
+const DATA_DIR: &str = "/var/lib/kontiki/hollow";
+
+impl Cluster {
+    /// Starts the nodes `hollow-00001` and so on, on a worker that runs no agent. It does not wait for
+    /// them. Their log is `hollow.log`.
+    pub fn start_hollow_agents(&self, worker: &str, count: usize) -> Result<Vec<Daemon>> {
+        let host = self.lab.host(worker)?;
+        host.run(&["ip", "route", "add", "local", RANGE, "dev", "lo"])?;
+        for other in self.lab.hosts().iter().filter(|other| other.name() != worker) {
+            other.run(&["ip", "route", "add", RANGE, "via", &host.address().to_string()])?;
+        }
+        // With raw sockets, each agent would receive the answers to the probes of all.
+        host.run(&["sh", "-c", "echo 0 0 >/proc/sys/net/ipv4/ping_group_range"])?;
+        host.run(&["mount", "--mkdir", "-t", "tmpfs", "tmpfs", DATA_DIR])?;
+        let join = self.join_flags(worker, &self.create_token(worker)?)?;
+        let start = |before: usize| {
+            let mut command = self.command();
+            command
+                .args([
+                    "hollow-agents",
+                    "--node-name=hollow",
+                    "--eviction-hard=",
+                    "--base-address",
+                    BASE_ADDRESS,
+                    "--data-dir",
+                    DATA_DIR,
+                ])
+                .args(&join);
+            command
+                .arg(format!("--first={}", before + 1))
+                .arg(format!("--count={}", PER_PROCESS_MAX.min(count - before)));
+            host.spawn("hollow", &mut command)
+        };
+        (0..count).step_by(PER_PROCESS_MAX).map(start).collect()
+    }
+}
