@@ -32,7 +32,7 @@ mod table;
 
 pub use self::{
     cluster::{Cluster, Direction},
-    members::Members,
+    members::PeerSet,
     observed::Observed,
     pod::{LabelText, NamedPort, PodInfo},
     service::Service,

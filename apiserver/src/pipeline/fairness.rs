@@ -55,7 +55,7 @@ fn begin(
         let served = info.is_long_running() || limits::acquire_inflight(state, context);
         return if served { Ok(None) } else { Err(Refused) };
     };
-    if info.is_long_running() && info.verb != "watch" {
+    if info.is_long_running() && info.verb != "watch" && info.path != kontiki_api::FEED_PATH {
         return Ok(None);
     }
     let Some(schema) = control.classify(&context.user, info) else { return Ok(None) };

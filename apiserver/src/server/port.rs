@@ -101,11 +101,22 @@ impl https::Serve for Port {
         Arc::new(Connection { peer, verified: OnceLock::new() })
     }
 
-    async fn handle(
+    /// Boxed, or the task of each watch would keep the room for it.
+    fn handle(
+        self: Arc<Self>,
+        connection: Arc<Connection>,
+        request: Request<RequestBody>,
+    ) -> impl Future<Output = Response<Self::Body>> + Send {
+        Box::pin(self.respond(connection, request))
+    }
+}
+
+impl Port {
+    async fn respond(
         self: Arc<Self>,
         connection: Arc<Connection>,
         mut request: Request<RequestBody>,
-    ) -> Response<Self::Body> {
+    ) -> Response<Either<Body, GatewayBody>> {
         if let Some(part) = self.part {
             if !matches!(request.uri().path(), "/metrics" | "/healthz" | "/livez" | "/readyz") {
                 return response::status(&Status::no_such_resource()).map(Either::Left);

@@ -102,9 +102,13 @@ fn start_kubelet(
     tasks: &Tasks,
 ) -> Channels {
     let (mut channels, for_rules, for_checks) = (Channels::default(), feed.clone(), feed.clone());
-    let network = PodNetwork::new(move |_, _: &[IpAddr]| {
-        let feed = for_rules.clone();
-        async move { feed.has_sets().await }.map(Ok).boxed()
+    let network = PodNetwork::new(move |pod, _: &[IpAddr]| {
+        let (feed, policies) = (for_rules.clone(), for_rules.caught_up(pod));
+        async move {
+            feed.has_sets().await;
+            policies.await
+        }
+        .boxed()
     });
     let is_free = move |revision, _: &[_]| for_checks.revision() >= revision;
     let is_suspected = watch::channel(false).1;

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use futures::{FutureExt, TryFutureExt};
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::{
     tasks::{TaskKind, Tasks},
@@ -60,8 +61,11 @@ pub(crate) fn start(
         feed.clone(),
     );
     let proxy = proxy.announcing(servers);
-    let policies = proxy.policies();
-    let prepare = move |pod: &Pod, addresses: &[IpAddr]| policies.prepare(pod, addresses);
+    let (policies, view) = (proxy.policies(), feed.clone());
+    let prepare = move |pod: &Pod, addresses: &[IpAddr]| {
+        let rules = policies.prepare(pod, addresses);
+        view.caught_up(pod).and_then(|()| rules).boxed()
+    };
     let (mut channels, usage) = (Channels::default(), Arc::new(kontiki_ingress::Usage::default()));
     let (rules, requests) = (proxy.routed(), usage.clone());
     let is_free = move |revision, endpoints: &[SocketAddr]| {

@@ -145,6 +145,6 @@ fn pod_change_wakes_budgets_only_if_counts_may_change() {
     };
     assert_eq!(woken(|_| {}), 0);
     assert_eq!(woken(|pod| pod.status.conditions = None), 1);
-    assert_eq!(woken(|pod| pod.metadata.labels = None), 1);
+    assert_eq!(woken(|pod| pod.labels = Default::default()), 1);
     assert_eq!(woken(|pod| pod.status.pod_ip = Some("x".to_owned())), 0);
 }

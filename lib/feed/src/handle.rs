@@ -1,13 +1,14 @@
 //! What the parts of a node share of the feed.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kontiki_client::{ClusterSize, ObjectKey, Store};
+use kontiki_api::Object;
+use kontiki_client::{Change, ClusterSize, ObjectKey, Store};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -16,8 +17,8 @@ use crate::{
     wire::SetId,
 };
 
-/// With shorter pauses of the feed, what was written before a pod arrives before the pod can start.
-const HARMLESS_PAUSE: Duration = Duration::from_millis(25);
+/// How long a new pod waits for the feed before its start fails, and is tried again.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 type OnSet = Box<dyn Fn(SetId, SetChange) + Send + Sync>;
 
@@ -50,6 +51,8 @@ pub struct Feed {
     pub(crate) reopen: Notify,
     pub(crate) is_watching: watch::Sender<bool>,
     on_set: OnceLock<OnSet>,
+    /// The revision at which each of the node's pods was first seen.
+    arrivals: Mutex<HashMap<String, u64>>,
 }
 
 impl Feed {
@@ -67,6 +70,7 @@ impl Feed {
             reopen: Notify::new(),
             is_watching: watch::Sender::new(false),
             on_set: OnceLock::new(),
+            arrivals: Mutex::default(),
         });
         let weak = Arc::downgrade(&feed);
         feed.own_node.on_change(move |_| {
@@ -76,15 +80,40 @@ impl Feed {
         });
         let weak = Arc::downgrade(&feed);
         feed.own_pods.on_change(move |change| {
-            // A new stream begins without a pause, and brings the pod's policies and Services.
-            if let Some(feed) = weak.upgrade()
-                && change.old.is_none()
-                && feed.size.pause() > HARMLESS_PAUSE
-            {
-                feed.reopen.notify_one();
+            if let Some(feed) = weak.upgrade() {
+                feed.observe_pod(change);
             }
         });
         feed
+    }
+
+    fn observe_pod(&self, Change { old, new, .. }: &Change<Pod>) {
+        if old.as_deref().map(Object::uid) == new.as_deref().map(Object::uid) {
+            return;
+        }
+        if let Some(old) = old {
+            self.arrivals.lock().remove(old.uid());
+        }
+        if let Some(new) = new {
+            self.arrivals.lock().insert(new.uid().to_owned(), revision_of(new));
+            // A new stream begins without a pause, and with the latest revision.
+            self.reopen.notify_one();
+        }
+    }
+
+    /// Waits until the node has the policies that were written before it got a pod.
+    pub fn caught_up(&self, pod: &Pod) -> impl Future<Output = Result<(), &'static str>> + use<> {
+        // The pod's own revision is the lower one after a backup was restored.
+        let needed = self.arrivals.lock().get(pod.uid()).map_or(0, |at| revision_of(pod).min(*at));
+        let (mut position, mut is_watching) = (self.position.subscribe(), self.is_watching());
+        async move {
+            tokio::select! {
+                biased;
+                _ = position.wait_for(|position| position.revision >= needed) => Ok(()),
+                _ = is_watching.wait_for(|is_watching| *is_watching) => Ok(()),
+                () = tokio::time::sleep(CATCH_UP_MAX) => Err("no server has sent the current network policies"),
+            }
+        }
     }
 
     pub(crate) fn copy_own_node(&self) {
@@ -135,4 +164,8 @@ impl Feed {
         let mut position = self.position.subscribe();
         let _ = position.wait_for(|position| self.wanted.lock().is_subset(&position.sets)).await;
     }
+}
+
+fn revision_of(pod: &Pod) -> u64 {
+    pod.metadata.resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

@@ -10,6 +10,8 @@ mod frames;
 mod handle;
 mod objects;
 pub mod slice;
+#[cfg(test)]
+mod tests;
 pub mod wire;
 
 pub use self::{

@@ -73,8 +73,11 @@ impl Record {
     }
 }
 
-/// The address of a pod, and its number of the port if the set is for a named one.
-pub type Element = (IpAddr, Option<u16>);
+/// The address of a pod. In a set of ports it comes with one of them, such as `("tcp http", 8080)`.
+pub type Element = (IpAddr, Option<Box<(String, u16)>>);
+
+/// The sets that one node may follow.
+pub const SETS_MAX: usize = 16_384;
 
 /// Names the pods that a rule of a NetworkPolicy allows. Equal rules share it, and no user can make
 /// another rule that has it.

@@ -13,7 +13,7 @@ use kontiki_client::ObjectKey;
 use kontiki_feed::{SetChange, wire::SetId};
 
 use super::{
-    members::Members,
+    members::{Members, PeerSet},
     pod::{LabelText, PodInfo},
     remote::Remote,
     rules::{self, Permission},
@@ -208,10 +208,17 @@ impl Cluster {
     /// The sets that the rules of this node's pods name, also of pods without an address yet.
     pub(super) fn sets(&mut self) -> &Remote {
         if !std::mem::replace(&mut self.has_needs, true) {
-            self.remote.need(self.namespaces.values().flat_map(|namespace| {
-                let local = namespace.pods.values().filter(|pod| *pod.node == *self.node);
-                local.flat_map(|pod| rules::sets(pod, &namespace.policies.values()))
-            }));
+            self.remote.need(
+                self.namespaces
+                    .values()
+                    .map(|namespace| {
+                        let local = namespace.pods.values().filter(|pod| *pod.node == *self.node);
+                        local
+                            .flat_map(|pod| rules::sets(pod, &namespace.policies.values()))
+                            .collect()
+                    })
+                    .collect(),
+            );
         }
         &self.remote
     }
@@ -260,35 +267,37 @@ impl Cluster {
 
     /// The elements of a set that have an address.
     pub fn elements_at(&self, members: &Members, address: IpAddr) -> Vec<Element> {
+        let Some(set) = members.set() else { return Vec::new() };
         let found = match self.owner(address) {
-            Some(pod) if self.selects(members, pod) => members.elements(address, &pod.ports),
+            Some(pod) if self.selects(&set, pod) => set.elements(address, &pod.ports),
             // The node knows who has its own addresses before the servers do.
             None if !self.ranges.iter().any(|range| range.contains(&address)) => {
-                self.remote.elements_at(members, address)
+                self.remote.elements_at(&set, address)
             }
             _ => Vec::new(),
         };
         let protocol = members.port.as_ref().map(|(protocol, _)| *protocol);
         found
             .into_iter()
-            .map(|(address, number)| Element { address, port: protocol.zip(number) })
+            .filter(|element| members.contains(element))
+            .map(|(address, port)| Element { address, port: protocol.zip(port.map(|port| port.1)) })
             .collect()
     }
 
     pub fn elements(&self, members: &Members, family: Family) -> BTreeSet<Element> {
+        let Some(set) = members.set() else { return BTreeSet::new() };
         let namespaces = self
             .namespaces
             .iter()
-            .filter(|(name, one)| members.selects_namespace(name, one.labels.as_ref()));
+            .filter(|(name, one)| set.selects_namespace(name, one.labels.as_ref()));
         let pods = namespaces.flat_map(|(_, namespace)| namespace.pods.values());
-        let addresses = pods
-            .flat_map(|pod| pod.addresses.iter().copied())
-            .chain(self.remote.addresses(members));
+        let addresses =
+            pods.flat_map(|pod| pod.addresses.iter().copied()).chain(self.remote.addresses(&set));
         let addresses = addresses.filter(|address| Family::from_address(*address) == family);
         addresses.flat_map(|address| self.elements_at(members, address)).collect()
     }
 
-    fn selects(&self, members: &Members, pod: &PodInfo) -> bool {
+    fn selects(&self, members: &PeerSet, pod: &PodInfo) -> bool {
         let labels = self.namespaces.get(pod.namespace()).and_then(|one| one.labels.as_ref());
         members.selects_namespace(pod.namespace(), labels) && members.selects_pod(&pod.labels)
     }

@@ -7,7 +7,7 @@ use kontiki_client::ObjectKey;
 use kontiki_feed::{Feed, wire::SetId};
 use parking_lot::Mutex;
 
-use super::{members::Members, pod::PodInfo, rules, spec::Policy};
+use super::{members::PeerSet, pod::PodInfo, rules, spec::Policy};
 
 struct Needs {
     feed: Arc<Feed>,
@@ -39,7 +39,7 @@ impl Needs {
         for (_, (pod, sets)) in by_pod.iter_mut().filter(|(key, _)| is_changed(key)) {
             let objects = self.feed.objects.policies.namespace(pod.namespace());
             let policies = Vec::from_iter(objects.iter().map(|object| Policy::new(object)));
-            *sets = rules::sets(pod, &policies.iter()).iter().map(Members::id).collect();
+            *sets = rules::sets(pod, &policies.iter()).iter().map(PeerSet::id).collect();
         }
         self.feed.want(by_pod.values().flat_map(|(_, sets)| sets).copied().collect());
     }

@@ -12,9 +12,6 @@ use super::{
 };
 use crate::plan::Protocol;
 
-/// Sets for the named ports of one policy, which are its peers times its ports. Servers keep them all.
-const PORT_SETS_MAX: usize = 4_096;
-
 /// What a set in the kernel contains.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Members {
@@ -24,28 +21,80 @@ pub struct Members {
 }
 
 impl Members {
-    /// The sets of pods that any node may need for a policy.
-    pub fn of_policy(policy: &NetworkPolicy) -> HashSet<Members> {
-        let Policy { ingress, egress, .. } = Policy::new(policy);
-        let peers = ingress.iter().chain(&egress).flatten().flat_map(|rule| &rule.peers);
-        let plain = peers.map(|peers| Members { peers: peers.clone(), port: None });
-        let with_ports = egress.iter().flatten().flat_map(|rule| {
-            let names = rule.ports.iter().flatten().filter_map(|port| match port {
-                Port::Named(protocol, name) => Some((*protocol, name.clone())),
-                Port::Numbers(_) => None,
-            });
-            names.flat_map(|name| {
-                rule.peers
-                    .iter()
-                    .map(move |peers| Members { peers: peers.clone(), port: Some(name.clone()) })
-            })
-        });
-        plain.filter(Members::are_pods).chain(with_ports.take(PORT_SETS_MAX)).collect()
+    /// Where its elements come from; `None` for ranges of addresses, which depend on no pod.
+    pub(super) fn set(&self) -> Option<PeerSet> {
+        match &*self.peers {
+            Peers::Pods(..) => Some(PeerSet {
+                peers: self.peers.clone(),
+                ports: if self.port.is_some() { Ports::All } else { Ports::None },
+            }),
+            Peers::Everyone | Peers::Addresses(_) => {
+                let (protocol, name) = self.port.as_ref()?;
+                Some(PeerSet::with_port(*protocol, name))
+            }
+        }
     }
 
-    /// Whether the elements depend on pods, unlike ranges of addresses.
-    pub(super) fn are_pods(&self) -> bool {
-        self.port.is_some() || matches!(*self.peers, Peers::Pods(..))
+    /// Whether an element of that set belongs to it.
+    pub(super) fn contains(&self, (address, port): &Element) -> bool {
+        if let Peers::Addresses(ranges) = &*self.peers
+            && !ranges.iter().any(|range| range.contains(*address))
+        {
+            return false;
+        }
+        let wanted = self.port.as_ref().map(|(protocol, name)| port_name(*protocol, name));
+        port.as_ref().map(|port| &port.0) == wanted.as_ref()
+    }
+}
+
+/// A set of the feed. A rule has one for each selector or named port, and not for each pair of them, so
+/// that servers' work for a policy follows its size.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct PeerSet {
+    peers: Arc<Peers>,
+    ports: Ports,
+}
+
+/// The named ports that come with the addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Ports {
+    None,
+    All,
+    One(String),
+}
+
+fn port_name(protocol: Protocol, name: &str) -> String {
+    format!("{} {name}", protocol.name())
+}
+
+impl PeerSet {
+    fn with_port(protocol: Protocol, name: &str) -> PeerSet {
+        PeerSet { peers: Arc::new(Peers::Everyone), ports: Ports::One(port_name(protocol, name)) }
+    }
+
+    /// The sets that any node may need for a policy.
+    pub fn of_policy(policy: &NetworkPolicy) -> HashSet<PeerSet> {
+        let Policy { ingress, egress, .. } = Policy::new(policy);
+        let mut sets = HashSet::new();
+        let ingress = ingress.iter().flatten().map(|rule| (rule, None));
+        // For ingress a name stands for a port of the node's own pod.
+        for (rule, ports) in
+            ingress.chain(egress.iter().flatten().map(|rule| (rule, rule.ports.as_ref())))
+        {
+            let named = Vec::from_iter(ports.into_iter().flatten().filter_map(|port| match port {
+                Port::Named(protocol, name) => Some(PeerSet::with_port(*protocol, name)),
+                Port::Numbers(_) => None,
+            }));
+            for peers in &rule.peers {
+                let with = |ports| PeerSet { peers: peers.clone(), ports };
+                match **peers {
+                    Peers::Pods(..) if named.is_empty() => sets.extend([with(Ports::None)]),
+                    Peers::Pods(..) => sets.extend([Ports::None, Ports::All].map(with)),
+                    Peers::Everyone | Peers::Addresses(_) => sets.extend(named.clone()),
+                }
+            }
+        }
+        sets
     }
 
     pub fn id(&self) -> SetId {
@@ -59,18 +108,16 @@ impl Members {
             selector => selector.to_string(),
         };
         let peers = match &*self.peers {
-            Peers::Everyone => "all".to_owned(),
             Peers::Pods(Namespaces::Own(name), pods) => format!("namespace {name};{}", text(pods)),
             Peers::Pods(Namespaces::Matching(namespaces), pods) => {
                 format!("namespaces {};{}", text(namespaces), text(pods))
             }
-            Peers::Addresses(ranges) => {
-                Vec::from_iter(ranges.iter().map(ToString::to_string)).join(",")
-            }
+            Peers::Everyone | Peers::Addresses(_) => "all".to_owned(),
         };
-        match &self.port {
-            Some((protocol, name)) => format!("{peers};{} {name}", protocol.name()),
-            None => peers,
+        match &self.ports {
+            Ports::None => peers,
+            Ports::All => format!("{peers};*"),
+            Ports::One(name) => format!("{peers};{name}"),
         }
     }
 
@@ -94,14 +141,15 @@ impl Members {
 
     /// The elements for one address of a selected pod.
     pub fn elements(&self, address: IpAddr, ports: &[NamedPort]) -> Vec<Element> {
-        if let Peers::Addresses(ranges) = &*self.peers
-            && !ranges.iter().any(|range| range.contains(address))
-        {
-            return Vec::new();
-        }
-        let Some((protocol, name)) = &self.port else { return vec![(address, None)] };
-        let named = ports.iter().filter(|port| port.protocol == *protocol && *port.name == **name);
-        named.map(|port| (address, Some(port.number))).collect()
+        let only = match &self.ports {
+            Ports::None => return vec![(address, None)],
+            Ports::All => None,
+            Ports::One(name) => Some(name),
+        };
+        let all = ports.iter().map(|port| (port_name(port.protocol, &port.name), port.number));
+        all.filter(|(name, _)| only.is_none_or(|only| only == name))
+            .map(|port| (address, Some(Box::new(port))))
+            .collect()
     }
 }
 
@@ -118,12 +166,17 @@ mod tests {
         let block = json!({"ipBlock": {"cidr": "10.0.0.0/8"}});
         let ingress = json!([{"from": [{"podSelector": web}, {"namespaceSelector": web}, block]}]);
         let ports = json!([{"port": "dns", "protocol": "UDP"}]);
-        let spec = json!({"ingress": ingress, "egress": [{"ports": ports}, {"to": [block], "ports": ports}]});
+        let spec = json!({"ingress": ingress, "egress": [{"ports": ports}, {"to": [block, {"podSelector": web}], "ports": ports}]});
         let policy =
             NetworkPolicy::read(&json!({"metadata": {"namespace": "n"}, "spec": spec})).unwrap();
         let mut found =
-            Vec::from_iter(Members::of_policy(&policy).iter().map(Members::description));
+            Vec::from_iter(PeerSet::of_policy(&policy).iter().map(PeerSet::description));
         found.sort();
-        expect_test::expect![""].assert_eq(&found.join("\n"));
+        expect_test::expect![[r#"
+            all;udp dns
+            namespace n;app=web,a
+            namespace n;app=web,a;*
+            namespaces app=web,a;"#]]
+        .assert_eq(&found.join("\n"));
     }
 }

@@ -139,7 +139,8 @@ impl Observed {
                 let change = observed.update(|cluster| cluster.assign(&key, &pod, &addresses));
                 let is_done = |written: &Written| match written {
                     Written::Unknown => false,
-                    Written::Nothing => true,
+                    // The first policy may just have arrived.
+                    Written::Nothing => observed.with(|cluster, _| cluster.policies() == 0),
                     Written::Rules(version) => *version >= change,
                 };
                 // The sender lives as long as this future.

@@ -19,6 +19,8 @@ pub struct PodInfo {
     /// Whether it has, or will get, addresses of its own.
     pub has_network: bool,
     pub addresses: Box<[IpAddr]>,
+    /// When its sandbox became ready with them, in seconds of Unix time; 0 if it is not ready.
+    pub ready_since: i64,
     /// The ports of its containers that have names.
     pub ports: Box<[NamedPort]>,
 }
@@ -69,6 +71,7 @@ impl PodInfo {
             metadata: ObjectMeta { namespace: Some(namespace.to_owned()), ..ObjectMeta::default() },
             labels: LabelText::new(&labels),
             node: Box::default(),
+            ready_since: 0,
             has_network: true,
             addresses: addresses.into(),
             ports: [port("dns", Protocol::Udp), port("dns-tcp", Protocol::Tcp)].into(),
@@ -118,7 +121,7 @@ struct Metadata {
     namespace: Option<String>,
     uid: Option<String>,
     resource_version: Option<String>,
-    deletion_timestamp: Option<Time>,
+
     labels: Option<BTreeMap<String, String>>,
 }
 
@@ -150,10 +153,19 @@ struct ContainerPort {
 #[serde(rename_all = "camelCase", default)]
 struct Status {
     phase: Option<String>,
+    conditions: Option<Vec<Condition>>,
     #[serde(rename = "podIP")]
     pod_ip: Option<String>,
     #[serde(rename = "podIPs")]
     pod_ips: Option<Vec<PodIp>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Condition {
+    r#type: Option<String>,
+    status: Option<String>,
+    last_transition_time: Option<Time>,
 }
 
 #[derive(Deserialize)]
@@ -170,6 +182,10 @@ impl From<Pod> for PodInfo {
         let many = status.pod_ips.iter().flatten().map(|ip| &ip.ip);
         let texts = many.chain(status.pod_ip.iter().filter(|_| status.pod_ips.is_none()));
         let addresses = texts.filter_map(|text| text.parse().ok()).filter(|_| has_network);
+        let sandbox = status.conditions.iter().flatten().find(|one| {
+            one.r#type.as_deref() == Some("PodReadyToStartContainers")
+                && one.status.as_deref() == Some("True")
+        });
         let sidecars = spec.init_containers.into_iter().flatten();
         let sidecars = sidecars.filter(|c| c.restart_policy.as_deref() == Some("Always"));
         let containers = spec.containers.into_iter().flatten().chain(sidecars);
@@ -179,12 +195,15 @@ impl From<Pod> for PodInfo {
             node: spec.node_name.unwrap_or_default().into(),
             has_network,
             addresses: addresses.collect(),
+            ready_since: sandbox
+                .and_then(|one| one.last_transition_time.as_ref())
+                .map_or(0, |time| time.0.as_second()),
             ports: ports.filter_map(named_port).collect(),
             metadata: ObjectMeta {
                 name: pod.metadata.name,
                 namespace: pod.metadata.namespace,
                 uid: pod.metadata.uid,
-                deletion_timestamp: pod.metadata.deletion_timestamp,
+
                 resource_version: pod.metadata.resource_version,
                 ..ObjectMeta::default()
             },

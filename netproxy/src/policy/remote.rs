@@ -1,28 +1,38 @@
 //! The pods of other nodes in the sets that this node's rules name, as the feed has sent them.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     net::IpAddr,
 };
 
 use kontiki_feed::{
     SetChange,
-    wire::{Element, SetId},
+    wire::{Element, SETS_MAX, SetId},
 };
 
-use super::members::Members;
+use super::members::PeerSet;
 
 #[derive(Debug, Default)]
 pub(super) struct Remote {
-    needed: HashMap<Members, SetId>,
+    needed: HashMap<PeerSet, SetId>,
     sets: HashMap<SetId, BTreeSet<Element>>,
 }
 
 impl Remote {
-    pub(super) fn need(&mut self, all: impl Iterator<Item = Members>) {
+    pub(super) fn need(&mut self, mut by_namespace: Vec<HashSet<PeerSet>>) {
+        // Only the namespaces that need most can suffer from the limit.
+        by_namespace.sort_by_key(HashSet::len);
+        let was_full = self.needed.len() == SETS_MAX;
         self.needed.clear();
-        for members in all {
-            self.needed.entry(members).or_insert_with_key(Members::id);
+        for set in by_namespace.into_iter().flatten() {
+            if self.needed.len() < SETS_MAX {
+                self.needed.entry(set).or_insert_with_key(PeerSet::id);
+            }
+        }
+        if self.needed.len() == SETS_MAX && !was_full {
+            tracing::warn!(
+                "the network policies of this node's pods have {SETS_MAX} different peers, and further ones allow no pod of another node; merge their selectors"
+            );
         }
     }
 
@@ -43,7 +53,9 @@ impl Remote {
             }
             SetChange::At(address, elements) => {
                 if let Some(set) = self.sets.get_mut(&id) {
-                    set.extract_if(with_address(address), |_| true).for_each(drop);
+                    for old in with_address(set, address) {
+                        set.remove(&old);
+                    }
                     set.extend(elements);
                 }
                 vec![address]
@@ -54,23 +66,19 @@ impl Remote {
         }
     }
 
-    pub(super) fn addresses(&self, members: &Members) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn addresses(&self, members: &PeerSet) -> impl Iterator<Item = IpAddr> {
         self.set(members).into_iter().flatten().map(|(address, _)| *address)
     }
 
-    pub(super) fn elements_at(&self, members: &Members, address: IpAddr) -> Vec<Element> {
-        self.set(members)
-            .into_iter()
-            .flat_map(|set| set.range(with_address(address)))
-            .copied()
-            .collect()
+    pub(super) fn elements_at(&self, members: &PeerSet, address: IpAddr) -> Vec<Element> {
+        self.set(members).map(|set| with_address(set, address)).unwrap_or_default()
     }
 
-    fn set(&self, members: &Members) -> Option<&BTreeSet<Element>> {
+    fn set(&self, members: &PeerSet) -> Option<&BTreeSet<Element>> {
         self.sets.get(self.needed.get(members)?)
     }
 }
 
-fn with_address(address: IpAddr) -> std::ops::RangeInclusive<Element> {
-    (address, None)..=(address, Some(u16::MAX))
+fn with_address(set: &BTreeSet<Element>, address: IpAddr) -> Vec<Element> {
+    set.range((address, None)..).take_while(|(at, _)| *at == address).cloned().collect()
 }

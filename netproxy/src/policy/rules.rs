@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     cluster::Direction,
-    members::Members,
+    members::{Members, PeerSet},
     pod::PodInfo,
     spec::{Peers, Policy, Port, PortRange, Rule},
 };
@@ -76,8 +76,8 @@ fn from_rule(rule: &Rule, pod: &PodInfo, direction: Direction) -> Vec<Permission
 pub(super) fn sets<'a>(
     pod: &PodInfo,
     policies: &(impl Iterator<Item = &'a Policy> + Clone),
-) -> Vec<Members> {
+) -> Vec<PeerSet> {
     let directions = Direction::ALL.into_iter().filter(|_| pod.has_network);
     let all = directions.filter_map(|direction| permissions(pod, policies.clone(), direction));
-    all.flatten().filter_map(|permission| permission.members).filter(Members::are_pods).collect()
+    all.flatten().filter_map(|permission| permission.members?.set()).collect()
 }

@@ -73,9 +73,10 @@ impl Service {
             observed.update(|cluster| cluster.change_set(id, change));
         });
         objects.policies.synced().await;
+        let mut limit = if self.has_policies() { FIRST_SETS_WAIT } else { SETS_WAIT };
         loop {
             while self.has_policies() {
-                self.enforce(tasks).await;
+                self.enforce(std::mem::replace(&mut limit, SETS_WAIT), tasks).await;
             }
             METRICS.restricted_pods.set(0);
             // An earlier process may have left the table.
@@ -109,7 +110,7 @@ impl Service {
     }
 
     /// Enforces policies until there are none, or until the pods of other nodes have another source.
-    async fn enforce(&self, tasks: &Tasks) {
+    async fn enforce(&self, limit: Duration, tasks: &Tasks) {
         // Pods that start from now on wait for their rules.
         self.observed.set_written(Written::Rules(0));
         self.feed.own_pods.synced().await;
@@ -118,7 +119,7 @@ impl Service {
         let watches = tasks.child();
         let is_watching = *self.feed.is_watching().borrow();
         let others = if is_watching { self.watch_all_pods(&watches).await } else { Store::new() };
-        self.write_changes(is_watching).await;
+        self.write_changes(is_watching, limit).await;
         watches.stop().await;
         // Its handler takes them out of the cluster.
         others.replace(Vec::new(), 0);
@@ -158,9 +159,9 @@ impl Service {
         })
     }
 
-    async fn write_changes(&self, is_watching: bool) {
+    async fn write_changes(&self, is_watching: bool, mut limit: Duration) {
         let mut source = self.feed.is_watching();
-        let (mut overdue, mut limit) = (BTreeSet::new(), FIRST_SETS_WAIT);
+        let mut overdue = BTreeSet::new();
         let mut table = Table::new();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut check = TableCheck::new(TABLE);

@@ -59,9 +59,12 @@ impl Hub {
             },
             Some(json) => {
                 let object = reduce(kind, Value::parse(json).unwrap_or_default());
-                self.select(kind, &key, Some(&object), revision);
                 let new = line(&Record::put(kind, &object));
-                self.lines.set(kind, key, Some(&new)).then_some(new)
+                if !self.lines.set(kind, key.clone(), Some(&new)) {
+                    return;
+                }
+                self.select(kind, &key, Some(&object), revision);
+                Some(new)
             }
         };
         if let Some(record) = record {

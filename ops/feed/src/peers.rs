@@ -13,14 +13,18 @@ use std::{
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kontiki_client::ObjectKey;
 use kontiki_feed::wire::{Element, Record, SetId, line};
-use kontiki_netproxy::policy::{LabelText, Members, PodInfo};
+use kontiki_netproxy::policy::{LabelText, PeerSet, PodInfo};
 
 use self::pods::Group;
 pub(crate) use self::pods::Pods;
 use crate::log::Log;
 
+/// Records for the change of one address. The newest of further sets are sent whole to the nodes that
+/// follow them, so that one policy cannot push everything else out of the log.
+const LOGGED_SETS_MAX: usize = 64;
+
 struct Set {
-    members: Members,
+    members: PeerSet,
     policies: usize,
     /// The log has its changes after this revision.
     since: u64,
@@ -56,7 +60,7 @@ impl Peers {
         revision: u64,
     ) {
         let old = self.by_policy.remove(key);
-        for members in policy.into_iter().flat_map(Members::of_policy) {
+        for members in policy.into_iter().flat_map(PeerSet::of_policy) {
             let id = members.id();
             self.sets
                 .entry(id)
@@ -104,24 +108,30 @@ impl Peers {
     ) {
         let Some((pods, _)) = &mut self.pods else { return };
         for (address, before, after) in pods.set(key, pod, revision) {
-            for (id, set) in &self.sets {
+            let mut changed = Vec::from_iter(self.sets.iter().filter_map(|(id, set)| {
                 let [before, after] = [&before, &after]
                     .map(|group| self.elements_at(&set.members, group.as_deref(), address));
-                if before != after {
-                    log.push(revision, Some(*id), &line(&Record::Peer(*id, address, after)));
+                (before != after).then_some((set.since, *id, after))
+            }));
+            changed.sort_unstable();
+            for (place, (_, id, elements)) in changed.into_iter().enumerate() {
+                if place < LOGGED_SETS_MAX {
+                    log.push(revision, Some(id), &line(&Record::Peer(id, address, elements)));
+                } else if let Some(set) = self.sets.get_mut(&id) {
+                    set.since = revision;
                 }
             }
         }
     }
 
-    fn selects(&self, members: &Members, group: &Group) -> bool {
+    fn selects(&self, members: &PeerSet, group: &Group) -> bool {
         members.selects_pod(&group.labels)
             && members.selects_namespace(&group.namespace, self.namespaces.get(&group.namespace))
     }
 
     fn elements_at(
         &self,
-        members: &Members,
+        members: &PeerSet,
         group: Option<&Group>,
         address: IpAddr,
     ) -> Vec<Element> {

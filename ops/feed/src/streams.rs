@@ -9,11 +9,11 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, StatusCode};
-use kontiki_api::user::UserInfo;
+use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, cache::watch_cache::WatchCache, response};
 use kontiki_base::CancellationToken;
 use kontiki_client::{ClusterSize, Pacer};
-use kontiki_feed::wire::{Subscription, line};
+use kontiki_feed::wire::{SETS_MAX, Subscription, line};
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, server_state};
 use parking_lot::Mutex;
 use prometheus::{IntCounter, register_int_counter};
@@ -64,12 +64,25 @@ impl Streams {
 
 impl Handler for Streams {
     async fn handle(&self, _: Route, user: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
-        let (state, subscription) = (server_state(request)?, decode(request)?);
-        // The node may come from a server that is ahead. One that is still ahead afterwards has a
-        // history that a restored backup has undone.
-        self.shared.passed(state.catch_up().await?.0).await;
+        let (state, subscription) = (server_state(request)?, decode::<Subscription>(request)?);
+        let sets = subscription.known.len() + subscription.missing.len();
+        if sets > SETS_MAX {
+            return Err(Status::bad_request(format!(
+                "a node may follow {SETS_MAX} sets, not {sets}"
+            )));
+        }
         // Without a quorum the stream would stay silent while the cluster goes on.
         let end = Arc::new(state.caches.stale().child_token());
+        // The node may come from a server that is ahead. One that is still ahead afterwards has a
+        // history that a restored backup has undone.
+        let current = async {
+            self.shared.passed(state.catch_up().await?.0).await;
+            Ok(())
+        };
+        let outcome = end.run_until_cancelled(current).await;
+        outcome.unwrap_or_else(|| {
+            Err(Status::not_ready("this server is stopping or has no quorum".to_owned(), 1))
+        })?;
         self.replace(calling_node(user)?, &end);
         let node = Node {
             shared: self.shared.clone(),
@@ -117,7 +130,9 @@ impl Node {
             if is_empty && Instant::now() < self.progress_at {
                 continue;
             }
-            self.progress_at = Instant::now() + PROGRESS_INTERVAL;
+            // New pods wait for the revision of the last frame of a series.
+            self.progress_at =
+                Instant::now() + if has_more { Duration::ZERO } else { PROGRESS_INTERVAL };
             if !header.snapshot {
                 return Some(vec![[line(&header), records].concat().into()]);
             }

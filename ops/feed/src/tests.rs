@@ -8,7 +8,7 @@ use kontiki_feed::{
     wire::{Element, Kind, SetId, Subscription},
 };
 use kontiki_json::{Value, json};
-use kontiki_netproxy::policy::{Members, PodInfo};
+use kontiki_netproxy::policy::{PeerSet, PodInfo};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{hub::Hub, log::Log, peers::Pods};
@@ -89,7 +89,7 @@ impl World {
     fn sets(&self) -> BTreeSet<SetId> {
         self.all::<NetworkPolicy>(Kind::NetworkPolicy)
             .iter()
-            .flat_map(Members::of_policy)
+            .flat_map(PeerSet::of_policy)
             .map(|members| members.id())
             .collect()
     }
@@ -220,17 +220,23 @@ fn a_change_costs_only_what_concerns_the_node() {
     world.write(Some(Kind::EndpointSlice), "a", "t", Some(slice(0..0)));
     world.write(Some(Kind::EndpointSlice), "a", "t", None);
     world.write(None, "a", "web", Some(pod("web", 3)));
-    expect_test::expect![""].assert_eq(&node.follow(&world.hubs[1], &wanted));
+    expect_test::expect![[r#"
+        {"put":["Node",{"metadata":{"name":"n"},"spec":null,"status":{"conditions":[{"type":"Ready","status":"Unknown"}]}}]}
+        {"edit":{"key":["a","s"],"versions":["5","10"],"removed":[0],"added":[["10.0.0.100",[null,null,null],"n",201233246,null]]}}
+        {"slice":{"metadata":{"labels":{},"name":"t","namespace":"a","resourceVersion":"11"},"addressType":"IPv4","ports":null,"endpoints":[]}}
+        {"delete":["EndpointSlice","a","t"]}
+        {"peer":[315010870780667775892237468787568761602,"10.0.0.3",[["10.0.0.3",null]]]}
+    "#]].assert_eq(&node.follow(&world.hubs[1], &wanted));
 }
 
 #[test]
 fn a_pod_does_not_inherit_the_rights_of_its_address() {
     let (mut world, mut node) = (World::new(), Node::default());
     world.write(Some(Kind::NetworkPolicy), "a", "p", Some(policy("podSelector", "web")));
-    let mut ending = pod("web", 1);
-    ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+    let mut new = pod("db", 1);
+    new["status"]["conditions"] = json!([{"type": "PodReadyToStartContainers", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
     for (name, pod, allowed) in
-        [("old", pod("web", 1), 1), ("new", pod("db", 1), 0), ("old", ending, 0)]
+        [("old", pod("web", 1), 1), ("new", new, 0), ("old", pod("web", 1), 0)]
     {
         world.write(None, "a", name, Some(pod));
         node.follow(&world.hubs[0], &world.sets());
@@ -256,4 +262,21 @@ fn much_is_sent_in_several_frames() {
     assert!(world.hubs[0].frame(&mut node.subscription.clone()).has_more);
     node.follow(&world.hubs[0], &world.sets());
     assert_eq!((node.objects.policies.len(), node.sets.len(), node.snapshots), (300, 300, 1));
+}
+
+#[test]
+fn many_sets_of_one_policy_do_not_fill_the_log() {
+    let (mut world, mut node) = (World::new(), Node::default());
+    let peers = (0..500).map(|number| json!({"podSelector": {"matchExpressions": [{"key": format!("k{number}"), "operator": "DoesNotExist"}]}}));
+    world.write(
+        Some(Kind::NetworkPolicy),
+        "a",
+        "p",
+        Some(json!({"spec": {"ingress": [{"from": Vec::from_iter(peers)}]}})),
+    );
+    node.follow(&world.hubs[0], &world.sets());
+    world.write(None, "a", "web", Some(pod("web", 1)));
+    assert!(world.hubs[0].log.since(0).count() < 100);
+    node.follow(&world.hubs[0], &world.sets());
+    assert_eq!(node.sets.values().flatten().count(), 500);
 }

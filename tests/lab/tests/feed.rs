@@ -41,7 +41,7 @@ spec: {nodeName: w2, containers: [{name: main, image: "kontiki.dev/busybox:1"}]}
 
 #[test]
 fn policies_follow_the_pods_of_other_nodes_across_a_restart_of_the_server() -> Result<()> {
-    let cluster = Cluster::builder().workers(2).start()?;
+    let cluster = Cluster::builder().workers(2).server_flags(&["--tls-san=10.99.0.1"]).start()?;
     cluster.balance()?;
     busybox::import(&cluster, &["w1", "w2"])?;
     cluster.apply(OBJECTS)?;

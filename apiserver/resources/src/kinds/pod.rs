@@ -116,7 +116,10 @@ impl Strategy for PodStrategy {
 
     fn validate_status_update(&self, object: &Value, old: &Value) -> Errors {
         let mut errors = pod_spec::validate_annotation_updates(object, old);
-        errors.extend(validation::validate_typed_update(object, old, update::validate_status));
+        // Statuses are the most frequent writes, and decoding the rest of a pod would be most of their check.
+        let new = json!({"spec": object["spec"], "status": object["status"]});
+        let old = json!({"spec": {"nodeName": old["spec"]["nodeName"]}, "status": old["status"]});
+        errors.extend(validation::validate_typed_update(&new, &old, update::validate_status));
         errors.extend(container_statuses::validate(object));
         errors
     }

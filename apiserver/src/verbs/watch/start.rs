@@ -52,7 +52,10 @@ pub(super) async fn start(
         return Ok(Start { cursor, revision, initial: empty, initial_end: None, expired });
     }
     get::wait_for_resource_version(state, version).await?;
-    let snapshot = snapshot::take(state, resource, selection).await?;
+    let snapshot = match send_initial {
+        Some(false) => resource.cache.snapshot(state.caches.revision()),
+        _ => snapshot::take(state, resource, selection).await?,
+    };
     let (revision, cursor) = (snapshot.revision, snapshot.cursor);
     let wanted = selection.clone();
     let initial: Box<dyn Iterator<Item = Arc<Object>> + Send> = if send_initial == Some(false) {

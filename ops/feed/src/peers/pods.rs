@@ -17,9 +17,9 @@ pub(super) struct Group {
     pub(super) ports: Box<[NamedPort]>,
 }
 
-/// An address may be in use again while the API still has its former pod. It belongs to the pod that is
-/// not being deleted, and then to the one that was written last, which every server sees alike.
-type Rank = (bool, u64);
+/// An address may be in use again while the API still has its former pod. It belongs to the pod with the
+/// newer sandbox, and then to the one that was written last, which every server sees alike.
+type Rank = (i64, u64);
 type Owner = Option<Arc<Group>>;
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl Pods {
             if let Some((pod, group)) = &pod
                 && pod.addresses.contains(&address)
             {
-                claims.push(((!pod.is_deleting(), revision), group.clone()));
+                claims.push(((pod.ready_since, revision), group.clone()));
             }
             let after = owner(&claims);
             if !claims.is_empty() {

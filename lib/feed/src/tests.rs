@@ -1,0 +1,113 @@
+//! The node's side against a server that the test plays.
+
+use std::{convert::Infallible, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    StreamExt,
+    channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded},
+};
+use http::{Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::Object;
+use kontiki_base::tasks::Tasks;
+use kontiki_client::{Body, Client};
+use kontiki_json::json;
+use tokio::{sync::oneshot, time::sleep};
+
+use crate::{
+    Feed, Role,
+    wire::{Header, Kind, PATH, Record, SetId, Subscription, line},
+};
+
+type Opened = (Subscription, oneshot::Sender<Response<Body>>);
+
+/// Its lists have only the Service `listed`, and its watches never answer.
+fn server() -> (Client, UnboundedReceiver<Opened>) {
+    let (open, opened) = unbounded();
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let open = open.clone();
+        async move {
+            let uri = request.uri().to_string();
+            if uri == PATH {
+                let (body, (answer, answered)) =
+                    (request.collect().await.unwrap().to_bytes(), oneshot::channel());
+                open.unbounded_send((serde_json::from_slice(&body).unwrap(), answer)).unwrap();
+                return answered.await;
+            } else if uri.contains("watch=") {
+                return std::future::pending().await;
+            }
+            let items =
+                uri.contains("/services").then(|| json!([{"metadata": {"name": "listed"}}]));
+            Ok(Response::new(
+                json!({"metadata": {"resourceVersion": "1"}, "items": items}).to_vec().into(),
+            ))
+        }
+    });
+    (Client::new(service), opened)
+}
+
+/// Answers the next request with these bytes. The stream is open until the sender is dropped.
+async fn answer(
+    opened: &mut UnboundedReceiver<Opened>,
+    status: u16,
+    bytes: &[u8],
+) -> (Subscription, UnboundedSender<Bytes>) {
+    let ((subscription, answer), (send, sent)) = (opened.next().await.unwrap(), unbounded());
+    send.unbounded_send(Bytes::copy_from_slice(bytes)).unwrap();
+    let body =
+        Body::new(StreamBody::new(sent.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)))));
+    answer.send(Response::builder().status(status).body(body).unwrap()).unwrap();
+    sleep(Duration::from_millis(1)).await;
+    (subscription, send)
+}
+
+fn frame(revision: u64, snapshot: bool, service: &str, complete: &[SetId]) -> Vec<u8> {
+    let records = line(&Record::put(Kind::Service, &json!({"metadata": {"name": service}})));
+    [
+        line(&Header {
+            revision,
+            snapshot,
+            bytes: records.len(),
+            complete: complete.to_vec(),
+            ..Header::default()
+        }),
+        records,
+    ]
+    .concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_follows_old_and_new_servers_and_goes_on_where_it_was() {
+    let ((client, mut opened), set) = (server(), SetId::new("a"));
+    let feed = Feed::new("n", Default::default(), Role::Applies, Default::default());
+    let services = || feed.objects.services.list().iter().map(|one| one.name()).collect::<String>();
+    feed.start(&client, &Tasks::new());
+    answer(&mut opened, 404, b"").await;
+    feed.objects.services.synced().await;
+    assert_eq!((services().as_str(), *feed.is_watching().borrow()), ("listed", true));
+
+    let _open = answer(&mut opened, 200, &frame(5, true, "a", &[])).await;
+    assert_eq!((services().as_str(), *feed.is_watching().borrow()), ("a", false));
+    feed.want([set].into());
+    let frames = [frame(6, false, "b", &[set]), frame(7, false, "cut off", &[])].concat();
+    let (asked, _) = answer(&mut opened, 200, &frames[..frames.len() - 1]).await;
+    assert_eq!((asked.since, asked.missing), (5, [set].into()));
+    let (asked, _open) = answer(&mut opened, 200, &frame(7, false, "c", &[])).await;
+    assert_eq!((asked.since, asked.known, services().as_str()), (6, [set].into(), "abc"));
+
+    let pod =
+        Pod::read(&json!({"metadata": {"name": "p", "uid": "u", "resourceVersion": "9"}})).unwrap();
+    feed.own_pods.apply(pod.clone(), 9);
+    assert!(feed.caught_up(&pod).await.is_err(), "a policy may have been written at 8");
+    answer(&mut opened, 200, &frame(9, false, "d", &[])).await;
+    assert_eq!(feed.caught_up(&pod).await, Ok(()));
+
+    answer(&mut opened, 200, b"nonsense\n").await;
+    let (asked, _) = answer(&mut opened, 404, b"").await;
+    assert_eq!((asked.since, asked.missing), (0, [set].into()));
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(services(), "listed");
+}
