@@ -2,7 +2,7 @@
 //!
 //! A controller has no state of its own and does no I/O. It is a row in `crate::builtin`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use kontiki_json::Value;
 
@@ -60,6 +60,12 @@ pub trait Controller: Send + Sync + 'static {
     /// How many keys are worked on at once.
     fn workers(&self) -> usize {
         5
+    }
+
+    /// How long the changes of pods gather before a key is planned. `pause` grows with the cluster; see
+    /// [`kontiki_client::ClusterSize::pause`].
+    fn batch_period(&self, _pause: Duration) -> Duration {
+        Duration::ZERO
     }
 
     /// Adds the keys that a change concerns. The cache already shows the change.

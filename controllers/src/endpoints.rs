@@ -6,7 +6,10 @@
 
 mod mirror;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use k8s_openapi::{
     api::{core::v1::Service, discovery::v1::EndpointPort},
@@ -39,6 +42,10 @@ pub(crate) struct EndpointsController;
 impl Controller for EndpointsController {
     fn name(&self) -> &'static str {
         "endpoints-controller"
+    }
+
+    fn batch_period(&self, pause: Duration) -> Duration {
+        pause
     }
 
     fn queue_name(&self) -> &'static str {

@@ -9,7 +9,7 @@ pub(crate) mod pack;
 pub(crate) mod ports;
 pub(crate) mod unreachable;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use k8s_openapi::{
     api::{
@@ -39,6 +39,10 @@ pub(crate) struct EndpointSliceController;
 impl Controller for EndpointSliceController {
     fn name(&self) -> &'static str {
         "endpointslice-controller"
+    }
+
+    fn batch_period(&self, pause: Duration) -> Duration {
+        pause / 5
     }
 
     fn event_source(&self) -> &'static str {

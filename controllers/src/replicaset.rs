@@ -11,6 +11,8 @@ mod replicated;
 mod replicationcontroller;
 mod status;
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use k8s_openapi::{
     api::{apps::v1::ReplicaSet, core::v1},
@@ -38,6 +40,10 @@ pub(crate) struct ReplicaSetController;
 impl Controller for ReplicaSetController {
     fn name(&self) -> &'static str {
         "replicaset-controller"
+    }
+
+    fn batch_period(&self, pause: Duration) -> Duration {
+        pause / 10
     }
 
     fn queue_name(&self) -> &'static str {

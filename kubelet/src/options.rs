@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::{Node, Pod, Service, Taint};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service, Taint};
 use kontiki_base::tls::{Credentials, Roots};
 use kontiki_client::Store;
 use kontiki_kubelet_core::paths::Paths;
@@ -149,6 +149,8 @@ pub struct Watched {
     pub services: Store<Service>,
     pub nodes: Store<Node>,
     pub pods: Store<Pod>,
+    /// The metadata of the ConfigMaps that need no watch.
+    pub config_map_versions: Store<ConfigMap>,
 }
 
 impl Options {

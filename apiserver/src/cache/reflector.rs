@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use kontiki_base::CancellationToken;
 use kontiki_base::backoff::Backoff;
 use kontiki_raft::types::{
@@ -27,6 +28,8 @@ const TRIM_EVERY: Duration = Duration::from_secs(15);
 /// Changes in one revision from which uncached objects are decoded only for watchers: the Events of a
 /// minute expire together.
 const BULK_MIN: usize = 1_000;
+/// Caches that are filled at a time. Some wait mostly for the store, and others for decoding.
+const FILLS_MAX: usize = 3;
 
 /// Runs until `shutdown`, or until this member may not serve any more.
 pub async fn run(caches: Arc<Caches>, storage: Arc<Storage>, shutdown: CancellationToken) {
@@ -152,9 +155,9 @@ async fn load_at(
         }
         return Ok(revision);
     }
-    for resource in &caches.resources {
-        fill(storage, resource, revision).await?;
-    }
+    let fills =
+        Vec::from_iter(caches.resources.iter().map(|resource| fill(storage, resource, revision)));
+    stream::iter(fills).buffer_unordered(FILLS_MAX).try_collect::<()>().await?;
     custom::load(caches, storage, revision).await?;
     let claims = list(storage, &caches.reservations_prefix, revision).await?;
     let names = claims.iter().filter_map(|kv| {

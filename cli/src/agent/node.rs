@@ -158,6 +158,7 @@ pub(super) fn kubelet_options(
             services: feed.objects.services.clone(),
             nodes: feed.own_node.clone(),
             pods: feed.own_pods.clone(),
+            config_map_versions: feed.objects.root_cas.clone(),
         }),
         fencing_deadlines: Some(fencing_deadlines(identity)),
         manifest_dir: Some(config.data_dir.join("manifests")),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use kontiki_api::Object;
 use kontiki_base::tasks::Tasks;
-use kontiki_client::{Client, Informer, ListOptions, Store, store::Progress};
+use kontiki_client::{Client, ClusterSize, Informer, ListOptions, Store, store::Progress};
 use parking_lot::RwLock;
 
 use super::{
@@ -125,11 +125,12 @@ pub(super) fn wake(loops: &[Arc<ControllerLoop>], cache: &ClusterCache, change: 
     if cache.leading_since.is_none() {
         return;
     }
+    let nodes = if matches!(change, Change::Pod(_)) { cache.nodes.len() } else { 0 };
     for one in loops {
         let mut keys = Keys::new();
         one.controller.wake(cache, change, &mut keys);
         if !keys.is_empty() {
-            one.queue.add(keys);
+            one.queue.add_batched(keys, one.controller.batch_period(ClusterSize::pause_for(nodes)));
         }
     }
 }

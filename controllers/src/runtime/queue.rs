@@ -17,6 +17,8 @@ use crate::cluster_cache::Key;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_LIMIT: Duration = Duration::from_secs(60);
+/// In less time no further change would come.
+const BATCH_PERIOD_MIN: Duration = Duration::from_millis(5);
 
 /// When a key is due again after an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +48,9 @@ struct State {
     timers: BTreeSet<(Instant, Key)>,
     timer_of: HashMap<Key, Instant>,
     backoff: HashMap<Key, Backoff>,
+    /// Keys that wait for further changes. Unlike timers they outlast an attempt.
+    batches: BTreeSet<(Instant, Key)>,
+    batched: HashSet<Key>,
 }
 
 impl Queue {
@@ -84,6 +89,23 @@ impl Queue {
         }
     }
 
+    /// Adds keys after `period`, so that one attempt serves all their changes until then.
+    pub(crate) fn add_batched(&self, keys: impl IntoIterator<Item = Key>, period: Duration) {
+        if period < BATCH_PERIOD_MIN {
+            return self.add(keys);
+        }
+        let mut state = self.state.lock();
+        let first = state.next_due();
+        for key in keys {
+            if state.open && state.batched.insert(key.clone()) {
+                state.batches.insert((Instant::now() + period, key));
+            }
+        }
+        if state.next_due() != first {
+            self.changed.notify_one();
+        }
+    }
+
     /// The next key to work on.
     pub(crate) async fn next(&self) -> Key {
         loop {
@@ -93,12 +115,12 @@ impl Queue {
                 state.fire_timers(&self.metrics);
                 if let Some(key) = state.take(&self.metrics) {
                     // Wake another worker for the rest.
-                    if !state.ready.is_empty() {
+                    if !state.ready.is_empty() || !state.batches.is_empty() {
                         self.changed.notify_one();
                     }
                     return key;
                 }
-                state.timers.first().map(|(at, _)| *at)
+                state.next_due()
             };
             match until {
                 Some(at) => tokio::select! { biased;
@@ -192,8 +214,18 @@ impl State {
         }
     }
 
+    fn next_due(&self) -> Option<Instant> {
+        self.timers.first().into_iter().chain(self.batches.first()).map(|(at, _)| *at).min()
+    }
+
     fn fire_timers(&mut self, metrics: &QueueMetrics) {
         let now = Instant::now();
+        while self.batches.first().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, key)) = self.batches.pop_first()
+        {
+            self.batched.remove(&key);
+            self.add(key, metrics);
+        }
         while let Some((at, key)) = self.timers.first().cloned() {
             if at > now {
                 break;
@@ -225,6 +257,22 @@ mod tests {
         assert_eq!(queue.next().await, key("b"));
         queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
         assert_eq!(queue.next().await, key("a"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_within_a_batch_period_make_one_attempt() {
+        let (queue, period) = (Queue::new("test"), Duration::from_millis(100));
+        queue.open();
+        queue.add([key("a")]);
+        queue.next().await;
+        let start = Instant::now();
+        queue.add_batched([key("a")], period);
+        queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
+        tokio::time::sleep(period / 2).await;
+        queue.add_batched([key("a")], period);
+        assert_eq!((queue.next().await, start.elapsed()), (key("a"), period));
+        queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
+        assert!(tokio::time::timeout(period * 2, queue.next()).await.is_err());
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use k8s_openapi::api::{
 };
 use kontiki_api::{Object, PodReferences};
 use kontiki_base::tasks::Tasks;
-use kontiki_client::{Client, Error, Informer, ListOptions, ObjectKey, Store};
+use kontiki_client::{Change, Client, Error, Informer, ListOptions, ObjectKey, Store};
 use parking_lot::Mutex;
 
 use crate::environment::Objects;
@@ -31,19 +31,19 @@ pub type OnChange = Arc<dyn Fn(&BTreeSet<String>) + Send + Sync>;
 
 /// Reads and watches the objects that pods refer to.
 pub struct ReferencedObjects {
-    config_maps: Watched<ConfigMap>,
-    secrets: Watched<Secret>,
+    config_maps: Arc<Watched<ConfigMap>>,
+    secrets: Arc<Watched<Secret>>,
     client: Client,
     /// The last known handlers of RuntimeClasses, by name.
     runtime_handlers: Mutex<BTreeMap<String, String>>,
 }
 
 impl ReferencedObjects {
-    /// Watches no object yet.
-    pub fn new(client: Client, tasks: Tasks) -> ReferencedObjects {
+    /// Watches no object yet. ConfigMaps need no watch while `versions` has their metadata.
+    pub fn new(client: Client, tasks: Tasks, versions: Store<ConfigMap>) -> ReferencedObjects {
         ReferencedObjects {
-            config_maps: Watched::new(client.clone(), tasks.clone()),
-            secrets: Watched::new(client.clone(), tasks),
+            config_maps: Watched::new(client.clone(), tasks.clone(), versions),
+            secrets: Watched::new(client.clone(), tasks, Store::new()),
             client,
             runtime_handlers: Mutex::default(),
         }
@@ -106,60 +106,115 @@ impl ReferencedObjects {
     }
 }
 
-type Users = Arc<Mutex<BTreeMap<String, u64>>>;
+/// The pods that refer to one object.
+struct Users {
+    /// The revision that each has read last.
+    read: Mutex<BTreeMap<String, u64>>,
+    on_change: OnChange,
+}
+
+impl Users {
+    /// Pods that have already read this revision need no update.
+    fn notify<T: Object>(&self, change: &Change<T>) {
+        let state = change.new.as_deref().map_or(u64::MAX, revision);
+        let users = self.read.lock();
+        let behind = users.iter().filter(|(_, read)| **read < state);
+        let behind: BTreeSet<String> = behind.map(|(uid, _)| uid.clone()).collect();
+        drop(users);
+        (self.on_change)(&behind);
+    }
+}
 
 struct Watched<T> {
     client: Client,
     tasks: Tasks,
+    versions: Store<T>,
     entries: Mutex<BTreeMap<ObjectKey, Entry<T>>>,
 }
 
 struct Entry<T> {
-    tasks: Tasks,
-    /// The pods that refer to it, with the revision that each has read last.
-    users: Users,
-    store: Store<T>,
+    users: Arc<Users>,
+    source: Source<T>,
+}
+
+/// How the changes of an object become known.
+enum Source<T> {
+    Watch(Tasks, Store<T>),
+    Versions { last_read: Option<Arc<T>> },
+}
+
+impl<T: Object> Source<T> {
+    fn last_known(&self, key: &ObjectKey) -> Option<Arc<T>> {
+        match self {
+            Source::Watch(_, store) => store.get(key),
+            Source::Versions { last_read } => last_read.clone(),
+        }
+    }
+}
+
+impl<T> Drop for Source<T> {
+    fn drop(&mut self) {
+        if let Source::Watch(tasks, _) = self {
+            tasks.shutdown().cancel();
+        }
+    }
 }
 
 impl<T: Object> Watched<T> {
-    fn new(client: Client, tasks: Tasks) -> Watched<T> {
-        Watched { client, tasks, entries: Mutex::default() }
+    fn new(client: Client, tasks: Tasks, versions: Store<T>) -> Arc<Watched<T>> {
+        let watched = Arc::new(Watched { client, tasks, versions, entries: Mutex::default() });
+        let weak = Arc::downgrade(&watched);
+        watched.versions.on_change(move |change| {
+            if let Some(watched) = weak.upgrade() {
+                watched.version_changed(change);
+            }
+        });
+        watched
+    }
+
+    fn version_changed(&self, change: &Change<T>) {
+        let mut entries = self.entries.lock();
+        let Some(Entry { users, source }) = entries.get_mut(&change.key) else { return };
+        *source = match change.new {
+            Some(_) => Source::Versions { last_read: source.last_known(&change.key) },
+            None => self.watch(&change.key, users.clone()),
+        };
+        let users = users.clone();
+        drop(entries);
+        users.notify(change);
     }
 
     fn add(&self, key: ObjectKey, uid: &str, on_change: &OnChange) {
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&key) {
-            entry.users.lock().entry(uid.to_owned()).or_insert(0);
+            entry.users.read.lock().entry(uid.to_owned()).or_insert(0);
             return;
         }
+        let read = Mutex::new(BTreeMap::from([(uid.to_owned(), 0)]));
+        let users = Arc::new(Users { read, on_change: on_change.clone() });
+        let source = match self.versions.get(&key) {
+            Some(_) => Source::Versions { last_read: None },
+            None => self.watch(&key, users.clone()),
+        };
+        entries.insert(key, Entry { users, source });
+    }
+
+    fn watch(&self, key: &ObjectKey, users: Arc<Users>) -> Source<T> {
         let tasks = self.tasks.child();
         let options =
             ListOptions::namespace(&key.namespace).fields(&format!("metadata.name={}", key.name));
         let store = Informer::start::<T>(self.client.clone(), options, &tasks);
-        let users: Users = Arc::new(Mutex::new(BTreeMap::from([(uid.to_owned(), 0)])));
-        let (users_of_entry, on_change) = (users.clone(), on_change.clone());
-        store.on_change(move |change| {
-            // Pods that have already read this revision need no update.
-            let state = change.new.as_ref().map_or(u64::MAX, |new| revision(&**new));
-            let users = users_of_entry.lock();
-            let behind = users.iter().filter(|(_, read)| **read < state);
-            let behind: BTreeSet<String> = behind.map(|(uid, _)| uid.clone()).collect();
-            drop(users);
-            on_change(&behind);
-        });
-        entries.insert(key, Entry { tasks, users, store });
+        store.on_change(move |change| users.notify(change));
+        Source::Watch(tasks, store)
     }
 
     async fn read(&self, uid: &str, namespace: &str, name: &str) -> Result<Option<Arc<T>>, Error> {
         match self.client.find::<T>(namespace, name).await {
-            Ok(Some(object)) => {
-                self.saw(uid, &object);
-                Ok(Some(Arc::new(object)))
-            }
-            Ok(None) => Ok(None),
+            Ok(found) => Ok(found.map(Arc::new).inspect(|object| self.saw(uid, object))),
             Err(error) if error.is_transient() => {
                 let key = ObjectKey::new(namespace, name);
-                let seen = self.entries.lock().get(&key).and_then(|entry| entry.store.get(&key));
+                let seen =
+                    self.entries.lock().get(&key).and_then(|entry| entry.source.last_known(&key));
                 seen.map(Some).ok_or(error)
             }
             Err(error) => Err(error),
@@ -167,21 +222,21 @@ impl<T: Object> Watched<T> {
     }
 
     /// Records the revision that a pod has read.
-    fn saw(&self, uid: &str, object: &T) {
-        if let Some(entry) = self.entries.lock().get(&ObjectKey::from_object(object))
-            && let Some(read) = entry.users.lock().get_mut(uid)
-        {
-            *read = revision(object).max(*read);
+    fn saw(&self, uid: &str, object: &Arc<T>) {
+        let mut entries = self.entries.lock();
+        let Some(entry) = entries.get_mut(&ObjectKey::from_object(&**object)) else { return };
+        if let Some(read) = entry.users.read.lock().get_mut(uid) {
+            *read = revision(&**object).max(*read);
+        }
+        if let Source::Versions { last_read } = &mut entry.source {
+            *last_read = Some(object.clone());
         }
     }
 
     fn release(&self, uid: &str) {
         self.entries.lock().retain(|_, entry| {
-            let mut users = entry.users.lock();
+            let mut users = entry.users.read.lock();
             users.remove(uid);
-            if users.is_empty() {
-                entry.tasks.shutdown().cancel();
-            }
             !users.is_empty()
         });
     }

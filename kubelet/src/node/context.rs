@@ -70,16 +70,22 @@ impl ApiCache {
         watched: Option<Watched>,
     ) -> ApiCache {
         let own = |field: &str| ListOptions::default().fields(&format!("{field}={name}"));
-        let Watched { services, nodes, pods } = watched.unwrap_or_else(|| Watched {
-            services: Informer::start(client.clone(), ListOptions::default(), tasks),
-            pods: Informer::start(client.clone(), own("spec.nodeName"), tasks),
-            nodes: Informer::start(client.clone(), own("metadata.name"), tasks),
-        });
+        let Watched { services, nodes, pods, config_map_versions } =
+            watched.unwrap_or_else(|| Watched {
+                config_map_versions: Store::new(),
+                services: Informer::start(client.clone(), ListOptions::default(), tasks),
+                pods: Informer::start(client.clone(), own("spec.nodeName"), tasks),
+                nodes: Informer::start(client.clone(), own("metadata.name"), tasks),
+            });
         ApiCache {
             services,
             nodes,
             pods,
-            references: Arc::new(ReferencedObjects::new(client.clone(), tasks.child())),
+            references: Arc::new(ReferencedObjects::new(
+                client.clone(),
+                tasks.child(),
+                config_map_versions,
+            )),
             tokens: Arc::new(Tokens::new(client.clone())),
         }
     }

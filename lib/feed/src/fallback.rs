@@ -16,6 +16,8 @@ use crate::objects::Objects;
 const ACCESS_RETRY: Duration = Duration::from_secs(30);
 
 pub(crate) fn watch(objects: &Objects, client: &Client, tasks: &Tasks) {
+    // The kubelet then watches those that it needs.
+    objects.root_cas.replace(Vec::new(), 0);
     let all = ListOptions::default;
     Informer::fill(&objects.services, client.clone(), all(), tasks);
     Informer::fill(&objects.slices, client.clone(), all(), tasks);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use k8s_openapi::api::{
-    core::v1::{Namespace, Node, Service},
+    core::v1::{ConfigMap, Namespace, Node, Service},
     networking::v1::NetworkPolicy,
 };
 use kontiki_api::Object;
@@ -22,6 +22,8 @@ pub struct Objects {
     pub nodes: Store<Node>,
     pub namespaces: Store<Namespace>,
     pub policies: Store<NetworkPolicy>,
+    /// Only their versions. Nearly every pod mounts one, which would take a watch for each node and namespace.
+    pub root_cas: Store<ConfigMap>,
 }
 
 /// A change of the pods that a rule of a policy allows.
@@ -88,12 +90,19 @@ impl Objects {
             Kind::Node => &self.nodes,
             Kind::Service => &self.services,
             Kind::EndpointSlice => &self.slices,
+            Kind::RootCa => &self.root_cas,
         }
     }
 }
 
-const KINDS: [Kind; 5] =
-    [Kind::Namespace, Kind::NetworkPolicy, Kind::Node, Kind::Service, Kind::EndpointSlice];
+const KINDS: [Kind; 6] = [
+    Kind::Namespace,
+    Kind::NetworkPolicy,
+    Kind::Node,
+    Kind::Service,
+    Kind::EndpointSlice,
+    Kind::RootCa,
+];
 
 trait AnyStore {
     fn keys(&self) -> Vec<ObjectKey>;

@@ -50,6 +50,8 @@ pub enum Kind {
     Node,
     Service,
     EndpointSlice,
+    /// The ConfigMap `kube-root-ca.crt` of a namespace.
+    RootCa,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

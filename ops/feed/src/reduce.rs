@@ -15,6 +15,9 @@ pub(crate) fn reduce(kind: Kind, mut object: Value) -> Value {
             json!({"metadata": metadata, "spec": object["spec"]})
         }
         Kind::Node => node(&object),
+        Kind::RootCa => {
+            json!({"metadata": only(&object["metadata"], &["namespace", "name", "resourceVersion"])})
+        }
         Kind::Service | Kind::EndpointSlice => {
             if let Some(metadata) = object["metadata"].as_object_mut() {
                 metadata.remove("managedFields");

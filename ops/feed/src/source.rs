@@ -24,13 +24,15 @@ use tokio::{
 
 use crate::{hub::Hub, log::Log, peers::Pods};
 
-const RESOURCES: [(Kind, &str, &str); 5] = [
+const RESOURCES: [(Kind, &str, &str); 6] = [
     (Kind::Namespace, "", "namespaces"),
     (Kind::NetworkPolicy, "networking.k8s.io", "networkpolicies"),
     (Kind::Node, "", "nodes"),
     (Kind::Service, "", "services"),
     (Kind::EndpointSlice, "discovery.k8s.io", "endpointslices"),
+    (Kind::RootCa, "", "configmaps"),
 ];
+const ROOT_CA: &str = "kube-root-ca.crt";
 const TRIM_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The hub, between its source and the streams.
@@ -69,10 +71,14 @@ impl Changes {
     ) -> (Changes, Snapshot) {
         let cache = &caches.builtin(group, resource).cache;
         let snapshot = cache.snapshot(caches.revision());
+        let interest = match kind {
+            Some(Kind::RootCa) => Interest::Name(ROOT_CA.to_owned()),
+            _ => Interest::All,
+        };
         (
             Changes {
                 kind,
-                watcher: cache.watch(Interest::All, snapshot.cursor),
+                watcher: cache.watch(interest, snapshot.cursor),
                 early: VecDeque::new(),
             },
             snapshot,
@@ -80,7 +86,8 @@ impl Changes {
     }
 
     fn take(&mut self) -> Result<(), Expired> {
-        self.early.extend(self.watcher.take(usize::MAX)?);
+        let events = self.watcher.take(usize::MAX)?.into_iter();
+        self.early.extend(events.filter(|event| is_followed(self.kind, &event.object)));
         Ok(())
     }
 }
@@ -162,7 +169,9 @@ impl Source<'_> {
         for (kind, (changes, snapshot)) in opened {
             self.all.push(changes);
             for object in snapshot.index.walk("", "") {
-                hub.set(kind, key(&object), Some(&object.json()), floor.0);
+                if is_followed(Some(kind), &object) {
+                    hub.set(kind, key(&object), Some(&object.json()), floor.0);
+                }
                 self.keep_up().await?;
             }
         }
@@ -222,6 +231,10 @@ impl Source<'_> {
         hub.revision = revision.0;
         Ok(())
     }
+}
+
+fn is_followed(kind: Option<Kind>, object: &Object) -> bool {
+    kind != Some(Kind::RootCa) || object.name() == ROOT_CA
 }
 
 fn key(object: &Object) -> ObjectKey {

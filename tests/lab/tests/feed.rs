@@ -1,4 +1,4 @@
-//! A policy between real pods of two nodes, which know of each other only by the feed.
+//! Real pods on nodes that know of a change only by the feed.
 
 use std::time::Duration;
 
@@ -39,6 +39,17 @@ metadata: {name: client, namespace: default, labels: {app: client, role: friend}
 spec: {nodeName: w2, containers: [{name: main, image: "kontiki.dev/busybox:1"}]}
 "#;
 
+const READER: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: reader, namespace: default}
+spec: {nodeName: w1, containers: [{name: main, image: "kontiki.dev/busybox:1"}]}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: kube-root-ca.crt, namespace: default}
+"#;
+
 #[test]
 fn policies_follow_the_pods_of_other_nodes_across_a_restart_of_the_server() -> Result<()> {
     let cluster = Cluster::builder().workers(2).server_flags(&["--tls-san=10.99.0.1"]).start()?;
@@ -60,4 +71,21 @@ fn policies_follow_the_pods_of_other_nodes_across_a_restart_of_the_server() -> R
     cluster.power_on("s1")?;
     after_label("pod/client", "role=friend", "web")?;
     after_label("namespace/default", "team=b", "denied")
+}
+
+#[test]
+fn a_mounted_root_ca_is_updated_without_a_watch() -> Result<()> {
+    let flags = ["--controllers=*,-root-ca-certificate-publisher-controller"];
+    let cluster = Cluster::builder().workers(1).server_flags(&flags).start()?;
+    busybox::import(&cluster, &["w1"])?;
+    for text in ["first", "second"] {
+        cluster.apply(&format!("{READER}data: {{ca.crt: {text}}}"))?;
+        cluster.eventually_blocking(text, Duration::from_secs(30), || {
+            let path = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
+            let seen = cluster.kubectl(&["exec", "reader", "--", "cat", path])?;
+            ensure!(seen.trim() == text, "{seen}");
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
