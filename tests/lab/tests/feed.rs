@@ -75,8 +75,10 @@ fn policies_follow_the_pods_of_other_nodes_across_a_restart_of_the_server() -> R
 
 #[test]
 fn a_mounted_root_ca_is_updated_without_a_watch() -> Result<()> {
-    let flags = ["--controllers=*,-root-ca-certificate-publisher-controller"];
+    let flags =
+        ["--tls-san=10.99.0.1", "--controllers=*,-root-ca-certificate-publisher-controller"];
     let cluster = Cluster::builder().workers(1).server_flags(&flags).start()?;
+    cluster.balance()?;
     busybox::import(&cluster, &["w1"])?;
     for text in ["first", "second"] {
         cluster.apply(&format!("{READER}data: {{ca.crt: {text}}}"))?;
