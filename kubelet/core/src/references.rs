@@ -174,11 +174,18 @@ impl<T: Object> Watched<T> {
 
     fn version_changed(&self, change: &Change<T>) {
         let mut entries = self.entries.lock();
+        // The last one goes when the server is of an earlier release.
+        if change.new.is_none() && self.versions.is_empty() {
+            for (key, Entry { users, source }) in entries.iter_mut() {
+                if matches!(source, Source::Versions { .. }) {
+                    *source = self.watch(key, users.clone());
+                }
+            }
+        }
         let Some(Entry { users, source }) = entries.get_mut(&change.key) else { return };
-        *source = match change.new {
-            Some(_) => Source::Versions { last_read: source.last_known(&change.key) },
-            None => self.watch(&change.key, users.clone()),
-        };
+        if change.new.is_some() {
+            *source = Source::Versions { last_read: source.last_known(&change.key) };
+        }
         let users = users.clone();
         drop(entries);
         users.notify(change);
@@ -245,4 +252,34 @@ impl<T: Object> Watched<T> {
 fn revision<T: Object>(object: &T) -> u64 {
     let version = object.metadata().resource_version.as_deref();
     version.and_then(|version| version.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::pending, io};
+
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_object_is_watched_only_while_no_versions_come() {
+        let client = Client::new(tower::service_fn(|_| {
+            pending::<io::Result<http::Response<kontiki_client::Body>>>()
+        }));
+        let version = |namespace: &str| {
+            ConfigMap::read(&json!({"metadata": {"namespace": namespace, "name": "ca", "resourceVersion": "7"}})).unwrap()
+        };
+        let (versions, key) = (Store::new(), ObjectKey::new("a", "ca"));
+        let watched = Watched::new(client, Tasks::new(), versions.clone());
+        let is_watched = || matches!(watched.entries.lock()[&key].source, Source::Watch(..));
+        watched.add(key.clone(), "uid", &(Arc::new(|_: &BTreeSet<String>| ()) as OnChange));
+        assert!(is_watched());
+        versions.replace(vec![version("a"), version("b")], 0);
+        assert!(!is_watched());
+        versions.remove(&key, 0);
+        assert!(!is_watched(), "the node may no longer read in a deleted namespace");
+        versions.replace(Vec::new(), 0);
+        assert!(is_watched());
+    }
 }
