@@ -11,6 +11,7 @@
 pub mod contents;
 mod converted;
 mod custom;
+pub mod dropped;
 pub mod event;
 pub mod index;
 pub mod interest;

@@ -66,7 +66,7 @@ impl Contents {
     }
 }
 
-fn node_of(object: &Object) -> Option<&str> {
+pub(super) fn node_of(object: &Object) -> Option<&str> {
     object.field(NODE_FIELD).filter(|node| !node.is_empty())
 }
 

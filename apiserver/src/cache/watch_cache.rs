@@ -12,6 +12,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     contents::Contents,
+    dropped::Scope,
     event::Event,
     index::Index,
     interest::{Interest, Interests, Signal},
@@ -208,6 +209,15 @@ impl WatchCache {
             return Err(Expired { oldest });
         }
         Ok(Cursor(state.window.position_after(revision)))
+    }
+
+    /// The position after `revision` for a watch that selects nothing outside of `scope`.
+    pub fn cursor_in(&self, scope: Scope<'_>, revision: Revision) -> Result<Cursor, Expired> {
+        let window = &self.state.read().window;
+        window
+            .position_in(scope, revision)
+            .map(Cursor)
+            .ok_or(Expired { oldest: window.oldest_revision() })
     }
 
     /// Watches the events after a position.

@@ -7,7 +7,10 @@ use std::{collections::VecDeque, sync::Arc};
 
 use kontiki_raft::types::Revision;
 
-use super::event::Event;
+use super::{
+    dropped::{Dropped, Scope},
+    event::Event,
+};
 
 /// Age up to which events are kept, in seconds: more than the interval of bookmarks, as upstream.
 const RECENT_SECONDS: u32 = 75;
@@ -34,13 +37,19 @@ pub(super) struct Window {
     floor: Revision,
     /// Number of the first event that may have protobuf frames.
     first_with_frames: u64,
+    dropped: Dropped,
 }
 
 impl Window {
     /// An empty window that continues another. It skips one number, so that no position in the old
     /// window is valid in the new one.
     pub(super) fn after(before: &Window, revision: Revision) -> Window {
-        Window { first: before.end() + 1, floor: revision, ..Window::default() }
+        Window {
+            first: before.end() + 1,
+            floor: revision,
+            dropped: Dropped::since(revision),
+            ..Window::default()
+        }
     }
 
     /// Number of the next event.
@@ -56,6 +65,16 @@ impl Window {
     /// Number of the first event after a revision.
     pub(super) fn position_after(&self, revision: Revision) -> u64 {
         self.first + self.events.partition_point(|event| event.revision <= revision) as u64
+    }
+
+    /// Number of the first event of a scope after a revision, or the end. None if it is no longer in the window.
+    pub(super) fn position_in(&self, scope: Scope<'_>, revision: Revision) -> Option<u64> {
+        let start = self.events.partition_point(|event| event.revision <= revision);
+        let others = self
+            .events
+            .range(start..)
+            .take_while(|event| Scope::all_of(event).all(|one| one != scope));
+        (self.dropped.last(scope) <= revision).then(|| self.first + (start + others.count()) as u64)
     }
 
     /// Up to `limit` events from a number on. None if that event is no longer in the window.
@@ -81,6 +100,7 @@ impl Window {
         {
             self.bytes -= oldest.object.bytes_held();
             self.floor = oldest.revision;
+            self.dropped.add(oldest);
             self.first += 1;
             self.events.pop_front();
         }
@@ -140,6 +160,33 @@ mod tests {
         assert!(window.events.capacity() <= 4 * OLD_EVENTS_MAX);
         assert!(window.read(window.first - 1, 5).is_none());
         assert_eq!(window.read(window.first, 5).unwrap().len(), 5);
+    }
+
+    #[test]
+    fn a_scope_expires_only_by_its_own_events() {
+        let mut window = Window::after(&Window::default(), Revision(10));
+        for (key, revision, node) in [("a/x", 11, "m"), ("b/y", 12, "n"), ("a/x", 13, "m")] {
+            let pod = Object::pod_for_tests(key, revision, node, None)
+                .with_bytes_for_tests(RECENT_BYTES_MAX);
+            window.push(Event::put(Arc::new(pod), None), 0);
+        }
+        let (last, end) = (Some(window.end() - 1), Some(window.end()));
+        for (scope, revision, expected) in [
+            (Scope::Node("m"), 10, None),
+            (Scope::Node("m"), 11, last),
+            (Scope::Node("m"), 13, end),
+            (Scope::Node("n"), 11, None),
+            (Scope::Node("a"), 10, end),
+            (Scope::Node("a"), 9, None),
+            (Scope::Namespace("a"), 11, last),
+            (Scope::Namespace("b"), 11, None),
+        ] {
+            assert_eq!(
+                window.position_in(scope, Revision(revision)),
+                expected,
+                "{scope:?} after {revision}"
+            );
+        }
     }
 
     #[test]

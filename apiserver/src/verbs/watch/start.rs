@@ -9,6 +9,8 @@ use kontiki_raft::types::Revision;
 use crate::{
     cache::{
         Resource,
+        contents::NODE_FIELD,
+        dropped::Scope,
         object::Object,
         watch_cache::{Cursor, Expired},
     },
@@ -44,7 +46,10 @@ pub(super) async fn start(
         // would repeat events.
         get::wait_for_revision(state, revision).await?;
         let empty = Box::new(std::iter::empty());
-        let found = resource.cache.cursor_after(revision);
+        let found = match scope(resource, selection) {
+            Some(scope) => resource.cache.cursor_in(scope, revision),
+            None => resource.cache.cursor_after(revision),
+        };
         let (cursor, expired) = match found {
             Ok(cursor) => (cursor, None),
             Err(expired) => (resource.cache.snapshot(revision).cursor, Some(expired)),
@@ -67,6 +72,13 @@ pub(super) async fn start(
     };
     let initial_end = (send_initial == Some(true)).then_some(revision);
     Ok(Start { cursor, revision, initial, initial_end, expired: None })
+}
+
+fn scope<'a>(resource: &Resource, selection: &'a Selection) -> Option<Scope<'a>> {
+    let node = selection.fields.requires_exact_match(NODE_FIELD);
+    // A conversion may change the field.
+    let node = node.filter(|node| !node.is_empty() && resource.converted.is_none());
+    node.map(Scope::Node).or_else(|| selection.prefix.strip_suffix('/').map(Scope::Namespace))
 }
 
 fn check_initial(query: &Query, send_initial: Option<bool>) -> Result<(), Status> {
