@@ -144,10 +144,11 @@ async fn csi_volume_is_staged_and_removed_over_a_restart() {
         driver.calls().iter().any(|call| call == "NodeGetVolumeStats v1")
     })
     .await;
-    let events = api.list("events");
+
     let failed = "MountVolume.MountDevice failed for volume \"v1\" : rpc error: code = Internal desc = \
                   NodeStageVolume fails on demand";
-    assert!(events.iter().any(|event| event["message"] == failed), "{events:#?}");
+    api.wait(failed, |api| api.list("events").into_iter().find(|event| event["message"] == failed))
+        .await;
 
     // The driver is replaced while the kubelet is down: what is on disk is undone all the same.
     node.stop_agent().await;

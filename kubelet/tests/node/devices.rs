@@ -176,7 +176,7 @@ async fn gpus_of_a_dead_plugin_are_not_allocatable() {
     let expected = "Pod was rejected: Allocate failed due to rpc error: code = Internal desc = no \
                     power, which is unexpected";
     assert_eq!(message, expected);
-    assert!(node.has_event("UnexpectedAdmissionError"));
+    node.expect_event("UnexpectedAdmissionError").await;
     for path in [&late, &refused] {
         delete(&api, path).await;
     }

@@ -54,7 +54,7 @@ async fn a_fenced_pod_runs_only_under_a_promise() {
 
     node.start_agent().await;
     node.eventually("the pod to wait", async || node.has_event("FencingBlocked")).await;
-    assert!(node.has_event("StoppedByGuard"));
+    node.expect_event("StoppedByGuard").await;
     assert_eq!((node.running("fenced").await, node.running("plain").await), (0, 1));
     deadlines.send_replace(promise);
     ready_with(&node, &fenced, "Armed", 1).await;

@@ -220,6 +220,11 @@ impl TestNode {
         }
     }
 
+    /// Events are written in the background, so one may come after the status that it explains.
+    pub(crate) async fn expect_event(&self, reason: &str) {
+        self.eventually(reason, async || self.has_event(reason)).await;
+    }
+
     pub(crate) fn has_event(&self, reason: &str) -> bool {
         self.api.list("events").iter().any(|event| event["reason"] == reason)
     }

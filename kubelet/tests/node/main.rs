@@ -136,7 +136,7 @@ async fn pod_runs_and_terminates() {
     api.wait("the pod to be gone", |api| api.get(&path).is_none().then_some(())).await;
     node.assert_nothing_left().await;
     for reason in ["Pulled", "Created", "Started", "Killing"] {
-        assert!(node.has_event(reason), "no {reason} event");
+        node.expect_event(reason).await;
     }
     node.stop().await;
 }
@@ -517,7 +517,7 @@ async fn containerd_crash_does_not_stop_containers() {
             break;
         }
     }
-    assert!(node.has_event("Unhealthy"), "no probe was cut off");
+    node.expect_event("Unhealthy").await;
     let before = node.get("metrics/probes").await;
     node.eventually("an answer", async || node.get("metrics/probes").await != before).await;
     assert!(!node.has_event("Killing"));

@@ -101,7 +101,8 @@ async fn running_containers_are_resized() {
     let web = wait_until_applied(api, &path, 0, &small).await;
     assert_eq!(limits(&node, &web, Some(0)), [20_000, 64 << 20]);
     assert_eq!(limits(&node, &web, None), [70_000, 192 << 20]);
-    assert!(node.has_event("ResizeStarted") && node.has_event("ResizeCompleted"));
+    node.expect_event("ResizeStarted").await;
+    node.expect_event("ResizeCompleted").await;
 
     api.delete_gracefully(&path, 0);
     api.wait("the pod to be gone", |api| api.get(&path).is_none().then_some(())).await;

@@ -140,9 +140,11 @@ async fn shutdown_waits_for_pods_in_the_order_of_their_priorities() {
         let mut events = node.api.list("events").into_iter();
         let event =
             events.find(|e| e["involvedObject"]["name"] == name && e["reason"] == "Killing");
-        event.unwrap()["firstTimestamp"].to_string()
+        Some(event?["firstTimestamp"].to_string())
     };
-    assert!(killed("app") < killed("deleted"), "the deletion did not wait for its priority");
+    let (first, second) =
+        node.api.wait("the Events", |_| killed("app").zip(killed("deleted"))).await;
+    assert!(first < second, "the deletion did not wait for its priority");
     let [slow, app, agent] = pods.map(|(name, ..)| {
         let pod = node.api.get(&path(name)).unwrap();
         assert_eq!(pod["status"]["reason"], "Terminated", "{name}");
