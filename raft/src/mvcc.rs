@@ -22,6 +22,7 @@ mod merge;
 pub(crate) mod range;
 pub(crate) mod record;
 pub(crate) mod replay;
+mod rewind;
 pub(crate) mod sessions;
 pub(crate) mod txn;
 pub(crate) mod view;

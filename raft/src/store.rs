@@ -168,7 +168,12 @@ impl Store {
             self.read_index().await?;
         }
         let state = self.0.state.clone();
-        let read = move || mvcc::range::range(&state.db().read(), &request);
+        let read = move || {
+            let db = state.db();
+            // Pages of a long list are read once, and would push everything else out of the cache.
+            let is_page = !small && request.query.revision.is_some();
+            mvcc::range::range(&if is_page { db.read_once() } else { db.read() }, &request)
+        };
         if small {
             return read();
         }

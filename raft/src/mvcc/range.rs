@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{
     merge,
     record::{Header, Version},
+    rewind::{self, Rewind},
     view::{Space, View},
 };
 use crate::{
@@ -22,7 +23,20 @@ use crate::{
 
 /// Answers a read from a consistent view. The caller ensures that the view is recent enough.
 pub(crate) fn range(view: &impl View, request: &RangeRequest) -> Result<RangeReply, Error> {
-    read(view, &Header::load(view)?, &request.query, request.with_count)
+    let (header, query) = (Header::load(view)?, &request.query);
+    let at = resolve_revision(&header, query.revision)?;
+    if at < header.revision
+        && let Some(rewind) = Rewind::new(view, &query.range, limit(query), at, header.revision)?
+    {
+        let mut reply = Collector::new(query, limit(query), request.with_count);
+        rewind.visit(view, &mut |key, stored| reply.add(key, stored))?;
+        return Ok(reply.finish(header.revision));
+    }
+    read(view, &header, query, request.with_count)
+}
+
+fn limit(query: &Range) -> usize {
+    usize::try_from(query.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
 /// The revision of a query, if it can be read.
@@ -48,11 +62,7 @@ pub(crate) fn read(
     counted: bool,
 ) -> Result<RangeReply, Error> {
     let at = resolve_revision(header, query.revision)?;
-    let limit = match usize::try_from(query.limit) {
-        Ok(0) | Err(_) => usize::MAX,
-        Ok(limit) => limit,
-    };
-    let mut reply = Collector::new(query, limit, counted);
+    let mut reply = Collector::new(query, limit(query), counted);
     if at == header.revision {
         read_current(view, &query.range, &mut reply)?;
     } else {
@@ -69,14 +79,10 @@ fn read_current(view: &impl View, range: &KeyRange, reply: &mut Collector<'_>) -
         }
         return Ok(());
     }
-    let mut problem = None;
-    view.walk(Space::Current, &range.start, range.end.as_deref(), &mut |key, stored| {
-        reply.add(key, stored).unwrap_or_else(|error| {
-            problem = Some(error);
-            ControlFlow::Break(())
-        })
-    })?;
-    problem.map_or(Ok(()), |error| Err(error.into()))
+    rewind::current(view, &range.start, range.end.as_deref(), &mut |key, stored| {
+        reply.add(key, stored)
+    })
+    .map(drop)
 }
 
 /// Collects the keys of a range at a revision.

@@ -73,14 +73,14 @@ pub(crate) fn replay(
     Ok(Replay { batches, next })
 }
 
-struct Change {
+pub(super) struct Change {
     revision: Revision,
     kind: WatchEventKind,
-    key: Bytes,
+    pub(super) key: Bytes,
 }
 
 /// The accepted changes, and the revision before which the step stopped if there are more.
-fn read_changes(
+pub(super) fn read_changes(
     view: &impl View,
     from: Revision,
     accepts: &mut dyn FnMut(WatchEventKind, &[u8]) -> bool,
@@ -147,14 +147,22 @@ fn written_at(view: &impl View, key: &Bytes, revision: Revision) -> io::Result<V
 
 /// The version that a revision replaced or deleted: the newest in history before it.
 fn replaced_at(view: &impl View, key: Bytes, revision: Revision) -> io::Result<Option<KeyValue>> {
+    let Some(bytes) = past_version(view, &key, Revision(revision.0 - 1))? else { return Ok(None) };
+    let version = Version::decode(&bytes)?;
+    Ok((version.kind == WatchEventKind::Put).then(|| version.into_key_value(key)))
+}
+
+/// The newest version or deletion in history up to a revision, as it is stored.
+pub(super) fn past_version(
+    view: &impl View,
+    key: &[u8],
+    at: Revision,
+) -> io::Result<Option<Bytes>> {
     let mut found = None;
-    let end = keys::prefix_end(&keys::history_prefix(&key));
-    let start = keys::history(&key, Revision(revision.0 - 1));
-    view.walk(Space::History, &start, end.as_deref(), &mut |_, value| {
+    let end = keys::prefix_end(&keys::history_prefix(key));
+    view.walk(Space::History, &keys::history(key, at), end.as_deref(), &mut |_, value| {
         found = Some(Bytes::copy_from_slice(value));
         ControlFlow::Break(())
     })?;
-    let Some(bytes) = found else { return Ok(None) };
-    let version = Version::decode(&bytes)?;
-    Ok((version.kind == WatchEventKind::Put).then(|| version.into_key_value(key)))
+    Ok(found)
 }

@@ -28,6 +28,8 @@ const MEMTABLE_FILTER_RATIO: f64 = 0.004;
 const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// Cache for table blocks, and for the indexes of all spaces except current keys.
 const BLOCK_CACHE_BYTES: usize = 128 << 20;
+/// Versions of an object are nearly equal, and are compressed well only if they share a block.
+const HISTORY_BLOCK_BYTES: usize = 16 << 10;
 /// Size of a part of an index that is cached on its own.
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
 /// A table with this many deletions in a row of so many keys is compacted for that reason alone.
@@ -72,6 +74,9 @@ pub(super) fn column(space: Space, cache: &Cache) -> Options {
         table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_metadata_block_size(METADATA_BLOCK_BYTES);
         table.set_pin_top_level_index_and_filter(true);
+    }
+    if space == Space::History {
+        table.set_block_size(HISTORY_BLOCK_BYTES);
     }
     table.set_format_version(5);
     let mut options = Options::default();
