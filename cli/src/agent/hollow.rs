@@ -19,7 +19,10 @@ use kontiki_client::Client;
 use kontiki_config::{AgentSettings, Common, start_logging};
 use kontiki_feed::{Feed, Objects, Role};
 use kontiki_kubelet::PodNetwork;
-use kontiki_membership::{agent::enroll, join::state::DataDirectory};
+use kontiki_membership::{
+    agent::{enroll, name},
+    join::state::DataDirectory,
+};
 use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
 
@@ -85,6 +88,7 @@ async fn start(config: &Common, objects: Objects, role: Role, tasks: &Tasks) -> 
         member::join(config, directory, tasks).await?;
     let feed = Feed::new(&identity.name, objects, role, identity.size.clone());
     feed.start(&client, tasks);
+    name::hold(&identity.name, &config.data_dir, &client, feed.own_node.clone(), tasks);
     let channels = start_kubelet(config, &identity, &client, &feed, tasks);
     let service = tunnels::service(&identity, credentials, channels)?;
     let keeping = tunnels::keep(service, identity.heartbeats.clone(), servers, tasks.clone());

@@ -1,4 +1,4 @@
-//! Makes an agent a member of its cluster, and keeps it one: certificates, servers and its name.
+//! Makes an agent a member of its cluster, and keeps it one: certificates and servers.
 
 use anyhow::Result;
 use kontiki_base::{
@@ -9,7 +9,7 @@ use kontiki_client::{Client, ServerList};
 use kontiki_config::Common;
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_membership::{
-    agent::{enroll, name, renew::Renewal},
+    agent::{enroll, renew::Renewal},
     join::state::DataDirectory,
     servers,
 };
@@ -46,7 +46,7 @@ pub(super) async fn join(
         directory.save_state(&state)
     });
     Renewal::new(&node, &addresses, &client).keep(announced, tasks)?;
-    name::hold(&node.name, &config.data_dir, &client, tasks);
+
     let identity = NodeIdentity {
         size,
         name: node.name,

@@ -24,6 +24,7 @@ use kontiki_kubelet::{
     options::Watched,
     runtime::cni_options::CniOptions,
 };
+use kontiki_membership::agent::name;
 use kontiki_netproxy::{announce::heartbeats::Servers, pod_network::Mode};
 
 use super::{confirmations, host_ports, renewals};
@@ -87,10 +88,11 @@ pub(crate) fn start(
     kontiki_upgrade::node_format::record(&config.data_dir, config.may_roll_back, client, tasks);
     record(config, &options);
     kontiki_upgrade::node::reap_inherited_children(tasks);
-    // A server gets the orders for its worker too.
+    // A server gets the orders for its worker too, and has its name as a member.
     if identity.store_dir.is_none() {
         let worker = kontiki_upgrade::node::Worker::new(&identity.name, client);
         kontiki_upgrade::node::follow_orders(worker, &feed.own_node, tasks);
+        name::hold(&identity.name, &config.data_dir, client, feed.own_node.clone(), tasks);
     }
     let kubelet = kontiki_kubelet::Service::new(options, client.clone());
     let kubelet_tasks = tasks.clone();

@@ -9,7 +9,7 @@ use kontiki_base::{
     backoff::Backoff,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::{Client, Error};
+use kontiki_client::{Client, Error, ObjectKey, Store};
 
 use crate::join::{holder, holder::Holder};
 
@@ -17,8 +17,8 @@ const NAME: TaskKind = TaskKind::vital("node name");
 /// A Node that was deleted and registered again has no mark.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Holds the name until the tasks are stopped.
-pub fn hold(name: &str, data_dir: &Path, client: &Client, tasks: &Tasks) {
+/// Holds the name until the tasks are stopped. `own` follows the Node.
+pub fn hold(name: &str, data_dir: &Path, client: &Client, own: Store<Node>, tasks: &Tasks) {
     let secret = match holder::secret(data_dir) {
         Ok(secret) => secret,
         // An agent has to start on a full disk too.
@@ -28,14 +28,14 @@ pub fn hold(name: &str, data_dir: &Path, client: &Client, tasks: &Tasks) {
     };
     let (name, client, shutdown) = (name.to_owned(), client.clone(), tasks.shutdown());
     tasks.spawn(NAME, async move {
-        shutdown.run_until_cancelled(keep(&name, &secret, &client)).await.unwrap_or(Ok(()))
+        shutdown.run_until_cancelled(keep(&name, &secret, &client, &own)).await.unwrap_or(Ok(()))
     });
 }
 
-async fn keep(name: &str, secret: &str, client: &Client) -> Result<()> {
+async fn keep(name: &str, secret: &str, client: &Client, own: &Store<Node>) -> Result<()> {
     let mut backoff = Backoff::new(Duration::from_millis(200), CHECK_INTERVAL);
     loop {
-        let pause = match claim(name, secret, client).await {
+        let pause = match claim(name, secret, client, own).await {
             Ok(Holder::Other) => bail!(holder::taken(name)),
             Ok(_) => {
                 backoff.reset();
@@ -51,7 +51,19 @@ async fn keep(name: &str, secret: &str, client: &Client) -> Result<()> {
 }
 
 /// Takes the name if it is free. Returns who had it.
-async fn claim(name: &str, secret: &str, client: &Client) -> Result<Holder, Error> {
+async fn claim(
+    name: &str,
+    secret: &str,
+    client: &Client,
+    own: &Store<Node>,
+) -> Result<Holder, Error> {
+    if own
+        .get(&ObjectKey::new("", name))
+        .is_some_and(|node| holder::identify(&node, Some(secret)) == Holder::This)
+    {
+        return Ok(Holder::This);
+    }
+    // The copy may be behind, and must not end the agent.
     let node: Node = client.get("", name).await?;
     let found = holder::identify(&node, Some(secret));
     if matches!(found, Holder::Released | Holder::Unknown) {
