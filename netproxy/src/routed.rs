@@ -9,7 +9,7 @@ use std::{
 use kontiki_client::ObjectKey;
 use parking_lot::RwLock;
 
-use crate::plan::{Backend, Route};
+use crate::plan::{Backend, Endpoint, Route};
 
 /// What the last transaction has left in the kernel.
 #[derive(Debug, Default)]
@@ -19,9 +19,9 @@ pub struct Routed(RwLock<State>);
 struct State {
     /// Of the latest EndpointSlice in the rules; `None` while it is not known what they contain.
     revision: Option<u64>,
-    by_service: HashMap<ObjectKey, Vec<SocketAddr>>,
+    by_service: HashMap<ObjectKey, Vec<Endpoint>>,
     /// The number of services that have each endpoint.
-    counts: HashMap<SocketAddr, u32>,
+    counts: HashMap<Endpoint, u32>,
 }
 
 impl Routed {
@@ -29,11 +29,13 @@ impl Routed {
     pub fn is_free_of(&self, revision: u64, endpoints: &[SocketAddr]) -> bool {
         let state = self.0.read();
         state.revision >= Some(revision)
-            && !endpoints.iter().any(|endpoint| state.counts.contains_key(endpoint))
+            && !endpoints.iter().any(|one| {
+                state.counts.contains_key(&Endpoint { address: one.ip(), port: one.port() })
+            })
     }
 
     /// Records the endpoints of the services that a transaction has changed.
-    pub(crate) fn committed(&self, revision: u64, services: Vec<(ObjectKey, Vec<SocketAddr>)>) {
+    pub(crate) fn committed(&self, revision: u64, services: Vec<(ObjectKey, Vec<Endpoint>)>) {
         let mut state = self.0.write();
         state.revision = Some(revision);
         for (key, endpoints) in services {
@@ -59,11 +61,11 @@ impl Routed {
 }
 
 /// The endpoints of routes, each once.
-pub(crate) fn endpoints(routes: &[Route]) -> Vec<SocketAddr> {
+pub(crate) fn endpoints(routes: &[Route]) -> Vec<Endpoint> {
     let mut found = BTreeSet::new();
     for route in routes {
         if let Backend::Endpoints { endpoints, .. } = &route.backend {
-            found.extend(endpoints.iter().map(|one| SocketAddr::new(one.address, one.port)));
+            found.extend(endpoints.iter().copied());
         }
     }
     found.into_iter().collect()
@@ -78,7 +80,8 @@ mod tests {
         let (routed, pod) = (Routed::default(), [SocketAddr::from(([10, 42, 0, 5], 80))]);
         let key = |name: &str| ObjectKey::new("default", name);
         assert!(!routed.is_free_of(0, &pod), "the rules are those of an earlier process");
-        routed.committed(5, vec![(key("a"), pod.to_vec()), (key("b"), pod.to_vec())]);
+        let endpoint = Endpoint { address: pod[0].ip(), port: 80 };
+        routed.committed(5, vec![(key("a"), vec![endpoint]), (key("b"), vec![endpoint])]);
         routed.committed(6, vec![(key("a"), Vec::new())]);
         assert!(!routed.is_free_of(6, &pod));
         routed.committed(7, vec![(key("b"), Vec::new())]);

@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     fmt::Write,
     net::IpAddr,
+    sync::Arc,
 };
 
 use kontiki_client::ObjectKey;
@@ -58,7 +59,7 @@ pub struct Table {
 /// An element's value, and the service that owns it.
 #[derive(Clone, Debug)]
 struct Element {
-    owner: ObjectKey,
+    owner: Arc<ObjectKey>,
     value: Value,
 }
 
@@ -100,10 +101,14 @@ impl Table {
     ) -> Changes {
         let mut changes = Changes::default();
         let mut difference = Difference::default();
-        self.change_services(services, &mut difference, &mut changes.stale_flows);
         if self.is_fresh {
-            // It is not known which endpoints there were; `udp_endpoints` tells what may stay.
-            changes.stale_flows.clear();
+            // No service releases anything to another, so one at a time gives the same in far less memory.
+            // It is not known which endpoints there were; `udp_endpoints` tells which flows may stay.
+            for service in services {
+                self.change_services([service], &mut difference, &mut BTreeSet::new());
+            }
+        } else {
+            self.change_services(services, &mut difference, &mut changes.stale_flows);
         }
         self.change_addresses([hairpins, nodes, balancers], &mut difference);
         changes.transaction = self.transaction(&difference);
@@ -173,10 +178,12 @@ impl Table {
             let before = self.services.remove(&key).unwrap_or_default();
             let after = assign_slots(routes, &before, &self.affinities);
             stale.extend(stale_flows(&before, &after));
-            let own = |place: &ElementId| self.elements.get(place).is_some_and(|e| e.owner == key);
+            let owner = Arc::new(key.clone());
+            let own =
+                |place: &ElementId| self.elements.get(place).is_some_and(|e| e.owner == owner);
             released.extend(elements(&before).map(|(place, _)| place).filter(own));
             for (place, value) in elements(&after) {
-                let owned = Element { owner: key.clone(), value };
+                let owned = Element { owner: owner.clone(), value };
                 if own(&place) {
                     wanted.insert(place, owned);
                 } else {
