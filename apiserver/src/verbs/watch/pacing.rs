@@ -1,8 +1,8 @@
 //! Limits how often a watch writes to its connection during a burst of events that many watch.
 //!
 //! A write costs about as much as twenty small events in it. So a watch that had several events to
-//! send at once pauses afterwards, and the events of that time share the next write. Events that come
-//! one by one, or that few watch, are never delayed.
+//! send at once pauses afterwards, and the events of that time share the next write. So does one that
+//! has written many times in quick succession. Events that are rare, or that few watch, are never delayed.
 
 use std::time::Duration;
 
@@ -17,17 +17,32 @@ const PAUSE_PER_EVENT: Duration = Duration::from_millis(2);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(25);
 
+/// So many quick writes in a row are a burst. Fewer may be the steps of one change, which wait for each other.
+const STREAK_MIN: u32 = 8;
+
 /// The pause of one watch.
 #[derive(Default)]
 pub(super) struct Pacing {
     until: Option<Instant>,
+    last_write: Option<Instant>,
+    streak: u32,
 }
 
 impl Pacing {
     /// Notes a write of so many events, of which the last concerned so many watchers.
     pub(super) fn sent(&mut self, now: Instant, events: usize, watchers: u32) {
         let further = u32::try_from(events.saturating_sub(1)).unwrap_or(u32::MAX);
-        let pause = (PAUSE_PER_WATCHER * watchers).min(PAUSE_PER_EVENT * further).min(PAUSE_MAX);
+        let longest = (PAUSE_PER_WATCHER * watchers).min(PAUSE_MAX);
+        let is_quick = self
+            .last_write
+            .replace(now)
+            .is_some_and(|last| now - last < longest * (further + 1).min(2));
+        self.streak = if is_quick { self.streak.saturating_add(1) } else { 0 };
+        let pause = if self.streak >= STREAK_MIN {
+            longest
+        } else {
+            longest.min(PAUSE_PER_EVENT * further)
+        };
         self.until = (pause >= PAUSE_MIN).then(|| now + pause);
     }
 
@@ -42,6 +57,20 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stream_of_single_events_is_paced_until_pauses_gather_nothing() {
+        let (mut pacing, mut now) = (Pacing::default(), Instant::now());
+        // Milliseconds since the last write, events, and the pause.
+        let quick = [(3, 1, 0); STREAK_MIN as usize];
+        for (after, events, expected) in
+            quick.into_iter().chain([(3, 1, 10), (11, 3, 10), (11, 1, 0), (3, 1, 0)])
+        {
+            now += Duration::from_millis(after);
+            pacing.sent(now, events, 80);
+            assert_eq!(pacing.until.map_or(0, |until| (until - now).as_millis()), expected);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_bursts_with_many_watchers_pause() {
