@@ -25,6 +25,7 @@ mod pod;
 mod pod_index;
 mod pod_of_job;
 mod pod_requests;
+mod pod_status;
 mod resource;
 mod resource_claim_index;
 mod scaling_history;
@@ -70,6 +71,7 @@ pub(crate) use pod_of_job::{
 };
 pub use pod_of_job::{ExitCode, PodOfJob};
 pub use pod_requests::{Amounts, ContainerRequests, PodRequests};
+pub use pod_status::{Condition, PodStatus};
 pub use resource::Resource;
 pub use resource_claim_index::ResourceClaimIndex;
 pub use scaling_history::{PastScaling, ScalingHistory};
@@ -165,6 +167,7 @@ impl ClusterCache {
                 self.health.node_removed(&key.name, now.instant);
                 self.taints.forget(&key.name);
                 self.outages.forget(&key.name);
+                self.fencing.observe_node(&key.name, None);
                 self.failed_pods.forget_node(&key.name);
             }
             Kind::DaemonSet => {
@@ -218,6 +221,7 @@ impl ClusterCache {
                 self.health.heartbeat(&key.name, heartbeat, now.instant);
                 let taints = node.map(|node| taints::from_node(node)).unwrap_or_default();
                 self.taints.observe(&key.name, taints, now);
+                self.fencing.observe_node(&key.name, node.map(Arc::as_ref));
             }
             Kind::Pod => {
                 let Some(pod) = self.pods.get(key) else { return };

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, fencing::has_guard};
 use kontiki_heartbeat::fencing::Finding;
 
-pub(crate) use self::marks::has_released;
+pub(crate) use self::marks::{has_released, is_marked};
 use crate::{
     action::{Action, Concurrency, Context, Count, EventNote, Plan, Target},
     cluster_cache::{CachedPod, Change, ClusterCache, Key},
@@ -41,7 +41,7 @@ impl Controller for FencingController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let nodes = cache.nodes.iter();
-        let nodes = nodes.filter(|node| marks::is_marked(node) || has_lapsed(cache, node));
+        let nodes = nodes.filter(|node| is_marked(node) || has_lapsed(cache, node));
         keys.extend(nodes.map(|node| Key::new("", node.name())));
     }
 
@@ -61,10 +61,7 @@ impl Controller for FencingController {
 
 /// The nodes about which the voters have to be asked; none in a cluster without fenced pods.
 pub(crate) fn nodes_to_examine(cache: &ClusterCache) -> BTreeSet<String> {
-    let mut nodes = cache.fencing.nodes_with_armed_pods();
-    let marked = cache.nodes.iter().filter(|node| marks::is_marked(node));
-    nodes.extend(marked.map(|node| node.name().to_owned()));
-    nodes
+    &cache.fencing.nodes_with_armed_pods() | &cache.fencing.marked
 }
 
 fn has_lapsed(cache: &ClusterCache, node: &Node) -> bool {

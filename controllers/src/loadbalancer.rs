@@ -187,6 +187,9 @@ fn clean_up(service: &Service) -> Plan {
 fn plan_addresses(pool: &[AddressRange], cache: &ClusterCache, context: Context<'_>) -> Plan {
     let all = cache.services.iter().filter(|service| wants_balancer(service));
     let mut managed: Vec<&Arc<Service>> = all.filter(|service| is_managed(service)).collect();
+    if managed.is_empty() {
+        return Plan::default();
+    }
     // Who has an address keeps it; then the oldest comes first.
     managed.sort_by_cached_key(|service| {
         let created = service.metadata.creation_timestamp.as_ref().map(|time| time.0);

@@ -20,7 +20,10 @@ mod zone;
 
 use std::time::Duration;
 
-use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::Time};
+use k8s_openapi::{
+    api::core::v1::{Node, PodCondition},
+    apimachinery::pkg::apis::meta::v1::Time,
+};
 use kontiki_api::{Object, taints::is_unreachable};
 
 pub(crate) use self::eviction::TaintEvictionController;
@@ -187,18 +190,19 @@ fn eviction_time(
             return Eviction::AfterGrace(end - context.instant);
         }
     }
-    rate_limiter(options, cache, context).eviction(options, node)
+    zone::eviction(options, cache, node, context.instant, |node| {
+        is_unhealthy(options, cache, node, context)
+    })
 }
 
-fn rate_limiter(
+fn is_unhealthy(
     options: &Options,
     cache: &ClusterCache,
+    node: &Node,
     context: Context<'_>,
-) -> zone::EvictionRateLimiter {
-    zone::EvictionRateLimiter::observe(cache, context.instant, |node| {
-        conditions::readiness(node) != Some("True")
-            || liveness(options, cache, node, context) == NodeLiveness::Unreachable
-    })
+) -> bool {
+    conditions::readiness(node) != Some("True")
+        || liveness(options, cache, node, context) == NodeLiveness::Unreachable
 }
 
 /// Marks the pods of an unreachable node not ready, which removes them from endpoints.
@@ -209,7 +213,9 @@ fn mark_pods_not_ready(
     context: Context<'_>,
     plan: &mut Plan,
 ) {
-    if cache.nodes.len() > 1 && rate_limiter(options, cache, context).all_unhealthy() {
+    if cache.nodes.len() > 1
+        && cache.nodes.iter().all(|node| is_unhealthy(options, cache, node, context))
+    {
         plan.because("all nodes are unreachable, so this server may be disconnected");
         return;
     }
@@ -226,8 +232,12 @@ fn not_ready(pod: &CachedPod, context: Context<'_>) -> Option<Action> {
     let mut updated = pod.clone();
     let conditions = updated.status.conditions.as_mut()?;
     let ready = conditions.iter_mut().find(|condition| condition.type_ == "Ready")?;
-    ready.status = "False".to_owned();
-    ready.last_transition_time = Some(Time(context.now));
+    *ready = PodCondition {
+        status: "False".to_owned(),
+        last_transition_time: Some(Time(context.now)),
+        ..PodCondition::from(&*ready)
+    }
+    .into();
     let note = EventNote::warning(pod, "NodeNotReady", "Node is not ready");
     Action::update_status(pod, &updated).map(|action| action.note(note))
 }

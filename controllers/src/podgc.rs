@@ -152,14 +152,17 @@ fn force(pod: &CachedPod, reason: &'static str, context: Context<'_>) -> Plan {
         if reason == ORPHANED {
             let conditions = status.conditions.get_or_insert_default();
             conditions.retain(|known| known.type_ != "DisruptionTarget");
-            conditions.push(PodCondition {
-                type_: "DisruptionTarget".to_owned(),
-                status: "True".to_owned(),
-                reason: Some("DeletionByPodGC".to_owned()),
-                message: Some("PodGC: node no longer exists".to_owned()),
-                last_transition_time: Some(Time(context.now)),
-                ..PodCondition::default()
-            });
+            conditions.push(
+                PodCondition {
+                    type_: "DisruptionTarget".to_owned(),
+                    status: "True".to_owned(),
+                    reason: Some("DeletionByPodGC".to_owned()),
+                    message: Some("PodGC: node no longer exists".to_owned()),
+                    last_transition_time: Some(Time(context.now)),
+                    ..PodCondition::default()
+                }
+                .into(),
+            );
         }
         plan.then(Action::update_status(pod, &failed));
     }

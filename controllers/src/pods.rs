@@ -9,7 +9,7 @@ use k8s_openapi::{
 };
 use kontiki_api::time::elapsed;
 
-use crate::cluster_cache::CachedPod;
+use crate::cluster_cache::{CachedPod, Condition};
 
 /// The pod's phase; empty while it has none.
 pub(crate) fn phase(pod: &CachedPod) -> &str {
@@ -27,7 +27,7 @@ pub(crate) fn is_active(pod: &CachedPod) -> bool {
 }
 
 /// A condition of its status.
-pub(crate) fn condition<'a>(pod: &'a CachedPod, type_: &str) -> Option<&'a PodCondition> {
+pub(crate) fn condition<'a>(pod: &'a CachedPod, type_: &str) -> Option<&'a Condition> {
     pod.status.conditions.as_ref()?.iter().find(|condition| condition.type_ == type_)
 }
 
@@ -90,14 +90,17 @@ pub(crate) fn disrupted(pod: &CachedPod, reason: &str, message: &str, now: Times
     let conditions = marked.status.conditions.get_or_insert_default();
     if !conditions.iter().any(|known| known.type_ == CONDITION && known.status == "True") {
         conditions.retain(|known| known.type_ != CONDITION);
-        conditions.push(PodCondition {
-            type_: CONDITION.to_owned(),
-            status: "True".to_owned(),
-            reason: Some(reason.to_owned()),
-            message: Some(message.to_owned()),
-            last_transition_time: Some(Time(now)),
-            ..PodCondition::default()
-        });
+        conditions.push(
+            PodCondition {
+                type_: CONDITION.to_owned(),
+                status: "True".to_owned(),
+                reason: Some(reason.to_owned()),
+                message: Some(message.to_owned()),
+                last_transition_time: Some(Time(now)),
+                ..PodCondition::default()
+            }
+            .into(),
+        );
     }
     marked
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::api::core::v1::Node;
 use kontiki_api::fencing::is_armed;
 use kontiki_heartbeat::fencing::Findings;
 
@@ -11,6 +12,8 @@ use super::{CachedPod, Key};
 pub struct Fencing {
     /// The node of each armed pod that has not ended.
     armed: BTreeMap<Key, String>,
+    /// The nodes whose fenced pods are being replaced.
+    pub marked: BTreeSet<String>,
     /// Only the leader updates them.
     pub findings: Findings,
 }
@@ -25,10 +28,19 @@ impl Fencing {
     }
 
     pub(super) fn observe(&mut self, key: &Key, pod: &CachedPod) {
-        let conditions = pod.status.conditions.as_deref().unwrap_or_default();
-        match pod.bound_node().filter(|_| is_armed(conditions) && !pod.is_terminal()) {
+        let is_armed =
+            pod.status.conditions.iter().flatten().any(|one| is_armed(std::slice::from_ref(one)));
+        match pod.bound_node().filter(|_| is_armed && !pod.is_terminal()) {
             Some(node) => drop(self.armed.insert(key.clone(), node.to_owned())),
             None => self.forget(key),
+        }
+    }
+
+    pub(super) fn observe_node(&mut self, name: &str, node: Option<&Node>) {
+        if node.is_some_and(crate::fencing::is_marked) {
+            self.marked.insert(name.to_owned());
+        } else {
+            self.marked.remove(name);
         }
     }
 

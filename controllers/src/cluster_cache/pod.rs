@@ -13,13 +13,13 @@ use k8s_openapi::{
 use kontiki_api::{
     Object,
     drain::{self, Replacement},
-    slim::{self, ContainerResults, PodStatus},
+    slim::{self, ContainerResults},
     typed::{self, DecodeError},
 };
 use kontiki_client::Interner;
 use kontiki_json::{Value, json};
 
-use super::{PodOfJob, PodRequests};
+use super::{PodOfJob, PodRequests, PodStatus};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const EARLY_EVICTION: &str = "kontiki.dev/early-eviction";
@@ -146,7 +146,7 @@ impl From<&slim::Pod> for CachedPod {
             hostname: spec.hostname.clone(),
             subdomain: spec.subdomain.clone(),
             tolerations: TOLERATIONS.intern(spec.tolerations.as_ref()),
-            status: pod.status.clone().unwrap_or_default(),
+            status: pod.status.as_ref().map(PodStatus::from).unwrap_or_default(),
             job: None,
         }
     }
@@ -252,7 +252,7 @@ impl Object for CachedPod {
     /// What controllers change of a pod: metadata and status.
     fn to_value(&self) -> Value {
         let labels = (!self.labels.is_empty()).then(|| BTreeMap::clone(&self.labels));
-        let status = slim::Pod { status: Some(self.status.clone()), ..slim::Pod::default() };
+        let status = slim::Pod { status: Some((&self.status).into()), ..slim::Pod::default() };
         json!({
         "apiVersion": Self::api_version(), "kind": Self::KIND,
         "metadata": typed::metadata_value(&ObjectMeta { labels, ..self.metadata.clone() }),

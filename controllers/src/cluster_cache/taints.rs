@@ -35,6 +35,14 @@ impl Taints {
         Some(seen.age + now.saturating_duration_since(seen.at))
     }
 
+    pub fn nodes_with_effect<'a>(&'a self, effect: &'a str) -> impl Iterator<Item = &'a str> {
+        let nodes = self
+            .seen
+            .iter()
+            .filter(move |(_, all)| all.iter().any(|seen| seen.taint.effect == effect));
+        nodes.map(|(name, _)| name.as_str())
+    }
+
     fn find(&self, node: &str, taint: &Taint) -> Option<&SeenTaint> {
         self.seen.get(node)?.iter().find(|seen| seen.taint == *taint)
     }

@@ -8,7 +8,7 @@ use kontiki_api::{Object, time::elapsed};
 use super::DisruptionController;
 use crate::{
     action::{Action, Context, Plan},
-    cluster_cache::{CachedPod, Change, ClusterCache, Key},
+    cluster_cache::{CachedPod, Change, ClusterCache, Condition, Key},
     controller::{Controller, Keys},
     pods,
 };
@@ -66,7 +66,7 @@ impl Controller for StalePodDisruption {
 }
 
 /// The condition of a pod whose disruption was announced and has not happened.
-fn announced_disruption(pod: &CachedPod) -> Option<&PodCondition> {
+fn announced_disruption(pod: &CachedPod) -> Option<&Condition> {
     let condition = pods::condition(pod, DISRUPTION_TARGET)?;
     let announced = condition.status == "True"
         && condition.reason.as_deref() != Some("TerminationByKubelet")
@@ -84,7 +84,8 @@ fn reset(pod: &CachedPod, now: jiff::Timestamp) -> Option<Action> {
                 status: "False".to_owned(),
                 last_transition_time: Some(Time(now)),
                 ..PodCondition::default()
-            };
+            }
+            .into();
         }
     }
     Action::update_status(pod, &updated)

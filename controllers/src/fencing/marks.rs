@@ -10,7 +10,7 @@ use crate::cluster_cache::{CachedPod, Key};
 /// The annotation with the claims of these pods, as `NAMESPACE/NAME` with commas between.
 const CLAIMS: &str = "kontiki.dev/fenced-claims";
 
-pub(super) fn is_marked(node: &Node) -> bool {
+pub(crate) fn is_marked(node: &Node) -> bool {
     is_tainted(node) || claims(node).next().is_some()
 }
 

@@ -22,7 +22,7 @@ const PRESSURES: &[(&str, &str, &str)] = &[
 ];
 
 const NO_SCHEDULE: &str = "NoSchedule";
-const NO_EXECUTE: &str = "NoExecute";
+pub(super) const NO_EXECUTE: &str = "NoExecute";
 
 /// The taints that evict pods because the node is unreachable or not ready.
 pub(super) fn evicting(node: &Node) -> impl Iterator<Item = &Taint> {

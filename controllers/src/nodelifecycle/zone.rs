@@ -4,86 +4,85 @@
 //! evicting their pods would do more harm. The rate limiter has no state of its own: the time of a
 //! zone's latest eviction is that of the newest NoExecute taint in it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::Object;
 use tokio::time::Instant;
 
 use super::taints::{self, Eviction};
-use crate::{Options, cluster_cache::ClusterCache};
+use crate::{
+    Options,
+    cluster_cache::{ClusterCache, Key},
+};
 
 const REGION: &str = "topology.kubernetes.io/region";
 const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// Up to this size counting costs little, and gives the exact reason for a wait.
+const COUNTED_NODES_MAX: usize = 100;
 
 #[derive(Default)]
 struct Zone {
     size: usize,
     unhealthy: usize,
-    /// Time since the latest eviction began.
-    latest_eviction: Option<Duration>,
-}
-
-/// The health of all zones.
-pub(super) struct EvictionRateLimiter {
-    zones: BTreeMap<String, Zone>,
 }
 
 /// The zone of a node, as metrics name it.
 pub(super) fn zone_key(node: &Node) -> String {
-    let label = |name: &str| {
-        let labels = node.metadata.labels.as_ref();
-        labels.and_then(|labels| labels.get(name)).map(String::as_str).unwrap_or_default()
-    };
-    format!("{}:{}", label(REGION), label(ZONE))
+    zone_of(node).join(":")
 }
 
-impl EvictionRateLimiter {
-    /// Counts the nodes of each zone.
-    pub(super) fn observe(
-        cache: &ClusterCache,
-        now: Instant,
-        is_unhealthy: impl Fn(&Node) -> bool,
-    ) -> EvictionRateLimiter {
-        let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
-        for node in cache.nodes.iter() {
-            let zone = zones.entry(zone_key(node)).or_default();
-            zone.size += 1;
-            zone.unhealthy += usize::from(is_unhealthy(node));
-            let ages = taints::evicting(node).filter_map(|t| cache.taints.age(node.name(), t, now));
-            zone.latest_eviction = ages.chain(zone.latest_eviction).min();
-        }
-        EvictionRateLimiter { zones }
-    }
+fn zone_of(node: &Node) -> [&str; 2] {
+    let labels = node.metadata.labels.as_ref();
+    [REGION, ZONE].map(|name| labels.and_then(|labels| labels.get(name)).map_or("", String::as_str))
+}
 
-    /// Whether all nodes of the cluster are unhealthy.
-    pub(super) fn all_unhealthy(&self) -> bool {
-        self.zones.values().all(|zone| zone.unhealthy == zone.size)
+/// When the pods of an unhealthy node may be evicted. Hundreds of nodes may ask every few seconds, so
+/// their zone is counted only if the answer depends on it.
+pub(super) fn eviction(
+    options: &Options,
+    cache: &ClusterCache,
+    node: &Node,
+    now: Instant,
+    is_unhealthy: impl Fn(&Node) -> bool,
+) -> Eviction {
+    if cache.nodes.iter().all(|node| is_unhealthy(node)) {
+        return Eviction::Halted;
     }
-
-    /// When the pods of a node may be evicted.
-    pub(super) fn eviction(&self, options: &Options, node: &Node) -> Eviction {
-        let Some(zone) = self.zones.get(&zone_key(node)) else { return Eviction::Now };
-        if self.all_unhealthy() {
-            return Eviction::Halted;
-        }
-        if taints::evicting(node).next().is_some() {
-            return Eviction::Now;
-        }
-        let rate = zone.rate(options);
-        if rate <= 0.0 {
-            return if options.node_eviction_rate > 0.0 {
-                Eviction::Halted
-            } else {
-                Eviction::Disabled
-            };
-        }
-        let Some(latest) = zone.latest_eviction else { return Eviction::Now };
-        let interval = Duration::from_secs_f64(1.0 / rate);
-        match interval.checked_sub(latest) {
-            Some(remaining) if !remaining.is_zero() => Eviction::In(remaining),
-            _ => Eviction::Now,
-        }
+    if taints::evicting(node).next().is_some() {
+        return Eviction::Now;
+    }
+    let own = zone_of(node);
+    let evicted = cache
+        .taints
+        .nodes_with_effect(taints::NO_EXECUTE)
+        .filter_map(|name| cache.nodes.get(&Key::new("", name)));
+    let ages = evicted.filter(|other| zone_of(other) == own).flat_map(|other| {
+        taints::evicting(other).filter_map(|taint| cache.taints.age(other.name(), taint, now))
+    });
+    let latest = ages.min();
+    let wait = |rate: f64| {
+        Duration::try_from_secs_f64(1.0 / rate)
+            .ok()?
+            .checked_sub(latest?)
+            .filter(|rest| !rest.is_zero())
+    };
+    if cache.nodes.len() > COUNTED_NODES_MAX
+        && let Some(least) =
+            wait(options.node_eviction_rate.max(options.secondary_node_eviction_rate))
+    {
+        return Eviction::In(least);
+    }
+    let mut zone = Zone::default();
+    for other in cache.nodes.iter().filter(|other| zone_of(other) == own) {
+        zone.size += 1;
+        zone.unhealthy += usize::from(is_unhealthy(other));
+    }
+    match zone.rate(options) {
+        rate if rate > 0.0 => wait(rate).map_or(Eviction::Now, Eviction::In),
+        _ if options.node_eviction_rate > 0.0 => Eviction::Halted,
+        _ => Eviction::Disabled,
     }
 }
 
@@ -99,6 +98,39 @@ impl Zone {
             options.secondary_node_eviction_rate
         } else {
             0.0
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn a_large_zone_keeps_both_rates() {
+        let wait = |seconds| Eviction::In(Duration::from_secs(seconds));
+        // The age of the latest eviction, and whether most nodes are unhealthy.
+        for (age, is_disrupted, expected) in [
+            (4, false, wait(6)),
+            (4, true, wait(6)),
+            (10, false, Eviction::Now),
+            (10, true, wait(90)),
+            (100, true, Eviction::Now),
+        ] {
+            let mut lines = Vec::from_iter(
+                (0..COUNTED_NODES_MAX).map(|number| format!("node n{number} ready")),
+            );
+            lines.push(format!(
+                "node evicted taints=node.kubernetes.io/unreachable:NoExecute@{age}"
+            ));
+            let cache = testing::cache(&lines.join("\n"));
+            let node = cache.nodes.get(&Key::new("", "n1")).unwrap();
+            let found =
+                eviction(&Options::default(), &cache, node, testing::context().instant, |node| {
+                    is_disrupted && node.name() != "n0"
+                });
+            assert_eq!(found, expected, "{age} s");
         }
     }
 }

@@ -34,7 +34,7 @@ fn order(a: &CachedPod, b: &CachedPod, near_a: usize, near_b: usize, now: Timest
         .then_with(|| a.deletion_cost.cmp(&b.deletion_cost))
         .then_with(|| near_b.cmp(&near_a))
         .then_with(|| youth(pods::ready_since(a), pods::ready_since(b), now))
-        .then_with(|| restarts(b).cmp(&restarts(a)))
+        .then_with(|| b.status.restarts.cmp(&a.status.restarts))
         .then_with(|| youth(created(a), created(b), now))
         .then_with(|| a.uid().cmp(b.uid()))
 }
@@ -45,11 +45,6 @@ fn phase_rank(pod: &CachedPod) -> u8 {
         "Running" => 2,
         _ => 1,
     }
-}
-
-fn restarts(pod: &CachedPod) -> i32 {
-    let containers = pod.status.container_statuses.iter().flatten();
-    containers.map(|container| container.restart_count).max().unwrap_or(0)
 }
 
 fn created(pod: &CachedPod) -> Option<Timestamp> {
