@@ -42,6 +42,10 @@ pub struct QueryResults {
     pub responses: Responses,
 }
 
+/// For controllers that write whenever a pod comes or goes. A worker waits for its writes, so on a busy
+/// server a few of them fall ever further behind.
+pub(crate) const POD_CHURN_WORKERS: usize = 32;
+
 /// One control loop.
 pub trait Controller: Send + Sync + 'static {
     /// Its name, as `--controllers` takes it.

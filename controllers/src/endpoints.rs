@@ -44,6 +44,10 @@ impl Controller for EndpointsController {
         "endpoints-controller"
     }
 
+    fn workers(&self) -> usize {
+        crate::controller::POD_CHURN_WORKERS
+    }
+
     fn batch_period(&self, pause: Duration) -> Duration {
         pause
     }

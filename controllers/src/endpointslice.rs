@@ -41,8 +41,12 @@ impl Controller for EndpointSliceController {
         "endpointslice-controller"
     }
 
+    fn workers(&self) -> usize {
+        crate::controller::POD_CHURN_WORKERS
+    }
+
     fn batch_period(&self, pause: Duration) -> Duration {
-        pause / 5
+        pause / 8
     }
 
     fn event_source(&self) -> &'static str {

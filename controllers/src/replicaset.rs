@@ -42,8 +42,12 @@ impl Controller for ReplicaSetController {
         "replicaset-controller"
     }
 
+    fn workers(&self) -> usize {
+        crate::controller::POD_CHURN_WORKERS
+    }
+
     fn batch_period(&self, pause: Duration) -> Duration {
-        pause / 10
+        pause / 16
     }
 
     fn queue_name(&self) -> &'static str {

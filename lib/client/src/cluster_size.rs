@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// Shorter pauses are left out: timers count milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_PER_NODE: Duration = Duration::from_micros(500);
+const PAUSE_PER_NODE: Duration = Duration::from_micros(800);
 /// The largest cluster that Kubernetes supports.
 const NODES_MAX: u32 = 5_000;
 
@@ -29,6 +29,11 @@ impl ClusterSize {
     /// rate of messages does not grow with the cluster.
     pub fn pause(&self) -> Duration {
         ClusterSize::pause_for(self.0.load(Relaxed))
+    }
+
+    /// A connection that carries the feed of a busy cluster is never silent for this long.
+    pub(crate) fn silence(&self) -> Duration {
+        self.pause() * 5 / 4
     }
 
     pub fn pause_for(nodes: usize) -> Duration {

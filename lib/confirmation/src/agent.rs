@@ -22,7 +22,7 @@ use kontiki_feed::EndpointSlice;
 use parking_lot::Mutex;
 use tokio::{
     sync::mpsc,
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
@@ -49,7 +49,8 @@ pub struct Agent {
     slices: Store<EndpointSlice>,
     size: ClusterSize,
     is_free: Box<IsFree>,
-    links: Mutex<Vec<Link>>,
+    /// With their servers, the oldest first.
+    links: Mutex<Vec<(String, Link)>>,
     next_id: AtomicU64,
 }
 
@@ -112,8 +113,10 @@ impl Agent {
         let mut asked: Vec<Link> = Vec::new();
         loop {
             let mut links = self.links.lock().clone();
-            links.retain(|link| !asked.iter().any(|known| known.same_channel(link)));
-            let mut latest_first = links.into_iter().rev();
+            // All nodes begin with the same server, so that their questions share its messages.
+            links.sort_by(|a, b| a.0.cmp(&b.0));
+            links.retain(|(_, link)| !asked.iter().any(|known| known.same_channel(link)));
+            let mut latest_first = links.into_iter().rev().map(|(_, link)| link);
             let taken =
                 latest_first.find(|link| link.try_send((ask.clone(), reply.clone())).is_ok());
             asked.extend(taken);
@@ -132,12 +135,11 @@ impl Agent {
 
     async fn exchange(&self, channel: &mut Channel) -> Result<(), ChannelError> {
         let (link, mut questions) = mpsc::channel(PER_NODE_MAX);
-        self.links.lock().retain(|link| !link.is_closed());
-        self.links.lock().push(link);
+        self.links.lock().retain(|(_, link)| !link.is_closed());
+        self.links.lock().push((channel.peer.clone(), link));
         let mut waiting: HashMap<u64, mpsc::Sender<()>> = HashMap::new();
         let mut checks: Vec<OpenCheck> = Vec::new();
-        let mut polls = interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut earliest, mut next_look) = (Instant::now(), Instant::now());
         loop {
             tokio::select! { biased;
                 Some((ask, reply)) = questions.recv() => {
@@ -150,6 +152,7 @@ impl Agent {
                         let expires = Instant::now() + lifetime(self.size.pause());
                         let new = new.into_iter().take(QUESTIONS_MAX - checks.len());
                         checks.extend(new.map(|(id, removal)| OpenCheck { id, removal, expires }));
+                        next_look = earliest;
                     }
                     ToAgent::Confirmed(id) => {
                         if let Some(reply) = waiting.remove(&id) {
@@ -157,8 +160,11 @@ impl Agent {
                         }
                     }
                 },
-                _ = polls.tick(), if !checks.is_empty() => {
-                    polls.reset_after(POLL_INTERVAL.max(self.size.pause() / 2));
+                () = sleep_until(next_look), if !checks.is_empty() => {
+                    let (now, pause) = (Instant::now(), self.size.pause());
+                    earliest = now + POLL_INTERVAL.max(pause / 2);
+                    // Checks that stay open share the answer to the next batch, if one comes.
+                    next_look = now + POLL_INTERVAL.max(pause * 9 / 8);
                     for ids in self.take_free(&mut checks).chunks(IDS_MAX) {
                         channel.sender.send(&ToServer::Free(ids.to_vec())).await?;
                     }

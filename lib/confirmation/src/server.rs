@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use self::questions::Questions;
+use self::questions::{Place, Questions};
 use crate::wire::{
     Ask, ENDPOINTS_MAX, Encoded, PER_NODE_MAX, TO_SERVER_BYTES_MAX, ToAgent, ToServer,
 };
@@ -61,10 +61,11 @@ impl Server {
         let (outbox, mut outgoing) = mpsc::channel::<ToAgent<Encoded>>(1);
         let (reply, mut confirmed) = mpsc::channel::<u64>(PER_NODE_MAX);
         let read = async {
+            let mut place = Place::new(&node);
             loop {
                 for _ in 0..BURST {
                     match receiver.receive::<ToServer>().await {
-                        Ok(message) => self.handle(&node, message, &reply),
+                        Ok(message) => self.handle(&mut place, message, &reply),
                         Err(error) => return error,
                     }
                 }
@@ -94,13 +95,13 @@ impl Server {
     async fn pass_on(&self, node: &str, outbox: &mpsc::Sender<ToAgent<Encoded>>) {
         let (mut added, mut next_id) = (self.added.subscribe(), 0);
         added.mark_changed();
-        let mut pacer = Pacer::default();
+        let (mut pacer, mut place) = (Pacer::default(), Place::new(node));
         while added.changed().await.is_ok() {
             pacer.wait(ClusterSize::pause_for(self.added.receiver_count())).await;
             added.mark_unchanged();
             let end = self.questions.lock().next_id();
             while next_id < end {
-                let checks = self.questions.lock().checks(node, &mut next_id, Instant::now());
+                let checks = self.questions.lock().checks(&mut place, &mut next_id, Instant::now());
                 if !checks.is_empty() && outbox.send(ToAgent::Check(checks)).await.is_err() {
                     return;
                 }
@@ -108,9 +109,10 @@ impl Server {
         }
     }
 
-    fn handle(&self, node: &str, message: ToServer, reply: &mpsc::Sender<u64>) {
+    fn handle(&self, place: &mut Place<'_>, message: ToServer, reply: &mpsc::Sender<u64>) {
+        let node = place.node;
         match message {
-            ToServer::Free(ids) => self.questions.lock().confirm(node, &ids),
+            ToServer::Free(ids) => self.questions.lock().confirm(place, &ids),
             ToServer::Ask(ask) => match self.admit(node, &ask) {
                 Ok(()) => {
                     let nodes = self.cluster.live_nodes();

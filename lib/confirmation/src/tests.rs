@@ -12,7 +12,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tunnel::Channel,
 };
-use kontiki_client::Store;
+use kontiki_client::{ClusterSize, Store};
 use kontiki_feed::EndpointSlice;
 use kontiki_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -189,4 +189,26 @@ async fn a_node_asks_only_about_its_own_pods_and_within_limits() {
         sleep(LIFETIME).await;
         assert_eq!(checks(&mut connect(&server, "b", &tasks)).await, 0, "questions expire");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_of_a_large_cluster_answers_once_for_each_batch() {
+    let (size, started, tasks) = (ClusterSize::default(), Instant::now(), Tasks::new());
+    size.set(5_000);
+    // Its rules reach one revision a second.
+    let agent = Agent::new(Store::new(), Store::new(), size.clone(), move |revision, _| {
+        started.elapsed().as_secs() >= revision
+    });
+    let (mut near, far) = Channel::pair("a", "server");
+    tasks.spawn_infallible(TASK, agent.serve(far));
+    for batch in [[0, 1], [4, 5]] {
+        let checks = batch.map(|revision| (revision, Removal { revision, endpoints: Vec::new() }));
+        near.sender.send(&ToAgent::Check(checks.into())).await.unwrap();
+        sleep(size.pause()).await;
+    }
+    let mut answers = Vec::new();
+    while let Ok(Ok(ToServer::Free(ids))) = timeout(LIFETIME, near.receiver.receive()).await {
+        answers.push(ids);
+    }
+    assert_eq!(answers, [vec![0], vec![1, 4], vec![5]]);
 }

@@ -28,11 +28,27 @@ pub fn lifetime(pause: Duration) -> Duration {
 
 /// The endpoints that a pod leaves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Row", into = "Row")]
 pub(crate) struct Removal {
     /// From this revision on, EndpointSlices show it. A node that is behind may lack the endpoints
     /// only because it has not added them yet.
     pub(crate) revision: u64,
     pub(crate) endpoints: Vec<SocketAddr>,
+}
+
+/// A [`Removal`] without the names of its fields, which every node would have to read for every pod.
+type Row = (u64, Vec<SocketAddr>);
+
+impl From<Row> for Removal {
+    fn from((revision, endpoints): Row) -> Removal {
+        Removal { revision, endpoints }
+    }
+}
+
+impl From<Removal> for Row {
+    fn from(removal: Removal) -> Row {
+        (removal.revision, removal.endpoints)
+    }
 }
 
 /// An agent's question about one of its pods.

@@ -17,6 +17,8 @@ use crate::{lines::Lines, log::Log, peers::Peers, reduce::reduce};
 
 /// A frame ends with the revision or the set that brings it to this size.
 const FRAME_BYTES: usize = 32 << 10;
+/// About the size of a change of endpoints.
+const RECORD_BYTES: usize = 128;
 /// Whole sets in a frame. Changes of the hub wait while they are worked out.
 const FRAME_SETS_MAX: usize = 32;
 
@@ -120,6 +122,9 @@ impl Hub {
     }
 
     fn add_changes(&self, node: &mut Subscription, records: &mut Vec<u8>) {
+        records.reserve(
+            self.log.since(node.since).len().saturating_mul(RECORD_BYTES).min(FRAME_BYTES),
+        );
         for entry in self.log.since(node.since) {
             if records.len() >= FRAME_BYTES && entry.revision > node.since {
                 return;

@@ -13,8 +13,15 @@ use bytes::Bytes;
 use kontiki_client::ObjectKey;
 use kontiki_feed::wire::Kind;
 
-/// For each kind.
-const BUCKETS: u64 = 64;
+/// Few for kinds that change rarely: a connection keeps room for as many parts as it ever had to queue.
+fn buckets(kind: Kind) -> u64 {
+    match kind {
+        Kind::EndpointSlice => 32,
+        Kind::Node => 8,
+        Kind::Service => 4,
+        Kind::Namespace | Kind::NetworkPolicy | Kind::RootCa => 1,
+    }
+}
 
 #[derive(Default)]
 struct Bucket {
@@ -31,7 +38,8 @@ pub(crate) struct Lines {
 impl Lines {
     /// Returns whether that is a change.
     pub(crate) fn set(&mut self, kind: Kind, key: ObjectKey, line: Option<&[u8]>) -> bool {
-        let bucket = self.buckets.entry((kind, self.hasher.hash_one(&key) % BUCKETS)).or_default();
+        let bucket =
+            self.buckets.entry((kind, self.hasher.hash_one(&key) % buckets(kind))).or_default();
         let old = match line {
             Some(line) => bucket.lines.insert(key, line.into()),
             None => bucket.lines.remove(&key),

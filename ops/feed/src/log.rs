@@ -49,7 +49,7 @@ impl Log {
         }
     }
 
-    pub(crate) fn since(&self, revision: u64) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn since(&self, revision: u64) -> impl ExactSizeIterator<Item = &Entry> {
         self.entries.range(self.entries.partition_point(|entry| entry.revision <= revision)..)
     }
 

@@ -142,7 +142,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let Connector { timeouts, level, route, .. } = &self.opened_by;
         // Only HTTP/2 has probes.
-        let usual = timeouts.servers.size.pause() * 2;
+        let usual = timeouts.servers.size.silence();
         if route.is_direct() && self.heard.elapsed() >= LEVELS[0].server + usual {
             timeouts.failed(&self.server, *level, Failure::Silent);
         }

@@ -23,7 +23,7 @@ impl ProbeTimer {
         if deadline > self.now() + INTERVAL {
             return deadline;
         }
-        deadline + (self.0.pause() * 2).saturating_sub(INTERVAL)
+        deadline + self.0.silence().saturating_sub(INTERVAL)
     }
 }
 

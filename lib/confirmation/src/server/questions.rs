@@ -30,24 +30,30 @@ struct Question {
     reply: mpsc::Sender<u64>,
     expires: Instant,
     nodes: Arc<[String]>,
+    /// The id of the first question that had these `nodes`.
+    list: u64,
     /// In the order of `nodes`.
     has_answered: Vec<bool>,
     missing: usize,
 }
 
-/// Finds a node in questions. Most have the same list of nodes, which is searched once.
-struct Place<'a> {
-    node: &'a str,
-    found: Option<(Arc<[String]>, Option<usize>)>,
+/// Finds a node in questions. Their list of nodes rarely changes, and is searched only then.
+pub(super) struct Place<'a> {
+    pub(super) node: &'a str,
+    found: Option<(u64, Option<usize>)>,
 }
 
 impl Place<'_> {
+    pub(super) fn new(node: &str) -> Place<'_> {
+        Place { node, found: None }
+    }
+
     /// The place of the node, if its answer is missing.
     fn awaited_by(&mut self, question: &Question) -> Option<usize> {
         let nodes = &question.nodes;
-        self.found.take_if(|(searched, _)| !Arc::ptr_eq(searched, nodes));
+        self.found.take_if(|(searched, _)| *searched != question.list);
         let search =
-            || (nodes.clone(), nodes.binary_search_by(|name| name.as_str().cmp(self.node)).ok());
+            || (question.list, nodes.binary_search_by(|name| name.as_str().cmp(self.node)).ok());
         self.found.get_or_insert_with(search).1.filter(|place| !question.has_answered[*place])
     }
 }
@@ -76,7 +82,10 @@ impl Questions {
         let (has_answered, missing) = (vec![false; nodes.len()], nodes.len());
         let encoded = serde_json::value::to_raw_value(&ask.removal).expect("it is JSON").into();
         let expires = now + lifetime(ClusterSize::pause_for(nodes.len()));
-        let question = Question { ask, encoded, reply, expires, nodes, has_answered, missing };
+        let same = self.open.values().next_back().filter(|last| Arc::ptr_eq(&last.nodes, &nodes));
+        let list = same.map_or(self.next_id, |last| last.list);
+        let question =
+            Question { ask, encoded, reply, expires, nodes, list, has_answered, missing };
         self.open.insert(self.next_id, question);
         self.next_id += 1;
     }
@@ -88,14 +97,14 @@ impl Questions {
     /// One message of checks for a node. It begins at the id `from`, which is moved past it.
     pub(super) fn checks(
         &mut self,
-        node: &str,
+        node: &mut Place<'_>,
         from: &mut u64,
         now: Instant,
     ) -> Vec<(u64, Encoded)> {
         self.expire(now);
         let (mut checks, mut weight) = (Vec::new(), 0);
         let first = std::mem::replace(from, self.next_id);
-        let mut node = Place { node, found: None };
+
         for (id, question) in self.open.range(first..) {
             if weight >= MESSAGE_WEIGHT {
                 *from = *id;
@@ -110,8 +119,7 @@ impl Questions {
     }
 
     /// Records the answers of a node.
-    pub(super) fn confirm(&mut self, node: &str, ids: &[u64]) {
-        let mut node = Place { node, found: None };
+    pub(super) fn confirm(&mut self, node: &mut Place<'_>, ids: &[u64]) {
         for id in ids {
             let Some(question) = self.open.get_mut(id) else { continue };
             let Some(place) = node.awaited_by(question) else { continue };
