@@ -2,6 +2,7 @@
 
 mod changes;
 mod figures;
+mod lone_change;
 mod restart;
 mod workload;
 
@@ -141,6 +142,7 @@ async fn measure(cluster: &Cluster, args: &ClusterArgs) -> Result<Report> {
     }
     changes.report(&writes, &mut report).await;
     figures.report(writes.len(), &mut report).await?;
+    report.add("feed_for_lone_change", lone_change::bytes(&client, args.nodes).await?, "bytes");
     report.add_count("nodes_marked", *marked.lock());
 
     let started = Instant::now();

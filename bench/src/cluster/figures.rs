@@ -13,6 +13,8 @@ use crate::{
     report::Report,
 };
 
+pub(super) const FEED_BYTES: &str = "kubeproxy_feed_received_bytes_total";
+
 /// Processes that are reported together.
 struct Group {
     name: String,
@@ -119,11 +121,7 @@ impl<'a> Figures<'a> {
         let all = writes("le=\"+Inf\"");
         report.add("all_writes", all, "");
         report.add("all_writes_over_100ms", 100.0 * (1.0 - writes("le=\"0.1\"") / all), "%");
-        report.add(
-            "feed_per_change",
-            growth("kubeproxy_feed_received_bytes_total", &[]) / changes as f64,
-            "bytes",
-        );
+        report.add("feed_per_change", growth(FEED_BYTES, &[]) / changes as f64, "bytes");
         report.add("feed_snapshots", growth("kontiki_feed_snapshots_total", &[]), "");
         // New pods have ConfigMaps listed, and a new leader lists namespaces and volumes.
         let watched = [
@@ -144,7 +142,7 @@ impl<'a> Figures<'a> {
 }
 
 /// The sum of a metric's series whose labels contain all of some texts.
-fn sum(metrics: &str, name: &str, texts: &[&str]) -> f64 {
+pub(super) fn sum(metrics: &str, name: &str, texts: &[&str]) -> f64 {
     let series = metrics.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
     let chosen = series.filter(|(labels, _)| texts.iter().all(|text| labels.contains(text)));
     chosen.filter_map(|(_, value)| value.parse::<f64>().ok()).sum()
