@@ -137,6 +137,9 @@ impl<'a> Figures<'a> {
             growth("apiserver_request_total", &["\"LIST\"", &format!("resource=\"{resource}\"")])
         });
         report.add("lists_of_watched_kinds", lists.iter().sum(), "");
+        for (resource, count) in watched.into_iter().zip(lists).filter(|(_, count)| *count > 0.0) {
+            report.add(&format!("lists_of_{resource}"), count, "");
+        }
         Ok(())
     }
 }

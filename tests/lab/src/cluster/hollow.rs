@@ -9,6 +9,8 @@ const BASE_ADDRESS: &str = "10.100.0.0";
 const RANGE: &str = "10.100.0.0/16";
 /// Each has up to eight open files, of a usual limit of 20,000.
 const PER_PROCESS_MAX: usize = 2_000;
+/// Each has one thread. On busy cores a single one gets too small a share next to the threads of servers.
+const PROCESSES_MIN: usize = 3;
 /// In memory, so that their files do not compete with the servers' for the disk.
 const DATA_DIR: &str = "/var/lib/kontiki/hollow";
 
@@ -25,6 +27,7 @@ impl Cluster {
         host.run(&["sh", "-c", "echo 0 0 >/proc/sys/net/ipv4/ping_group_range"])?;
         host.run(&["mount", "--mkdir", "-t", "tmpfs", "tmpfs", DATA_DIR])?;
         let join = self.join_flags(worker, &self.create_token(worker)?)?;
+        let each = count.div_ceil(PROCESSES_MIN).clamp(1, PER_PROCESS_MAX);
         let start = |before: usize| {
             let mut command = self.command();
             command
@@ -40,9 +43,9 @@ impl Cluster {
                 .args(&join);
             command
                 .arg(format!("--first={}", before + 1))
-                .arg(format!("--count={}", PER_PROCESS_MAX.min(count - before)));
+                .arg(format!("--count={}", each.min(count - before)));
             host.spawn("hollow", &mut command)
         };
-        (0..count).step_by(PER_PROCESS_MAX).map(start).collect()
+        (0..count).step_by(each).map(start).collect()
     }
 }
