@@ -33,6 +33,10 @@ const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a packet's acknowledgement, as a multiple of what the connection took to open.
 const ROUND_TRIPS: u32 = 4;
 
+/// Longer than a quiet node goes without a request. The pool forgets a connection after this time even if
+/// watches keep it open, and the next request opens another one.
+const UNUSED_MAX: Duration = Duration::from_mins(6);
+
 /// Open connections, one to each server that was used.
 pub(super) type Pool = legacy::Client<Connector, Full<Bytes>>;
 
@@ -47,6 +51,7 @@ pub(super) fn pool(
         .http2_only(route.is_direct())
         .timer(ProbeTimer(timeouts.servers.size.clone()))
         .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(UNUSED_MAX)
         .http2_keep_alive_interval(probes::INTERVAL)
         .http2_keep_alive_timeout(LEVELS[level].server)
         .http2_keep_alive_while_idle(true)
