@@ -27,11 +27,17 @@ const UNAUTHORIZED: &str = "unauthorized";
 struct Cluster {
     authority: Authority,
     tasks: Tasks,
+    /// Connections that its servers have accepted.
+    connections: watch::Sender<usize>,
 }
 
 impl Cluster {
     fn new() -> Cluster {
-        Cluster { authority: Authority::generate("cluster").unwrap(), tasks: Tasks::new() }
+        Cluster {
+            authority: Authority::generate("cluster").unwrap(),
+            tasks: Tasks::new(),
+            connections: watch::Sender::new(0),
+        }
     }
 
     fn roots(&self) -> Roots {
@@ -54,12 +60,14 @@ impl Cluster {
         let address = listener.local_addr().unwrap();
         let power = self.tasks.shutdown().child_token();
         let (off, tasks) = (power.clone(), self.tasks.clone());
+        let connections = self.connections.clone();
         self.tasks.spawn_infallible(TaskKind::logged("test server"), async move {
             loop {
                 let accepted = tokio::select! { biased;
                     () = off.cancelled() => return,
                     accepted = listener.accept() => accepted,
                 };
+                connections.send_modify(|count| *count += 1);
                 let (acceptor, off, stream) = (acceptor.clone(), off.clone(), accepted.unwrap().0);
                 tasks.spawn_infallible(TaskKind::logged("test connection"), async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
@@ -242,4 +250,18 @@ async fn server_of_another_cluster_is_rejected() {
     assert!(text.contains("certificate") || text.contains("UnknownIssuer"), "{text}");
     assert!(!error.outcome_unknown());
     theirs.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn rare_requests_of_a_node_share_one_connection() {
+    let cluster = Cluster::new();
+    let (server, _power) = cluster.server("only").await;
+    let client = cluster.client(&[server]);
+    client.get::<ConfigMap>("a", "x").await.unwrap();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_mins(5)).await;
+    tokio::time::resume();
+    client.get::<ConfigMap>("a", "x").await.unwrap();
+    assert_eq!(*cluster.connections.borrow(), 1);
+    cluster.tasks.stop().await;
 }
