@@ -14,6 +14,7 @@ mod custom_kinds;
 mod delta;
 mod failed_pods;
 mod fencing;
+pub(crate) mod fencing_marks;
 mod graph;
 mod health;
 mod kept;

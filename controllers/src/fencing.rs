@@ -14,10 +14,10 @@ use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, fencing::has_guard};
 use kontiki_heartbeat::fencing::Finding;
 
-pub(crate) use self::marks::{has_released, is_marked};
+pub(crate) use self::marks::has_released;
 use crate::{
     action::{Action, Concurrency, Context, Count, EventNote, Plan, Target},
-    cluster_cache::{CachedPod, Change, ClusterCache, Key},
+    cluster_cache::{CachedPod, Change, ClusterCache, Key, fencing_marks::is_marked},
     controller::{Controller, Keys},
     pods,
 };

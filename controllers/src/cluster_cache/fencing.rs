@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use kontiki_api::fencing::is_armed;
 use kontiki_heartbeat::fencing::Findings;
 
-use super::{CachedPod, Key};
+use super::{CachedPod, Key, fencing_marks::is_marked};
 
 #[derive(Default)]
 pub struct Fencing {
@@ -37,7 +37,7 @@ impl Fencing {
     }
 
     pub(super) fn observe_node(&mut self, name: &str, node: Option<&Node>) {
-        if node.is_some_and(crate::fencing::is_marked) {
+        if node.is_some_and(is_marked) {
             self.marked.insert(name.to_owned());
         } else {
             self.marked.remove(name);

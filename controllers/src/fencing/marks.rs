@@ -5,14 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kontiki_api::{Object, fencing::TAINT};
 
-use crate::cluster_cache::{CachedPod, Key};
-
-/// The annotation with the claims of these pods, as `NAMESPACE/NAME` with commas between.
-const CLAIMS: &str = "kontiki.dev/fenced-claims";
-
-pub(crate) fn is_marked(node: &Node) -> bool {
-    is_tainted(node) || claims(node).next().is_some()
-}
+use crate::cluster_cache::{
+    CachedPod, Key,
+    fencing_marks::{CLAIMS, claims, is_tainted},
+};
 
 /// Whether the node's guard has cut it off from a claim's volume. The annotation alone does not
 /// count, because a node can write its own.
@@ -49,14 +45,4 @@ pub(super) fn unmarked(node: &Node) -> Node {
         annotations.remove(CLAIMS);
     }
     node
-}
-
-fn is_tainted(node: &Node) -> bool {
-    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
-    taints.into_iter().flatten().any(|taint| taint.key == TAINT)
-}
-
-fn claims(node: &Node) -> impl Iterator<Item = &str> {
-    let listed = node.metadata.annotations.as_ref().and_then(|all| all.get(CLAIMS));
-    listed.into_iter().flat_map(|listed| listed.split(','))
 }
