@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::fencing::TAINT;
 
-/// The annotation with the claims of these pods, as `NAMESPACE/NAME` with commas between.
+/// The annotation with the claims of the fenced pods, as `NAMESPACE/NAME` with commas between.
 pub(crate) const CLAIMS: &str = "kontiki.dev/fenced-claims";
 
 pub(crate) fn is_marked(node: &Node) -> bool {

@@ -30,6 +30,7 @@ pub struct Condition {
     rest: Arc<PodCondition>,
 }
 
+/// The target lacks `last_transition_time`; `PodCondition::from` gives the whole condition.
 impl Deref for Condition {
     type Target = PodCondition;
 

@@ -63,14 +63,14 @@ pub(super) fn eviction(
     });
     let latest = ages.min();
     let wait = |rate: f64| {
-        Duration::try_from_secs_f64(1.0 / rate)
-            .ok()?
-            .checked_sub(latest?)
-            .filter(|rest| !rest.is_zero())
+        // The interval of a tiny rate would not fit into a duration.
+        let interval = Duration::from_secs_f64((1.0 / rate).min(u32::MAX.into()));
+        interval.checked_sub(latest?).filter(|rest| !rest.is_zero())
     };
+    let fastest = options.node_eviction_rate.max(options.secondary_node_eviction_rate);
     if cache.nodes.len() > COUNTED_NODES_MAX
-        && let Some(least) =
-            wait(options.node_eviction_rate.max(options.secondary_node_eviction_rate))
+        && fastest > 0.0
+        && let Some(least) = wait(fastest)
     {
         return Eviction::In(least);
     }
@@ -106,6 +106,20 @@ impl Zone {
 mod tests {
     use super::*;
     use crate::testing;
+
+    #[test]
+    fn a_tiny_rate_still_limits_evictions() {
+        let cache =
+            testing::cache("node n1\nnode n2 taints=node.kubernetes.io/unreachable:NoExecute@4");
+        let (options, node) = (
+            Options { node_eviction_rate: 1e-30, ..Options::default() },
+            cache.nodes.get(&Key::new("", "n1")).unwrap(),
+        );
+        let found = eviction(&options, &cache, node, testing::context().instant, |node| {
+            node.name() == "n1"
+        });
+        assert!(matches!(found, Eviction::In(_)), "{found:?}");
+    }
 
     #[test]
     fn a_large_zone_keeps_both_rates() {

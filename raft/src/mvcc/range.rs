@@ -1,7 +1,8 @@
 //! Reads keys as they are, or as they were at a revision.
 //!
 //! Current keys are scanned into the reply. Past ones are scanned together with the current ones,
-//! see [`merge`]: of each key, the newest version that is old enough is used.
+//! see [`merge`]: of each key, the newest version that is old enough is used. Recent revisions
+//! are read by [`rewind`] instead.
 
 use std::{io, ops::ControlFlow};
 
