@@ -178,7 +178,10 @@ async fn large_responses_are_compressed_with_gzip() {
     let list: Value = serde_json::from_str(&out).unwrap();
     assert_eq!(names(&list), ["c0", "c1", "c2", "c3", "c4", "c5"]);
     let (_, _, coding, plain) = raw(&admin, CONFIG_MAPS, &[]).await;
-    assert_eq!((coding.as_str(), plain.len()), ("", out.len()));
+    assert_eq!(coding, "");
+    // The server's own writes may change the version of the list.
+    assert_eq!(serde_json::from_slice::<Value>(&plain).unwrap()["items"], list["items"]);
+
     let (_, _, coding, _) = raw(&admin, &format!("{CONFIG_MAPS}/c1"), &gzip).await;
     assert_eq!(coding, "");
     let table = [gzip[0], ("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
