@@ -92,7 +92,9 @@ impl Changes {
                 .then(|| running.swap_remove(rand::random_range(0..running.len())))?
         };
         self.pods.lock().ending.insert(key.clone(), due);
-        if self.client.delete::<Pod>(&key, &DeleteOptions::default()).await.is_err() {
+        if let Err(error) = self.client.delete::<Pod>(&key, &DeleteOptions::default()).await {
+            tracing::warn!("a deletion has failed after {:.1?}: {error}", due.elapsed());
+
             self.pods.lock().ending.remove(&key);
             return None;
         }
@@ -124,6 +126,7 @@ pub(super) async fn kill(cluster: &Cluster, leader: &str) -> Result<Duration> {
     let others = cluster.servers().iter().map(String::as_str).filter(|name| *name != leader);
     let client = cluster.client(&Vec::from_iter(others))?;
     client.read_index().await?;
+    tracing::warn!("cutting off the leader {leader}");
     let started = Instant::now();
     cluster.lab().set_link(leader, false)?;
     client.create(&ConfigMap::read(&objects::config_map("default", "after-kill", 1))?).await?;
