@@ -85,6 +85,11 @@ fn with_status() -> Vec<(&'static str, Value)> {
 async fn written_with_status(admin: &Caller, collection: &str, spec: &Value) -> String {
     let object = json!({"metadata": {"name": "x", "labels": {"l": "1"}}, "spec": spec});
     let created = admin.create(collection, &object).await.ok();
+    if collection.ends_with("/resourcequotas") {
+        // The server writes the status of a new quota once.
+        let is_counted = |_, quota: &Value| quota["status"]["used"].is_object();
+        crate::custom_resources::until(admin, &format!("{collection}/x"), is_counted).await;
+    }
     let status = format!("{collection}/x/status");
     let patch = json!({
         "metadata": {"annotations": {"patchedstatus": "true"}, "labels": {"l": "2"}},

@@ -259,11 +259,8 @@ fn without_a_feed_all_pods_are_watched_only_while_there_are_policies() {
         });
         node::put(&api, "networkpolicies", &policy);
         node::until("the first policy applies", || !asks("pod1"));
-        assert!(
-            asks("node")
-                && others.is_watched("pods")
-                && world.ask("node", "10.42.0.2:8080").is_ok()
-        );
+        node::until("all pods are watched", || others.is_watched("pods"));
+        assert!(asks("node") && world.ask("node", "10.42.0.2:8080").is_ok());
         let mut changed = policy.clone();
         changed["spec"]["ingress"] = json!([{"from": [{"podSelector": {}}]}]);
         node::put(&api, "networkpolicies", &changed);

@@ -119,9 +119,13 @@ async fn drain_respects_disruption_budgets() -> Result<()> {
         .until("one disruption", &budget, |found| found["status"]["disruptionsAllowed"] == 1)
         .await?;
     let drain = ["drain", "n1", "--force", "--timeout=1s"];
-    let (success, text) = fixture.kubectl(&drain)?;
-    ensure!(!success, "{text}");
-    ensure!(text.contains("would violate the pod's disruption budget"), "{text}");
+    eventually("the refusal", || async {
+        let (success, text) = fixture.kubectl(&drain)?;
+        assert!(!success, "{text}");
+        ensure!(text.contains("would violate the pod's disruption budget"), "{text}");
+        Ok(())
+    })
+    .await?;
     // One of them is evicted, and the other's eviction is refused.
     let status = fixture
         .until("no disruption left", &budget, |found| found["status"]["disruptionsAllowed"] == 0)

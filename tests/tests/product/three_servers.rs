@@ -26,20 +26,19 @@ async fn create(cluster: &Cluster, through: &Server, name: &str) -> Result<()> {
 async fn leader_shows_what_its_controllers_did() -> Result<()> {
     const PATH: &str = "/debug/controllers?controller=serviceaccount&key=default";
     let cluster = Cluster::start().await?;
-    let leader = cluster.leader(0).await?;
     eventually("the last attempt at the namespace", || async {
+        let leader = cluster.leader(0).await?;
         let reply = cluster.servers[leader].get(PATH).await?;
         let attempt = &reply["attempts"][0];
         ensure!(attempt["controller"] == "serviceaccount-controller", "{reply}");
         ensure!(attempt["outcome"] == "done", "{reply}");
         ensure!(attempt["reasons"][0] == "it exists", "{reply}");
+        let other = cluster.servers[(leader + 1) % 3].get(PATH).await?;
+        ensure!(other["attempts"] == kontiki_json::json!([]), "{other}");
+        ensure!(other["leader"] == cluster.servers[leader].address(), "{other}");
         Ok(())
     })
-    .await?;
-    let other = cluster.servers[(leader + 1) % 3].get(PATH).await?;
-    assert_eq!(other["attempts"], kontiki_json::json!([]));
-    assert_eq!(other["leader"], cluster.servers[leader].address());
-    Ok(())
+    .await
 }
 
 /// Waits until all members hold the same at one revision.

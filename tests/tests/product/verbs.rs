@@ -53,7 +53,9 @@ async fn flow(
         "{unknown}"
     );
 
-    let deleted = command(&["delete", "-f", "-"], Some(SHOP))?.success()?;
+    // The namespace goes last, or its controller may delete the other objects first.
+    let reversed = Vec::from_iter(SHOP.rsplit("---\n")).join("---\n");
+    let deleted = command(&["delete", "-f", "-"], Some(&reversed))?.success()?;
     ensure!(deleted.contains("namespace \"shop\" deleted"), "{deleted}");
     let gone = server.client()?.call(http::Method::GET, "/api/v1/namespaces/shop", None).await;
     ensure!(gone.as_ref().is_err_and(kontiki_client::Error::is_not_found), "{gone:?}");
