@@ -24,7 +24,10 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use kontiki_json::json;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 
 use crate::{Client, ObjectKey, Patch};
 
@@ -39,6 +42,8 @@ const KNOWN_MAX: usize = 128;
 const BURST: f64 = 25.0;
 /// The limit of an object is raised by one Event in this time.
 const REFILL: Duration = Duration::from_secs(300);
+/// Events that wait longer for an overloaded server are dropped, in favour of other requests.
+const WRITE_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are Kubernetes'")]
@@ -157,7 +162,9 @@ impl Writer {
             if !self.limits.allow(&occurrence.regarding, Instant::now()) {
                 continue;
             }
-            Box::pin(self.write(*occurrence, now)).await;
+            if timeout(WRITE_MAX, Box::pin(self.write(*occurrence, now))).await.is_err() {
+                tracing::debug!("Event not written within {WRITE_MAX:?}");
+            }
         }
     }
 

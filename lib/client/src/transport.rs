@@ -8,6 +8,7 @@
 //! for expired ones.
 
 mod connector;
+mod overload;
 mod probes;
 mod route;
 mod timeouts;
@@ -145,7 +146,7 @@ impl tower::Service<Request<Body>> for FailOver {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
-            this.send(parts, body).await
+            overload::retry(|| this.send(&parts, &body)).await
         })
     }
 }
@@ -153,8 +154,8 @@ impl tower::Service<Request<Body>> for FailOver {
 impl FailOver {
     async fn send(
         &self,
-        parts: http::request::Parts,
-        body: Bytes,
+        parts: &http::request::Parts,
+        body: &Bytes,
     ) -> Result<Response<Incoming>, BoxError> {
         let repeatable = matches!(parts.method, Method::GET | Method::HEAD);
         let (mut failures, mut unauthorized) = (Failures::default(), None);
@@ -162,7 +163,7 @@ impl FailOver {
         let last = servers.len().saturating_sub(1);
         let pool = &self.pools[self.timeouts.level()];
         for (attempt, (index, server)) in servers.into_iter().enumerate() {
-            let request = addressed(&parts, &server, &self.route, body.clone())?;
+            let request = addressed(parts, &server, &self.route, body.clone())?;
             match counted(&server, parts.method.clone(), pool.request(request)).await {
                 Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
                     failures.add(&server, "unauthorized");

@@ -2,7 +2,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may stop if its set-up fails")]
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use http_body_util::Full;
 use hyper::{Request, Response, StatusCode, body::Incoming, service::service_fn};
@@ -23,6 +30,9 @@ use tokio::{
 
 /// The name of a server that answers 401.
 const UNAUTHORIZED: &str = "unauthorized";
+/// The name of a server that refuses its first request as priority and fairness does.
+const OVERLOADED: &str = "overloaded";
+static HAS_REFUSED: AtomicBool = AtomicBool::new(false);
 
 struct Cluster {
     authority: Authority,
@@ -135,7 +145,21 @@ async fn respond(
     if name == UNAUTHORIZED {
         *response.status_mut() = StatusCode::UNAUTHORIZED;
     }
+    if name == OVERLOADED && !HAS_REFUSED.swap(true, Ordering::Relaxed) {
+        let refusal = Response::builder().status(429).header("content-type", "text/plain");
+        response = refusal.header("retry-after", 1).body(Full::default()).unwrap();
+    }
     Ok(response)
+}
+
+#[tokio::test]
+async fn a_write_waits_for_an_overloaded_server() {
+    let cluster = Cluster::new();
+    let client = cluster.client(&[cluster.server(OVERLOADED).await.0]);
+    let started = std::time::Instant::now();
+    client.create(&ConfigMap::default()).await.unwrap();
+    assert!(started.elapsed() >= Duration::from_secs(1));
+    cluster.tasks.stop().await;
 }
 
 #[tokio::test]

@@ -1,0 +1,82 @@
+//! Repeats requests that an overloaded server has refused, after the time that it names.
+//!
+//! Callers retry within fractions of a second, to get over a lost server. If thousands of nodes did that
+//! under overload, the server would spend its time on refusals.
+
+use std::time::Duration;
+
+use http::{Response, StatusCode, header};
+use tokio::time::sleep;
+
+/// As in client-go.
+const RETRIES_MAX: usize = 10;
+/// The most that priority and fairness asks for. The caller hears of a longer time at once.
+const WAIT_MAX: Duration = Duration::from_secs(32);
+
+pub(super) async fn retry<B, E, F>(mut send: impl FnMut() -> F) -> Result<Response<B>, E>
+where
+    F: Future<Output = Result<Response<B>, E>>,
+{
+    for _ in 0..RETRIES_MAX {
+        let response = send().await?;
+        let Some(wait) = retry_after(&response) else { return Ok(response) };
+        drop(response);
+        sleep(wait).await;
+    }
+    send().await
+}
+
+/// A 429 with a Status has a reason that the caller decides by, such as a disruption budget.
+fn retry_after<B>(response: &Response<B>) -> Option<Duration> {
+    let text = |name| response.headers().get(name)?.to_str().ok();
+    if response.status() != StatusCode::TOO_MANY_REQUESTS
+        || !text(header::CONTENT_TYPE)?.starts_with("text/plain")
+    {
+        return None;
+    }
+    let wait = Duration::from_secs(text(header::RETRY_AFTER)?.parse().ok()?);
+    (wait <= WAIT_MAX).then_some(wait)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const TEXT: &str = "text/plain; charset=utf-8";
+
+    #[tokio::test(start_paused = true)]
+    async fn only_refusals_for_overload_are_repeated() {
+        // A response and how often it is given; then the final code and the seconds until it.
+        for (code, media_type, seconds, times, expected) in [
+            (429, TEXT, "4", 2, (200, 8)),
+            (429, TEXT, "32", 10, (200, 320)),
+            (429, TEXT, "1", 11, (429, 10)),
+            (429, TEXT, "33", 1, (429, 0)),
+            (429, TEXT, "soon", 1, (429, 0)),
+            (429, "application/json", "10", 1, (429, 0)),
+            (503, TEXT, "1", 1, (503, 0)),
+        ] {
+            let (started, mut sent) = (Instant::now(), 0);
+            let send = || {
+                sent += 1;
+                let response = Response::builder().status(if sent <= times { code } else { 200 });
+                ready(
+                    response
+                        .header("content-type", media_type)
+                        .header("retry-after", seconds)
+                        .body(()),
+                )
+            };
+            let last = retry(send).await.unwrap().status().as_u16();
+            assert_eq!(
+                (last, started.elapsed().as_secs()),
+                expected,
+                "{code} {media_type} {seconds}"
+            );
+        }
+    }
+}
