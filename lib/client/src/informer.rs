@@ -30,8 +30,9 @@ use crate::{
 /// Maximum length of a line of a watch: the largest object with its frame.
 const WATCH_LINE_MAX: usize = 8 << 20;
 
-/// The server ends a watch after this time, so that watches are rebalanced between servers.
-const WATCH_SECONDS: u32 = 1800;
+/// The server ends a watch after this time, so that watches are rebalanced between servers. It is random,
+/// or nodes that have connected together would renew all their watches together.
+const WATCH_SECONDS: std::ops::Range<u32> = 1800..3600;
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -160,8 +161,9 @@ async fn connect(
     bookmarks: PromptBookmarks,
 ) -> Result<Body, Error> {
     let uri = format!(
-        "{}?watch=true&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={}&{}",
+        "{}?watch=true&allowWatchBookmarks=true&timeoutSeconds={}&resourceVersion={}&{}",
         source.path,
+        rand::random_range(WATCH_SECONDS),
         revision,
         ListOptions { limit: None, ..source.options.clone() }.query(),
     );
