@@ -15,6 +15,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_PER_NODE: Duration = Duration::from_micros(800);
 /// The largest cluster that Kubernetes supports.
 const NODES_MAX: u32 = 5_000;
+/// A timer that is later than this shows that the process is short of CPU.
+const LAG: Duration = Duration::from_millis(20);
+const SKIPPED_TURNS_MAX: u32 = 7;
 
 /// The number of nodes as far as it is known. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -59,5 +62,35 @@ impl Pacer {
         let due = next.unwrap_or_else(|| now + pause.mul_f64(rand::random()));
         sleep_until(due).await;
         self.last = Some(due);
+    }
+
+    /// For messages that are dispensable: the later this turn comes, the more of the next are left out.
+    pub async fn wait_longer_under_load(&mut self, pause: Duration) {
+        self.wait(pause).await;
+        if let Some(due) = self.last.as_mut().filter(|_| pause >= PAUSE_MIN) {
+            let lags =
+                u32::try_from(due.elapsed().as_millis() / LAG.as_millis()).unwrap_or(u32::MAX);
+            *due += pause * lags.min(SKIPPED_TURNS_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_turn_postpones_only_the_next_one() {
+        let pause = Duration::from_secs(1);
+        for (lag, next) in [(0, 2), (19, 2), (20, 3), (70, 5), (900, 9)] {
+            let started = Instant::now();
+            let mut pacer = Pacer { last: Some(started) };
+            let stall = tokio::time::advance(pause + Duration::from_millis(lag));
+            tokio::join!(pacer.wait_longer_under_load(pause), stall);
+            for second in [next, next + 1] {
+                pacer.wait_longer_under_load(pause).await;
+                assert_eq!(started.elapsed().as_secs(), second, "{lag} ms");
+            }
+        }
     }
 }

@@ -84,7 +84,7 @@ impl Agent {
     async fn withdraw(self: Arc<Self>, pod: Arc<Pod>) -> Vec<SocketAddr> {
         self.services.synced().await;
         let namespace = pod.namespace();
-        let removal = until(|| {
+        let removal = until(&self.size, || {
             let services = self.services.namespace(namespace);
             endpoints::removal(&pod, &services, &self.slices.namespace(namespace))
         });
@@ -95,7 +95,7 @@ impl Agent {
         if !removal.endpoints.is_empty() {
             // This node first. When all pods of a Service end, they stay in the rules everywhere,
             // and no message is sent about any of them.
-            until(|| self.is_free_of(&removal).then_some(())).await;
+            until(&self.size, || self.is_free_of(&removal).then_some(())).await;
             let (id, namespace) = (self.next_id.fetch_add(1, Relaxed), namespace.to_owned());
             let pod = pod.name().to_owned();
             self.ask(&Ask { id, namespace, pod, removal: removal.clone() }).await;
@@ -187,8 +187,8 @@ struct OpenCheck {
     expires: Instant,
 }
 
-async fn until<T>(look: impl Fn() -> Option<T>) -> T {
-    let mut pauses = Backoff::new(POLL_INTERVAL, POLL_MAX);
+async fn until<T>(size: &ClusterSize, look: impl Fn() -> Option<T>) -> T {
+    let mut pauses = Backoff::new(POLL_INTERVAL, POLL_MAX.max(size.pause() / 8));
     loop {
         if let Some(found) = look() {
             return found;

@@ -97,7 +97,8 @@ impl Server {
         added.mark_changed();
         let (mut pacer, mut place) = (Pacer::default(), Place::new(node));
         while added.changed().await.is_ok() {
-            pacer.wait(ClusterSize::pause_for(self.added.receiver_count())).await;
+            // A pod that gets no confirmation waits for its limit.
+            pacer.wait_longer_under_load(ClusterSize::pause_for(self.added.receiver_count())).await;
             added.mark_unchanged();
             let end = self.questions.lock().next_id();
             while next_id < end {
