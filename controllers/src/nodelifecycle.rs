@@ -36,6 +36,8 @@ use crate::{
     pods,
 };
 
+const LEASE_EXTENSIONS_MAX: u32 = 3;
+
 /// The controller of the status and taints of nodes.
 pub(crate) struct NodeLifecycleController {
     options: Options,
@@ -123,7 +125,13 @@ fn liveness(
         // Its heartbeats have stood in for renewals until the outage. The verdict's own time moves
         // whenever any server stalls.
         Some(_) => (reported.max(cache.outages.latest(name).map(|outage| outage.began)), grace),
-        None => (reported, grace.max(cache.health.lease_duration(name))),
+        // Marking nodes that overloaded servers keep waiting would add to the load. The extension is
+        // bounded, because many kubelets may also hang for one cause.
+        None => {
+            let duration = cache.health.lease_duration(name);
+            let latest = reported.map(|at| at + duration * LEASE_EXTENSIONS_MAX);
+            (reported.max(cache.outages.congested.min(latest)), grace.max(duration))
+        }
     };
     let elapsed = since.map_or(Duration::ZERO, |at| context.instant.saturating_duration_since(at));
     match limit.checked_sub(elapsed) {

@@ -51,6 +51,15 @@ impl NodeHealth {
         self.lease_duration(node) > LEASE_DURATION
     }
 
+    /// Whether such a Lease is about to expire. It is renewed before three quarters of its duration.
+    pub(super) fn is_slow_lease_late(&self, node: &str, now: Instant) -> bool {
+        let Some(LastReport { lease_duration: Some(duration), at, .. }) = self.reports.get(node)
+        else {
+            return false;
+        };
+        *duration > LEASE_DURATION && now - *at > *duration * 4 / 5
+    }
+
     /// When a node that pods are bound to was first found not to exist.
     pub fn missing_since(&self, node: &str) -> Option<Instant> {
         self.missing.get(node).copied()

@@ -21,6 +21,8 @@ const SILENCE_MIN: Duration = Duration::from_secs(3);
 const IN_FLIGHT: Duration = Duration::from_millis(1500);
 /// A longer pause between two observations means that this process was stalled.
 const STALL: Duration = Duration::from_secs(3);
+/// If so many nodes send heartbeats but do not renew their Leases, the servers are the likelier cause.
+const LATE_LEASES_MIN: usize = 10;
 
 #[derive(Default)]
 pub struct Outages {
@@ -33,6 +35,8 @@ pub struct Outages {
     /// The end of the last stall, or of the last loss of all nodes.
     resumed: Option<Instant>,
     is_total: bool,
+    /// When the Leases of many nodes with heartbeats were last found late.
+    pub congested: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +91,7 @@ impl ClusterCache {
         self.outages.observed = Some(now);
         let before = std::mem::replace(&mut self.outages.verdicts, verdicts);
         let (mut changed, mut silent, mut has_healthy) = (Vec::new(), Vec::new(), false);
+        let mut late_leases = 0;
         for node in self.nodes.iter() {
             let (name, verdict) = (node.name(), self.outages.verdict(node.name()));
             if before.get(name).copied() != verdict {
@@ -98,7 +103,16 @@ impl ClusterCache {
             let found = self.silence(node, now);
             has_healthy |= nodes::is_ready(node) && found.as_ref().is_none_or(|s| !s.is_confirmed);
             silent.extend(found);
+            late_leases += usize::from(
+                verdict.is_none()
+                    && self.health.is_slow_lease_late(name, now)
+                    && nodes::is_ready(node),
+            );
         }
+        if late_leases >= LATE_LEASES_MIN {
+            self.outages.congested = Some(now);
+        }
+
         let is_total = !has_healthy && silent.iter().any(|one| one.is_confirmed);
         if std::mem::replace(&mut self.outages.is_total, is_total) && !is_total {
             self.outages.resumed = Some(now);

@@ -40,8 +40,10 @@ pub async fn renew_periodically(context: Arc<Context>, nodes: Store<Node>) {
         }
         // A renewal that fails may still have been written.
         last = None;
-        // A response after the next renewal is due would be useless.
-        let outcome = timeout(interval, renew(&context, &nodes, rate)).await;
+        // A response after the next renewal is due would be useless. A rare one may wait for the 15 s
+        // that a busy server lets it queue.
+        let limit = if rate == Rate::RARE { 2 * interval } else { interval };
+        let outcome = timeout(limit, renew(&context, &nodes, rate)).await;
         match outcome {
             Ok(Ok(())) => {
                 backoff.reset();

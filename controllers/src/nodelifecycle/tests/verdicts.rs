@@ -159,3 +159,28 @@ fn heartbeats_stand_in_for_renewals_of_a_slow_lease() {
     assert_eq!(slow(240).pass(55).stop_agents(&[0]).outcome(), "NoExecute 105, deleted 405");
     assert_eq!(slow(2_000_000_000).pass(1200).outcome(), "NoExecute 1200");
 }
+
+#[test]
+fn slow_leases_are_extended_while_many_are_late() {
+    let late = |count: usize| {
+        let fields = json!({"spec": {"leaseDurationSeconds": 100}});
+        let others =
+            (1..count).map(|number| format!("node m{number} ready\nlease m{number} {fields}"));
+        let mut timeline =
+            Timeline::new(&format!("lease n0 {fields}\n{}", Vec::from_iter(others).join("\n")));
+        // So many unhealthy nodes would also halt evictions.
+        timeline.options.unhealthy_zone_threshold = 1.0;
+        timeline.silent.push(0);
+        timeline
+    };
+    assert_eq!(late(9).outcome(), "NoExecute 100, deleted 400");
+    assert_eq!(late(10).outcome(), "NoExecute 400");
+    // When too few are left, it gets one more duration.
+    let mut timeline = late(10);
+    timeline
+        .pass(200)
+        .verdicts
+        .insert("m1".to_owned(), Verdict::Overdue { since: std::time::Instant::now() });
+    assert_eq!(timeline.outcome(), "NoExecute 300");
+    assert_eq!(late(20).pass(155).stop_agents(&[0]).outcome(), "NoExecute 205");
+}
