@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::workload::SERVED;
 use crate::{latency::Latencies, objects, report::Report};
 
-/// How long the last changes may take.
+/// How long the last changes may take without being reported as unfinished.
 const END_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -106,9 +106,17 @@ impl Changes {
             let pods = self.pods.lock();
             writes.len().saturating_sub(pods.starts.len()) + pods.ending.len()
         };
+        let ended = Instant::now();
         let _ = eventually("all changes are done", END_MAX, async || unfinished() == 0).await;
         report.add_count("changes", writes.len());
         report.add_count("changes_unfinished", unfinished());
+        // An overloaded cluster has to recover by itself.
+        match eventually("all changes are done", super::STEP_MAX, async || unfinished() == 0).await
+        {
+            Ok(()) => report.add("changes_done_after", ended.elapsed().as_secs_f64(), "s"),
+            Err(_) => report.add_count("changes_never_done", unfinished()),
+        }
+
         let pods = self.pods.lock();
         report.add_count("changes_failed", pods.failed);
         for (name, latencies) in
