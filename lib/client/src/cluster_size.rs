@@ -51,7 +51,7 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    /// Waits until a message may be sent, for `pause` at most.
+    /// Waits until a message may be sent: for `pause` at most, unless turns are left out.
     pub async fn wait(&mut self, pause: Duration) {
         if pause < PAUSE_MIN {
             return;
