@@ -185,3 +185,23 @@ async fn informer_with_a_limit_lists_all_pages() {
     assert_eq!(names(&store), ["a", "b"]);
     tasks.stop().await;
 }
+
+#[tokio::test]
+async fn watches_that_begin_together_end_at_different_times() {
+    let (send, mut sent) = tokio::sync::mpsc::channel(20);
+    let client = answering(move |query| {
+        let limit = query.split('&').find_map(|pair| pair.strip_prefix("timeoutSeconds="));
+        let Some(seconds) = limit else {
+            return br#"{"metadata":{"resourceVersion":"7"},"items":[]}"#.to_vec();
+        };
+        send.try_send(seconds.parse::<u32>().unwrap()).unwrap();
+        Vec::new()
+    });
+    let (tasks, mut limits) = (Tasks::new(), std::collections::BTreeSet::new());
+    for _ in 0..20 {
+        Informer::start::<ConfigMap>(client.clone(), ListOptions::default(), &tasks);
+        limits.insert(sent.recv().await.unwrap());
+    }
+    assert!(limits.len() > 1 && limits.iter().all(|one| (1800..3600).contains(one)), "{limits:?}");
+    tasks.stop().await;
+}
