@@ -1,7 +1,7 @@
-//! Which nodes and namespaces the events concerned that have left a window.
+//! Which [`Scope`]s the events concerned that have left a window.
 //!
-//! In a busy cluster the window is shorter than the time between bookmarks. A watch of one node or
-//! namespace has missed nothing unless one of its own events is gone, so it need not list again.
+//! In a busy cluster the window is shorter than the time between bookmarks. A watch within one
+//! scope has missed nothing unless one of its own events is gone, so it need not list again.
 
 use std::{collections::HashMap, hash::BuildHasher, iter::once};
 
@@ -17,12 +17,18 @@ const SCOPES_MAX: usize = 16 << 10;
 pub enum Scope<'a> {
     Node(&'a str),
     Namespace(&'a str),
+    /// One object without a namespace, such as a kubelet's own Node.
+    Name(&'a str),
 }
 
 impl Scope<'_> {
     pub(super) fn all_of(event: &Event) -> impl Iterator<Item = Scope<'_>> {
         let nodes = once(&event.object).chain(&event.previous).filter_map(|object| node_of(object));
-        nodes.map(Scope::Node).chain([Scope::Namespace(event.object.namespace())])
+        let own = match event.object.namespace() {
+            "" => Scope::Name(event.object.name()),
+            namespace => Scope::Namespace(namespace),
+        };
+        nodes.map(Scope::Node).chain([own])
     }
 }
 

@@ -190,6 +190,19 @@ mod tests {
     }
 
     #[test]
+    fn an_object_without_a_namespace_is_a_scope() {
+        let mut window = Window::after(&Window::default(), Revision(10));
+        for (name, revision) in [("m", 11), ("n", 12), ("m", 13)] {
+            let node = Object::for_tests(name, revision).with_bytes_for_tests(RECENT_BYTES_MAX);
+            window.push(Event::put(Arc::new(node), None), 0);
+        }
+        let position = |name, revision| window.position_in(Scope::Name(name), Revision(revision));
+        assert_eq!([position("m", 10), position("n", 11)], [None, None]);
+        assert_eq!(position("m", 11), Some(window.end() - 1));
+        assert_eq!(position("other", 10), Some(window.end()));
+    }
+
+    #[test]
     fn only_new_events_keep_their_protobuf_frames() {
         let mut window = Window::default();
         add(&mut window, 2, 10, 10);

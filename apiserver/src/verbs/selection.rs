@@ -6,7 +6,7 @@ use kontiki_api::{
 };
 
 use crate::{
-    cache::{interest::Interest, object::Object},
+    cache::{contents::NODE_FIELD, dropped::Scope, interest::Interest, object::Object},
     request_context::RequestContext,
 };
 
@@ -87,6 +87,15 @@ impl Selection {
         named.or_else(field).or_else(label).or_else(namespace).unwrap_or(Interest::All)
     }
 
+    /// A [`Scope`] that covers the selection. A conversion may change the field that names the node.
+    pub fn scope(&self, is_converted: bool) -> Option<Scope<'_>> {
+        let node = self.fields.requires_exact_match(NODE_FIELD);
+        let node = node.filter(|node| !node.is_empty() && !is_converted);
+        let name = self.fields.requires_exact_match("metadata.name").filter(|_| !self.namespaced);
+        let namespace = self.prefix.strip_suffix('/');
+        name.map(Scope::Name).or(node.map(Scope::Node)).or(namespace.map(Scope::Namespace))
+    }
+
     /// Whether it depends on labels or fields that a conversion may change.
     pub fn is_by_content(&self) -> bool {
         let mut fields = self.fields.requirements.iter();
@@ -119,6 +128,27 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scope_covers_all_that_is_selected() {
+        for (namespaced, prefix, fields, is_converted, expected) in [
+            (true, "", "spec.nodeName=n", false, Some(Scope::Node("n"))),
+            (true, "", "spec.nodeName=n", true, None),
+            (true, "", "spec.nodeName=", false, None),
+            (true, "", "metadata.name=x", false, None),
+            (true, "a/", "metadata.name=x", false, Some(Scope::Namespace("a"))),
+            (false, "", "metadata.name=n", true, Some(Scope::Name("n"))),
+            (false, "", "metadata.name!=n", false, None),
+        ] {
+            let selection = Selection {
+                prefix: prefix.to_owned(),
+                namespaced,
+                labels: Selector::everything(),
+                fields: FieldSelector::parse(fields).unwrap(),
+            };
+            assert_eq!(selection.scope(is_converted), expected, "{selection:?}");
+        }
+    }
 
     #[test]
     fn selection_has_the_narrowest_interest() {

@@ -9,8 +9,6 @@ use kontiki_raft::types::Revision;
 use crate::{
     cache::{
         Resource,
-        contents::NODE_FIELD,
-        dropped::Scope,
         object::Object,
         watch_cache::{Cursor, Expired},
     },
@@ -46,7 +44,7 @@ pub(super) async fn start(
         // would repeat events.
         get::wait_for_revision(state, revision).await?;
         let empty = Box::new(std::iter::empty());
-        let found = match scope(resource, selection) {
+        let found = match selection.scope(resource.converted.is_some()) {
             Some(scope) => resource.cache.cursor_in(scope, revision),
             None => resource.cache.cursor_after(revision),
         };
@@ -72,13 +70,6 @@ pub(super) async fn start(
     };
     let initial_end = (send_initial == Some(true)).then_some(revision);
     Ok(Start { cursor, revision, initial, initial_end, expired: None })
-}
-
-fn scope<'a>(resource: &Resource, selection: &'a Selection) -> Option<Scope<'a>> {
-    let node = selection.fields.requires_exact_match(NODE_FIELD);
-    // A conversion may change the field.
-    let node = node.filter(|node| !node.is_empty() && resource.converted.is_none());
-    node.map(Scope::Node).or_else(|| selection.prefix.strip_suffix('/').map(Scope::Namespace))
 }
 
 fn check_initial(query: &Query, send_initial: Option<bool>) -> Result<(), Status> {
