@@ -121,6 +121,8 @@ impl<'a> Figures<'a> {
         let all = writes("le=\"+Inf\"");
         report.add("all_writes", all, "");
         report.add("all_writes_over_100ms", 100.0 * (1.0 - writes("le=\"0.1\"") / all), "%");
+        let refused = growth("apiserver_flowcontrol_rejected_requests_total", &[]);
+        report.add("requests_refused", refused, "");
         report.add("feed_per_change", growth(FEED_BYTES, &[]) / changes as f64, "bytes");
         report.add("feed_snapshots", growth("kontiki_feed_snapshots_total", &[]), "");
         // New pods have ConfigMaps listed, and a new leader lists namespaces and volumes.
