@@ -46,12 +46,17 @@ impl Backoff {
 
     /// Logs "cannot `action`: `error`" and returns the wait until the next attempt.
     pub fn failed(&mut self, action: impl Display, error: impl Display) -> tokio::time::Sleep {
+        self.log(action, error);
+        sleep(self.next_delay())
+    }
+
+    /// Only logs, for a failure that has its own time to wait.
+    pub fn log(&mut self, action: impl Display, error: impl Display) {
         if self.should_warn(Instant::now()) {
             tracing::warn!("cannot {action}, retrying: {error:#}");
         } else {
             tracing::debug!("cannot {action}, retrying: {error:#}");
         }
-        sleep(self.next_delay())
     }
 
     fn should_warn(&mut self, now: Instant) -> bool {

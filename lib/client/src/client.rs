@@ -7,10 +7,10 @@
 mod list;
 mod options;
 mod paths;
+mod send;
 
 use bytes::Bytes;
-use http::{Method, Request, header};
-use http_body_util::BodyExt;
+use http::{Method, Request};
 use kontiki_api::Object;
 use kontiki_base::{Fence, fence::PromptBookmarks};
 use kontiki_json::Value;
@@ -23,7 +23,7 @@ pub use self::{
     options::{DeleteOptions, ListOptions, Patch, Propagation},
     paths::{collection, escape, path, segment},
 };
-use crate::{Body, Error, ObjectKey, metrics};
+use crate::{Body, Error, ObjectKey, metrics, transport::NoRetries};
 
 /// The header of a response to a write that carries the store's revision.
 pub const REVISION_HEADER: &str = "kontiki-revision";
@@ -34,6 +34,7 @@ pub struct Client {
     service: BoxCloneSyncService<Request<Body>, http::Response<Body>, BoxError>,
     fence: Option<Fence>,
     bookmarks: Option<PromptBookmarks>,
+    no_retries: Option<NoRetries>,
 }
 
 /// A written object and the store's revision of the write.
@@ -70,7 +71,8 @@ impl Client {
         let service = service
             .map_response(|response: http::Response<B>| response.map(Body::new))
             .map_err(Into::into);
-        Client { service: BoxCloneSyncService::new(service), fence: None, bookmarks: None }
+        let service = BoxCloneSyncService::new(service);
+        Client { service, fence: None, bookmarks: None, no_retries: None }
     }
 
     /// A client that sends its requests to a service in this process, typically the API server's
@@ -87,12 +89,13 @@ impl Client {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let service = Client::new(service).service;
+        let client = Client::new(service);
+        let service = client.service;
         let counted = tower::service_fn(move |request: Request<Body>| {
             let method = request.method().clone();
             metrics::counted(metrics::IN_PROCESS, method, service.clone().oneshot(request))
         });
-        Client { service: BoxCloneSyncService::new(counted), fence: None, bookmarks: None }
+        Client { service: BoxCloneSyncService::new(counted), ..client }
     }
 
     /// Sends a request as it is, for what the other methods do not cover.
@@ -112,6 +115,12 @@ impl Client {
     /// The same client, whose watches get bookmarks on demand. Only in-process transports support it.
     pub(crate) fn with_bookmarks(&self, bookmarks: PromptBookmarks) -> Client {
         Client { bookmarks: Some(bookmarks), ..self.clone() }
+    }
+
+    /// The same client, which does not wait for an overloaded server. The caller has to respect
+    /// [`Error::retry_after`].
+    pub fn without_retries(&self) -> Client {
+        Client { no_retries: Some(NoRetries), ..self.clone() }
     }
 
     pub async fn get<T: Object>(&self, namespace: &str, name: &str) -> Result<T, Error> {
@@ -216,85 +225,6 @@ impl Client {
         let reply = self.call(Method::GET, "/api/v1/namespaces?limit=1", None).await?;
         list::revision(&reply.body)?.ok_or_else(|| {
             Error::InvalidRequest("the server's list carries no resourceVersion".to_owned())
-        })
-    }
-
-    /// Sends any request and reads the whole response. A body comes with its content type.
-    pub async fn call(
-        &self,
-        method: Method,
-        uri: &str,
-        body: Option<(&str, Vec<u8>)>,
-    ) -> Result<Reply, Error> {
-        let response = self.send(method, uri, body).await?;
-        let revision = response
-            .headers()
-            .get(REVISION_HEADER)
-            .and_then(|value| value.to_str().ok()?.parse().ok())
-            .unwrap_or(0);
-        let status = response.status();
-        let body = response.into_body().collect().await.map_err(|error| Error::Transport {
-            message: format!("{uri}: response interrupted: {error}"),
-            outcome_unknown: true,
-            invalid_certificate: false,
-        })?;
-        let body = body.to_bytes();
-        if status.is_success() {
-            Ok(Reply { body, revision })
-        } else {
-            Err(Error::refused(status, &body))
-        }
-    }
-
-    /// Sends any request and returns the body as a stream. An error status is returned as an error.
-    pub async fn stream(&self, uri: &str) -> Result<Body, Error> {
-        self.open(Method::GET, uri, None).await
-    }
-
-    /// [`Client::stream`] with any method and body.
-    pub async fn open(
-        &self,
-        method: Method,
-        uri: &str,
-        body: Option<(&str, Vec<u8>)>,
-    ) -> Result<Body, Error> {
-        let response = self.send(method, uri, body).await?;
-        let status = response.status();
-        let body = response.into_body();
-        if status.is_success() {
-            return Ok(body);
-        }
-        let bytes = body.collect().await.map(|b| b.to_bytes()).unwrap_or_default();
-        Err(Error::refused(status, &bytes))
-    }
-
-    async fn send(
-        &self,
-        method: Method,
-        uri: &str,
-        body: Option<(&str, Vec<u8>)>,
-    ) -> Result<http::Response<Body>, Error> {
-        let mut request = Request::builder().method(&method).uri(uri);
-        request = request.header(header::ACCEPT, "application/json");
-        let content = match body {
-            Some((content_type, bytes)) => {
-                request = request.header(header::CONTENT_TYPE, content_type);
-                bytes
-            }
-            None => Vec::new(),
-        };
-        if let Some(fence) = self.fence {
-            request = request.extension(fence);
-        }
-        if let Some(bookmarks) = self.bookmarks.clone() {
-            request = request.extension(bookmarks);
-        }
-        let request = request
-            .body(Body::from(content))
-            .map_err(|error| Error::InvalidRequest(format!("{method} {uri}: {error}")))?;
-        self.send_request(request).await.map_err(|error| {
-            let message = format!("{method} {uri}: {}", kontiki_base::errors::error_chain(&*error));
-            Error::transport(message, &*error, method != Method::GET)
         })
     }
 

@@ -1,6 +1,8 @@
 //! Errors of requests, and whether the request may have been executed.
 
-use http::StatusCode;
+use std::time::Duration;
+
+use http::{HeaderMap, StatusCode, header};
 use kontiki_api::typed::DecodeError;
 use serde::Deserialize;
 
@@ -86,6 +88,10 @@ impl StatusBody {
     }
 }
 
+pub(crate) fn retry_after_seconds(headers: &HeaderMap) -> Option<u32> {
+    headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok()
+}
+
 impl Error {
     /// For an error of [`Client::send_request`](crate::Client::send_request).
     pub fn transport(
@@ -106,6 +112,20 @@ impl Error {
         });
         // The code of the response counts: a proxy may have changed it.
         StatusBody { code: None, ..parsed }.into_error(status.as_u16())
+    }
+
+    /// Adds the header's time, because the refusals of priority and fairness have no Status.
+    pub(crate) fn with_retry_after(mut self, seconds: Option<u32>) -> Error {
+        if let Error::Api { details, .. } = &mut self {
+            details.retry_after_seconds = details.retry_after_seconds.or(seconds);
+        }
+        self
+    }
+
+    /// How long to wait after 429, if the server has said so.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let Error::Api { code: 429, details, .. } = self else { return None };
+        details.retry_after_seconds.map(|seconds| Duration::from_secs(seconds.into()))
     }
 
     /// Whether the Status has a cause with this reason.

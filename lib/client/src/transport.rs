@@ -28,6 +28,7 @@ use http::{Method, Request, Response, StatusCode, Uri, uri::Scheme};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use kontiki_base::tls::{self, Identity, Roots};
+pub(crate) use overload::NoRetries;
 use parking_lot::RwLock;
 pub use route::{Proxy, Route};
 use tokio_rustls::TlsConnector;
@@ -146,7 +147,10 @@ impl tower::Service<Request<Body>> for FailOver {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
-            overload::retry(|| this.send(&parts, &body)).await
+            if parts.extensions.get::<NoRetries>().is_some() {
+                return this.send(&parts, &body).await;
+            }
+            overload::retry(parts.uri.path(), || this.send(&parts, &body)).await
         })
     }
 }

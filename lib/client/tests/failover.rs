@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -30,9 +30,9 @@ use tokio::{
 
 /// The name of a server that answers 401.
 const UNAUTHORIZED: &str = "unauthorized";
-/// The name of a server that refuses its first request as priority and fairness does.
+/// The name of a server that refuses its first two requests as priority and fairness does.
 const OVERLOADED: &str = "overloaded";
-static HAS_REFUSED: AtomicBool = AtomicBool::new(false);
+static OVERLOADED_REQUESTS: AtomicUsize = AtomicUsize::new(0);
 
 struct Cluster {
     authority: Authority,
@@ -145,7 +145,7 @@ async fn respond(
     if name == UNAUTHORIZED {
         *response.status_mut() = StatusCode::UNAUTHORIZED;
     }
-    if name == OVERLOADED && !HAS_REFUSED.swap(true, Ordering::Relaxed) {
+    if name == OVERLOADED && OVERLOADED_REQUESTS.fetch_add(1, Ordering::Relaxed) < 2 {
         let refusal = Response::builder().status(429).header("content-type", "text/plain");
         response = refusal.header("retry-after", 1).body(Full::default()).unwrap();
     }
@@ -153,9 +153,11 @@ async fn respond(
 }
 
 #[tokio::test]
-async fn a_write_waits_for_an_overloaded_server() {
+async fn a_write_waits_for_an_overloaded_server_unless_its_caller_does() {
     let cluster = Cluster::new();
     let client = cluster.client(&[cluster.server(OVERLOADED).await.0]);
+    let refused = client.without_retries().create(&ConfigMap::default()).await.unwrap_err();
+    assert_eq!(refused.retry_after(), Some(Duration::from_secs(1)));
     let started = std::time::Instant::now();
     client.create(&ConfigMap::default()).await.unwrap();
     assert!(started.elapsed() >= Duration::from_secs(1));

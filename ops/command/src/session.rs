@@ -11,7 +11,10 @@ use anyhow::{Result, bail};
 use clap::Args;
 pub use discovery::{Catalogue, Resource};
 pub use files::{Manifest, read as read_manifests};
-use kontiki_base::tls::Roots;
+use kontiki_base::{
+    telemetry::{self, LogFormat},
+    tls::Roots,
+};
 use kontiki_client::{Client, ConnectOptions, ServerList};
 use kontiki_files::DATA_DIR;
 pub use reference::{Target, targets};
@@ -54,6 +57,8 @@ pub struct Session {
 impl ConnectionArguments {
     /// Reads the kubeconfig and makes a client, without a request.
     pub fn open(&self) -> Result<Session> {
+        // An overloaded server can keep a command waiting for minutes. Only a process's first call has an effect.
+        let _ = telemetry::init("kontiki_base::backoff=warn", LogFormat::Text);
         let mut access = kontiki_kubeconfig::load(&self.paths()?, self.context.as_deref())?;
         if let Some(identity) = &access.identity {
             kontiki_kubeconfig::check_validity("the client certificate", &identity.chain_pem)?;

@@ -6,21 +6,33 @@
 use std::time::Duration;
 
 use http::{Response, StatusCode, header};
+use kontiki_base::backoff::Backoff;
 use tokio::time::sleep;
+
+use crate::error::retry_after_seconds;
 
 /// As in client-go.
 const RETRIES_MAX: usize = 10;
 /// The most that priority and fairness asks for. The caller hears of a longer time at once.
 const WAIT_MAX: Duration = Duration::from_secs(32);
 
-pub(super) async fn retry<B, E, F>(mut send: impl FnMut() -> F) -> Result<Response<B>, E>
+/// The extension of a request whose caller waits by itself.
+#[derive(Clone, Copy)]
+pub(crate) struct NoRetries;
+
+pub(super) async fn retry<B, E, F>(
+    path: &str,
+    mut send: impl FnMut() -> F,
+) -> Result<Response<B>, E>
 where
     F: Future<Output = Result<Response<B>, E>>,
 {
+    let mut failures = Backoff::new(WAIT_MAX, WAIT_MAX);
     for _ in 0..RETRIES_MAX {
         let response = send().await?;
         let Some(wait) = retry_after(&response) else { return Ok(response) };
         drop(response);
+        failures.log(format_args!("request {path}"), "the server is overloaded (429)");
         sleep(wait).await;
     }
     send().await
@@ -28,13 +40,13 @@ where
 
 /// A 429 with a Status has a reason that the caller decides by, such as a disruption budget.
 fn retry_after<B>(response: &Response<B>) -> Option<Duration> {
-    let text = |name| response.headers().get(name)?.to_str().ok();
+    let headers = response.headers();
     if response.status() != StatusCode::TOO_MANY_REQUESTS
-        || !text(header::CONTENT_TYPE)?.starts_with("text/plain")
+        || !headers.get(header::CONTENT_TYPE)?.as_bytes().starts_with(b"text/plain")
     {
         return None;
     }
-    let wait = Duration::from_secs(text(header::RETRY_AFTER)?.parse().ok()?);
+    let wait = Duration::from_secs(retry_after_seconds(headers)?.into());
     (wait <= WAIT_MAX).then_some(wait)
 }
 
@@ -71,7 +83,7 @@ mod tests {
                         .body(()),
                 )
             };
-            let last = retry(send).await.unwrap().status().as_u16();
+            let last = retry("/api", send).await.unwrap().status().as_u16();
             assert_eq!(
                 (last, started.elapsed().as_secs()),
                 expected,
