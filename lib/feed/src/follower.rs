@@ -15,7 +15,7 @@ use kontiki_base::{
 };
 use kontiki_client::{Body, BodyError, Client, Error, Informer, ListOptions};
 use prometheus::{IntCounter, register_int_counter};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     fallback,
@@ -83,19 +83,16 @@ impl Follower {
     async fn run(&mut self) {
         // A synced store of Nodes has the own one, if it exists.
         self.feed.own_node.synced().await;
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+        let (mut backoff, mut former) = (Backoff::new(RETRY_FIRST, RETRY_MAX), None);
         loop {
             let started = Instant::now();
-            let outcome = match self.open().await {
-                Ok(body) => self.read(body).await,
-                Err(error) => Err(error.into()),
-            };
+            let outcome = self.follow(former.take()).await;
             let was_open = !matches!(outcome, Err(Ended::Refused(_)));
             if outcome.is_ok() || was_open && started.elapsed() > RETRY_MAX {
                 backoff.reset();
             }
             match outcome {
-                Ok(()) => {}
+                Ok(body) => former = Some(body),
                 Err(Ended::Refused(Error::Api { code: 403..=405, .. })) => {
                     self.start_watches();
                     backoff.reset();
@@ -111,7 +108,26 @@ impl Follower {
         }
     }
 
-    async fn open(&mut self) -> Result<Body, Error> {
+    /// Replaces the former stream, and returns the open one when another subscription is needed.
+    async fn follow(&mut self, former: Option<Body>) -> Result<Body, Ended> {
+        let client =
+            if former.is_some() { self.client.without_retries() } else { self.client.clone() };
+        let error = match self.open(&client).await {
+            Ok(body) => {
+                drop(former);
+                return self.read(body, None).await;
+            }
+            Err(error) => error,
+        };
+        // While an overloaded server refuses new streams, the former one keeps endpoints current.
+        let (Some(body), Some(wait)) = (former, error.retry_after()) else {
+            return Err(error.into());
+        };
+        tracing::debug!("keeping the former stream of the feed for {wait:?}: {error}");
+        self.read(body, Some(Instant::now() + wait.max(RETRY_FIRST))).await
+    }
+
+    async fn open(&mut self, client: &Client) -> Result<Body, Error> {
         // This stream serves all who have asked for a new one so far.
         std::pin::pin!(self.feed.reopen.notified()).enable();
         let wanted = self.feed.wanted.lock().clone();
@@ -119,7 +135,7 @@ impl Follower {
         let known = self.feed.position.borrow().sets.clone();
         let subscription =
             Subscription { since: self.feed.revision(), missing: &self.subscribed - &known, known };
-        self.client
+        client
             .open(Method::POST, wire::PATH, Some(("application/json", wire::line(&subscription))))
             .await
     }
@@ -132,16 +148,22 @@ impl Follower {
         self.subscribed = sets;
     }
 
-    /// Returns when another subscription is needed.
-    async fn read(&mut self, mut body: Body) -> Result<(), Ended> {
-        let (mut frames, mut has_frame) = (Frames::default(), false);
+    /// Returns the stream between two frames: at `until`, or else when another subscription is needed.
+    async fn read(&mut self, mut body: Body, until: Option<Instant>) -> Result<Body, Ended> {
+        let (mut frames, mut has_frame) = (Frames::default(), until.is_some());
         frames.discards_records = self.feed.role == Role::Discards;
         loop {
             // Each stream brings a whole frame, however often the subscription changes.
             let may_leave = has_frame && frames.is_between_frames();
+            let due = async {
+                match until {
+                    Some(until) => sleep_until(until).await,
+                    None => self.feed.reopen.notified().await,
+                }
+            };
             let next = tokio::select! {
                 biased;
-                () = self.feed.reopen.notified(), if may_leave => return Ok(()),
+                () = due, if may_leave => return Ok(body),
                 next = body.frame() => next.ok_or(Ended::Closed)??,
             };
             let mut chunk = next.into_data().unwrap_or_default();
@@ -156,9 +178,14 @@ impl Follower {
 
     fn apply(&self, header: Header, records: &[u8]) -> Result<(), Invalid> {
         let feed = &self.feed;
+        // A stream that was kept still brings the sets that have been dropped since.
+        let is_subscribed = |id: &SetId| self.subscribed.contains(id);
         if feed.role == Role::Applies {
-            feed.objects
-                .apply(&header, records, &feed.name, |id, change| feed.set_changed(id, change))?;
+            feed.objects.apply(&header, records, &feed.name, |id, change| {
+                if is_subscribed(&id) {
+                    feed.set_changed(id, change);
+                }
+            })?;
         }
         feed.size.set(feed.objects.nodes.len());
         feed.position.send_modify(|position| {
@@ -166,7 +193,7 @@ impl Follower {
             for id in &header.outdated {
                 position.sets.remove(id);
             }
-            position.sets.extend(header.complete);
+            position.sets.extend(header.complete.into_iter().filter(is_subscribed));
         });
         Ok(())
     }

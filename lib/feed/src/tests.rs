@@ -1,6 +1,6 @@
 //! The node's side against a server that the test plays.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::mpsc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
@@ -15,10 +15,13 @@ use kontiki_api::Object;
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Body, Client};
 use kontiki_json::json;
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
 use crate::{
-    Feed, Role,
+    Feed, Role, SetChange,
     wire::{Header, Kind, PATH, Record, SetId, Subscription, line},
 };
 
@@ -59,7 +62,8 @@ async fn answer(
     send.unbounded_send(Bytes::copy_from_slice(bytes)).unwrap();
     let body =
         Body::new(StreamBody::new(sent.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)))));
-    answer.send(Response::builder().status(status).body(body).unwrap()).unwrap();
+    let response = Response::builder().status(status).header("retry-after", 8);
+    answer.send(response.body(body).unwrap()).unwrap();
     sleep(Duration::from_millis(1)).await;
     (subscription, send)
 }
@@ -110,4 +114,33 @@ async fn a_node_follows_old_and_new_servers_and_goes_on_where_it_was() {
     assert_eq!((asked.since, asked.missing), (0, [set].into()));
     sleep(Duration::from_secs(1)).await;
     assert_eq!(services(), "listed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_keeps_its_stream_while_an_overloaded_server_refuses_a_new_one() {
+    let ((client, mut opened), [old, new]) = (server(), ["old", "new"].map(SetId::new));
+    let feed = Feed::new("n", Default::default(), Role::Applies, Default::default());
+    let services = || feed.objects.services.list().iter().map(|one| one.name()).collect::<String>();
+    let (change, changes) = mpsc::channel();
+    feed.on_set(move |id, how| change.send((id, matches!(how, SetChange::Dropped))).unwrap());
+    feed.want([old].into());
+    feed.start(&client, &Tasks::new());
+    let (_, kept) = answer(&mut opened, 200, &frame(5, true, "a", &[old])).await;
+
+    feed.want([new].into());
+    let refused = Instant::now();
+    answer(&mut opened, 429, b"").await;
+    let records = line(&Record::Set(old, Vec::new()));
+    let header =
+        Header { revision: 7, bytes: records.len(), complete: vec![old], ..Header::default() };
+    let frames = [frame(6, false, "b", &[]), line(&header), records].concat();
+    kept.unbounded_send(frames.into()).unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(services(), "ab");
+    assert_eq!(Vec::from_iter(changes.try_iter()), [(old, true)], "it stays dropped");
+
+    let (asked, _open) = answer(&mut opened, 200, &frame(8, false, "c", &[new])).await;
+    assert_eq!((asked.since, asked.known, asked.missing), (7, [].into(), [new].into()));
+    assert_eq!((refused.elapsed().as_secs(), services().as_str()), (8, "abc"));
+    assert!(kept.is_closed());
 }
