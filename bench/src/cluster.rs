@@ -5,6 +5,7 @@ mod figures;
 mod lone_change;
 mod restart;
 mod workload;
+mod writes;
 
 use std::{
     io::Write,
@@ -134,10 +135,9 @@ async fn measure(cluster: &Cluster, args: &ClusterArgs) -> Result<Report> {
         changes::kill(cluster, leader).await.map(Some)
     };
     say("replacing pods");
-    let (writes, killed, sampled) =
-        tokio::join!(changes.make(args.rate, args.seconds), killing, figures.sample(duration));
-    sampled?;
-    if let Some(gap) = killed? {
+    let changing = async { Ok(changes.make(args.rate, args.seconds).await) };
+    let (writes, killed, ()) = tokio::try_join!(changing, killing, figures.sample(duration))?;
+    if let Some(gap) = killed {
         report.add_ms("write_after_kill", gap);
     }
     changes.report(&writes, &mut report).await;

@@ -2,17 +2,20 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use futures::{StreamExt, stream::FuturesUnordered};
 use kontiki_api::{Object, k8s_openapi::api::core::v1::ConfigMap, slim::Pod};
 use kontiki_base::tasks::Tasks;
-use kontiki_client::{Client, DeleteOptions, Informer, ListOptions, ObjectKey};
+use kontiki_client::{Client, Informer, ListOptions, ObjectKey};
 use kontiki_lab::cluster::Cluster;
 use kontiki_testkit::eventually;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::workload::SERVED;
+use super::{
+    workload::SERVED,
+    writes::{create, delete},
+};
 use crate::{latency::Latencies, objects, report::Report};
 
 /// How long the last changes may take without being reported as unfinished.
@@ -26,6 +29,7 @@ struct Pods {
     starts: Latencies,
     ending: HashMap<ObjectKey, Instant>,
     ends: Latencies,
+    repeated: usize,
     failed: usize,
 }
 
@@ -92,11 +96,13 @@ impl Changes {
                 .then(|| running.swap_remove(rand::random_range(0..running.len())))?
         };
         self.pods.lock().ending.insert(key.clone(), due);
-        if let Err(error) = self.client.delete::<Pod>(&key, &DeleteOptions::default()).await {
-            tracing::warn!("a deletion has failed after {:.1?}: {error}", due.elapsed());
-
-            self.pods.lock().ending.remove(&key);
-            return None;
+        match delete::<Pod>(&self.client, &key).await {
+            Ok(repeats) => self.pods.lock().repeated += usize::from(repeats > 0),
+            Err(error) => {
+                tracing::warn!("a deletion has failed after {:.1?}: {error}", due.elapsed());
+                self.pods.lock().ending.remove(&key);
+                return None;
+            }
         }
         Some(due.elapsed())
     }
@@ -118,6 +124,7 @@ impl Changes {
         }
 
         let pods = self.pods.lock();
+        report.add_count("changes_repeated", pods.repeated);
         report.add_count("changes_failed", pods.failed);
         for (name, latencies) in
             [("write", writes), ("pod_start", &pods.starts), ("pod_end", &pods.ends)]
@@ -133,11 +140,14 @@ impl Changes {
 pub(super) async fn kill(cluster: &Cluster, leader: &str) -> Result<Duration> {
     let others = cluster.servers().iter().map(String::as_str).filter(|name| *name != leader);
     let client = cluster.client(&Vec::from_iter(others))?;
-    client.read_index().await?;
+    client
+        .read_index()
+        .await
+        .context("the servers are too slow to time a fail-over; lower --rate")?;
     tracing::warn!("cutting off the leader {leader}");
     let started = Instant::now();
     cluster.lab().set_link(leader, false)?;
-    client.create(&ConfigMap::read(&objects::config_map("default", "after-kill", 1))?).await?;
+    create(&client, &ConfigMap::read(&objects::config_map("default", "after-kill", 1))?).await?;
     let gap = started.elapsed();
     // This waits until the kernel has freed the server's memory, so the link went first.
     cluster.lab().power_off(leader)?;

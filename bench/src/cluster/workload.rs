@@ -16,7 +16,7 @@ use kontiki_client::Client;
 use kontiki_json::{Value, json};
 use kontiki_testkit::Wait;
 
-use super::STEP_MAX;
+use super::{STEP_MAX, writes::create};
 use crate::{objects, report::Report};
 
 /// The label of the pods that are replaced.
@@ -51,9 +51,9 @@ impl Workload<'_> {
         report.add_count("pods", self.pods);
         report.add("pods_started", started.elapsed().as_secs_f64(), "s");
         for pair in 0..self.pairs {
-            self.client.create(&Service::read(&service(pair))?).await?;
+            create(self.client, &Service::read(&service(pair))?).await?;
             if pair % PAIRS_PER_POLICY == 0 {
-                self.client.create(&NetworkPolicy::read(&policy(pair))?).await?;
+                create(self.client, &NetworkPolicy::read(&policy(pair))?).await?;
             }
         }
         report.add_count("services", self.pairs);
@@ -76,7 +76,7 @@ impl Workload<'_> {
         }
         let template = json!({"metadata": metadata, "spec": pod["spec"]});
         let spec = json!({"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template});
-        self.client.create(&ReplicaSet::read(&object(pair, &name, &spec))?).await?;
+        create(self.client, &ReplicaSet::read(&object(pair, &name, &spec))?).await?;
         until(self.client, &namespace, &name, |set: ReplicaSet| {
             set.status.and_then(|status| status.ready_replicas) == Some(replicas)
         })
@@ -88,7 +88,7 @@ impl Workload<'_> {
         let spec = json!({"nodeName": node, "containers": [{"name": "pause", "image": "localhost/kontiki/pause:1"}]});
         let mut pod = object(0, "real", &spec);
         pod["metadata"]["labels"] = json!({"group": group(0)});
-        self.client.create(&Pod::read(&pod)?).await?;
+        create(self.client, &Pod::read(&pod)?).await?;
         until(self.client, &namespace(0), "real", |pod: Pod| {
             pod.status.and_then(|status| status.phase).as_deref() == Some("Running")
         })
@@ -97,7 +97,7 @@ impl Workload<'_> {
 }
 
 pub(super) async fn create_namespace(client: &Client, name: &str) -> Result<()> {
-    client.create(&Namespace::read(&objects::namespace(name))?).await?;
+    create(client, &Namespace::read(&objects::namespace(name))?).await?;
     until(client, name, "default", |_: ServiceAccount| true).await
 }
 
