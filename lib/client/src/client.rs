@@ -23,7 +23,7 @@ pub use self::{
     options::{DeleteOptions, ListOptions, Patch, Propagation},
     paths::{collection, escape, path, segment},
 };
-use crate::{Body, Error, ObjectKey, metrics, transport::NoRetries};
+use crate::{Body, Error, ObjectKey, metrics};
 
 /// The header of a response to a write that carries the store's revision.
 pub const REVISION_HEADER: &str = "kontiki-revision";
@@ -36,6 +36,10 @@ pub struct Client {
     bookmarks: Option<PromptBookmarks>,
     no_retries: Option<NoRetries>,
 }
+
+/// The extension of a request whose caller waits for an overloaded server by itself.
+#[derive(Clone, Copy)]
+pub(crate) struct NoRetries;
 
 /// A written object and the store's revision of the write.
 #[derive(Clone, Debug)]

@@ -28,7 +28,6 @@ use http::{Method, Request, Response, StatusCode, Uri, uri::Scheme};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use kontiki_base::tls::{self, Identity, Roots};
-pub(crate) use overload::NoRetries;
 use parking_lot::RwLock;
 pub use route::{Proxy, Route};
 use tokio_rustls::TlsConnector;
@@ -37,7 +36,7 @@ use self::{
     connector::{Pool, pool},
     timeouts::{AdaptiveTimeouts, LEVELS},
 };
-use crate::{Body, Client, ClusterSize, failures::Failures, metrics::counted};
+use crate::{Body, Client, ClusterSize, client::NoRetries, failures::Failures, metrics::counted};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 

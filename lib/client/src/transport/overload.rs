@@ -16,10 +16,6 @@ const RETRIES_MAX: usize = 10;
 /// The most that priority and fairness asks for. The caller hears of a longer time at once.
 const WAIT_MAX: Duration = Duration::from_secs(32);
 
-/// The extension of a request whose caller waits by itself.
-#[derive(Clone, Copy)]
-pub(crate) struct NoRetries;
-
 pub(super) async fn retry<B, E, F>(
     path: &str,
     mut send: impl FnMut() -> F,
