@@ -157,9 +157,11 @@ fn hardware_address(address: IpAddr) -> String {
 
 /// Removes a host's link.
 pub(crate) fn disconnect(lan: &Host, host: &Host) -> anyhow::Result<()> {
-    // The kernel may have removed the link of a killed host already.
+    // The kernel may have removed the link of a killed host already, or between ip's look-up and request.
+    let is_gone =
+        |error: &str| error.contains("Cannot find device") || error.contains("No such device");
     match lan.plumb(&["ip", "link", "del", host.name()]) {
-        Err(error) if !error.to_string().contains("Cannot find device") => Err(error),
+        Err(error) if !is_gone(&error.to_string()) => Err(error),
         _ => Ok(()),
     }
 }
