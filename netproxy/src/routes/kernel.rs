@@ -69,7 +69,16 @@ fn route_changes(current: &[Route], desired: &Routes, links: &Links) -> Vec<Chan
         // The kernel chooses the metric, and the link if we name none.
         let is_same =
             |old: Route| Route { metric: None, link: route.link.and(old.link), ..old } == route;
-        if !stale.remove(&(route.table, route.destination)).is_some_and(is_same) {
+        let key = (route.table, route.destination);
+        let old = stale.get(&key).copied();
+        // Linux 6.18 refuses an on-link IPv6 gateway that the former route reaches by another link.
+        let must_delete = |old: Route| {
+            route.is_onlink && route.destination.addr().is_ipv6() && old.link != route.link
+        };
+        if !old.is_some_and(must_delete) {
+            stale.remove(&key);
+        }
+        if !old.is_some_and(is_same) {
             changes.push(Change::Set(route));
         }
     }
@@ -135,6 +144,23 @@ mod tests {
                 Change::Set(route((3, 14)))
             ]
         );
+    }
+
+    #[test]
+    fn an_ipv6_route_is_deleted_before_it_moves_into_a_tunnel() {
+        let links = Links::from([(Device::Vxlan4, 4)]);
+        for (range, is_deleted) in [("fd42:0:0:2::/64", true), ("10.42.2.0/24", false)] {
+            let range: IpNet = range.parse().unwrap();
+            let (key, gateway) = ((Table::Main, range), Some(range.addr()));
+            let hop = Hop::Tunnel { device: Device::Vxlan4, gateway, source: None };
+            let new = to_route(key, hop, &links).unwrap();
+            let old = Route { link: Some(2), is_onlink: false, ..new };
+            let desired = Routes { hops: [(key, hop)].into(), ..Routes::default() };
+            let deleted = is_deleted.then_some(Change::Delete(old));
+            let expected = Vec::from_iter(deleted.into_iter().chain([Change::Set(new)]));
+            assert_eq!(route_changes(&[old], &desired, &links), expected);
+            assert_eq!(route_changes(&[new], &desired, &links), []);
+        }
     }
 
     #[test]
