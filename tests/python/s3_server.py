@@ -109,6 +109,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         require(given["Credential"] == "/".join([KEY_ID, *scope]), 403, "InvalidAccessKeyId")
         require(self.headers["x-amz-security-token"] == TOKEN, 403, "InvalidToken")
         needed = {name.lower() for name in self.headers if name.lower().startswith("x-amz-")}
+        needed |= {"content-md5"} if "content-md5" in self.headers else set()
         require(needed | {"host"} <= set(names), 403, "AccessDenied")
         require(self.headers["x-amz-content-sha256"] == sha256(body), 400, "BadDigest")
         if self.command == "PUT":

@@ -130,7 +130,7 @@ impl Client {
         let (tls, mut backoff) = (self.tls()?, BACKOFF);
         loop {
             let credentials = Credentials::load(self.location.credentials_file.as_deref())?;
-            let unsigned = signature::Request {
+            let mut unsigned = signature::Request {
                 method: method.as_str(),
                 path: &path,
                 query: &query,
@@ -138,16 +138,17 @@ impl Client {
                 body_hash: &body_hash,
             };
             let mut request = Request::builder().method(&method).uri(&uri);
+            if method == Method::PUT || method == Method::POST {
+                request = request.header(header::CONTENT_LENGTH, body.len());
+                // Buckets with Object Lock refuse uploads without this header, and AWS refuses
+                // it unless the signature covers it.
+                unsigned.headers.insert("content-md5", md5.clone());
+            }
             for (name, value) in signature::sign(unsigned, &credentials, region, Timestamp::now()) {
                 request = request.header(name, value);
             }
             if let Some(range) = &range {
                 request = request.header(header::RANGE, range);
-            }
-            if method == Method::PUT || method == Method::POST {
-                request = request.header(header::CONTENT_LENGTH, body.len());
-                // Buckets with Object Lock refuse uploads without it.
-                request = request.header("content-md5", &md5);
             }
             let exchange = self.exchange(tls.as_ref(), request.body(Full::new(body.clone()))?);
             let outcome = match tokio::time::timeout(limit, Box::pin(exchange)).await {
