@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, Request, Response, header};
 use http_body_util::BodyExt;
+use kontiki_api::generation;
 use kontiki_base::{
     CancellationToken, http1, splice,
     tasks::{TaskKind, Tasks},
@@ -113,6 +114,7 @@ pub struct Dialer {
     pods: TlsConnector,
     tunnels: Arc<Tunnels>,
     tasks: Tasks,
+    generation: Option<Box<dyn Fn() -> u64 + Send + Sync>>,
 }
 
 /// A stream of bytes in both directions.
@@ -136,7 +138,13 @@ impl Dialer {
             pods: TlsConnector::from(Arc::new(pods)),
             tunnels,
             tasks: tasks.child(),
+            generation: None,
         })
+    }
+
+    /// States this [generation] in each request to a kubelet.
+    pub fn with_generation(self, generation: impl Fn() -> u64 + Send + Sync + 'static) -> Dialer {
+        Dialer { generation: Some(Box::new(generation)), ..self }
     }
 
     pub fn tunnels(&self) -> &Arc<Tunnels> {
@@ -186,12 +194,15 @@ impl Dialer {
     pub async fn send<B>(
         &self,
         target: &DialTarget,
-        request: Request<B>,
+        mut request: Request<B>,
     ) -> Result<Response<Body>, Error>
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BodyError>,
     {
+        if let (Security::Kubelet, Some(own)) = (&target.security, &self.generation) {
+            request.headers_mut().insert(generation::HEADER, own().into());
+        }
         let connected = timeout(CONNECT_MAX, self.connect(target)).await;
         let stream = connected.unwrap_or_else(|_| {
             Err(Error::Connect { address: target.address, reason: "i/o timeout".to_owned() })

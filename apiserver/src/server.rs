@@ -119,7 +119,7 @@ impl ApiServer {
         backend: Arc<dyn Backend>,
         tasks: &Tasks,
     ) -> Result<ApiServer, Error> {
-        let storage = Arc::new(Storage::new(backend, &options.prefix));
+        let storage = Arc::new(Storage::new(backend.clone(), &options.prefix));
         let catalogue = Arc::new(Catalogue::builtin());
         let caches = Arc::new(Caches::new(&catalogue, storage.keys()));
         let (enable, disable) =
@@ -129,6 +129,7 @@ impl ApiServer {
         let client_roots = options.kubelet_client.trust(&options.cluster_roots)?;
         let tunnels = Arc::new(Tunnels::new(options.is_worker, caches.clone(), tasks));
         let dialer = Dialer::new(&options.cluster_roots, &options.kubelet_client, tunnels, tasks)?;
+        let dialer = dialer.with_generation(move || backend.generation());
         let network = Network { caches: caches.clone(), dialer: Arc::new(dialer) };
         let state = Arc::new(ServerState {
             audit: log.transpose().map_err(Error::Audit)?.map(Arc::new),

@@ -5,6 +5,7 @@
 
 mod authorization;
 mod configz;
+mod generation;
 mod health;
 mod host_logs;
 mod image_archives;
@@ -72,6 +73,7 @@ struct ServerState {
     /// Limits proxied streams.
     streams: Arc<Semaphore>,
     token_reviews: Arc<token_review::TokenReviewCache>,
+    generation: generation::OwnGeneration,
     usages: Usages,
     disks: DiskUsages,
     /// The CAs of client certificates.
@@ -95,6 +97,7 @@ pub async fn start(context: &Arc<Context>, tasks: &Tasks) -> Result<(), Error> {
         tasks: tasks.child(),
         streams: Arc::new(Semaphore::new(streaming::STREAMS_MAX)),
         token_reviews: Arc::default(),
+        generation: generation::OwnGeneration::default(),
         usages: Usages::default(),
         disks: DiskUsages::default(),
         client_roots: trust.clone(),
@@ -154,6 +157,15 @@ async fn answer(
     {
         return text(status, problem);
     }
+    let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
+    let stream = streaming::StreamRequest::parse(&parts, request.uri().query().unwrap_or_default());
+    // Reading changes nothing, and has to work while the node cannot reach its servers.
+    if (stream.is_some() || request.method() != Method::GET)
+        && let Some((status, problem)) =
+            Box::pin(shared.generation.refusal(&context.node.client, request.headers())).await
+    {
+        return text(status, problem);
+    }
     if path == archives::KUBELET_PATH {
         let uploads = &context.images.archives.uploads;
         return Box::pin(image_archives::handle(uploads, caller, request)).await;
@@ -161,10 +173,7 @@ async fn answer(
     if path == kontiki_transfer::KUBELET_PATH {
         return volume_data::handle(shared, caller, request);
     }
-    let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-    if let Some(asked) =
-        streaming::StreamRequest::parse(&parts, request.uri().query().unwrap_or_default())
-    {
+    if let Some(asked) = stream {
         return streaming::handle(shared, asked, request).await;
     }
     if request.method() != Method::GET {

@@ -32,6 +32,10 @@ pub trait Backend: Send + Sync + 'static {
     }
     /// Waits until the cluster version is at least this one.
     async fn wait_cluster_version(&self, _version: u32) {}
+    /// See [`kontiki_api::generation`]; 0 while it is unknown.
+    fn generation(&self) -> u64 {
+        0
+    }
     /// Whether this member leads.
     fn is_leader(&self) -> bool;
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, BackendError>;

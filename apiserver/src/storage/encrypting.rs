@@ -200,6 +200,10 @@ impl Backend for Encrypting {
         self.store.cluster_version()
     }
 
+    fn generation(&self) -> u64 {
+        self.store.generation()
+    }
+
     async fn wait_cluster_version(&self, version: u32) {
         self.store.wait_cluster_version(version).await;
     }

@@ -91,6 +91,10 @@ impl Backend for Store {
         Store::cluster_version(self)
     }
 
+    fn generation(&self) -> u64 {
+        Store::generation(self)
+    }
+
     async fn wait_cluster_version(&self, version: u32) {
         Store::wait_cluster_version(self, version).await;
     }

@@ -33,6 +33,7 @@ pub mod duration;
 pub mod fencing;
 pub mod field;
 pub mod fieldpath;
+pub mod generation;
 pub mod ingress;
 pub mod int_or_string;
 pub mod jsonpath;

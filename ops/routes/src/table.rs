@@ -52,11 +52,13 @@ routes! {
     TakeBackup        "POST"   Exact(BACKUPS_PATH)         Administrators
         "takes a backup and sends it",
     BackupRuns        "*"      Exact(BACKUP_RUNS_PATH)     Administrators
-        "starts a backup or a check with volumes, or reports on it",
+        "starts a backup or a check with volumes, reports on it, or pins a backup",
     BackupProbe       "POST"   Exact(BACKUP_PROBE_PATH)    Administrators
         "tests this server's access to the destination of backups",
     BackupContents    "GET"    Exact(BACKUP_CONTENTS_PATH) Administrators
         "sends the objects of a namespace in a backup, and the list of its volumes",
+    Generation        "GET"    Exact(GENERATION_PATH)      AdministratorsAndNodes
+        "reports the cluster's generation, by which nodes recognize a restored copy",
     VolumeFiles       "GET"    Exact(VOLUME_FILES_PATH)    Administrators
         "reports whether a node has the image of a volume",
     RotationOverview  "GET"    Exact(ROTATION_PATH)        Administrators
