@@ -143,6 +143,16 @@ pub fn inspect(backup: &Path) -> Result<Inspection, BackupError> {
     archive::read(backup, &mut |_, _| Ok(Box::new(io::sink())))
 }
 
+/// Like [`inspect`], for a backup of `bytes` that is no local file. Errors call it `name`.
+pub fn inspect_stream(
+    source: impl io::Read + 'static,
+    bytes: u64,
+    name: &str,
+) -> Result<Inspection, BackupError> {
+    let discard = &mut |_, _: &_| -> io::Result<Box<dyn io::Write>> { Ok(Box::new(io::sink())) };
+    archive::read_from(Box::new(source), bytes, Path::new(name), discard)
+}
+
 /// The value of a key in the state of a stopped store, such as one that was just restored.
 pub fn value_in(store: &Path, key: &str) -> Result<Option<Bytes>, BackupError> {
     let read = || -> io::Result<Option<Bytes>> {

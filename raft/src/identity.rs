@@ -24,7 +24,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The newest cluster version that this release supports. Each member announces its own, and the
 /// cluster version is the lowest of them. What a version allows is up to the store's users.
-pub const DATA_LEVEL: u32 = 5;
+pub const DATA_LEVEL: u32 = 6;
 
 /// The numbers by which members know what others understand.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +41,22 @@ pub(crate) struct ClusterIdentity {
     pub(crate) id: u64,
     /// Rises with every restore and recovery, so that members from before are refused.
     pub(crate) generation: u64,
+}
+
+/// The last nine digits of a restored cluster's generation are random, and those before them count
+/// its ancestors and itself. Lower generations only count: 1, and those of releases up to 0.3.0.
+pub const FIRST_RANDOM_GENERATION: u64 = 1_000_000_000;
+
+impl ClusterIdentity {
+    /// The identity after a restore. Two restores of one backup get different generations.
+    pub(crate) fn successor(self) -> ClusterIdentity {
+        let depth = match self.generation / FIRST_RANDOM_GENERATION {
+            0 => self.generation,
+            depth => depth,
+        };
+        let random = rand::random_range(0..FIRST_RANDOM_GENERATION);
+        ClusterIdentity { generation: (depth + 1) * FIRST_RANDOM_GENERATION + random, ..self }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

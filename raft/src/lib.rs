@@ -51,7 +51,7 @@ mod watch;
 mod watch_hub;
 
 pub use error::{CommandError, Error};
-pub use identity::{DATA_LEVEL, PROTOCOL_VERSION};
+pub use identity::{DATA_LEVEL, FIRST_RANDOM_GENERATION, PROTOCOL_VERSION};
 pub use kontiki_base::Fence;
 pub use memory::use_small_buffers;
 pub use options::{Options, PeerTls, Retention, Start, Timing, Tuning};

@@ -1,7 +1,11 @@
 //! Scheduled backups, to a directory and to an S3 server.
 
 mod directory;
+mod histories;
+mod node;
 mod s3;
+mod site;
+mod volumes;
 
 use std::{
     fs,

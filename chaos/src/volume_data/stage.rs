@@ -62,6 +62,8 @@ impl Stage {
             format!("{} --backup-passphrase-file={}", flags(&bucket), bucket.path("passphrase"));
         for server in cluster.servers() {
             cluster.add_flags(server, &Vec::from_iter(flags.split(' ')));
+            // Scenarios count the bucket's downloads, and take them for those of a restore.
+            cluster.add_flags(server, &["--backup-verify-budget=0"]);
         }
         let stage = Stage { cluster, bucket, binary: binary.to_owned() };
         for worker in stage.cluster.workers() {

@@ -90,8 +90,11 @@ fn a_folder_keeps_the_last_backups_and_one_claim_goes_back_in_time() -> Result<(
     Stage::start_with(&product()?, 3, Disks::Own, flags)?.run(|stage| {
         let database = &Database::create(stage, "shop", 1)?;
         let [expired, kept, last] = [take(database)?, take(database)?, take(database)?];
-        let snapshots = fs::read_dir(repository(database)? + "/snapshots")?.count();
-        ensure!(snapshots == 2, "the repository has {snapshots} snapshots");
+        stage.until("the oldest snapshot is deleted", || {
+            let snapshots = fs::read_dir(repository(database)? + "/snapshots")?.count();
+            ensure!(snapshots == 2, "the repository has {snapshots} snapshots");
+            Ok(())
+        })?;
         restic_reads(database)?;
         stage.refuses(&format!("restore {} -n shop", expired.time), "there is no backup")?;
 

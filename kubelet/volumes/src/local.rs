@@ -4,7 +4,7 @@
 //! ```text
 //! DIRECTORY/pvc-UID.img        image with an ext4 file system, or the blocks of a device
 //! DIRECTORY/pvc-UID            where it is mounted while pods use it
-//! DIRECTORY/pvc-UID.incoming   an image that is being received
+//! DIRECTORY/pvc-UID.incoming   an image that is being received or restored
 //! DIRECTORY/pvc-UID.moved      an image that is sealed, because it moves to another node
 //! DIRECTORY/snapshots/NAME.img
 //! DIRECTORY/tmp/               copies that end with their session

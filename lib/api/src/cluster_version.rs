@@ -49,6 +49,7 @@ features! {
     GatewayApi            5 "Gateway API",
     FixedSettings         5 "a new cluster's domain, node masks and encryption from the start",
     TokenIssuer           5 "service account tokens have the configured issuer, audiences and key",
+    BackupRetention       6 "backups are kept in tiers, by pins and for deleted claims",
 }
 
 /// The version that this release announces.

@@ -63,13 +63,13 @@ pub(crate) async fn run(mut link: Link, image: Option<PathBuf>) -> ExitCode {
         _ = sender.keep_alive() => return ExitCode::FAILURE,
     };
     let (last, code) = match outcome {
-        Ok(size) => (Message::Done(Outcome { size, ..Outcome::default() }), ExitCode::SUCCESS),
+        Ok(outcome) => (Message::Done(outcome), ExitCode::SUCCESS),
         Err(error) => (Message::Failed(describe(&error)), ExitCode::FAILURE),
     };
     sender.message(&last).await.map_or(ExitCode::FAILURE, |()| code)
 }
 
-async fn supervise(link: &mut Link, image: Option<PathBuf>) -> Result<Option<u64>> {
+async fn supervise(link: &mut Link, image: Option<PathBuf>) -> Result<Outcome> {
     let first = link.receiver.receive().await?;
     let (backend, mut calls) = Backend::new();
     let shared = backend.clone();
@@ -78,7 +78,7 @@ async fn supervise(link: &mut Link, image: Option<PathBuf>) -> Result<Option<u64
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            size = &mut worker => return size?,
+            outcome = &mut worker => return outcome?,
             Some(call) = calls.recv() => forward(call, link).await?,
             frame = link.receiver.receive() => {
                 frame?;
@@ -113,17 +113,17 @@ async fn forward(call: Call, link: &mut Link) -> Result<()> {
     Ok(())
 }
 
-/// Returns the length of the image.
-fn work(backend: &Backend, first: Frame, image: Option<PathBuf>) -> Result<Option<u64>> {
+fn work(backend: &Backend, first: Frame, image: Option<PathBuf>) -> Result<Outcome> {
     match (first, image) {
         (Frame::Message(Message::Start(Task::Backup { key, .. })), Some(image)) => {
-            backup::run(backend, &key, &image).map(Some)
+            Ok(Outcome { size: Some(backup::run(backend, &key, &image)?), ..Outcome::default() })
         }
-        (Frame::Message(Message::Start(Task::Restore { key, snapshot, .. })), Some(image)) => {
-            restore::run(backend, &key, &snapshot, &image).map(Some)
-        }
+        (
+            Frame::Message(Message::Start(Task::Restore { key, snapshot, accepts_damage, .. })),
+            Some(image),
+        ) => restore::run(backend, &key, &snapshot, &image, accepts_damage),
         (Frame::Data(job), None) => {
-            maintenance::run(backend, serde_json::from_slice(&job)?).map(|()| None)
+            maintenance::run(backend, serde_json::from_slice(&job)?).map(|()| Outcome::default())
         }
         _ => bail!("this is no task for a repository"),
     }

@@ -9,6 +9,6 @@ mod session;
 
 pub use self::{
     objects::{OBJECT_BYTES_MAX, Objects},
+    protocol::Reading,
     repository::{Damaged, Repository},
-    session::Access,
 };

@@ -21,7 +21,7 @@ pub(crate) enum Job {
         passphrase: String,
         capacity: u64,
     },
-    /// Its result is the master key, if the passphrase is right.
+    /// Its result is the master key, if the passphrase opens the repository.
     Unlock {
         passphrase: String,
     },
@@ -32,8 +32,21 @@ pub(crate) enum Job {
     /// Its result describes the damage, if there is any.
     Check {
         key: Key,
-        read_data: bool,
+        snapshots: Vec<String>,
+        reading: Reading,
     },
+}
+
+/// Which data a check downloads and verifies, in addition to the structure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reading {
+    Nothing,
+    /// The packs are divided by their ids, so that all indexes together cover all of them.
+    Part {
+        index: u32,
+        parts: u32,
+    },
+    All,
 }
 
 /// Files are named by type and id, so no request can leave its repository.

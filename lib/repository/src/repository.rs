@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use self::tests::spawn;
 use crate::{
     objects::Objects,
-    protocol::Job,
+    protocol::{Job, Reading},
     session::{Access, Session},
 };
 
@@ -60,7 +60,7 @@ impl Repository {
             .context("the new repository has no key")
     }
 
-    /// `None` if it is missing, or has another passphrase.
+    /// `None` if it is missing, has another passphrase, or has lost its keys.
     pub async fn open(
         objects: Arc<dyn Objects>,
         path: &str,
@@ -89,15 +89,56 @@ impl Repository {
         self.key.clone()
     }
 
-    /// Answers a node until its task is done. The outcome names the snapshot and the bytes that
-    /// were stored, whatever the node says.
-    pub async fn serve(
+    /// Answers a node that saves a volume of this capacity, and checks that the new snapshot can be
+    /// restored. The outcome names the snapshot and the bytes that were stored, whatever the node says.
+    pub async fn serve_backup(
+        &self,
+        link: &mut Link,
+        capacity: u64,
+        report: Report<'_>,
+    ) -> Result<Outcome> {
+        let outcome = self.serve(link, Access::Append { capacity }, &[], report).await?;
+        // The node has not uploaded what the index lists, even if that is gone.
+        self.check(outcome.snapshot.as_slice(), Reading::Nothing, &|_| {}).await?;
+        Ok(outcome)
+    }
+
+    /// Answers a node that restores `snapshot`.
+    pub async fn serve_restore(
+        &self,
+        link: &mut Link,
+        snapshot: &str,
+        report: Report<'_>,
+    ) -> Result<Outcome> {
+        self.serve(link, Access::Read, &[snapshot.to_owned()], report).await
+    }
+
+    /// A node can fail for many reasons, so the error is [`Damaged`] only if the server finds the
+    /// damage too.
+    async fn serve(
         &self,
         link: &mut Link,
         access: Access,
+        snapshots: &[String],
         report: Report<'_>,
     ) -> Result<Outcome> {
-        Session::new(&*self.objects, &self.path, Some(access)).run(link, report).await
+        let mut session = Session::new(&*self.objects, &self.path, Some(access));
+        let error = match session.run(link, report).await {
+            Err(error) if !session.is_answering => error,
+            outcome => return outcome,
+        };
+        // With this many parts, the pack at which the node has failed is a part of its own.
+        let suspect = session.pack.map(|id| Reading::Part { index: id.as_u32(), parts: u32::MAX });
+        match self.check(snapshots, suspect.unwrap_or(Reading::Nothing), &|_| {}).await {
+            Err(damage) if damage.is::<Damaged>() => Err(damage),
+            _ => Err(error),
+        }
+    }
+
+    /// The bytes of all packs.
+    pub async fn size(&self) -> Result<u64> {
+        let packs = self.objects.list(&format!("{}/data/", self.path)).await?;
+        Ok(packs.iter().map(|(_, bytes)| bytes).sum())
     }
 
     /// Marks the data that no snapshot needs, and deletes what was marked long enough ago.
@@ -107,16 +148,27 @@ impl Repository {
         pruned.map(drop).with_context(|| format!("cannot prune the repository {}", self.path))
     }
 
-    /// Any error other than [`Damaged`] says nothing about the repository.
-    pub async fn check(&self, read_data: bool, report: Report<'_>) -> Result<()> {
-        let (job, path) = (Job::Check { key: self.key(), read_data }, &self.path);
-        let checked = run(job, &*self.objects, path, report).await;
-        match checked.with_context(|| format!("cannot check the repository {path}"))? {
-            Some(damage) => {
-                Err(Damaged(format!("the repository {path} is damaged: {damage}")).into())
-            }
-            None => Ok(()),
+    /// Checks that these snapshots can be restored. Any error other than [`Damaged`] says nothing
+    /// about the repository.
+    pub async fn check(
+        &self,
+        snapshots: &[String],
+        reading: Reading,
+        report: Report<'_>,
+    ) -> Result<()> {
+        let path = &self.path;
+        let find_damage = async || {
+            let job = Job::Check { key: self.key(), snapshots: snapshots.to_vec(), reading };
+            let damage = run(job, &*self.objects, path, report).await;
+            damage.with_context(|| format!("cannot check the repository {path}"))
+        };
+        // A prune replaces files while they are read, so only what is found twice counts.
+        if find_damage().await?.is_some()
+            && let Some(damage) = find_damage().await?
+        {
+            return Err(Damaged(format!("the repository {path} is damaged: {damage}")).into());
         }
+        Ok(())
     }
 }
 

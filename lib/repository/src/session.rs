@@ -25,7 +25,7 @@ const ERROR_CHARACTERS_MAX: usize = 500;
 
 /// What a node may do. It never sees the keys, which would let it guess the passphrase.
 #[derive(Clone, Copy, Debug)]
-pub enum Access {
+pub(crate) enum Access {
     Read,
     /// Read, and add a backup of a volume of this size.
     Append {
@@ -43,31 +43,45 @@ pub(crate) struct Session<'a> {
     /// The last one that was added.
     snapshot: Option<Id>,
     pub(crate) result: Option<String>,
+    /// The last one that the child has asked for.
+    pub(crate) pack: Option<Id>,
+    /// Whether the session has ended while the server answered, and so through no fault of the child.
+    pub(crate) is_answering: bool,
 }
 
 impl<'a> Session<'a> {
     pub(crate) fn new(objects: &'a dyn Objects, path: &'a str, access: Option<Access>) -> Self {
-        Session { objects, path, access, added: 0, counted: 0, snapshot: None, result: None }
+        Session {
+            objects,
+            path,
+            access,
+            added: 0,
+            counted: 0,
+            snapshot: None,
+            result: None,
+            pack: None,
+            is_answering: false,
+        }
     }
 
     /// Answers until the child is done. A failure of the storage ends the session at once, so the
     /// child can neither ignore it nor take it for damage.
     pub(crate) async fn run(&mut self, link: &mut Link, report: Report<'_>) -> Result<Outcome> {
         let sender = link.sender.clone();
-        let size = tokio::select! {
+        let Outcome { size, lost, .. } = tokio::select! {
             biased;
-            size = self.answer_all(link, report) => size?,
+            reported = self.answer_all(link, report) => reported?,
             Err(error) = sender.keep_alive() => return Err(error.into()),
         };
         let snapshot = self.snapshot.map(|id| id.to_hex().as_str().to_owned());
         if matches!(self.access, Some(Access::Append { .. })) {
             ensure!(snapshot.is_some() && size.is_some(), "the node has saved no snapshot");
         }
-        Ok(Outcome { size, snapshot, added: self.added })
+        Ok(Outcome { size, snapshot, added: self.added, lost })
     }
 
-    /// Returns the length of the image.
-    async fn answer_all(&mut self, link: &mut Link, report: Report<'_>) -> Result<Option<u64>> {
+    /// Returns the outcome as the child reports it.
+    async fn answer_all(&mut self, link: &mut Link, report: Report<'_>) -> Result<Outcome> {
         let stalled = || format!("there was no progress for {STALL_MAX:?}");
         let shorten =
             |error: anyhow::Error| anyhow!("{:.ERROR_CHARACTERS_MAX$}", error.to_string());
@@ -75,12 +89,14 @@ impl<'a> Session<'a> {
             let frame = timeout(STALL_MAX, link.receiver.receive()).await.with_context(stalled)?;
             match frame.map_err(|error| shorten(error.into()))? {
                 Frame::Message(Message::Progress(progress)) => report(progress),
-                Frame::Message(Message::Done(outcome)) => return Ok(outcome.size),
+                Frame::Message(Message::Done(outcome)) => return Ok(outcome),
                 first => {
                     let request = timeout(STALL_MAX, protocol::receive(first, &mut link.receiver));
                     let (request, body) = request.await.with_context(stalled)?.map_err(shorten)?;
                     self.authorize(request, body.len() as u64)?;
+                    self.is_answering = true;
                     let reply = self.answer(request, body).await?;
+                    self.is_answering = false;
                     protocol::send(&link.sender, reply.is_some(), &reply.unwrap_or_default())
                         .await?;
                 }
@@ -113,6 +129,9 @@ impl<'a> Session<'a> {
                 return Ok(Some(serde_json::to_vec(&self.list(kind).await?)?.into()));
             }
             Request::Get(kind, id, part) => {
+                if kind == FileType::Pack {
+                    self.pack = Some(id);
+                }
                 let range = part.map(|(offset, length)| {
                     u64::from(offset)..u64::from(offset) + u64::from(length)
                 });

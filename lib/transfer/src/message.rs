@@ -59,6 +59,9 @@ pub enum Task {
         volume: String,
         key: Key,
         snapshot: String,
+        /// Fills what cannot be read with zeros. Nodes of 0.3.0 refuse the field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        accepts_damage: bool,
     },
 }
 
@@ -100,6 +103,8 @@ pub struct Outcome {
     pub snapshot: Option<String>,
     /// The bytes that a backup has added to it.
     pub added: u64,
+    /// The bytes that a restore has filled with zeros, because their backup is damaged.
+    pub lost: u64,
 }
 
 /// In bytes.

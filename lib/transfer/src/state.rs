@@ -9,12 +9,18 @@ use crate::message::Progress;
 
 /// Of a PersistentVolume that waits for its data: a [`Source`].
 pub const SOURCE: &str = "kontiki.dev/volume-source";
+/// Of a PersistentVolume: the [`Source`] that a restore has created it from.
+pub const RESTORED_FROM: &str = "kontiki.dev/restored-from";
 /// Of a PersistentVolume: a [`Move`].
 pub const MOVE: &str = "kontiki.dev/volume-move";
 /// Of a PersistentVolume: an [`Activity`].
 pub const PROGRESS: &str = "kontiki.dev/volume-progress";
 /// Of a PersistentVolume: a [`Saved`].
 pub const LAST_BACKUP: &str = "kontiki.dev/last-backup";
+/// Of a PersistentVolume: when all data of its backup was last read back.
+pub const LAST_VERIFIED: &str = "kontiki.dev/last-verified";
+/// Of a PersistentVolume that waits for a damaged backup: `true` accepts zeros in place of lost data.
+pub const ACCEPT_DAMAGE: &str = "kontiki.dev/accept-damage";
 /// Of a claim: `false` leaves its data out of backups.
 pub const OPT_OUT: &str = "kontiki.dev/backup";
 /// Of a pod: a command, as an array.
@@ -82,11 +88,14 @@ pub struct Activity {
     pub seconds_left: Option<u64>,
     /// Why the last attempt failed.
     pub error: Option<String>,
+    /// Whether further attempts fail too, until an administrator acts.
+    #[serde(default)]
+    pub is_permanent: bool,
 }
 
 impl fmt::Display for Activity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Activity { name, progress, seconds_left, error } = self;
+        let Activity { name, progress, seconds_left, error, .. } = self;
         if let Some(error) = error {
             return write!(f, "{name} failed: {error}");
         }
@@ -120,16 +129,46 @@ pub struct Saved {
 pub struct Catalog {
     /// Readers refuse any other than [`Catalog::FORMAT`].
     pub format: u32,
-    /// Whether every claim was attempted.
+    /// Whether every claim was saved.
     pub complete: bool,
     pub claims: Vec<Entry>,
+    /// The claims that earlier backups had, for as long as their data is kept.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted: Vec<DeletedClaim>,
 }
 
 impl Catalog {
     pub const FORMAT: u32 = 1;
+
+    /// Those of existing claims, and then those of deleted ones.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.claims.iter().chain(self.deleted.iter().map(|deleted| &deleted.entry))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedClaim {
+    pub entry: Entry,
+    /// The name of the last backup that has the claim.
+    pub backup: String,
+    /// The time of the last backup at which the claim or its retained volume existed.
+    pub seen: Timestamp,
+}
+
+/// How far the data of a repository has been read back. A round reads it part by part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Verification {
+    /// When the last round ended without finding damage.
+    pub completed: Option<Timestamp>,
+    /// The parts of the round that is under way; 0 between two rounds.
+    pub parts: u32,
+    pub parts_read: u32,
+    /// When the budget has room again after the last part.
+    pub paid_until: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub namespace: String,
     pub claim: String,
@@ -139,4 +178,12 @@ pub struct Entry {
     /// When the repository last passed a check.
     pub checked: Option<Timestamp>,
     pub error: Option<String>,
+    /// A new repository whose first upload has not ended, so that the next attempt continues it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<String>,
+    #[serde(default)]
+    pub verification: Verification,
+    /// Whether the claim belongs to a pod, so that nothing is kept for it once it is deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ephemeral: bool,
 }

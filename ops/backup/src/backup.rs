@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use http::Method;
 use jiff::Timestamp;
+use kontiki_client::client::escape;
 use kontiki_command::{
     render::{age, columns, count, printable},
     session::{ConnectionArguments, Session},
@@ -19,16 +20,30 @@ use crate::runs::{ClaimStatus, Job, Order, Overview, RunResult};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long servers may be unreachable, and a run may show no progress without a note.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+const TOO_OLD: &str = "the server is too old: run `kontiki upgrade`";
 const VOLUMES_OFF: &str = "The data of volumes is not backed up: see --backup-volumes.";
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {
     /// Back up the cluster's state and its volumes, and wait for the result
-    Now(ConnectionArguments),
+    Now(Now),
     /// List the backups, and the last backup of each claim
     List(ConnectionArguments),
     /// Verify the backups of volumes
     Check(Check),
+    /// Keep a backup and the data of its volumes until it is unpinned
+    Pin(Pin),
+    /// Let a pinned backup expire
+    Unpin(Pin),
+}
+
+#[derive(Args, Debug)]
+pub struct Now {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// Keep this backup until it is unpinned
+    #[arg(long)]
+    pin: bool,
 }
 
 #[derive(Args, Debug)]
@@ -40,21 +55,57 @@ pub struct Check {
     read_data: bool,
 }
 
+#[derive(Args, Debug)]
+pub struct Pin {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// `latest`, the name of a backup, or a time such as 20260102T030405Z for the last one until then
+    #[arg(value_name = "BACKUP")]
+    backup: String,
+}
+
 pub async fn run(verb: Verb) -> Result<()> {
-    let (connection, job) = match verb {
-        Verb::Now(connection) => (connection, Some(Job::Backup)),
-        Verb::List(connection) => (connection, None),
-        Verb::Check(Check { connection, read_data }) => {
-            (connection, Some(if read_data { Job::CheckData } else { Job::Check }))
-        }
-    };
+    let (Verb::Now(Now { connection, .. })
+    | Verb::List(connection)
+    | Verb::Check(Check { connection, .. })
+    | Verb::Pin(Pin { connection, .. })
+    | Verb::Unpin(Pin { connection, .. })) = &verb;
     let session = connection.open()?;
     ensure!(!session.namespace_given, "backups cover all namespaces: leave out --namespace");
-    let text = match job {
-        Some(job) => conclusion(&follow(&session, Order { id: rand::random(), job }).await?)?,
-        None => tables(&ask(&session, "?backups=true", None).await?, Timestamp::now()),
+    let order = |job| Order { id: rand::random(), job };
+    let text = match &verb {
+        Verb::Now(now) => {
+            let result = follow(&session, order(Job::Backup)).await?;
+            if let Some(why) = &result.unverified {
+                session.output.note(&printable(&format!("The backup was not read back: {why}")));
+            }
+            let mut text = conclusion(&result)?;
+            if now.pin {
+                let name = result.name.context(TOO_OLD).context("the backup is not pinned")?;
+                text +=
+                    &pin(&session, Method::PUT, &name).await.context("the backup is not pinned")?;
+            }
+            text
+        }
+        Verb::List(_) => tables(&ask(&session, "?backups=true", None).await?, Timestamp::now()),
+        Verb::Check(check) => {
+            let job = if check.read_data { Job::CheckData } else { Job::Check };
+            conclusion(&follow(&session, order(job)).await?)?
+        }
+        Verb::Pin(arguments) => pin(&session, Method::PUT, &arguments.backup).await?,
+        Verb::Unpin(arguments) => pin(&session, Method::DELETE, &arguments.backup).await?,
     };
     session.output.data(&printable(&text))
+}
+
+async fn pin(session: &Session, method: Method, backup: &str) -> Result<String> {
+    let done = if method == Method::PUT { "is pinned" } else { "is no longer pinned" };
+    let uri = format!("{BACKUP_RUNS_PATH}?backup={}", escape(backup));
+    let name: String = match session.client.call(method, &uri, None).await {
+        Err(error) if error.is_not_found() => bail!(TOO_OLD),
+        reply => serde_json::from_slice(&reply?.body)?,
+    };
+    Ok(format!("{name} {done}.\n"))
 }
 
 async fn ask(session: &Session, query: &str, order: Option<Order>) -> Result<Overview> {
@@ -63,7 +114,7 @@ async fn ask(session: &Session, query: &str, order: Option<Order>) -> Result<Ove
         None => (Method::GET, None),
     };
     match session.client.call(method, &format!("{BACKUP_RUNS_PATH}{query}"), body).await {
-        Err(error) if error.is_not_found() => bail!("the server is too old: run `kontiki upgrade`"),
+        Err(error) if error.is_not_found() => bail!(TOO_OLD),
         reply => Ok(serde_json::from_slice(&reply?.body)?),
     }
 }
@@ -122,25 +173,40 @@ fn conclusion(result: &RunResult) -> Result<String> {
 }
 
 fn tables(overview: &Overview, now: Timestamp) -> String {
-    let header = |titles: [&str; 4]| vec![titles.map(str::to_owned).to_vec()];
-    let mut backups = header(["BACKUP", "AGE", "VOLUMES", "NAME"]);
-    backups.extend(overview.backups.iter().map(|one| {
-        let volumes = one.error.clone().unwrap_or_else(|| format!("{}/{}", one.saved, one.claims));
-        vec![label(one.time), age(one.time, now), volumes, one.name.clone()]
-    }));
-    let Some(statuses) = &overview.claims else {
-        return format!("{}\n{VOLUMES_OFF}\n", columns(&backups));
-    };
-    let mut claims = header(["CLAIM", "LAST BACKUP", "REPOSITORY", "STATE"]);
-    claims.extend(statuses.iter().map(|one| {
+    let header = |titles: [&str; 5]| vec![titles.map(str::to_owned).to_vec()];
+    let since =
+        |time: Option<Timestamp>| time.map_or_else(|| "never".to_owned(), |time| age(time, now));
+    let mut backups = header(["BACKUP", "AGE", "VOLUMES", "NAME", "NOTES"]);
+    backups.extend(overview.backups.iter().map(|backup| {
         vec![
-            format!("{}/{}", one.namespace, one.claim),
-            one.last.as_ref().map_or_else(|| "never".to_owned(), |last| age(last.time, now)),
-            one.last.as_ref().map(|last| last.repository.clone()).unwrap_or_default(),
-            one.activity.as_ref().map(progress::line).unwrap_or_default(),
+            label(backup.time),
+            age(backup.time, now),
+            backup.error.clone().unwrap_or_else(|| format!("{}/{}", backup.saved, backup.claims)),
+            backup.name.clone(),
+            backup.notes.join(", "),
         ]
     }));
-    format!("{}\n{}", columns(&backups), columns(&claims))
+    let backups = columns(&backups);
+    if overview.read_only {
+        return format!("{backups}\nThis cluster takes no backups: it has --backup-read-only.\n");
+    }
+    let verified = overview.verified.map(|time| format!("{} ago", age(time, now)));
+    let backups =
+        format!("{backups}\nState last verified: {}\n", verified.as_deref().unwrap_or("never"));
+    let Some(statuses) = &overview.claims else {
+        return format!("{backups}\n{VOLUMES_OFF}\n");
+    };
+    let mut claims = header(["CLAIM", "LAST BACKUP", "REPOSITORY", "LAST VERIFIED", "STATE"]);
+    claims.extend(statuses.iter().map(|status| {
+        vec![
+            format!("{}/{}", status.namespace, status.claim),
+            since(status.last.as_ref().map(|last| last.time)),
+            status.last.as_ref().map(|last| last.repository.clone()).unwrap_or_default(),
+            since(status.verified),
+            status.activity.as_ref().map(progress::line).unwrap_or_default(),
+        ]
+    }));
+    format!("{backups}\n{}", columns(&claims))
 }
 
 #[cfg(test)]
@@ -158,7 +224,8 @@ mod tests {
             (None, None, Some("no quorum"), "no quorum"),
         ] {
             let failures = failure.map(str::to_owned).into_iter().collect();
-            let found = conclusion(&RunResult { backup, volumes, failures });
+            let found =
+                conclusion(&RunResult { backup, volumes, failures, ..RunResult::default() });
             assert_eq!(found.is_err(), failure.is_some(), "{expected}");
             let text = found.unwrap_or_else(|error| error.to_string());
             assert!(text.contains(expected), "{text}");

@@ -4,6 +4,7 @@
 
 pub mod backup;
 mod encrypted_keys;
+mod line;
 mod protection;
 pub mod recover;
 pub mod restore;

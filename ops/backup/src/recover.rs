@@ -9,6 +9,8 @@ use kontiki_files::DATA_DIR;
 use kontiki_membership::join::state::{DataDirectory, Origin, State};
 use kontiki_raft::{backup, backup::Survivor};
 
+use crate::line;
+
 #[derive(Args, Debug)]
 pub struct Arguments {
     /// Data folder of the stopped server to recover
@@ -40,6 +42,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         );
     }
     let (recovered, kept) = backup::recover(&chosen, &own, &state.node_name)?;
+    line::record_fork(&directory.path, chosen.generation, &recovered)?;
     clear_servers(&mut state, &directory)?;
     if let Some(kept) = kept {
         Output.note(&format!(

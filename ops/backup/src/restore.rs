@@ -5,6 +5,7 @@
 mod binding;
 mod claims;
 mod contents;
+mod file;
 mod lost_node;
 mod plan;
 #[cfg(test)]
@@ -12,7 +13,7 @@ mod tests;
 mod volumes;
 mod writer;
 
-use std::{collections::BTreeSet, process::ExitCode};
+use std::{collections::BTreeSet, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -26,12 +27,16 @@ use kontiki_json::Value;
 
 pub use self::lost_node::{Recover, recover};
 use self::{claims::Claims, contents::Contents, plan::Stage, writer::Writer};
+use crate::{encrypted_keys::PassphraseArguments, server::select};
 
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     connection: ConnectionArguments,
-    /// `latest`, the name of a backup, or a time such as 20260102T030405Z for the last one until then
+    #[command(flatten)]
+    passphrase: PassphraseArguments,
+    /// `latest`, the name of a backup, a time such as 20260102T030405Z for the last one until then, or
+    /// the path of a file of `kontiki snapshot save`
     #[arg(value_name = "BACKUP")]
     backup: String,
     #[command(flatten)]
@@ -66,20 +71,49 @@ pub async fn run(arguments: Arguments) -> Result<ExitCode> {
     for name in arguments.options.to.iter().chain([&session.namespace]) {
         ensure!(names::dns1123_label(name).is_empty(), "{name:?} is not a valid namespace");
     }
-    let query = [("backup", arguments.backup.as_str()), ("namespace", session.namespace.as_str())];
-    let contents = Contents::read(&session, &query).await?;
+    let contents = Box::pin(read(&session, &arguments)).await?;
     Output.line(&format!("Namespace {} in {}:", session.namespace, contents.name))?;
-    let filling = Box::pin(restore(&session, &contents, &arguments.options)).await?;
-    for volume in filling {
-        volumes::wait_for_data(&session, &volume).await?;
+    let restored = Box::pin(restore(&session, &contents, &arguments.options)).await?;
+    for volume in &restored.filling {
+        volumes::wait_for_data(&session, volume).await?;
+    }
+    if !restored.kept.is_empty() {
+        let claims = restored.kept.join(", ");
+        Output.line(&format!("Claims that keep their present data: {claims}."))?;
     }
     let is_dry = arguments.options.dry_run;
     Output.line(if is_dry { "Nothing was changed." } else { "The restore is complete." })?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the objects. Returns the PersistentVolumes that still wait for their data.
-async fn restore(session: &Session, contents: &Contents, options: &Options) -> Result<Vec<String>> {
+async fn read(session: &Session, arguments: &Arguments) -> Result<Contents> {
+    let backup = arguments.backup.as_str();
+    let takes_single_objects = !arguments.options.only.is_empty();
+    // A file that happens to be called `latest` must not change what that word means.
+    if !select::is_selector(backup) {
+        let path = Path::new(backup);
+        ensure!(
+            path.is_file(),
+            "{backup:?} is not `latest`, a time such as 20260102T030405Z, a backup's name, or a file"
+        );
+        let passphrase = arguments.passphrase.read()?;
+        return file::read(session, path, passphrase.as_deref(), takes_single_objects).await;
+    }
+    let only = takes_single_objects.to_string();
+    let query = [("backup", backup), ("namespace", &session.namespace), ("only", &only)];
+    Contents::read(session, &query).await
+}
+
+#[derive(Debug, Default)]
+struct Restored {
+    /// The PersistentVolumes that still wait for their data.
+    filling: Vec<String>,
+    /// The claims that have existed all the time, and keep what was written since the backup.
+    kept: Vec<String>,
+}
+
+/// Writes the objects.
+async fn restore(session: &Session, contents: &Contents, options: &Options) -> Result<Restored> {
     if options.node.is_some() {
         volumes::Storage::read(session).await?.choose(options.node.as_deref(), "", &[])?;
     }
@@ -106,7 +140,16 @@ async fn restore(session: &Session, contents: &Contents, options: &Options) -> R
             continue;
         }
         let outcome = match plan::kind(object) {
-            plan::CLAIM => Box::pin(claims.restore(object)).await,
+            plan::CLAIM => {
+                if let Some(former) = contents.predecessor_of(object) {
+                    Output.note(&format!(
+                        "{name} was deleted and made again before this backup. The former claim \
+                         was last saved at {:.0}; `kontiki backup list` names its backup.",
+                        former.time
+                    ));
+                }
+                Box::pin(claims.restore(object)).await
+            }
             _ => writer.restore(object).await,
         };
         match outcome {
@@ -125,7 +168,7 @@ async fn restore(session: &Session, contents: &Contents, options: &Options) -> R
         }
     }
     ensure!(failed == 0, "{} failed; remove the cause and run this again", count(failed, "object"));
-    Ok(if options.dry_run { Vec::new() } else { claims.filling })
+    Ok(if options.dry_run { Restored::default() } else { claims.restored })
 }
 
 fn find_named<'a>(catalogue: &Catalogue, contents: &'a Contents, word: &str) -> Result<&'a Value> {

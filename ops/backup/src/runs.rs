@@ -35,6 +35,10 @@ pub(crate) struct RunResult {
     /// The volumes or repositories that have succeeded; `None` if volumes are not backed up.
     pub(crate) volumes: Option<usize>,
     pub(crate) failures: Vec<String>,
+    /// The name of that backup.
+    pub(crate) name: Option<String>,
+    /// Why that backup could not be read back.
+    pub(crate) unverified: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,6 +50,10 @@ pub(crate) struct Overview {
     pub(crate) claims: Option<Vec<ClaimStatus>>,
     /// Only with `?backups=true`, because they are read from the destination.
     pub(crate) backups: Vec<BackupStatus>,
+    /// The time of the last backup of the state that was read back.
+    pub(crate) verified: Option<Timestamp>,
+    #[serde(default)]
+    pub(crate) read_only: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,6 +63,8 @@ pub(crate) struct ClaimStatus {
     /// When its volume was made.
     pub(crate) created: Option<Timestamp>,
     pub(crate) last: Option<Saved>,
+    /// When all data of its backup was last read back.
+    pub(crate) verified: Option<Timestamp>,
     pub(crate) activity: Option<Activity>,
 }
 
@@ -67,4 +77,7 @@ pub(crate) struct BackupStatus {
     pub(crate) saved: usize,
     /// Why its catalog cannot be read.
     pub(crate) error: Option<String>,
+    /// Why it is kept or left alone, if that is not the usual retention.
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
 }

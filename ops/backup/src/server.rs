@@ -1,11 +1,11 @@
 //! Scheduled backups, and the routes that list, take, test and read them.
 //!
 //! ```text
-//! scheduler (on the leader) -> contents -> destination: directory or s3
+//! scheduler (on the leader) -> contents -> destination: directory or s3 -> read back, expiry
 //!     |
 //!     '-> record (in the store) -> metrics (on every server), the next leader's schedule
 //!           |
-//! queue ----+-> volumes (on the leader) -> a repository for each claim, catalog, retention
+//! queue ----+-> volumes (on the leader) -> a repository for each claim, catalog, checks, clean-up
 //! ```
 //!
 //! What is due and what is deleted is decided in [`plan`].
@@ -16,6 +16,8 @@ mod contents;
 pub(crate) mod destination;
 mod directory;
 mod endpoint;
+mod expiry;
+mod inventory;
 mod metrics;
 pub(crate) mod name;
 mod objects;
@@ -25,16 +27,20 @@ mod probe;
 mod queue;
 pub(crate) mod reader;
 mod record;
-mod retention;
 mod s3;
 mod scheduler;
+pub(crate) mod select;
 mod volumes;
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use kontiki_apiserver::ApiServer;
-use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_base::{
+    CancellationToken,
+    backoff::{Backoff, retry},
+    tasks::{TaskKind, Tasks},
+};
 use kontiki_config::{ClusterSettings, Server};
 use kontiki_raft::{Store, etcd::SnapshotAttachments};
 use kontiki_routes::paths::{BACKUP_PROBE_PATH, BACKUP_RUNS_PATH, BACKUPS_PATH, SNAPSHOT_PATH};
@@ -42,10 +48,11 @@ use kontiki_volumes::{Backups, Leader};
 
 use self::{
     claims::Claims, contents::Contents, destination::Destination, endpoint::Endpoint,
-    overview::Runs, probe::Probe, scheduler::Scheduler, volumes::Volumes,
+    expiry::Expiry, overview::Runs, probe::Probe, scheduler::Scheduler, volumes::Volumes,
 };
 
 const SCHEDULER: TaskKind = TaskKind::logged("scheduled backups");
+const LINE: TaskKind = TaskKind::logged("line of backups");
 const VOLUMES: TaskKind = TaskKind::logged("backups of volumes");
 
 /// Adds the routes, and starts the schedule if there is one. `cluster` has the settings of the first
@@ -63,36 +70,47 @@ pub fn start(
     let contents = Arc::new(Contents::new(store.clone(), cluster, config));
     // Files are read for each backup. A mistake should show now, not when this server leads.
     contents.passphrase()?;
-    let has_volumes = config.backups.has_volumes(cluster.fixed.backs_up_volumes);
+    tasks.spawn_infallible(LINE, adopt_line(store.clone(), contents.clone(), tasks.shutdown()));
+    let schedule = config.backups.schedule.as_ref();
+    let destination = schedule.map(|schedule| Destination::new(&schedule.location)).transpose()?;
+    let destination = destination.map(Arc::new);
+    let is_read_only = schedule.is_some_and(|schedule| schedule.is_read_only);
+    let has_volumes = config.backups.has_volumes(cluster.fixed.backs_up_volumes) && !is_read_only;
     let claims = has_volumes.then(|| Claims::start(&leader.client(), tasks));
     if let Some(claims) = &claims {
-        metrics::register_volumes(claims.clone());
+        metrics::register_volumes(claims);
     }
-    let mut runs =
-        Runs { store: store.clone(), destination: None, interval: Duration::ZERO, claims };
-    if let Some(schedule) = &config.backups.schedule {
-        let destination = Arc::new(Destination::new(&schedule.location)?);
-        (runs.destination, runs.interval) = (Some(destination.clone()), schedule.interval);
-        let scheduler = Arc::new(Scheduler::new(
-            store.clone(),
-            server.clone(),
-            schedule.clone(),
-            contents.clone(),
-            destination.clone(),
-        ));
+    if let Some((schedule, destination)) = schedule.zip(destination.clone())
+        && !is_read_only
+    {
+        let expiry = Expiry {
+            store: store.clone(),
+            destination,
+            configured: schedule.retention,
+            has_volumes,
+        };
+        let scheduler =
+            Scheduler::new(server.clone(), schedule.interval, contents.clone(), expiry.clone());
+        let scheduler = Arc::new(scheduler);
         tasks.spawn_infallible(SCHEDULER, scheduler.clone().run(tasks.shutdown()));
         let volumes = Volumes {
-            store: store.clone(),
             state: api.state(),
             server: server.clone(),
             scheduler,
             contents: contents.clone(),
-            destination,
-            is_enabled: has_volumes,
+            expiry,
+            verified_bytes_a_day: schedule.verified_bytes_a_day,
         };
         tasks.spawn_infallible(VOLUMES, volumes.run(leader.clone()));
     }
-    let destination = runs.destination.clone();
+    let runs = Runs {
+        store: store.clone(),
+        contents: contents.clone(),
+        destination: destination.clone(),
+        is_read_only,
+        interval: schedule.map(|schedule| schedule.interval).unwrap_or_default(),
+        claims,
+    };
     let backups = reader::start(api, store, config, contents.clone(), destination.clone());
     let endpoint = Endpoint {
         store: store.clone(),
@@ -109,4 +127,15 @@ pub fn start(
         Box::pin(async move { contents.for_etcd().await.map_err(|error| format!("{error:#}")) })
     });
     Ok((attachments, backups))
+}
+
+/// Moves the line of a restored cluster into the store, where servers that join find it.
+async fn adopt_line(store: Store, contents: Arc<Contents>, shutdown: CancellationToken) {
+    let adopt = async {
+        if store.ready().await.is_ok() {
+            let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+            retry(backoff, "record what the cluster was restored from", || contents.line()).await;
+        }
+    };
+    shutdown.run_until_cancelled(Box::pin(adopt)).await;
 }

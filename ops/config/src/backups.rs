@@ -16,8 +16,22 @@ settings! {
         backup_dir: PathBuf, "DIR", prose "no scheduled backups";
         /// Time between scheduled backups
         backup_interval: Duration, "TIME", default "1h";
-        /// Scheduled backups to keep
+        /// Newest backups to keep; if it is given, hours, days, weeks and months default to 0
         backup_retention: usize, "NUMBER", default "24";
+        /// Hours of which the last backup is kept
+        backup_keep_hourly: usize, "NUMBER", default "24";
+        /// Days of which the last backup is kept
+        backup_keep_daily: usize, "NUMBER", default "7";
+        /// Weeks of which the last backup is kept
+        backup_keep_weekly: usize, "NUMBER", default "4";
+        /// Months of which the last backup is kept
+        backup_keep_monthly: usize, "NUMBER", default "3";
+        /// How long the last backup of a deleted claim is kept
+        backup_keep_deleted: Duration, "TIME", default "720h";
+        /// MiB a day that are downloaded to verify the backups of volumes
+        backup_verify_budget: u32, "MIB", default "2048";
+        /// Only restore from the destination, and never write or delete there
+        backup_read_only: bool, default "false";
         /// File with the passphrase for the cluster's keys in backups; a cluster that is created
         /// with it encrypts its Secrets
         backup_passphrase_file: PathBuf, "FILE", prose "keys are left out";
@@ -51,8 +65,44 @@ pub struct Backups {
 #[derive(Clone, Debug)]
 pub struct Schedule {
     pub interval: Duration,
-    pub retention: NonZeroUsize,
+    pub retention: Retention,
+    /// How many bytes of volumes' backups are read back in a day.
+    pub verified_bytes_a_day: u64,
+    /// Whether the destination is only restored from, so that nothing is scheduled.
+    pub is_read_only: bool,
     pub location: Location,
+}
+
+/// Which backups are kept. A backup stays if any of the rules keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    pub last: NonZeroUsize,
+    /// The numbers of hours, days, weeks and months with backups, of which the last backup stays.
+    pub hourly: usize,
+    pub daily: usize,
+    pub weekly: usize,
+    pub monthly: usize,
+    /// How long the last backup with a claim stays after the claim was deleted.
+    pub deleted_claims: Duration,
+}
+
+impl Retention {
+    fn from_settings(settings: &BackupSettings) -> Result<Retention> {
+        let last = NonZeroUsize::new(settings.backup_retention())
+            .context("--backup-retention 0 would keep no backup; it must be positive")?;
+        // A user who has set a count has planned the destination's size by it.
+        let tier = |given: Option<usize>, default: usize| {
+            given.unwrap_or(if settings.backup_retention.is_some() { 0 } else { default })
+        };
+        Ok(Retention {
+            last,
+            hourly: tier(settings.backup_keep_hourly, settings.backup_keep_hourly()),
+            daily: tier(settings.backup_keep_daily, settings.backup_keep_daily()),
+            weekly: tier(settings.backup_keep_weekly, settings.backup_keep_weekly()),
+            monthly: tier(settings.backup_keep_monthly, settings.backup_keep_monthly()),
+            deleted_claims: settings.backup_keep_deleted(),
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -120,13 +170,14 @@ impl Backups {
                 && interval.subsec_nanos() == 0,
             "--backup-interval {interval:?} must be whole seconds between 1s and 366d"
         );
-        let retention = NonZeroUsize::new(settings.backup_retention())
-            .context("--backup-retention 0 would keep no backup; it must be positive")?;
-        Ok(Backups {
-            schedule: Some(Schedule { interval, retention, location }),
-            passphrase_file,
-            volumes,
-        })
+        let schedule = Schedule {
+            interval,
+            retention: Retention::from_settings(settings)?,
+            verified_bytes_a_day: u64::from(settings.backup_verify_budget()) << 20,
+            is_read_only: settings.backup_read_only(),
+            location,
+        };
+        Ok(Backups { schedule: Some(schedule), passphrase_file, volumes })
     }
 }
 
@@ -224,10 +275,24 @@ mod tests {
     fn destination_turns_backups_on() {
         assert!(check("").unwrap().is_none());
         let schedule = check("backup-dir: /b").unwrap().unwrap();
-        assert_eq!((schedule.interval, schedule.retention.get()), (Duration::from_hours(1), 24));
+        assert_eq!(schedule.interval, Duration::from_hours(1));
         let yaml = "backup-s3-bucket: b, backup-s3-endpoint: 'https://h', backup-s3-prefix: /x//y";
         let Location::S3(s3) = check(yaml).unwrap().unwrap().location else { panic!("a folder") };
         assert_eq!([s3.prefix, s3.region], ["x/y/", "us-east-1"]);
+    }
+
+    #[test]
+    fn a_count_that_is_given_turns_the_default_tiers_off() {
+        for (yaml, expected) in [
+            ("", [24, 24, 7, 4, 3]),
+            ("backup-keep-monthly: 12", [24, 24, 7, 4, 12]),
+            ("backup-retention: 24", [24, 0, 0, 0, 0]),
+            ("backup-retention: 2, backup-keep-daily: 5", [2, 0, 5, 0, 0]),
+        ] {
+            let kept = check(&format!("backup-dir: /b, {yaml}")).unwrap().unwrap().retention;
+            let found = [kept.last.get(), kept.hourly, kept.daily, kept.weekly, kept.monthly];
+            assert_eq!(found, expected, "{yaml}");
+        }
     }
 
     #[test]

@@ -25,15 +25,16 @@ pub struct Context {
 
 #[async_trait]
 pub trait Backups: Send + Sync {
-    /// Makes the image of a volume on a node.
+    /// Makes the image of a volume on a node. Returns the bytes that are zeros because the backup is
+    /// damaged, which the volume has to accept.
     async fn restore(
         &self,
         cx: &Context,
         node: &str,
-        volume: &str,
+        volume: &PersistentVolume,
         from: &Saved,
         report: Report<'_>,
-    ) -> Result<()>;
+    ) -> Result<u64>;
 }
 
 #[derive(Clone)]

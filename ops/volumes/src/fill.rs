@@ -16,7 +16,7 @@ use kontiki_client::{EventRecorder, EventType, Informer, ListOptions, Regarding,
 use kontiki_json::json;
 use kontiki_transfer::{
     File, Report, Task,
-    state::{PROGRESS, SOURCE, Source},
+    state::{ACCEPT_DAMAGE, PROGRESS, SOURCE, Source},
 };
 use tokio::sync::{Notify, Semaphore};
 
@@ -26,7 +26,7 @@ use crate::{
     context::{Backups, Context},
     nodes,
     objects::{annotation, claim_of, image_size, node_of},
-    progress::Publisher,
+    progress::{PermanentFailure, Publisher},
     workers::{self, Plan},
     writes::{Write, has_finalizer},
 };
@@ -149,6 +149,9 @@ impl Filler {
         let activity = if matches!(source, Source::Volume(_)) { "clone" } else { "restore" };
         let publisher = Publisher::new(&self.cx, volume.name(), activity);
         let copied = Box::pin(self.copy(&volume, source, &|done| publisher.report(done))).await;
+        if copied.as_ref().is_err_and(|error| error.is::<PermanentFailure>()) {
+            publisher.mark_permanent();
+        }
         let failure = copied.err().map(|error| format!("{error:#}"));
         publisher.finish(failure.clone()).await;
         if let Some(why) = failure {
@@ -156,7 +159,9 @@ impl Filler {
             return Ok(());
         }
         let Some(volume) = self.current(planned).await? else { return Ok(()) };
-        let patch = json!({"metadata": {"annotations": {SOURCE: null, PROGRESS: null}}});
+        let patch = json!({"metadata": {"annotations": {
+            SOURCE: null, PROGRESS: null, ACCEPT_DAMAGE: null,
+        }}});
         if Write::patch(&volume, patch).send(&self.cx.client).await? {
             let message = format!("The volume {} has its data", volume.name());
             self.record(&volume, EventType::Normal, "VolumeFilled", &message);
@@ -188,7 +193,13 @@ impl Filler {
                     "the leading server cannot read backups. Give every server their destination \
                      and passphrase",
                 )?;
-                return backups.restore(&self.cx, target, name, &saved, report).await;
+                let lost = backups.restore(&self.cx, target, volume, &saved, report).await?;
+                if lost > 0 {
+                    let message = format!("{lost} bytes of the volume {name} are lost, and zeros");
+                    tracing::warn!("{message}");
+                    self.record(volume, EventType::Warning, "VolumeDataLost", &message);
+                }
+                return Ok(());
             }
             Source::Snapshot { node, name } => (node, File::Snapshot(name)),
             Source::Volume(name) => {

@@ -12,7 +12,7 @@ pub mod nodes;
 pub mod objects;
 pub mod progress;
 mod snapshots;
-mod workers;
+pub mod workers;
 mod writes;
 
 use std::sync::Arc;

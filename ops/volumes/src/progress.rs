@@ -1,8 +1,8 @@
 //! How far work on a volume is: the leader writes it to an annotation, and commands print it.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_base::{CancellationToken, tasks::TaskKind};
 use kontiki_client::{Client, ObjectKey, Patch};
@@ -24,6 +24,18 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(2);
 const READ_INTERVAL: Duration = Duration::from_millis(250);
 /// Errors come from nodes too.
 const ERROR_CHARS_MAX: usize = 1000;
+
+/// An error that further attempts will have too, until an administrator acts.
+#[derive(Debug)]
+pub struct PermanentFailure(pub String);
+
+impl fmt::Display for PermanentFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for PermanentFailure {}
 
 pub struct Publisher {
     client: Client,
@@ -60,6 +72,7 @@ impl Publisher {
             progress: Progress::default(),
             seconds_left: None,
             error: None,
+            is_permanent: false,
         };
         let (state, changes) = watch::channel(State { activity, first: None });
         let (client, key) = (cx.client.clone(), ObjectKey::new("", volume));
@@ -77,6 +90,11 @@ impl Publisher {
     pub fn fail(&self, error: &str) {
         let error = error.chars().take(ERROR_CHARS_MAX).collect();
         self.state.send_modify(|state| state.activity.error = Some(error));
+    }
+
+    /// Says that the error which follows is a [`PermanentFailure`], so that commands stop waiting.
+    pub fn mark_permanent(&self) {
+        self.state.send_modify(|state| state.activity.is_permanent = true);
     }
 
     /// Leaves the error in the annotation, or removes the annotation.
@@ -113,7 +131,8 @@ async fn write(client: &Client, key: &ObjectKey, activity: Option<Activity>) {
     }
 }
 
-/// Prints the progress of a volume and the errors of attempts, until it `is_done`.
+/// Prints the progress of a volume and the errors of attempts, until it `is_done` or has failed
+/// permanently.
 pub async fn follow(
     client: &Client,
     volume: &str,
@@ -123,15 +142,12 @@ pub async fn follow(
     loop {
         let text = match client.get::<PersistentVolume>("", volume).await {
             Ok(found) if is_done(&found) => return Ok(()),
-            Ok(found) => objects::stored::<Activity>(&found, PROGRESS).map(|activity| {
+            Ok(found) => {
+                let activity = objects::stored::<Activity>(&found, PROGRESS);
                 let claim = objects::claim_of(&found).map(|claim| claim.to_string());
-                let next = if activity.error.is_some() {
-                    " (still waiting; the leader goes on)"
-                } else {
-                    ""
-                };
-                format!("{}: {}{next}", claim.as_deref().unwrap_or(volume), line(&activity))
-            }),
+                let subject = claim.as_deref().unwrap_or(volume);
+                activity.map(|activity| describe(subject, &activity)).transpose()?
+            }
             Err(error) if error.is_transient() => Some(format!("retrying: {error}")),
             Err(error) => return Err(error.into()),
         };
@@ -140,6 +156,15 @@ pub async fn follow(
             printed = text;
         }
         sleep(READ_INTERVAL).await;
+    }
+}
+
+fn describe(subject: &str, activity: &Activity) -> Result<String> {
+    let text = format!("{subject}: {}", line(activity));
+    match activity.error {
+        Some(_) if activity.is_permanent => bail!("{text}"),
+        Some(_) => Ok(format!("{text} (still waiting; the leader goes on)")),
+        None => Ok(text),
     }
 }
 

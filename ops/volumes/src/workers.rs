@@ -16,11 +16,11 @@ const PAUSE: Duration = Duration::from_millis(50);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// Steps by a text that identifies them and completes "cannot ...".
-pub(crate) type Plan<S> = BTreeMap<String, S>;
+pub type Plan<S> = BTreeMap<String, S>;
 
 /// Plans after each change, and never returns. A step that leaves the plan is cancelled. One that
 /// stays keeps its delay, so the writes that report a failure do not hasten the next attempt.
-pub(crate) async fn run<S: Clone, F: Future<Output = Result<()>>>(
+pub async fn run<S: Clone, F: Future<Output = Result<()>>>(
     changed: &Notify,
     plan: impl Fn() -> Plan<S>,
     execute: impl Fn(S) -> F,

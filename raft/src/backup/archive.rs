@@ -156,7 +156,17 @@ pub(super) type Unpack<'a> = dyn FnMut(Kind, &Entry) -> io::Result<Box<dyn Write
 pub(super) fn read(path: &Path, unpack: &mut Unpack<'_>) -> Result<Inspection, BackupError> {
     let file = File::open(path).map_err(BackupError::io("open", path))?;
     let bytes = file.metadata().map_err(BackupError::io("read", path))?.len();
-    let input = BufReader::with_capacity(CHUNK_BYTES, file);
+    read_from(Box::new(file), bytes, path, unpack)
+}
+
+/// Like [`read`], from a source of `bytes` that errors call `path`.
+pub(super) fn read_from(
+    source: Box<dyn Read>,
+    bytes: u64,
+    path: &Path,
+    unpack: &mut Unpack<'_>,
+) -> Result<Inspection, BackupError> {
+    let input = BufReader::with_capacity(CHUNK_BYTES, source);
     let mut input = Input { path, input, digest: Sha256::default(), read: 0 };
     let contents = input.contents()?;
     let mut attachments = Vec::new();
@@ -185,7 +195,7 @@ pub(super) fn read(path: &Path, unpack: &mut Unpack<'_>) -> Result<Inspection, B
 
 struct Input<'a> {
     path: &'a Path,
-    input: BufReader<File>,
+    input: BufReader<Box<dyn Read>>,
     digest: Sha256,
     read: u64,
 }

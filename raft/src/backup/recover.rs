@@ -106,8 +106,8 @@ pub fn most_advanced(survivors: &[Survivor]) -> Result<Option<&Survivor>, Backup
     Ok(survivors.iter().max_by_key(rank))
 }
 
-/// Recovers from a survivor: applies its whole log, and makes it the only member of the cluster's
-/// next generation, in the directory `store`. The previous contents of that directory are kept at the
+/// Recovers from a survivor: applies its whole log, and makes it the only member of a new
+/// generation of the cluster, in the directory `store`. The previous contents of that directory are kept at the
 /// returned path.
 pub fn recover(
     survivor: &Survivor,

@@ -24,10 +24,10 @@ use crate::{
 /// with the other members.
 const REVISION_LEAP: u64 = 1_000_000_000;
 
-/// Turns the state in the directory of a store, which has no log yet, into the first member of the
-/// cluster's next generation.
+/// Turns the state in the directory of a store, which has no log yet, into the first member of a
+/// new generation of the cluster.
 pub(super) fn perform(store: &Path, before: ClusterIdentity, name: &str) -> io::Result<Restored> {
-    let after = ClusterIdentity { generation: before.generation + 1, ..before };
+    let after = before.successor();
     let db = StateDb::open_current(&store.join("state"))?;
     let log = LogStore::open(&store.join("log"))?;
     let member = new_identity(&log, after)?;

@@ -62,7 +62,9 @@ async fn restored_backup_is_a_new_generation() {
     let (_, report) = backup::restore(&path, &fresh, "m1").unwrap();
     assert_eq!((report.before, report.revision), (Revision(6), Revision(1_000_000_006)));
     assert_ne!(report.member, first.id());
-    assert_eq!(report.generation, manifest.generation + 1);
+    let (_, sister) = backup::restore(&path, &store_of(&directory, "sister"), "m1").unwrap();
+    assert_ne!(report.generation, sister.generation);
+    assert!(report.generation.min(sister.generation) > manifest.generation);
     let again = backup::restore(&path, &fresh, "m1").unwrap_err().to_string();
     assert!(again.contains("it holds a store already"), "{again}");
 

@@ -7,8 +7,7 @@ use kontiki_transfer::{Frame, Link, Message, Outcome, Receiver, Sender, Task, ch
 
 use super::{
     copy::{Prepared, Temporary},
-    image::{self, TEMPORARY},
-    space, sync,
+    image, space, sync,
 };
 use crate::{VolumeManager, in_background};
 
@@ -52,22 +51,28 @@ async fn restore(
     link: &mut Link,
 ) -> io::Result<Outcome> {
     let directory = manager.local_directory().ok_or(io::ErrorKind::Unsupported)?;
-    let (path, folder) = (directory.join(format!("{volume}.img")), directory.join(TEMPORARY));
+    let path = directory.join(format!("{volume}.img"));
+    // This file outlasts the session, so that the next attempt goes on where this one was.
+    let incoming = directory.join(format!("{volume}.incoming"));
+    let name = incoming.to_string_lossy().into_owned();
+    let turn = async { Ok(manager.local_volumes.copies.lock(&name).await) };
+    let only_session = while_open(&mut link.receiver, turn).await?;
     if tokio::fs::try_exists(&path).await? {
         return Err(io::Error::other(format!("{} exists, and is never replaced", path.display())));
     }
-    let (copy, _) = in_background(move || Temporary::create(&folder)).await?;
-    let outcome = run_child(task, copy.path(), link).await?;
+    let outcome = run_child(task, &incoming, link).await;
     let lock = manager.local_volumes.lock(volume).lock_owned().await;
     // Nothing would ever remove the image.
     if sync::fetch(manager, volume).await?.is_none() {
+        in_background(move || image::remove_files(&[incoming])).await?;
         return Err(io::Error::other(format!(
             "the volume {volume} was deleted, or has left this node"
         )));
     }
+    let outcome = outcome?;
     in_background(move || {
-        let _lock = lock;
-        image::publish(copy.path(), &path).map(|()| outcome)
+        let _locks = (lock, only_session);
+        image::publish(&incoming, &path).map(|()| outcome)
     })
     .await
 }

@@ -53,6 +53,10 @@ impl Backend {
         *self.position.lock()
     }
 
+    pub(super) fn restart_progress(&self, total: u64) {
+        *self.position.lock() = Progress { done: 0, total };
+    }
+
     /// Reads a part of a pack with one request, and answers the next reads from it.
     pub(super) fn prefetch(&self, pack: Id, offset: u32, length: u32) -> RusticResult<()> {
         let bytes = self.read_partial(FileType::Pack, &pack, false, offset, length)?;

@@ -1,15 +1,16 @@
 //! What only a server's child does with a repository.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use bytesize::ByteSize;
 use jiff::Span;
 use kontiki_transfer::Key;
 use rustic_core::{
-    CheckOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, repofile::Chunker,
+    CheckOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, ReadSubsetOption,
+    repofile::Chunker,
 };
 
 use super::backend::{Backend, describe};
-use crate::protocol::{Job, Request};
+use crate::protocol::{Job, Reading, Request};
 
 /// The chunks of a full volume. The index in memory grows with their number.
 const CHUNKS: u64 = 131_072;
@@ -25,10 +26,9 @@ pub(super) fn run(backend: &Backend, job: Job) -> Result<()> {
             Some(serde_json::to_string(&created.key())?)
         }
         Job::Unlock { passphrase } => {
-            match backend.repository()?.open(&Credentials::Password(passphrase)) {
-                Err(error) if error.is_incorrect_password() => None,
-                opened => Some(serde_json::to_string(&opened?.key())?),
-            }
+            // A failed request ends the session, so this error is a wrong passphrase or damage.
+            let opened = backend.repository()?.open(&Credentials::Password(passphrase)).ok();
+            opened.map(|repository| serde_json::to_string(&repository.key())).transpose()?
         }
         Job::Prune { key, grace_hours } => {
             let (repository, grace) = (backend.open(&key)?, Span::new().hours(grace_hours));
@@ -36,8 +36,8 @@ pub(super) fn run(backend: &Backend, job: Job) -> Result<()> {
             repository.prune(&options, repository.prune_plan(&options)?)?;
             None
         }
-        Job::Check { key, read_data } => {
-            check(backend, &key, read_data).err().map(|error| describe(&error))
+        Job::Check { key, snapshots, reading } => {
+            check(backend, &key, &snapshots, reading).err().map(|error| describe(&error))
         }
     };
     if let Some(result) = result {
@@ -59,8 +59,20 @@ fn chunk_bytes(capacity: u64) -> u64 {
     (capacity / CHUNKS).next_power_of_two().clamp(16 << 10, PACK_BYTES)
 }
 
-fn check(backend: &Backend, key: &Key, read_data: bool) -> Result<()> {
-    let findings = backend.open(key)?.check(CheckOptions::default().read_data(read_data))?;
+fn check(backend: &Backend, key: &Key, snapshots: &[String], reading: Reading) -> Result<()> {
+    let repository = backend.open(key)?;
+    let mut trees = Vec::new();
+    for id in snapshots {
+        let snapshot = repository.get_snapshot_from_str(id, |_| true);
+        trees.push(
+            snapshot.map_err(|_| anyhow!("the snapshot {id:.8} is missing or corrupt"))?.tree,
+        );
+    }
+    let mut options = CheckOptions::default().read_data(reading != Reading::Nothing);
+    if let Reading::Part { index, parts } = reading {
+        options = options.read_data_subset(ReadSubsetOption::IdSubSet((index, parts.max(1))));
+    }
+    let findings = repository.check_with_trees(options, trees)?;
     for (level, finding) in findings.0 {
         // A second prune loses the size of the packs that an interrupted backup has left, but no
         // snapshot needs a pack that is marked for deletion. Rustic exports neither of these types.

@@ -1,16 +1,21 @@
 //! Writes the image of a snapshot, pack by pack: in the order of the image, each chunk could need a
 //! request of its own.
+//!
+//! The file may have what an earlier attempt has written, even of another snapshot. A chunk that is
+//! in its place already is not downloaded again.
 
 use std::{
-    fs::File,
+    fs::{self, File},
+    io,
     os::unix::fs::{FileExt, OpenOptionsExt},
     path::Path,
 };
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use kontiki_base::digest::sha256;
-use kontiki_transfer::{Key, child::STEP_BYTES};
-use rustic_core::{Id, IndexedFullStatus, Repository, repofile::BlobType};
+use kontiki_transfer::{Key, Outcome, child::STEP_BYTES};
+use rustic_core::{Id, IndexedFullStatus, Progress, Repository, repofile::BlobType};
 
 use super::backend::{Backend, IMAGE};
 
@@ -22,47 +27,111 @@ struct Chunk {
     end: u32,
     /// In the image.
     position: u64,
+    length: u32,
 }
 
-/// Returns the length of the image.
-pub(super) fn run(backend: &Backend, key: &Key, snapshot: &str, path: &Path) -> Result<u64> {
+pub(super) fn run(
+    backend: &Backend,
+    key: &Key,
+    snapshot: &str,
+    path: &Path,
+    accepts_damage: bool,
+) -> Result<Outcome> {
     let repository = backend.open(key)?.to_indexed()?;
-    let (chunks, size) = locate(&repository, snapshot)?;
-    let failed = || format!("cannot write {}", path.display());
-    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-    let file = file.with_context(failed)?;
-    file.set_len(size).with_context(failed)?;
+    let (mut chunks, size) = locate(&repository, snapshot)?;
+    let mut image = Image::open(backend, path, size)?;
+    let progress = repository.progress_bytes("restoring");
+    if image.is_continued {
+        progress.set_length(size);
+        chunks.retain(|chunk| !image.has(chunk, &progress));
+    }
 
     // Holes take no time, so progress counts what is downloaded.
-    let packs = || chunks.chunk_by(|one, next| one.pack == next.pack);
+    let packs = || chunks.chunk_by(|chunk, next| chunk.pack == next.pack);
     let length = |pack: &[Chunk]| pack[pack.len() - 1].end - pack[0].start;
-    let progress = repository.progress_bytes("restoring");
-    progress.set_length(packs().map(|pack| u64::from(length(pack))).sum());
-    let mut reserved = 0;
+    backend.restart_progress(packs().map(|pack| u64::from(length(pack))).sum());
+    let mut lost = 0;
     for pack in packs() {
-        backend.prefetch(pack[0].pack, pack[0].start, length(pack))?;
-        for equal in pack.chunk_by(|one, next| one.id == next.id) {
-            let id = equal[0].id;
-            let bytes = repository.cat_blob(BlobType::Data, id.to_hex().as_str())?;
-            ensure!(Id::new(sha256(&bytes)) == id, "the chunk {id} is damaged; use another backup");
-            if bytes.iter().all(|byte| *byte == 0) {
-                continue;
-            }
-            for chunk in equal {
-                while reserved < bytes.len() as u64 {
-                    // One sync at the end would delay those of all other writers.
-                    file.sync_data().with_context(failed)?;
-                    backend.reserve()?;
-                    reserved += STEP_BYTES;
+        let prefetched = backend.prefetch(pack[0].pack, pack[0].start, length(pack));
+        // A pack that is cut short still has its first chunks.
+        if !accepts_damage {
+            prefetched?;
+        }
+        for equal in pack.chunk_by(|chunk, next| chunk.id == next.id) {
+            let bytes = match read(&repository, equal[0].id) {
+                Err(_) if accepts_damage => {
+                    lost += u64::from(equal[0].length) * equal.len() as u64;
+                    vec![0; equal[0].length as usize].into()
                 }
-                reserved -= bytes.len() as u64;
-                file.write_all_at(&bytes, chunk.position).with_context(failed)?;
+                bytes => bytes?,
+            };
+            if image.is_continued || bytes.iter().any(|byte| *byte != 0) {
+                equal.iter().try_for_each(|chunk| image.write(&bytes, chunk.position))?;
             }
         }
         progress.inc(length(pack).into());
     }
-    file.sync_all().with_context(failed)?;
-    Ok(size)
+    image.checked(image.file.sync_all())?;
+    Ok(Outcome { size: Some(size), lost, ..Outcome::default() })
+}
+
+fn read(repository: &Repository<IndexedFullStatus>, id: Id) -> Result<Bytes> {
+    let bytes = repository.cat_blob(BlobType::Data, id.to_hex().as_str())?;
+    ensure!(Id::new(sha256(&bytes)) == id, "the chunk {id} is damaged");
+    Ok(bytes)
+}
+
+/// The file that is being written.
+struct Image<'a> {
+    backend: &'a Backend,
+    path: &'a Path,
+    file: File,
+    /// Whether it had contents already, which need not be zeros.
+    is_continued: bool,
+    /// How much may be written before the kubelet is asked for room again.
+    reserved: u64,
+}
+
+impl<'a> Image<'a> {
+    fn open(backend: &'a Backend, path: &'a Path, size: u64) -> Result<Image<'a>> {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let file =
+            options.open(path).with_context(|| format!("cannot write {}", path.display()))?;
+        file.try_lock()
+            .with_context(|| format!("an earlier session still has {}", path.display()))?;
+        let is_continued = file.metadata()?.len() > 0;
+        let image = Image { backend, path, file, is_continued, reserved: 0 };
+        image.checked(image.file.set_len(size))?;
+        Ok(image)
+    }
+
+    fn has(&self, chunk: &Chunk, progress: &Progress) -> bool {
+        progress.inc(chunk.length.into());
+        let mut present = vec![0; chunk.length as usize];
+        self.file.read_exact_at(&mut present, chunk.position).is_ok()
+            && Id::new(sha256(&present)) == chunk.id
+    }
+
+    fn write(&mut self, bytes: &[u8], position: u64) -> Result<()> {
+        while self.reserved < bytes.len() as u64 {
+            // One sync at the end would delay those of all other writers.
+            self.checked(self.file.sync_data())?;
+            self.backend.reserve()?;
+            self.reserved += STEP_BYTES;
+        }
+        self.reserved -= bytes.len() as u64;
+        self.checked(self.file.write_all_at(bytes, position))
+    }
+
+    /// Removes the file after a failed write, because the next attempt might read from the cache
+    /// what the disk lacks.
+    fn checked(&self, written: io::Result<()>) -> Result<()> {
+        if written.is_err() {
+            let _ = fs::remove_file(self.path);
+        }
+        written.with_context(|| format!("cannot write {}", self.path.display()))
+    }
 }
 
 /// The chunks of the image in the order of their packs, and its length.
@@ -80,6 +149,7 @@ fn locate(repository: &Repository<IndexedFullStatus>, snapshot: &str) -> Result<
             start,
             end,
             position,
+            length: entry.data_length(),
         });
         position += u64::from(entry.data_length());
     }

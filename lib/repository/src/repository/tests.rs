@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use kontiki_base::digest::sha256;
-use kontiki_transfer::{Frame, Key, Link, Message, Outcome, Task};
+use kontiki_transfer::{Frame, Link, Message, Outcome, Task};
 use parking_lot::Mutex;
 use rand::RngCore;
 use rustic_core::{FileType, Id};
@@ -25,8 +25,8 @@ use super::{Damaged, Repository};
 use crate::{
     child,
     objects::Objects,
-    protocol::{self, Request},
-    session::Access,
+    protocol::{self, Reading, Request},
+    session::{Access, Session},
 };
 
 const SIZE: usize = 4 << 20;
@@ -83,14 +83,31 @@ async fn back_up(repository: &Repository, image: &Path) -> Result<Outcome> {
     let (_child, mut link) = spawn(Some(image))?;
     let task = Task::Backup { volume: "v".to_owned(), key: repository.key() };
     link.sender.message(&Message::Start(task)).await?;
-    repository.serve(&mut link, APPEND, &|_| {}).await
+    repository.serve_backup(&mut link, SIZE as u64, &|_| {}).await
+}
+
+async fn check(repository: &Repository, backup: &Outcome, reading: Reading) -> Result<()> {
+    repository.check(backup.snapshot.as_slice(), reading, &|_| {}).await
 }
 
 async fn restore(repository: &Repository, backup: &Outcome, image: &Path) -> Result<Vec<u8>> {
+    restore_with(repository, backup, image, false).await?;
+    Ok(fs::read(image)?)
+}
+
+async fn restore_with(
+    repository: &Repository,
+    backup: &Outcome,
+    image: &Path,
+    accepts_damage: bool,
+) -> Result<Outcome> {
     let ((_child, mut child), [mut server, mut node]) = (spawn(Some(image))?, links());
     let snapshot = backup.snapshot.clone().unwrap();
-    let task = Task::Restore { volume: "v".to_owned(), key: repository.key(), snapshot };
+    let key = repository.key();
+    let task =
+        Task::Restore { volume: "v".into(), key, snapshot: snapshot.clone(), accepts_damage };
     child.sender.message(&Message::Start(task)).await?;
+    let to_server = node.sender.clone();
     let kubelet = async {
         loop {
             let (frame, to) = tokio::select! {
@@ -107,9 +124,14 @@ async fn restore(repository: &Repository, backup: &Outcome, image: &Path) -> Res
             }
         }
     };
-    futures::future::try_join(kubelet, repository.serve(&mut server, Access::Read, &|_| {}))
-        .await?;
-    Ok(fs::read(image)?)
+    // The kubelet passes a failure of its child on.
+    let kubelet = async {
+        if let Err(error) = kubelet.await {
+            let _ = to_server.message(&Message::Failed(error.to_string())).await;
+        }
+    };
+    let serve = async move { repository.serve_restore(&mut server, &snapshot, &|_| {}).await };
+    futures::future::join(kubelet, serve).await.1
 }
 
 #[tokio::test]
@@ -142,25 +164,63 @@ async fn backups_are_incremental_and_restored_exactly_and_damage_is_found() {
         repository.prune().await.unwrap();
     }
     assert!(memory.files.lock().contains_key(&leftover));
-    repository.check(true, &|_| {}).await.unwrap();
+    let first = &backups[0].0;
+    check(&repository, first, Reading::All).await.unwrap();
     for (backup, contents) in &backups {
         assert!(restore(&repository, backup, &copy).await.unwrap() == *contents);
         assert!(fs::metadata(&copy).unwrap().blocks() * 512 < SIZE as u64 / 2);
     }
 
     memory.is_down.store(true, Ordering::Relaxed);
-    assert!(!repository.check(false, &|_| {}).await.unwrap_err().is::<Damaged>());
+    assert!(!check(&repository, first, Reading::Nothing).await.unwrap_err().is::<Damaged>());
+    assert!(!restore(&repository, first, &copy).await.unwrap_err().is::<Damaged>());
     memory.is_down.store(false, Ordering::Relaxed);
+}
+
+#[tokio::test]
+async fn damage_is_proved_and_costs_only_the_damaged_chunks() {
+    let (memory, directory) = (Arc::new(Memory::default()), tempfile::tempdir().unwrap());
+    let [image, copy] = ["image", "copy"].map(|name| directory.path().join(name));
+    let repository = Repository::create(memory.clone(), "r", "right", SIZE as u64).await.unwrap();
+    let mut contents = vec![0; SIZE / 4];
+    rand::rng().fill_bytes(&mut contents);
+    fs::write(&image, &contents).unwrap();
+    let backup = back_up(&repository, &image).await.unwrap();
+    let is_damaged = async |backup: &Outcome, reading| {
+        check(&repository, backup, reading).await.is_err_and(|error| error.is::<Damaged>())
+    };
+    let unknown = Outcome { snapshot: Some("a".repeat(64)), ..Outcome::default() };
+    assert!(is_damaged(&unknown, Reading::Nothing).await);
 
     let packs = memory.list("r/data").await.unwrap();
     let (pack, _) = packs.iter().max_by_key(|(_, size)| *size).unwrap();
-    let mut damaged = memory.get(pack, None).await.unwrap().unwrap().to_vec();
+    let intact = memory.get(pack, None).await.unwrap().unwrap();
+    let mut damaged = intact.to_vec();
     damaged[100_000] ^= 1;
     memory.put(pack, damaged.into()).await.unwrap();
-    assert!(repository.check(true, &|_| {}).await.unwrap_err().is::<Damaged>());
-    assert!(restore(&repository, &backups[0].0, &copy).await.is_err());
+    assert!(!is_damaged(&backup, Reading::Nothing).await);
+    assert!(is_damaged(&backup, Reading::All).await);
+    let mut damaged_parts = 0;
+    for index in 0..3 {
+        damaged_parts += u32::from(is_damaged(&backup, Reading::Part { index, parts: 3 }).await);
+    }
+    assert_eq!(damaged_parts, 1);
+
+    assert!(restore(&repository, &backup, &copy).await.unwrap_err().is::<Damaged>());
+    assert_eq!(restore_with(&repository, &backup, &copy, true).await.unwrap().lost, 16 << 10);
+    let salvaged = fs::read(&copy).unwrap();
+    let chunks = salvaged.chunks(16 << 10).zip(contents.chunks(16 << 10));
+    assert_eq!(chunks.filter(|(salvaged, original)| salvaged != original).count(), 1);
+
+    // A restore that continues needs no pack whose chunks it has.
+    memory.put(pack, intact).await.unwrap();
+    assert!(restore(&repository, &backup, &copy).await.unwrap() == contents);
     memory.remove(pack).await.unwrap();
-    assert!(repository.check(false, &|_| {}).await.unwrap_err().is::<Damaged>());
+    assert!(is_damaged(&backup, Reading::Nothing).await);
+    assert!(restore(&repository, &backup, &copy).await.unwrap() == contents);
+
+    // The next backup would share the lost chunks.
+    assert!(back_up(&repository, &image).await.unwrap_err().is::<Damaged>());
 }
 
 #[tokio::test]
@@ -182,7 +242,7 @@ async fn pruning_frees_expired_data_and_keeps_what_later_backups_share() {
         super::run(job, &*memory, "r", &|_| {}).await.unwrap();
         assert!(restore(&repository, &backup, &copy).await.unwrap() == contents);
     }
-    repository.check(true, &|_| {}).await.unwrap();
+    repository.check(expired.as_slice(), Reading::All, &|_| {}).await.unwrap();
     let stored: u64 = memory.list("r/").await.unwrap().iter().map(|(_, size)| size).sum();
     assert!(stored < SIZE as u64 / 3, "{stored} bytes remain");
     assert!(!memory.files.lock().contains_key(&leftover));
@@ -191,8 +251,6 @@ async fn pruning_frees_expired_data_and_keeps_what_later_backups_share() {
 #[tokio::test]
 async fn a_node_can_only_read_and_add() {
     let memory = Arc::new(Memory::default());
-    let repository =
-        Repository { objects: memory.clone(), path: "r".to_owned(), key: Key(String::new()) };
     let body = vec![1_u8; SIZE / 2];
     let id = Id::new(sha256(&body));
     for (access, request, expected) in [
@@ -208,9 +266,10 @@ async fn a_node_can_only_read_and_add() {
     ] {
         let [mut server, node] = links();
         protocol::send(&node.sender, request, &body).await.unwrap();
-        let claimed = Outcome { size: Some(1), snapshot: Some("a".repeat(64)), added: 1 };
+        let claimed = Outcome { size: Some(1), snapshot: Some("a".repeat(64)), added: 1, lost: 0 };
         node.sender.message(&Message::Done(claimed)).await.unwrap();
-        let error = repository.serve(&mut server, access, &|_| {}).await.unwrap_err();
+        let mut session = Session::new(&*memory, "r", Some(access));
+        let error = session.run(&mut server, &|_| {}).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{request:?}: {error}");
         assert!(memory.files.lock().is_empty());
     }

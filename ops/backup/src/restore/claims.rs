@@ -15,14 +15,14 @@ use kontiki_command::{
     session::Accept,
 };
 use kontiki_json::{Value, json};
-use kontiki_transfer::state::{OPT_OUT, SOURCE, Saved, Source};
+use kontiki_transfer::state::{OPT_OUT, RESTORED_FROM, SOURCE, Saved, Source};
 use kontiki_volumes::objects::{annotation, new_volume};
 
 use super::{
-    binding,
+    Restored, binding,
     contents::Contents,
     plan,
-    volumes::{self, RESTORED_FROM, Storage},
+    volumes::{self, Storage},
     writer::Writer,
 };
 
@@ -32,13 +32,12 @@ const DELETION_POLL: Duration = Duration::from_millis(100);
 pub(super) struct Claims<'a> {
     writer: &'a Writer<'a>,
     contents: &'a Contents,
-    /// The PersistentVolumes that wait for their data.
-    pub(super) filling: Vec<String>,
+    pub(super) restored: Restored,
 }
 
 impl<'a> Claims<'a> {
     pub(super) fn new(writer: &'a Writer<'a>, contents: &'a Contents) -> Claims<'a> {
-        Claims { writer, contents, filling: Vec::new() }
+        Claims { writer, contents, restored: Restored::default() }
     }
 
     /// Returns what was done.
@@ -50,8 +49,10 @@ impl<'a> Claims<'a> {
         ensure!(!is_leaving, "it is being deleted; stop its pods, and wait until it is gone");
         let data = match (self.contents.data_of(saved), &live) {
             (None, None) => return self.restore_without_data(saved, claim).await,
-            (None, Some(_)) => return Ok("exists, and the backup has no data for it".to_owned()),
-            (Some(_), Some(live)) if !writer.options.overwrite => return self.keep(live).await,
+            (None, Some(live)) => return self.keep_without_data(saved, live),
+            (Some(data), Some(live)) if !writer.options.overwrite => {
+                return self.keep(saved, live, data).await;
+            }
             (Some(data), _) => data,
         };
         let done = writer.done(if live.is_some() { "replaced" } else { "created" });
@@ -79,7 +80,7 @@ impl<'a> Claims<'a> {
         } else {
             writer.write(&claim).await?;
         }
-        self.filling.push(volume);
+        self.restored.filling.push(volume);
         Ok(outcome)
     }
 
@@ -106,15 +107,43 @@ impl<'a> Claims<'a> {
         set_policy("Delete").await
     }
 
-    async fn keep(&mut self, live: &Value) -> Result<String> {
-        if let Some(name) = live["spec"]["volumeName"].as_str()
-            && let Some(volume) = self.writer.session.client.find("", name).await?
-            && volumes::source(&volume, SOURCE).is_some()
-        {
-            self.filling.push(name.to_owned());
+    /// An existing claim is left alone only if its data descends from that of the backup. One that a
+    /// controller has made in the place of a deleted claim is empty.
+    async fn keep(&mut self, saved: &Value, live: &Value, data: &Saved) -> Result<String> {
+        let name = text(&live["spec"]["volumeName"]);
+        let mut volume = None;
+        if !name.is_empty() {
+            volume = self.writer.session.client.find::<PersistentVolume>("", name).await?;
+        }
+        let source = |key: &str| volumes::source(volume.as_ref()?, key);
+        let is_same = is_same_claim(saved, live);
+        if source(SOURCE).is_some_and(|awaited| is_same || awaited == *data) {
+            self.restored.filling.push(name.to_owned());
             return Ok("exists, and waits for its data".to_owned());
         }
+        ensure!(
+            is_same || source(RESTORED_FROM).as_ref() == Some(data),
+            "it is another claim than the one in the backup, and lacks that data. Stop its pods and \
+             give --overwrite to replace it, or leave it out with --only"
+        );
+        self.restored.kept.push(meta::name(saved).to_owned());
         Ok("exists; --overwrite replaces its data".to_owned())
+    }
+
+    fn keep_without_data(&mut self, saved: &Value, live: &Value) -> Result<String> {
+        ensure!(
+            is_same_claim(saved, live) || self.may_be_empty(saved),
+            "it is another claim than the one in the backup, which has no data for it. Delete it to \
+             get a retained volume back, name another backup, or give --allow-empty to keep it"
+        );
+        self.restored.kept.push(meta::name(saved).to_owned());
+        Ok("exists, and the backup has no data for it".to_owned())
+    }
+
+    fn may_be_empty(&self, saved: &Value) -> bool {
+        self.writer.options.allow_empty
+            || self.contents.volume_of(saved).is_none()
+            || meta::annotation(saved, OPT_OUT) == Some("false")
     }
 
     async fn restore_without_data(&self, saved: &Value, mut claim: Value) -> Result<String> {
@@ -147,10 +176,8 @@ impl<'a> Claims<'a> {
             }
             Err(why) => {
                 let why = format!("the backup has no data for it, and {why}");
-                let is_expected = self.contents.volume_of(saved).is_none()
-                    || meta::annotation(saved, OPT_OUT) == Some("false");
                 ensure!(
-                    is_expected || self.writer.options.allow_empty,
+                    self.may_be_empty(saved),
                     "{why}; name another backup, or give --allow-empty"
                 );
                 format!("empty: {why}")
@@ -243,4 +270,11 @@ impl<'a> Claims<'a> {
             "the existing claim is still being deleted; `kontiki why` says what holds it",
         )?
     }
+}
+
+/// Whether a claim of the cluster is that of the backup, or has its volume.
+fn is_same_claim(saved: &Value, live: &Value) -> bool {
+    let volume = &live["spec"]["volumeName"];
+    meta::uid(saved) == meta::uid(live)
+        || (!volume.is_null() && *volume == saved["spec"]["volumeName"])
 }

@@ -1,15 +1,15 @@
 //! What a server has read from a backup.
 
 use anyhow::{Result, bail};
-use kontiki_api::{local_volumes::NODE_LABEL, meta};
+use kontiki_api::meta;
 use kontiki_command::session::{Accept, Session};
 use kontiki_json::Value;
 use kontiki_routes::paths::BACKUP_CONTENTS_PATH;
-use kontiki_transfer::state::{Entry, Saved};
+use kontiki_transfer::state::{Entry, RESTORED_FROM, Saved, Source};
 use url::form_urlencoded::Serializer;
 
 use super::plan;
-use crate::server::reader::Line;
+use crate::server::reader::Item;
 
 #[derive(Default)]
 pub(super) struct Contents {
@@ -32,11 +32,11 @@ impl Contents {
         let mut contents = Contents::default();
         while let Some(line) = lines.next().await? {
             match serde_json::from_slice(&line)? {
-                Line::Name(name) => contents.name = name,
-                Line::Claim(entry) => contents.claims.push(*entry),
-                Line::Object(object) => contents.objects.push(object),
-                Line::Failed(why) => bail!("{why}"),
-                Line::End => return Ok(contents),
+                Item::Name(name) => contents.name = name,
+                Item::Claim(entry) => contents.claims.push(*entry),
+                Item::Object(object) => contents.objects.push(object),
+                Item::Failed(why) => bail!("{why}"),
+                Item::End => return Ok(contents),
             }
         }
         bail!("the server stopped while it read the backup; try again")
@@ -54,12 +54,35 @@ impl Contents {
         })
     }
 
+    /// The data of the volume that a claim had. Another claim of the same name has other data.
     pub(super) fn data_of(&self, claim: &Value) -> Option<&Saved> {
-        let (namespace, name) = (meta::namespace(claim), meta::name(claim));
-        let entry = self.claims.iter().find(|one| one.namespace == namespace && one.claim == name);
-        // An older catalog may have an earlier claim of this name.
-        let is_local =
-            self.volume_of(claim).is_none_or(|one| meta::label(one, NODE_LABEL).is_some());
-        entry?.saved.as_ref().filter(|_| is_local)
+        let is_own = |entry: &&Entry| claim["spec"]["volumeName"] == entry.volume.as_str();
+        let own =
+            self.entries_named_like(claim).find(is_own).and_then(|entry| entry.saved.as_ref());
+        own.or_else(|| {
+            // Catalogs of 0.3.0 name the former volume until a restored one has been saved.
+            let origin = meta::annotation(self.volume_of(claim)?, RESTORED_FROM)?;
+            let Source::Backup(origin) = serde_json::from_str(origin).ok()? else { return None };
+            let mut all = self.entries_named_like(claim).filter_map(|entry| entry.saved.as_ref());
+            all.find(|saved| **saved == origin)
+        })
+    }
+
+    /// The data of the last claim that had this name before. It is what a user wants if the claim was
+    /// deleted by accident, and the backup has its empty successor.
+    pub(super) fn predecessor_of(&self, claim: &Value) -> Option<&Saved> {
+        let was_restored = |volume| meta::annotation(volume, RESTORED_FROM).is_some();
+        if self.volume_of(claim).is_some_and(was_restored) {
+            return None;
+        }
+        let entries = self.entries_named_like(claim);
+        let others = entries.filter(|entry| claim["spec"]["volumeName"] != entry.volume.as_str());
+        others.filter_map(|entry| entry.saved.as_ref()).last()
+    }
+
+    fn entries_named_like(&self, claim: &Value) -> impl Iterator<Item = &Entry> {
+        self.claims.iter().filter(move |entry| {
+            entry.namespace == meta::namespace(claim) && entry.claim == meta::name(claim)
+        })
     }
 }

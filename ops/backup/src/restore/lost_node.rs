@@ -18,12 +18,14 @@ use kontiki_command::{
 };
 use kontiki_json::json;
 use kontiki_routes::paths::VOLUME_FILES_PATH;
-use kontiki_transfer::state::{Entry, MOVE, Move, PROGRESS, Phase, SOURCE, Saved, Source};
+use kontiki_transfer::state::{
+    Entry, MOVE, Move, PROGRESS, Phase, RESTORED_FROM, SOURCE, Saved, Source,
+};
 use kontiki_volumes::objects::{annotation, place};
 
 use super::{
     contents::Contents,
-    volumes::{self, RESTORED_FROM, Storage},
+    volumes::{self, Storage},
 };
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -38,6 +40,9 @@ pub struct Recover {
     /// Node for the volumes [default: one on which their pods can run]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
+    /// Take the data of this backup, by its name or time [default: the last one of each volume]
+    #[arg(long, value_name = "BACKUP")]
+    backup: Option<String>,
     /// Show how old the backups are, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -57,7 +62,8 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
     let session = arguments.connection.open()?;
     let storage = Storage::read(&session).await?;
     let is_gone = is_gone(storage.node(&arguments.node))?;
-    let entries = Contents::read(&session, &[]).await?.claims;
+    let query = Vec::from_iter(arguments.backup.as_deref().map(|backup| ("backup", backup)));
+    let entries = Contents::read(&session, &query).await?.claims;
     let mut recovery =
         Recovery { session, arguments, storage, entries, is_gone, filling: Vec::new(), failed: 0 };
     let lost = Box::pin(recovery.lost_volumes()).await?;
@@ -94,16 +100,30 @@ fn is_gone(node: Option<&Node>) -> Result<bool> {
     Ok(is_out)
 }
 
-fn last_backup(volume: &PersistentVolume, entries: &[Entry]) -> Result<Saved> {
+/// `is_chosen` says that `entries` are those of a backup which the user has named.
+fn last_backup(volume: &PersistentVolume, entries: &[Entry], is_chosen: bool) -> Result<Saved> {
     if let Some(text) = annotation(volume, MOVE) {
         let Move { from, phase, .. } = serde_json::from_str(text).context(MOVE)?;
         ensure!(phase != Phase::Switching, "its data is still on {from}; wait for its move to end");
     }
     let entry = entries.iter().find(|entry| entry.volume == volume.name());
+    let saved = entry.and_then(|entry| entry.saved.clone());
+    if is_chosen {
+        return saved.context("this backup has no data for it; name another with --backup");
+    }
     volumes::source(volume, SOURCE)
-        .or_else(|| entry?.saved.clone())
+        .or(saved)
         .or_else(|| volumes::source(volume, RESTORED_FROM))
-        .context("it has no backup; delete the claim to start with an empty volume")
+        .context("it has no backup; to start with an empty volume, delete its claim or its PersistentVolume")
+}
+
+fn is_bound(volume: &PersistentVolume) -> bool {
+    volume.to_value()["status"]["phase"] == "Bound"
+}
+
+/// Whether an administrator keeps the volume although it has no claim.
+fn is_retained(volume: &PersistentVolume) -> bool {
+    !volume.is_deleting() && volume.to_value()["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
 }
 
 impl Recovery {
@@ -118,7 +138,7 @@ impl Recovery {
         let mut lost = BTreeMap::<String, Vec<PersistentVolume>>::new();
         for volume in self.storage.volumes.iter().filter(|one| volumes::node_of(one) == node) {
             let Some((namespace, _)) = volumes::claim_of(volume) else { continue };
-            let is_wanted = volume.to_value()["status"]["phase"] == "Bound"
+            let is_wanted = (is_bound(volume) || is_retained(volume))
                 && (!session.namespace_given || session.namespace == namespace);
             // On a node that runs, these explain why there is no image.
             let is_busy = annotation(volume, MOVE).is_some()
@@ -159,17 +179,36 @@ impl Recovery {
                 && volumes::node_of(volume) != former
                 && pods.iter().any(|pod| volumes::uses(pod, claim))
         });
-        let preferred = placed.map_or(former.as_str(), volumes::node_of);
-        let node = self.storage.choose(self.arguments.to.as_deref(), preferred, &pods)?.clone();
+        let preferred = placed.map_or(former.as_str(), volumes::node_of).to_owned();
+        let node = self.choose_node(&preferred, &pods, &lost[0]).await?;
         for (volume, claim) in lost.iter().zip(claims) {
             let key = ObjectKey::new(namespace, claim);
             if let Err(error) = Box::pin(self.recover_one(volume, &key, &node)).await {
                 self.fail(&format!("{namespace}/{claim}"), &error);
-            } else if !self.arguments.dry_run && node.name() != former {
+            } else if !self.arguments.dry_run && node.name() != former && is_bound(volume) {
                 self.redirect(&key, &node, &pods).await?;
             }
         }
         Ok(())
+    }
+
+    /// Just after a restore of the cluster, nodes that are long gone still count as ready.
+    async fn choose_node(
+        &mut self,
+        preferred: &str,
+        pods: &[Pod],
+        volume: &PersistentVolume,
+    ) -> Result<Node> {
+        loop {
+            let node = self.storage.choose(self.arguments.to.as_deref(), preferred, pods)?.clone();
+            match self.has_image(node.name(), volume).await {
+                Err(error) if self.arguments.to.is_none() => {
+                    Output.note(&format!("Skipping {error:#}"));
+                    self.storage.nodes.retain(|other| other.name() != node.name());
+                }
+                answer => return answer.map(|_| node),
+            }
+        }
     }
 
     async fn recover_one(
@@ -179,7 +218,7 @@ impl Recovery {
         node: &Node,
     ) -> Result<()> {
         let (name, target) = (volume.name(), node.name());
-        let saved = last_backup(volume, &self.entries)?;
+        let saved = last_backup(volume, &self.entries, self.arguments.backup.is_some())?;
         ensure!(
             !self.has_image(target, volume).await?,
             "{target} already has a file {name}.img; move that away, or name another node with --to"
@@ -189,7 +228,9 @@ impl Recovery {
         if self.arguments.dry_run {
             return Output.line(&format!("{claim} would be restored {outcome}"));
         }
-        if volumes::node_of(volume) != target || annotation(volume, SOURCE).is_none() {
+        if volumes::node_of(volume) != target
+            || volumes::source(volume, SOURCE).as_ref() != Some(&saved)
+        {
             // Failing backups keep writing their errors to the volume, which is no conflict.
             let current: PersistentVolume = self.session.client.get("", name).await?;
             ensure!(
@@ -259,7 +300,7 @@ mod tests {
             let state = json!({"from": "a", "to": "b", "phase": phase}).to_string();
             let volume =
                 PersistentVolume::read(&json!({"metadata": {"annotations": {MOVE: state}}}));
-            let error = last_backup(&volume.unwrap(), &[]).unwrap_err().to_string();
+            let error = last_backup(&volume.unwrap(), &[], false).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -83,7 +83,7 @@ async fn an_interrupted_restore_starts_no_workload_and_is_completed_by_the_next(
     restore(&session, &contents, &options).await.unwrap_err();
     assert!(api.list("replicationcontrollers").is_empty());
 
-    let filling = restore(&session, &contents, &options).await.unwrap();
+    let filling = restore(&session, &contents, &options).await.unwrap().filling;
     let [volume] = <[Value; 1]>::try_from(api.list("persistentvolumes")).unwrap();
     assert_eq!(filling, [meta::name(&volume)]);
     assert_eq!(meta::label(&volume, NODE_LABEL), Some("n1"));
@@ -106,6 +106,39 @@ async fn a_claim_loses_its_data_only_on_request() {
         assert_eq!(api.list("persistentvolumeclaims").len(), restored);
         assert_eq!(api.list("replicationcontrollers").len(), restored);
     }
+}
+
+#[tokio::test]
+async fn a_claim_that_was_made_again_is_not_taken_for_the_saved_one() {
+    for (case, has_data, volume, expected) in [
+        ("the same volume", true, "old", "kept data"),
+        ("an empty successor", true, "new", "failed"),
+        ("the same volume, not saved", false, "old", "kept data"),
+        ("an empty successor, not saved", false, "new", "failed"),
+    ] {
+        let ((api, session), mut contents) = (cluster(), backup());
+        contents.claims[0].saved.take_if(|_| !has_data);
+        let live = json!({"metadata": {"uid": "other"}, "spec": {"volumeName": volume}});
+        api.put(
+            "/api/v1/namespaces/shop/persistentvolumeclaims",
+            object(plan::CLAIM, "data", &live),
+        );
+        let outcome = restore(&session, &contents, &Options::default()).await;
+        let found = outcome.map_or("failed".to_owned(), |done| format!("kept {}", done.kept[0]));
+        assert_eq!(found, expected, "{case}");
+        assert_eq!(api.list("replicationcontrollers").is_empty(), found == "failed", "{case}");
+    }
+}
+
+#[test]
+fn data_belongs_to_the_volume_that_the_claim_had() {
+    let mut contents = backup();
+    assert!(contents.data_of(&contents.objects[3]).is_some());
+    contents.claims[0].volume = "successor".to_owned();
+    assert!(contents.data_of(&contents.objects[3]).is_none());
+    let origin = json!({"backup": contents.claims[0].saved}).to_string();
+    meta::set_annotation(&mut contents.objects[4], "kontiki.dev/restored-from", &origin);
+    assert!(contents.data_of(&contents.objects[3]).is_some());
 }
 
 #[tokio::test]

@@ -17,9 +17,6 @@ use kontiki_volumes::{
     progress,
 };
 
-/// Of a PersistentVolume: the [`Source`] that a restore has created it from.
-pub(super) const RESTORED_FROM: &str = "kontiki.dev/restored-from";
-
 /// The nodes, and their local volumes.
 pub(super) struct Storage {
     pub(super) nodes: Vec<Node>,

@@ -1,6 +1,8 @@
 //! The file `BACKUP.volumes` next to a backup, which names the snapshot of each claim, and the paths
 //! of repositories: `volumes/CLUSTER-GENERATION/NAMESPACE/CLAIM-RANDOM`.
 
+use std::fmt;
+
 use anyhow::{Context, Result, ensure};
 use kontiki_repository::Objects;
 use kontiki_transfer::{
@@ -9,26 +11,24 @@ use kontiki_transfer::{
 };
 use serde::Deserialize;
 
-use super::{
-    destination::Destination,
-    name::{Name, PREFIX},
-};
+use super::{destination::Destination, name::Name};
 
-const SUFFIX: &str = ".volumes";
-
-/// The backups of any cluster that have a catalog, by cluster, generation and time.
-pub(crate) async fn list(destination: &Destination) -> Result<Vec<Name>> {
-    let keys = Objects::list(destination, PREFIX).await?;
-    let mut names: Vec<Name> =
-        keys.iter().filter_map(|(key, _)| Name::parse(key.strip_suffix(SUFFIX)?)).collect();
-    names.sort();
-    Ok(names)
-}
+pub(super) const SUFFIX: &str = ".volumes";
 
 pub(crate) async fn read(destination: &Destination, backup: Name) -> Result<Option<Catalog>> {
     let key = key(backup);
     let catalog = destination.get(&key, None).await?.map(|bytes| parse(&bytes)).transpose();
-    catalog.with_context(|| format!("cannot read the catalog {key} in {destination}"))
+    catalog.with_context(|| Invalid(format!("cannot read the catalog {key} in {destination}")))
+}
+
+/// The error of a catalog that was downloaded, and is damaged or of a later release.
+#[derive(Debug)]
+pub(super) struct Invalid(String);
+
+impl fmt::Display for Invalid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
 }
 
 pub(crate) async fn write(
@@ -71,12 +71,15 @@ fn parse(bytes: &[u8]) -> Result<Catalog> {
     let Head { format } = serde_json::from_slice(bytes)?;
     ensure!(format == Catalog::FORMAT, "it has format {format}; use the release that wrote it");
     let catalog: Catalog = serde_json::from_slice(bytes)?;
-    for Saved { repository, snapshot, .. } in catalog.claims.iter().flat_map(|entry| &entry.saved) {
-        ensure!(is_repository(repository), "{repository:?} is not the path of a repository");
-        let is_id = snapshot.len() == 64 && snapshot.bytes().all(|byte| byte.is_ascii_hexdigit());
-        ensure!(is_id, "{snapshot:?} is not the id of a snapshot");
-    }
+    catalog.entries().flat_map(|entry| &entry.saved).try_for_each(check)?;
     Ok(catalog)
+}
+
+pub(super) fn check(Saved { repository, snapshot, .. }: &Saved) -> Result<()> {
+    ensure!(is_repository(repository), "{repository:?} is not the path of a repository");
+    let is_id = snapshot.len() == 64 && snapshot.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ensure!(is_id, "{snapshot:?} is not the id of a snapshot");
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use kontiki_api::{
 };
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
-use kontiki_transfer::state::{LAST_BACKUP, OPT_OUT, PROGRESS};
+use kontiki_transfer::state::{LAST_BACKUP, LAST_VERIFIED, OPT_OUT, PROGRESS};
 use kontiki_volumes::objects::{annotation, node_of, stored};
 
 use crate::runs::ClaimStatus;
@@ -59,6 +59,7 @@ impl Claims {
             claim: claim.name().to_owned(),
             created: volume.metadata.creation_timestamp.as_ref().map(|time| time.0),
             last: stored(&volume, LAST_BACKUP),
+            verified: annotation(&*volume, LAST_VERIFIED).and_then(|time| time.parse().ok()),
             activity: stored(&volume, PROGRESS),
         })
     }

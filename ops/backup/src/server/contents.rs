@@ -14,7 +14,9 @@ use kontiki_raft::{
 };
 use tokio::sync::Mutex;
 
-use crate::{encrypted_keys, encrypted_keys::SECRETS, protection, protection::Protection};
+use crate::{
+    encrypted_keys, encrypted_keys::SECRETS, line::Line, protection, protection::Protection,
+};
 
 /// How often a checkpoint is made again because a rotation has changed the keys meanwhile.
 const ATTEMPTS_MAX: usize = 4;
@@ -48,6 +50,10 @@ impl Contents {
     pub(super) fn passphrase(&self) -> Result<Option<String>> {
         let read = self.passphrase_file.as_deref().map(encrypted_keys::read_passphrase);
         read.transpose().context("--backup-passphrase-file")
+    }
+
+    pub(super) async fn line(&self) -> Result<Line> {
+        Line::own(&self.store, &self.data_dir).await
     }
 
     /// A backup of what this member has applied. With a passphrase it has the cluster's keys.

@@ -14,6 +14,7 @@ use prometheus::{
 };
 
 use super::{claims::Claims, record::Record};
+use crate::runs::ClaimStatus;
 
 pub(super) static FAILURES: LazyLock<IntCounter> = LazyLock::new(|| {
     let help =
@@ -31,7 +32,7 @@ pub(super) static VOLUME_FAILURES: LazyLock<IntCounter> = LazyLock::new(|| {
 /// A gauge of the last backup: its name, its help, and its value for a record.
 type Row = (&'static str, &'static str, fn(Option<&Record>) -> f64);
 
-const GAUGES: [Row; 4] = [
+const GAUGES: [Row; 5] = [
     (
         "kontiki_backup_last_success_timestamp_seconds",
         "When the cluster's last scheduled backup was taken; 0 if there is none.",
@@ -41,6 +42,11 @@ const GAUGES: [Row; 4] = [
         "kontiki_backup_age_seconds",
         "Age of the cluster's last scheduled backup; the time since 1970 if there is none.",
         |last| Timestamp::now().duration_since(time(last)).as_secs_f64().max(0.0),
+    ),
+    (
+        "kontiki_backup_last_verified_timestamp_seconds",
+        "When the last backup that was read back without an error was taken; 0 if there is none.",
+        |last| last.and_then(|last| last.verified).unwrap_or_default().as_duration().as_secs_f64(),
     ),
     ("kontiki_backup_size_bytes", "Size of the cluster's last scheduled backup.", |last| {
         last.map_or(0.0, |last| last.backup.bytes as f64)
@@ -68,36 +74,53 @@ pub(super) fn register(last: &Arc<Mutex<Option<Record>>>, interval: Duration) {
     LazyLock::force(&FAILURES);
 }
 
-pub(super) fn register_volumes(claims: Claims) {
-    let collector = LastBackups { claims, described: last_backups() };
-    prometheus::register(Box::new(collector)).expect("the name is free");
+pub(super) fn register_volumes(claims: &Claims) {
+    for row in CLAIM_GAUGES {
+        let collector = ClaimTimes { claims: claims.clone(), row, described: gauges_of(row) };
+        prometheus::register(Box::new(collector)).expect("the name is free");
+    }
     LazyLock::force(&VOLUME_FAILURES);
 }
 
-fn last_backups() -> IntGaugeVec {
-    let options = Opts::new(
+/// A gauge with a time for each claim: its name, its help, and its value.
+type ClaimRow = (&'static str, &'static str, fn(&ClaimStatus) -> Option<Timestamp>);
+
+const CLAIM_GAUGES: [ClaimRow; 2] = [
+    (
         "kontiki_volume_backup_last_success_timestamp_seconds",
         "When the data of a claim was last backed up; 0 if it never was.",
-    );
-    IntGaugeVec::new(options, &["namespace", "persistentvolumeclaim"]).expect("the names are valid")
+        |status| status.last.as_ref().map(|last| last.time),
+    ),
+    (
+        "kontiki_volume_backup_last_verified_timestamp_seconds",
+        "When all data of a claim's backup was last read back; 0 if it never was.",
+        |status| status.verified,
+    ),
+];
+
+fn gauges_of((name, help, _): ClaimRow) -> IntGaugeVec {
+    let labels = ["namespace", "persistentvolumeclaim"];
+    IntGaugeVec::new(Opts::new(name, help), &labels).expect("the names are valid")
 }
 
 /// Makes the series for each scrape, so that they end with their claims.
-struct LastBackups {
+struct ClaimTimes {
     claims: Claims,
+    row: ClaimRow,
     described: IntGaugeVec,
 }
 
-impl Collector for LastBackups {
+impl Collector for ClaimTimes {
     fn desc(&self) -> Vec<&Desc> {
         self.described.desc()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let gauges = last_backups();
+        let gauges = gauges_of(self.row);
+        let (_, _, time_of) = self.row;
         for status in self.claims.statuses() {
-            let time = status.last.map_or(0, |last| last.time.as_second());
-            gauges.with_label_values(&[status.namespace, status.claim]).set(time);
+            let seconds = time_of(&status).unwrap_or_default().as_second();
+            gauges.with_label_values(&[status.namespace, status.claim]).set(seconds);
         }
         Collector::collect(&gauges)
     }

@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PREFIX: &str = "kontiki-";
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 
-/// The name of a backup.
+/// The name of a backup. Names are ordered by generation and revision, since a clock can be wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) cluster: u64,
     pub(crate) generation: u64,
+    pub(crate) revision: u64,
     /// In whole seconds.
     pub(crate) time: Timestamp,
-    pub(crate) revision: u64,
 }
 
 impl Name {
@@ -45,8 +45,7 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
-    /// Whether both are of one generation of one cluster. A restored cluster has the generation
-    /// after that of its backup.
+    /// Whether both are of one generation of one cluster.
     pub(crate) fn has_origin_of(&self, other: &Name) -> bool {
         (self.cluster, self.generation) == (other.cluster, other.generation)
     }

@@ -1,4 +1,5 @@
 //! `/kontiki/v1/backup-runs`: POST queues an order; both it and GET answer with an [`Overview`].
+//! PUT and DELETE pin and release `?backup=BACKUP`, and answer with its name.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,14 +9,26 @@ use http::{Method, Request};
 use kontiki_api::{Status, cluster_version::Feature, user::UserInfo};
 use kontiki_base::query::Query;
 use kontiki_raft::Store;
+use kontiki_repository::Objects;
 use kontiki_routes::{Handler, HandlerResult, Route, decode, json};
 
-use super::{catalog, claims::Claims, destination::Destination, endpoint::unavailable, queue};
+use super::{
+    catalog,
+    claims::Claims,
+    contents::Contents,
+    destination::Destination,
+    endpoint::unavailable,
+    inventory::{Inventory, pin_key},
+    name::{Name, Stored},
+    queue, record, select,
+};
 use crate::runs::{BackupStatus, Overview};
 
 pub(super) struct Runs {
     pub(super) store: Store,
+    pub(super) contents: Arc<Contents>,
     pub(super) destination: Option<Arc<Destination>>,
+    pub(super) is_read_only: bool,
     pub(super) interval: Duration,
     /// `None` if volumes are not backed up.
     pub(super) claims: Option<Claims>,
@@ -28,51 +41,124 @@ impl Handler for Runs {
                 "backups have no destination: give all servers --backup-dir or --backup-s3-bucket",
             ));
         };
-        if !Feature::VolumeData.is_allowed_by(self.store.cluster_version()) {
+        self.require(Feature::VolumeData)?;
+        let method = request.method();
+        if self.is_read_only && method != Method::GET {
             return Err(Status::bad_request(format!(
-                "this needs cluster version {}: finish `kontiki upgrade` first",
-                Feature::VolumeData.since()
+                "this server only restores from {destination}, because it has --backup-read-only"
             )));
         }
-        if request.method() == Method::POST {
-            let order = decode(request)?;
-            queue::add(&self.store, order).await.map_err(unavailable)?;
-            tracing::info!(job = ?order.job, "run requested by {}", user.name);
-        } else if request.method() != Method::GET {
-            return Err(Status::no_such_resource());
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        match *method {
+            Method::GET => {}
+            Method::POST => {
+                let order = decode(request)?;
+                queue::add(&self.store, order).await.map_err(unavailable)?;
+                tracing::info!(job = ?order.job, "run requested by {}", user.name);
+            }
+            Method::PUT | Method::DELETE => {
+                let is_pinned = method == Method::PUT;
+                let wanted = query.get("backup").unwrap_or_default();
+                let name = Box::pin(self.pin(destination, wanted, is_pinned)).await?;
+                tracing::info!(is_pinned, "pin of {name} changed by {}", user.name);
+                return json(&name.to_string());
+            }
+            _ => return Err(Status::no_such_resource()),
         }
         let mut backups = Vec::new();
-        if Query::parse(request.uri().query().unwrap_or_default()).flag("backups") {
-            backups = self.backups(destination).await.map_err(unavailable)?;
+        if query.flag("backups") {
+            backups = Box::pin(self.backups(destination)).await.map_err(unavailable)?;
         }
-        let runs = queue::list(&self.store).await.map_err(unavailable)?;
-        let claims = self.claims.as_ref().map(Claims::statuses);
-        json(&Overview { interval_seconds: self.interval.as_secs(), runs, claims, backups })
+        let (last, _) = record::read(&self.store).await.map_err(unavailable)?;
+        json(&Overview {
+            interval_seconds: self.interval.as_secs(),
+            runs: queue::list(&self.store).await.map_err(unavailable)?,
+            claims: self.claims.as_ref().map(Claims::statuses),
+            backups,
+            verified: last.and_then(|record| record.verified),
+            read_only: self.is_read_only,
+        })
     }
 }
 
 impl Runs {
+    fn require(&self, feature: Feature) -> Result<(), Status> {
+        if feature.is_allowed_by(self.store.cluster_version()) {
+            return Ok(());
+        }
+        Err(Status::bad_request(format!(
+            "this needs cluster version {}: finish `kontiki upgrade` first",
+            feature.since()
+        )))
+    }
+
+    async fn pin(
+        &self,
+        destination: &Destination,
+        wanted: &str,
+        is_pinned: bool,
+    ) -> Result<Name, Status> {
+        self.require(Feature::BackupRetention)?;
+        let line = self.contents.line().await.map_err(unavailable)?;
+        let inventory = Inventory::read(destination).await.map_err(unavailable)?;
+        let found = select::in_line(&inventory.backups, wanted, &line);
+        let name = found.map_err(|error| Status::bad_request(format!("{error:#}")))?.name;
+        if !line.is_own(&name) {
+            return Err(Status::bad_request(format!(
+                "{name} is of another generation, whose backups this cluster never deletes"
+            )));
+        }
+        if !is_pinned {
+            if !inventory.pins.contains(&name) {
+                return Err(Status::bad_request(format!("{name} is not pinned")));
+            }
+            destination.remove(&pin_key(name)).await.map_err(unavailable)?;
+            return Ok(name);
+        }
+        destination.put(&pin_key(name), Bytes::new()).await.map_err(unavailable)?;
+        if !Inventory::read(destination).await.map_err(unavailable)?.has_backup(name) {
+            destination.remove(&pin_key(name)).await.map_err(unavailable)?;
+            return Err(Status::bad_request(format!("{name} has just expired")));
+        }
+        Ok(name)
+    }
+
     async fn backups(&self, destination: &Destination) -> Result<Vec<BackupStatus>> {
-        let mut stored = destination.list().await?;
-        stored.retain(|one| one.name.cluster == self.store.cluster_id());
-        stored.sort();
-        let (catalogs, mut all) = (catalog::list(destination).await?, Vec::new());
-        for one in stored {
-            let name = one.name;
-            let read = if catalogs.contains(&name) {
-                catalog::read(destination, name).await
-            } else {
-                Ok(None)
-            };
+        let line = self.contents.line().await?;
+        let inventory = Inventory::read(destination).await?;
+        let mut all = Vec::new();
+        let mut deleted_claims = Vec::new();
+        for &Stored { name, .. } in &inventory.backups {
+            if name.cluster != line.cluster {
+                continue;
+            }
+            let has_catalog = inventory.catalogs.contains(&name);
+            let read = if has_catalog { catalog::read(destination, name).await } else { Ok(None) };
             let error = read.as_ref().err().map(|error| format!("{error:#}"));
-            let entries = read.ok().flatten().map(|catalog| catalog.claims).unwrap_or_default();
+            let mut entries = Vec::new();
+            if let Ok(Some(catalog)) = read {
+                entries = catalog.claims;
+                if line.contains(&name) {
+                    deleted_claims = catalog.deleted;
+                }
+            }
+            let notes =
+                [(inventory.pins.contains(&name), "pinned"), (!line.contains(&name), "other line")];
+            let notes = notes.into_iter().filter(|(applies, _)| *applies);
             all.push(BackupStatus {
                 name: name.to_string(),
                 time: name.time,
                 claims: entries.len(),
                 saved: entries.iter().filter(|entry| entry.error.is_none()).count(),
                 error,
+                notes: notes.map(|(_, note)| note.to_owned()).collect(),
             });
+        }
+        for deleted in deleted_claims {
+            if let Some(status) = all.iter_mut().find(|status| status.name == deleted.backup) {
+                let claim = deleted.entry;
+                status.notes.push(format!("last of {}/{}", claim.namespace, claim.claim));
+            }
         }
         Ok(all)
     }

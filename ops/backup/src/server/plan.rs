@@ -1,8 +1,9 @@
 //! When the next backup is due, and which ones are deleted. Pure.
 
-use std::{num::NonZeroUsize, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
+use kontiki_config::backups::Retention;
 
 use super::name::{Name, Stored};
 
@@ -24,13 +25,25 @@ pub(super) fn recent(stored: &[Stored], new: &Name, interval: Duration) -> Optio
     stored.iter().filter(is_recent).max().copied()
 }
 
-/// The backups to delete after `new` was written, so that `retention` remain with it.
-pub(super) fn expired(stored: &[Stored], new: &Name, retention: NonZeroUsize) -> Vec<Name> {
-    let mut earlier: Vec<Name> =
-        stored.iter().map(|one| one.name).filter(|name| name.precedes(new)).collect();
-    earlier.sort();
-    earlier.truncate(earlier.len().saturating_sub(retention.get() - 1));
-    earlier
+/// The backups of one generation that no rule of `retention` keeps. `names` are in order.
+///
+/// As in restic, a tier counts only periods that have backups, so a cluster that was off for a month
+/// loses none. Periods are those of UTC, and weeks begin on Monday.
+pub(super) fn expired(names: &[Name], retention: &Retention) -> Vec<Name> {
+    let mut kept: BTreeSet<Name> = names.iter().rev().take(retention.last.get()).copied().collect();
+    let tiers = [
+        (retention.hourly, "%Y-%j-%H"),
+        (retention.daily, "%Y-%j"),
+        (retention.weekly, "%G-%V"),
+        (retention.monthly, "%Y-%m"),
+    ];
+    for (count, period_format) in tiers {
+        let mut periods = BTreeSet::new();
+        let is_last_of_its_period =
+            |name: &&Name| periods.insert(name.time.strftime(period_format).to_string());
+        kept.extend(names.iter().rev().filter(is_last_of_its_period).take(count));
+    }
+    names.iter().filter(|name| !kept.contains(name)).copied().collect()
 }
 
 #[cfg(test)]
@@ -71,15 +84,42 @@ mod tests {
         assert_eq!(recent(&[&others[..], &[own]].concat(), &new, INTERVAL), Some(own));
     }
 
-    #[test]
-    fn retention_deletes_the_oldest_own_backups() {
-        let all =
-            [(1, 2, 30), (1, 2, 10), (1, 2, 20), (2, 2, 5), (1, 1, 5), (1, 2, 99)].map(stored);
-        let new = stored((1, 2, 40)).name;
-        for (retention, expected) in [(1, &[10, 20, 30][..]), (3, &[10]), (4, &[]), (9, &[])] {
-            let deleted = expired(&all, &new, NonZeroUsize::new(retention).unwrap());
-            let seconds: Vec<i64> = deleted.iter().map(|name| name.time.as_second()).collect();
-            assert_eq!(seconds, expected, "{retention}");
+    fn last(count: usize) -> Retention {
+        Retention {
+            last: count.try_into().unwrap(),
+            hourly: 0,
+            daily: 0,
+            weekly: 0,
+            monthly: 0,
+            deleted_claims: Duration::ZERO,
         }
+    }
+
+    /// Takes a backup at each time, and returns the times of those that remain.
+    fn remaining(times: impl Iterator<Item = Timestamp>, retention: &Retention) -> Vec<String> {
+        let mut names = Vec::new();
+        for (time, revision) in times.zip(1..) {
+            names.push(Name { cluster: 1, generation: 1, revision, time });
+            let expired = expired(&names, retention);
+            names.retain(|name| !expired.contains(name));
+        }
+        names.iter().map(|name| name.time.strftime("%m-%d %H").to_string()).collect()
+    }
+
+    #[test]
+    fn a_backup_with_a_wrong_time_expires_in_its_turn() {
+        let times = [1, 99, 2, 3].map(|hour| at(hour * 3_600));
+        assert_eq!(remaining(times.into_iter(), &last(2)), ["01-01 02", "01-01 03"]);
+    }
+
+    /// `restic forget` of version 0.14 keeps the same snapshots.
+    #[test]
+    fn tiers_keep_the_last_backup_of_each_period() {
+        let first: Timestamp = "2026-11-20T03:00:00Z".parse().unwrap();
+        let times = (0..72).map(|step| at(first.as_second() + step * 15 * 3_600));
+        let retention = Retention { hourly: 3, daily: 3, weekly: 3, monthly: 3, ..last(2) };
+        let expected =
+            "11-30 18, 12-20 18, 12-27 15, 12-31 09, 01-01 15, 01-02 06, 01-02 21, 01-03 12";
+        assert_eq!(remaining(times, &retention).join(", "), expected);
     }
 }

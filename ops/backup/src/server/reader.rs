@@ -1,7 +1,7 @@
 //! Reads backups: objects and catalogs for commands, and the data of volumes for nodes.
 
 pub(crate) mod fetch;
-mod namespace;
+pub(crate) mod namespace;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -10,27 +10,36 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, Response};
-use kontiki_api::{Status, cluster_version::Feature, user::UserInfo};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_api::{Object, Status, cluster_version::Feature, meta, user::UserInfo};
 use kontiki_apiserver::{ApiServer, Body};
 use kontiki_base::query::Query;
 use kontiki_config::Server;
 use kontiki_json::Value;
 use kontiki_raft::{Store, backup::Unpacked};
-use kontiki_repository::{Access, Repository};
+use kontiki_repository::{Damaged, Repository};
 use kontiki_routes::{
     Handler, HandlerResult, Route, json,
-    paths::{BACKUP_CONTENTS_PATH, VOLUME_FILES_PATH},
+    paths::{BACKUP_CONTENTS_PATH, GENERATION_PATH, VOLUME_FILES_PATH},
     server_state,
 };
 use kontiki_transfer::{
     File, Report, Task, is_name,
-    state::{Entry, Saved},
+    state::{ACCEPT_DAMAGE, Catalog, Entry, Saved},
 };
-use kontiki_volumes::{Backups, Context, Nodes};
+use kontiki_volumes::{Backups, Context, Nodes, objects::annotation, progress::PermanentFailure};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use super::{catalog, contents::Contents, destination::Destination, name::Stored};
+use super::{
+    catalog,
+    contents::Contents,
+    destination::Destination,
+    inventory::Inventory,
+    name::{Name, Stored},
+    select,
+};
+use crate::line::Line;
 
 /// The folder in the data directory where backups are unpacked.
 const SCRATCH: &str = "backup.reading";
@@ -39,7 +48,7 @@ const SCRATCH: &str = "backup.reading";
 /// code, so the outcome is the last line.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Line {
+pub(crate) enum Item {
     Name(String),
     Claim(Box<Entry>),
     Object(Value),
@@ -71,7 +80,16 @@ pub(super) fn start(
         Reader { store: store.clone(), data_dir, contents, destination, unpacking: Arc::default() };
     kontiki_routes::mount(api, BACKUP_CONTENTS_PATH, reader.clone());
     kontiki_routes::mount(api, VOLUME_FILES_PATH, reader.clone());
+    kontiki_routes::mount(api, GENERATION_PATH, Generation(store.clone()));
     if reader.destination.is_some() { Some(Arc::new(reader)) } else { None }
+}
+
+struct Generation(Store);
+
+impl Handler for Generation {
+    async fn handle(&self, _: Route, _: &UserInfo, _: &Request<Bytes>) -> HandlerResult {
+        json(&self.0.generation())
+    }
 }
 
 #[async_trait]
@@ -80,21 +98,36 @@ impl Backups for Reader {
         &self,
         cx: &Context,
         node: &str,
-        volume: &str,
+        volume: &PersistentVolume,
         from: &Saved,
         report: Report<'_>,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         let (destination, path) = (self.destination()?, &from.repository);
-        let passphrase = self.contents.passphrase()?;
-        let passphrase = passphrase.context("the leading server needs --backup-passphrase-file")?;
-        let repository = Repository::open(destination.clone(), path, &passphrase).await?;
-        let repository = repository.with_context(|| {
-            format!("{path} is not in {destination}, or --backup-passphrase-file does not open it")
+        let passphrase = self.contents.passphrase()?.ok_or_else(|| {
+            PermanentFailure("the leading server needs --backup-passphrase-file".to_owned())
         })?;
-        let (volume, snapshot) = (volume.to_owned(), from.snapshot.clone());
-        let task = Task::Restore { volume, key: repository.key(), snapshot };
+        let repository = Repository::open(destination.clone(), path, &passphrase).await?;
+        let repository = repository.ok_or_else(|| {
+            PermanentFailure(format!(
+                "{path} is not in {destination}, or --backup-passphrase-file does not open it"
+            ))
+        })?;
+        let task = Task::Restore {
+            volume: volume.name().to_owned(),
+            key: repository.key(),
+            snapshot: from.snapshot.clone(),
+            accepts_damage: annotation(volume, ACCEPT_DAMAGE) == Some("true"),
+        };
         let mut link = cx.nodes.open(node, task).await?;
-        repository.serve(&mut link, Access::Read, report).await.map(drop)
+        match repository.serve_restore(&mut link, &from.snapshot, report).await {
+            Err(damage) if damage.is::<Damaged>() => Err(PermanentFailure(format!(
+                "{damage}. Restore a backup in another repository, or take what is left with \
+                 `kubectl annotate pv {} {ACCEPT_DAMAGE}=true`",
+                volume.name()
+            ))
+            .into()),
+            outcome => Ok(outcome?.lost),
+        }
     }
 }
 
@@ -144,41 +177,59 @@ impl Reader {
             .context("this server has no backups: give it --backup-dir or --backup-s3-bucket")
     }
 
-    async fn lines(self, query: Query) -> Vec<Line> {
-        let lines = match query.get("backup") {
-            Some(backup) => self.read(backup, query.non_empty("namespace")).await,
+    async fn lines(self, query: Query) -> Vec<Item> {
+        let items = match query.get("backup") {
+            Some(backup) if query.flag("file") => self.volumes_of_file(backup).await,
+            Some(backup) => Box::pin(self.read(backup, &query)).await,
             None => self.newest_entries().await,
         };
-        match lines {
-            Ok(lines) => lines.into_iter().chain([Line::End]).collect(),
-            Err(error) => vec![Line::Failed(format!("{error:#}"))],
+        match items {
+            Ok(items) => items.into_iter().chain([Item::End]).collect(),
+            Err(error) => vec![Item::Failed(format!("{error:#}"))],
         }
     }
 
-    async fn read(&self, backup: &str, namespace: Option<&str>) -> Result<Vec<Line>> {
+    async fn read(&self, backup: &str, query: &Query) -> Result<Vec<Item>> {
         let destination = self.destination()?;
-        let all = destination.list().await?;
-        let stored = fetch::select(&all, backup, Some(self.store.cluster_id()))?;
+        let inventory = Inventory::read(&destination).await?;
+        let own = Line::own(&self.store, &self.data_dir).await?;
+        let stored = select::in_line(&inventory.backups, backup, &own)?;
         let name = stored.name;
-        let mut lines = vec![Line::Name(name.to_string())];
-        // A backup has no catalog if it is new, or the volumes of an earlier one were still being saved.
-        let mut catalogs = catalog::list(&destination).await?;
-        catalogs.retain(|one| one.cluster == name.cluster && *one <= name);
-        if let Some(newest) = catalogs.into_iter().max() {
-            let catalog = catalog::read(&destination, newest).await?;
-            let catalog = catalog.with_context(|| format!("{newest} has just expired"))?;
-            lines.extend(catalog.claims.into_iter().map(Box::new).map(Line::Claim));
-        }
-        let Some(namespace) = namespace else { return Ok(lines) };
+        let line =
+            if own.is_own(&name) { own } else { Line::of_backup(&destination, &name).await? };
+        let mut items = vec![Item::Name(name.to_string())];
+        items.extend(volumes_of(&destination, &inventory, &line, name).await?);
+        let Some(namespace) = query.non_empty("namespace") else { return Ok(items) };
         let objects = self.objects(&destination, stored, namespace.to_owned()).await?;
-        if objects.is_empty() {
+        let Some(saved_namespace) = objects.first() else {
             bail!(
                 "{name} has no namespace {namespace:?}; give an earlier time or another name. {}",
-                fetch::overview(&all)
+                select::overview(&inventory.backups)
+            );
+        };
+        // A user who names single objects is told if they are missing.
+        if meta::is_deleting(saved_namespace) && !query.flag("only") {
+            let mut earlier = inventory.backups.iter().map(|stored| stored.name);
+            let earlier = earlier.rfind(|other| *other < name && line.contains(other));
+            let remedy = earlier.map_or("no earlier backup is left".to_owned(), |earlier| {
+                format!("restore the backup before it, {earlier}")
+            });
+            bail!(
+                "{namespace} was being deleted when {name} was taken, so parts are missing; {remedy}"
             );
         }
-        lines.extend(objects.into_iter().map(Line::Object));
-        Ok(lines)
+        items.extend(objects.into_iter().map(Item::Object));
+        Ok(items)
+    }
+
+    /// The volumes for a backup that the command has read from a file, and that would have this name.
+    async fn volumes_of_file(&self, name: &str) -> Result<Vec<Item>> {
+        let name = Name::parse(name).with_context(|| format!("{name:?} is no name of a backup"))?;
+        let Some(destination) = &self.destination else { return Ok(Vec::new()) };
+        let own = Line::own(&self.store, &self.data_dir).await?;
+        let line =
+            if own.is_own(&name) { own } else { Line::of_backup(destination, &name).await? };
+        volumes_of(destination, &Inventory::read(destination).await?, &line, name).await
     }
 
     async fn objects(
@@ -205,24 +256,38 @@ impl Reader {
         objects.with_context(|| format!("cannot read {}", stored.name))
     }
 
-    /// The newest backup of each volume, in any generation of this cluster.
-    async fn newest_entries(&self) -> Result<Vec<Line>> {
+    /// The newest backup of each volume in this cluster's line.
+    async fn newest_entries(&self) -> Result<Vec<Item>> {
         let destination = self.destination()?;
-        let mut names = catalog::list(&destination).await?;
-        names.retain(|name| name.cluster == self.store.cluster_id());
+        let line = Line::own(&self.store, &self.data_dir).await?;
+        let catalogs = Inventory::read(&destination).await?.catalogs;
         let mut newest = BTreeMap::<String, Entry>::new();
-        for name in names {
-            // Leaving one out could restore older data than there is.
-            let catalog = catalog::read(&destination, name).await.with_context(|| {
-                format!("cannot read the catalog of {name}; if it is damaged, move it away")
-            })?;
-            let time = |entry: &Entry| entry.saved.as_ref().map(|saved| saved.time);
-            for entry in catalog.into_iter().flat_map(|catalog| catalog.claims) {
-                if time(&entry) > newest.get(&entry.volume).and_then(time) {
-                    newest.insert(entry.volume.clone(), entry);
+        for name in catalogs.into_iter().rev().filter(|name| line.contains(name)) {
+            let catalog = match catalog::read(&destination, name).await {
+                Ok(catalog) => catalog,
+                Err(error) if newest.is_empty() => {
+                    return Err(error.context("if a catalog is damaged, move it away"));
                 }
+                // Going on past it could restore older data than there is.
+                Err(_) => break,
+            };
+            let entries = catalog.iter().flat_map(Catalog::entries);
+            for entry in entries.filter(|entry| entry.saved.is_some()) {
+                newest.entry(entry.volume.clone()).or_insert_with(|| entry.clone());
             }
         }
-        Ok(newest.into_values().map(Box::new).map(Line::Claim).collect())
+        Ok(newest.into_values().map(Box::new).map(Item::Claim).collect())
     }
+}
+
+async fn volumes_of(
+    destination: &Destination,
+    inventory: &Inventory,
+    line: &Line,
+    backup: Name,
+) -> Result<Vec<Item>> {
+    let Some(name) = inventory.catalog_of(line, backup) else { return Ok(Vec::new()) };
+    let catalog = catalog::read(destination, name).await?;
+    let catalog = catalog.with_context(|| format!("{name} has just expired"))?;
+    Ok(catalog.entries().cloned().map(Box::new).map(Item::Claim).collect())
 }

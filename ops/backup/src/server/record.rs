@@ -25,6 +25,8 @@ pub(super) struct Record {
     pub(super) server: String,
     pub(super) destination: String,
     pub(super) duration_seconds: f64,
+    /// The time of the last backup that was read back without an error.
+    pub(super) verified: Option<Timestamp>,
 }
 
 impl Record {

@@ -1,11 +1,10 @@
 //! Takes a backup when one is due, while this server leads.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
 use jiff::Timestamp;
 use kontiki_base::{CancellationToken, backoff::Backoff};
-use kontiki_config::backups::Schedule;
 use kontiki_raft::Store;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -13,9 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     contents::Contents,
     destination::Destination,
+    expiry::Expiry,
     metrics::{self, FAILURES},
     name::{Name, Stored},
-    plan, record,
+    plan,
+    reader::fetch::{self, Corrupt},
+    record,
     record::Record,
 };
 
@@ -33,7 +35,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Scheduler {
     store: Store,
     server: String,
-    schedule: Schedule,
+    interval: Duration,
+    expiry: Expiry,
     contents: Arc<Contents>,
     destination: Arc<Destination>,
     /// The store's record, or this server's last success if that could not be recorded.
@@ -42,16 +45,30 @@ pub(super) struct Scheduler {
     writing: tokio::sync::Mutex<()>,
 }
 
+/// A backup that is at the destination.
+pub(super) struct Taken {
+    pub(super) name: Name,
+    /// Why it could not be read back.
+    pub(super) unverified: Option<String>,
+}
+
 impl Scheduler {
     pub(super) fn new(
-        store: Store,
         server: String,
-        schedule: Schedule,
+        interval: Duration,
         contents: Arc<Contents>,
-        destination: Arc<Destination>,
+        expiry: Expiry,
     ) -> Scheduler {
-        let (last, writing) = Default::default();
-        Scheduler { store, server, schedule, contents, destination, last, writing }
+        Scheduler {
+            store: expiry.store.clone(),
+            destination: expiry.destination.clone(),
+            server,
+            interval,
+            contents,
+            expiry,
+            last: Arc::default(),
+            writing: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(super) async fn run(self: Arc<Self>, shutdown: CancellationToken) {
@@ -62,7 +79,7 @@ impl Scheduler {
         if let Ok((record, _)) = record::read(&self.store).await {
             *self.last.lock() = record;
         }
-        metrics::register(&self.last, self.schedule.interval);
+        metrics::register(&self.last, self.interval);
         tokio::select! { biased;
             () = record::follow(&self.store, |record| *self.last.lock() = record) => {}
             () = self.take_when_due(&shutdown) => {}
@@ -70,15 +87,15 @@ impl Scheduler {
     }
 
     /// Takes a backup although none is due. Dropping the future gives it up.
-    pub(super) async fn take_now(&self) -> Result<Name> {
+    pub(super) async fn take_now(&self) -> Result<Taken> {
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
-        let taken = timeout(BACKUP_MAX, self.take(None, &cancel)).await;
+        let taken = timeout(BACKUP_MAX, Box::pin(self.take(None, &cancel))).await;
         taken.with_context(|| format!("the backup did not end within {BACKUP_MAX:?}"))?
     }
 
     async fn take_when_due(&self, shutdown: &CancellationToken) {
-        let interval = self.schedule.interval;
+        let interval = self.interval;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX.min(interval));
         while let Some(Ok(())) = shutdown.run_until_cancelled(self.until_due()).await {
             let Err(error) = self.take_while_leading(shutdown).await else {
@@ -101,7 +118,7 @@ impl Scheduler {
             // A new leader has applied the last record, which may not have been reported yet.
             let recorded = record::read(&self.store).await.ok().and_then(|(record, _)| record);
             let known = self.last.lock().clone();
-            let (now, interval) = (Timestamp::now(), self.schedule.interval);
+            let (now, interval) = (Timestamp::now(), self.interval);
             let wait = |last: Option<Record>| plan::wait(last.map(|one| one.time()), now, interval);
             match wait(recorded).max(wait(known)) {
                 Duration::ZERO => return Ok(()),
@@ -114,7 +131,7 @@ impl Scheduler {
     async fn take_while_leading(&self, shutdown: &CancellationToken) -> Result<()> {
         let (cancel, mut leadership) = (CancellationToken::new(), self.store.leadership());
         let deposed = async { leadership.wait_for(|now| now.fence.is_none()).await.is_ok() };
-        let mut taking = pin!(self.take(Some(self.schedule.interval), &cancel));
+        let mut taking = Box::pin(self.take(Some(self.interval), &cancel));
         let outcome = tokio::select! { biased;
             () = shutdown.cancelled() => Ok("the server stops"),
             _ = deposed => Ok("this server no longer leads"),
@@ -130,40 +147,58 @@ impl Scheduler {
     }
 
     /// A backup of the last `interval` that is at the destination already counts instead.
-    async fn take(&self, interval: Option<Duration>, cancel: &CancellationToken) -> Result<Name> {
+    async fn take(&self, interval: Option<Duration>, cancel: &CancellationToken) -> Result<Taken> {
         let _writing = self.writing.lock().await;
+        // Users name a backup by its time, which has whole seconds.
+        let last_second = self.last.lock().as_ref().map(|record| record.backup.time);
+        if last_second == Some(Timestamp::now().as_second()) {
+            sleep(Duration::from_secs(1)).await;
+        }
         let began = Instant::now();
-        let passphrase = self.contents.passphrase()?;
-        let stored = self.destination.list().await?;
-        self.store.read_index().await.context("the store has no quorum")?;
-        let backup = self.contents.take(passphrase).await?;
-        let new = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
         let to = &self.destination;
-        if let Some(recent) = interval.and_then(|one| plan::recent(&stored, &new.name, one)) {
+        let passphrase = self.contents.passphrase()?;
+        let stored = to.list().await?;
+        self.store.read_index().await.context("the store has no quorum")?;
+        self.contents.line().await?.publish(to).await?;
+        let backup = self.contents.take(passphrase).await?;
+        let mut new = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
+        if let Some(recent) =
+            interval.and_then(|interval| plan::recent(&stored, &new.name, interval))
+        {
             drop(backup);
             tracing::info!("backup {} is in {to} already", recent.name);
-            self.record(recent, Duration::ZERO).await;
-            return Ok(recent.name);
+            new = recent;
+        } else {
+            to.write(backup, cancel).await?;
+            tracing::info!(bytes = new.bytes, "backup {} written to {to}", new.name);
         }
-        to.write(backup, cancel).await?;
-        tracing::info!(bytes = new.bytes, "backup {} written to {to}", new.name);
-        self.record(new, began.elapsed()).await;
-        for name in plan::expired(&stored, &new.name, self.schedule.retention) {
-            if let Err(error) = to.delete(name).await {
-                FAILURES.inc();
-                tracing::warn!("cannot delete the old backup {name} in {to}: {error:#}");
-                break;
-            }
-        }
-        Ok(new.name)
+        let unverified = self.verify(new).await?;
+        self.record(new, began.elapsed(), unverified.is_none()).await;
+        self.expiry.apply(new.name).await;
+        Ok(Taken { name: new.name, unverified })
     }
 
-    async fn record(&self, backup: Stored, took: Duration) {
+    /// Fails if the backup is corrupt. A key that may only write makes backups too, so a failed
+    /// request is only reported.
+    async fn verify(&self, backup: Stored) -> Result<Option<String>> {
+        let Err(error) = fetch::read_back(&self.destination, backup).await else { return Ok(None) };
+        if error.is::<Corrupt>() {
+            // It would be `latest`, and push out a sound one.
+            let _ = self.destination.delete(backup.name).await;
+            return Err(error.context("the destination does not return what was written"));
+        }
+        tracing::warn!("cannot read the backup {} back: {error:#}", backup.name);
+        Ok(Some(format!("{error:#}")))
+    }
+
+    async fn record(&self, backup: Stored, took: Duration, is_verified: bool) {
+        let earlier = self.last.lock().as_ref().and_then(|record| record.verified);
         let record = Record {
             backup: backup.into(),
             server: self.server.clone(),
             destination: self.destination.to_string(),
             duration_seconds: took.as_secs_f64(),
+            verified: if is_verified { Some(backup.name.time) } else { earlier },
         };
         *self.last.lock() = Some(record.clone());
         if let Err(error) = record.write(&self.store).await {

@@ -18,8 +18,9 @@ use super::SECRETS;
 use crate::{
     encrypted_keys,
     encrypted_keys::PassphraseArguments,
+    line,
     protection::DATA_KEYS,
-    server::{destination::Destination, reader::fetch},
+    server::{destination::Destination, reader::fetch, select},
 };
 
 #[derive(Args, Debug)]
@@ -59,6 +60,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let former = if arguments.new_keys { sealed_secrets(arguments, &inspection)? } else { None };
     restored_tokens::mark(&directory.path)?;
     let (inspection, restored) = backup::restore(path, &directory.path.join("store"), &node_name)?;
+    line::record_fork(&directory.path, inspection.manifest.generation, &restored)?;
     let lacks_keys = match &own {
         Some(own) => !keep_data_keys(&directory.path, &inspection, own, former.as_ref())?,
         None => false,
@@ -116,8 +118,7 @@ async fn download(arguments: &Arguments, directory: &Path) -> Result<Option<Name
     }
     let Some(location) = arguments.location.clone().into_location()? else { return Ok(None) };
     let destination = Destination::new(&location)?;
-    let stored =
-        fetch::select(&destination.list().await?, &arguments.path.to_string_lossy(), None)?;
+    let stored = select::at_destination(&destination, &arguments.path.to_string_lossy()).await?;
     Output.note(&format!("Reading {} ({} bytes) from {destination}.", stored.name, stored.bytes));
     fetch::download(&destination, stored, directory).await.map(Some)
 }

@@ -124,6 +124,7 @@ pub(super) fn is_ours(name: &str) -> bool {
         "node.json",
         "pki",
         "restored-keyring",
+        "restored-line",
         "restored-tokens",
         "server-token",
         "store",

@@ -1,53 +1,21 @@
-//! Finds the backup that a user means, and copies it from the destination.
+//! Downloads a backup from the destination, to restore it or to verify it.
 
-use std::path::Path;
+use std::{fmt, io, ops::Range, path::Path};
 
 use anyhow::{Context, Result, ensure};
-use jiff::Timestamp;
+use bytes::Bytes;
+use kontiki_raft::backup;
 use kontiki_repository::Objects;
 use tempfile::NamedTempFile;
-use tokio::io::AsyncWriteExt;
+use tokio::{io::AsyncWriteExt, sync::mpsc};
 
 use crate::server::{
     destination::Destination,
     directory::{FREE_BYTES_MAX, FREE_SHARE},
-    name::{Name, Stored},
+    name::Stored,
 };
 
 const PIECE_BYTES: u64 = 8 << 20;
-
-/// `wanted` is `latest`, a time or a name. Only a name can mean another cluster than `cluster`.
-pub(crate) fn select(all: &[Stored], wanted: &str, cluster: Option<u64>) -> Result<Stored> {
-    let missing = || format!("there is no backup for {wanted:?}. {}", overview(all));
-    if let Some(name) = Name::parse(wanted) {
-        return all.iter().copied().find(|one| one.name == name).with_context(missing);
-    }
-    let limit = if wanted == "latest" { Some(Timestamp::MAX) } else { wanted.parse().ok() };
-    let limit = limit.with_context(|| {
-        format!("{wanted:?} is not `latest`, a time such as 20260102T030405Z, or a backup's name")
-    })?;
-    let mut found = all.to_vec();
-    found.retain(|one| one.name.time <= limit && cluster.is_none_or(|id| id == one.name.cluster));
-    let newest = found.iter().max_by_key(|one| (one.name.time, one.name)).with_context(missing)?;
-    ensure!(
-        found.iter().all(|one| one.name.cluster == newest.name.cluster),
-        "{wanted:?} fits backups of several clusters; give a name. {}",
-        overview(&found)
-    );
-    Ok(*newest)
-}
-
-/// A sentence that helps to choose.
-pub(super) fn overview(all: &[Stored]) -> String {
-    if all.is_empty() {
-        return "The destination has no backups".to_owned();
-    }
-    let mut names: Vec<Name> = all.iter().map(|one| one.name).collect();
-    names.sort();
-    let clusters = names.chunk_by(|one, other| one.cluster == other.cluster);
-    let spans = clusters.map(|names| format!("from {} to {}", names[0], names[names.len() - 1]));
-    format!("There are backups {}", spans.collect::<Vec<_>>().join(", and "))
-}
 
 /// Writes a private file in `directory`, if there is room to unpack it too.
 pub(crate) async fn download(
@@ -66,8 +34,8 @@ pub(crate) async fn download(
     );
     let temporary = NamedTempFile::with_prefix_in("backup.reading-", directory)?;
     let (mut file, key) = (tokio::fs::File::from_std(temporary.reopen()?), name.to_string());
-    for start in (0..bytes).step_by(PIECE_BYTES as usize) {
-        let piece = destination.get(&key, Some(start..bytes.min(start + PIECE_BYTES))).await?;
+    for range in pieces_of(bytes) {
+        let piece = destination.get(&key, Some(range)).await?;
         file.write_all(&piece.with_context(|| format!("{name} has just expired"))?).await?;
         file.flush().await?;
         // One large write-back would delay the syncs of the store's log.
@@ -76,33 +44,88 @@ pub(crate) async fn download(
     Ok(temporary)
 }
 
+/// The error of a backup that could be read, and is not what was written.
+#[derive(Debug)]
+pub(crate) struct Corrupt(String);
+
+impl fmt::Display for Corrupt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Corrupt {}
+
+/// Downloads a backup and verifies its checksums, without a local copy. Any error other than
+/// [`Corrupt`] says nothing about the backup.
+pub(crate) async fn read_back(destination: &Destination, stored: Stored) -> Result<()> {
+    let Stored { name, bytes } = stored;
+    let (sender, receiver) = mpsc::channel(1);
+    let pieces = Pieces { receiver, current: Bytes::new() };
+    let inspect = move || backup::inspect_stream(pieces, bytes, &name.to_string());
+    let inspection = tokio::task::spawn_blocking(inspect);
+    for range in pieces_of(bytes) {
+        let piece = destination.get(&name.to_string(), Some(range)).await?;
+        let piece = piece.ok_or_else(|| Corrupt(format!("{name} is missing after its upload")))?;
+        if sender.send(piece).await.is_err() {
+            break;
+        }
+    }
+    drop(sender);
+    inspection.await?.map_err(|error| Corrupt(error.to_string()))?;
+    Ok(())
+}
+
+fn pieces_of(bytes: u64) -> impl Iterator<Item = Range<u64>> {
+    (0..bytes).step_by(PIECE_BYTES as usize).map(move |start| start..bytes.min(start + PIECE_BYTES))
+}
+
+/// Gives the pieces of a download to a thread that blocks.
+struct Pieces {
+    receiver: mpsc::Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl io::Read for Pieces {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.current.is_empty() {
+            self.current = self.receiver.blocking_recv().unwrap_or_default();
+        }
+        let length = buffer.len().min(self.current.len());
+        buffer[..length].copy_from_slice(&self.current.split_to(length));
+        Ok(length)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use kontiki_config::backups::Location;
 
-    #[test]
-    fn backups_are_selected_by_time_or_name() {
-        let names = [
-            "kontiki-0000000000000001-1-20260101T000000Z-1.backup",
-            "kontiki-0000000000000001-2-20260103T000000Z-2.backup",
-            "kontiki-0000000000000002-1-20260104T000000Z-3.backup",
-        ];
-        let all = names.map(|name| Stored { name: Name::parse(name).unwrap(), bytes: 0 });
-        for (wanted, cluster, expected) in [
-            ("latest", Some(1), "revision 2"),
-            ("20260103T000000Z", None, "revision 2"),
-            ("2026-01-03T00:30:00+01:00", Some(1), "revision 1"),
-            (names[2], Some(1), "revision 3"),
-            ("latest", None, "several clusters"),
-            ("latest", Some(3), "there is no backup"),
-            ("20250101T000000Z", Some(1), "there is no backup"),
-            ("../other", Some(1), "is not `latest`"),
-        ] {
-            let found = match select(&all, wanted, cluster) {
-                Ok(stored) => format!("revision {}", stored.name.revision),
-                Err(error) => error.to_string(),
-            };
-            assert!(found.contains(expected), "{wanted}: {found}");
+    use super::*;
+    use crate::server::name::Name;
+
+    #[tokio::test]
+    async fn reading_back_finds_a_changed_a_short_and_a_missing_file() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../raft/tests/data");
+        let intact = std::fs::read(data.join("encrypted-secrets/backup")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let destination = Destination::new(&Location::Directory(directory.path().into())).unwrap();
+        let name =
+            Name { cluster: 1, generation: 1, revision: 1, time: jiff::Timestamp::UNIX_EPOCH };
+        let stored = Stored { name, bytes: intact.len() as u64 };
+        assert!(read_back(&destination, stored).await.unwrap_err().is::<Corrupt>());
+
+        let mut changed = intact.clone();
+        changed[intact.len() / 2] ^= 1;
+        for (contents, is_corrupt) in
+            [(&intact[..], false), (&changed, true), (&intact[..intact.len() - 1], true)]
+        {
+            std::fs::write(directory.path().join(name.to_string()), contents).unwrap();
+            let outcome = read_back(&destination, stored).await;
+            assert_eq!(
+                outcome.map_err(|error| error.is::<Corrupt>()).err(),
+                is_corrupt.then_some(true)
+            );
         }
     }
 }

@@ -21,7 +21,7 @@ const PAGE_KEYS: u64 = 128;
 const BYTES_MAX: usize = 512 << 20;
 
 /// The keys of the backup's Secrets, which the cluster may have replaced since.
-pub(super) fn data_keys(
+pub(crate) fn data_keys(
     backup: &Unpacked,
     own: Option<&Secrets>,
     passphrase: Option<&str>,
@@ -37,7 +37,7 @@ pub(super) fn data_keys(
         keyring.encryption
     } else if let Some((sealed, passphrase)) = attachment(SECRETS).zip(passphrase) {
         let former = encrypted_keys::open(&sealed.contents, passphrase);
-        Keyring::open(&stored.value, &former.context("--backup-passphrase-file")?)?.encryption
+        Keyring::open(&stored.value, &former.context("the passphrase")?)?.encryption
     } else {
         None
     };
@@ -45,7 +45,7 @@ pub(super) fn data_keys(
 }
 
 /// The Namespace, its objects other than Events, and the PersistentVolumes of its claims.
-pub(super) fn objects(backup: &Unpacked, keys: &[DataKey], namespace: &str) -> Result<Vec<Value>> {
+pub(crate) fn objects(backup: &Unpacked, keys: &[DataKey], namespace: &str) -> Result<Vec<Value>> {
     let Some(own) = find(backup, format!("/registry/namespaces/{namespace}"))? else {
         return Ok(Vec::new());
     };
@@ -95,7 +95,10 @@ fn decode(kv: &KeyValue, keys: &[DataKey]) -> Result<Option<Value>> {
         }
     };
     let value = value.with_context(|| {
-        format!("cannot decrypt {place}; the server needs that backup's --backup-passphrase-file")
+        format!(
+            "cannot decrypt {place}; give the backup's passphrase to the servers with \
+             --backup-passphrase-file, or for a file to the command with --passphrase-file"
+        )
     })?;
     match envelope::open(&value) {
         Err(envelope::Error::Foreign) => Ok(None),

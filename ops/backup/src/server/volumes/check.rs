@@ -1,87 +1,136 @@
 //! Checks of repositories. One that is damaged is not continued: later backups would rely on its data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use kontiki_raft::Store;
-use kontiki_repository::Damaged;
-use kontiki_transfer::{
-    Report,
-    state::{Catalog, Entry},
-};
+use kontiki_repository::{Damaged, Reading, Repository};
+use kontiki_transfer::state::{Catalog, Entry};
 use kontiki_volumes::progress::Publisher;
 
 use super::{plan, worker::Worker};
-use crate::{runs::RunResult, server::catalog};
+use crate::{
+    runs::RunResult,
+    server::{catalog, inventory::Inventory},
+};
 
-/// The weekly checks. Returns the failures.
-pub(super) async fn due(worker: &Worker, catalog: &mut Catalog) -> Vec<String> {
-    let mut failures = Vec::new();
-    for entry in &mut catalog.claims {
-        if plan::is_check_due(entry, Timestamp::now()) {
-            failures.extend(check(worker, entry, false).await);
+const REASON: &str = "BackupCheckFailed";
+
+/// Checks every snapshot that a catalog of this cluster's line names.
+pub(super) async fn all(worker: &Worker, reading: Reading) -> Result<RunResult> {
+    let _turn = worker.maintenance.lock().await;
+    let line = worker.contents.line().await?;
+    let mut repositories = BTreeMap::<String, (Entry, BTreeSet<String>)>::new();
+    let catalogs = Inventory::read(&worker.destination).await?.catalogs;
+    for name in catalogs.into_iter().rev().filter(|name| line.contains(name)) {
+        for entry in
+            catalog::read(&worker.destination, name).await?.iter().flat_map(Catalog::entries)
+        {
+            let Some(saved) = &entry.saved else { continue };
+            let known = repositories.entry(saved.repository.clone());
+            known
+                .or_insert_with(|| (entry.clone(), BTreeSet::new()))
+                .1
+                .insert(saved.snapshot.clone());
         }
     }
-    failures
-}
-
-/// Checks every repository that a catalog of this cluster names.
-pub(super) async fn all(worker: &Worker, store: &Store, read_data: bool) -> Result<RunResult> {
-    let mut names = catalog::list(&worker.destination).await?;
-    names.retain(|name| name.cluster == store.cluster_id());
-    let current = names.iter().copied().rfind(|name| name.generation == store.generation());
-    // The results are recorded in the current catalog, so it comes first.
-    names.sort_by_key(|name| Some(*name) != current);
-    let (mut seen, mut failures) = (BTreeSet::new(), Vec::new());
-    for name in names {
-        let Some(mut found) = catalog::read(&worker.destination, name).await? else { continue };
-        for entry in &mut found.claims {
-            if entry.saved.as_ref().is_some_and(|saved| seen.insert(saved.repository.clone())) {
-                failures.extend(check(worker, entry, read_data).await);
-            }
-        }
-        if Some(name) == current {
-            catalog::write(&worker.destination, name, &found).await?;
+    let mut result = RunResult::default();
+    for (path, (entry, snapshots)) in &repositories {
+        let snapshots = Vec::from_iter(snapshots.iter().cloned());
+        if let Err(error) = Box::pin(one(worker, entry, path, &snapshots, reading)).await {
+            let failure = format!("{}/{}: {}", entry.namespace, entry.claim, plan::message(&error));
+            result.failures.push(failure);
         }
     }
-    Ok(RunResult { backup: None, volumes: Some(seen.len() - failures.len()), failures })
+    Ok(RunResult { volumes: Some(repositories.len() - result.failures.len()), ..result })
 }
 
-/// Notes the result in the entry, and returns a failure.
-async fn check(worker: &Worker, entry: &mut Entry, read_data: bool) -> Option<String> {
-    let path = entry.saved.as_ref()?.repository.clone();
+async fn one(
+    worker: &Worker,
+    entry: &Entry,
+    path: &str,
+    snapshots: &[String],
+    reading: Reading,
+) -> Result<()> {
     let publisher = Publisher::new(&worker.cx, &entry.volume, "check");
     let report = |progress| publisher.report(progress);
-    let found = Box::pin(find_damage(worker, &path, read_data, &report)).await;
+    let check = async { open(worker, path).await?.check(snapshots, reading, &report).await };
+    let outcome = Box::pin(check).await;
     publisher.finish(None).await;
-    let message = match found {
-        Ok(None) => {
-            // A check of the structure does not clear what a check of the data has found.
-            entry.checked = (read_data || entry.checked.is_some()).then(Timestamp::now);
-            return None;
-        }
-        Ok(Some(damage)) => {
-            // The entry keeps its snapshot, which may be intact, and the only one of its time.
-            entry.checked = None;
-            format!("{}; `kontiki backup now` begins a new repository", plan::message(&damage))
-        }
-        Err(error) => plan::message(&error.context(format!("cannot check {path}"))),
-    };
-    Box::pin(worker.alert(entry, "BackupCheckFailed", &message)).await;
-    Some(format!("{}/{}: {message}", entry.namespace, entry.claim))
+    Box::pin(react(worker, entry, path, outcome)).await?;
+    if reading == Reading::All && worker.ledger.current().is_some() {
+        let now = Timestamp::now();
+        let note = |entry: &mut Entry| {
+            if is_continued(entry, path) {
+                entry.verification.completed = Some(now);
+                entry.verification.parts = 0;
+            }
+        };
+        worker.ledger.update(&entry.volume, note).await?;
+    }
+    Ok(())
 }
 
-async fn find_damage(
+pub(super) async fn open(worker: &Worker, path: &str) -> Result<Repository> {
+    let repository = worker.open(path).await?;
+    repository.with_context(|| format!("{path} is missing, or has another passphrase"))
+}
+
+/// Whether the next backup of the entry would go into this repository.
+pub(super) fn is_continued(entry: &Entry, path: &str) -> bool {
+    entry.checked.is_some() && entry.saved.as_ref().is_some_and(|saved| saved.repository == path)
+}
+
+/// Reports the failure of a check and passes it on. After proven damage a new backup is taken at once,
+/// because the volume may have no sound one left.
+pub(super) async fn react(
     worker: &Worker,
+    entry: &Entry,
     path: &str,
-    read_data: bool,
-    report: Report<'_>,
-) -> Result<Option<anyhow::Error>> {
-    let repository =
-        worker.open(path).await?.context("it is missing, or has another passphrase")?;
-    match repository.check(read_data, report).await {
-        Err(error) if error.is::<Damaged>() => Ok(Some(error)),
-        checked => checked.map(|()| None),
+    outcome: Result<()>,
+) -> Result<()> {
+    let Err(error) = outcome else { return Ok(()) };
+    if !error.is::<Damaged>() {
+        Box::pin(worker.alert(entry, REASON, &plan::message(&error))).await;
+        return Err(error);
     }
+    let current = worker.ledger.current();
+    let was_continued = current.is_some_and(|current| {
+        current.entry(&entry.volume).is_some_and(|entry| is_continued(entry, path))
+    });
+    let replace = async {
+        Box::pin(give_up(worker, entry, path, &error)).await?;
+        if was_continued {
+            worker.scheduler.take_now().await?;
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = Box::pin(replace).await {
+        tracing::warn!("cannot replace the damaged repository {path}: {error:#}");
+    }
+    Err(error)
+}
+
+/// Makes sure that no further backup goes into a damaged repository.
+pub(super) async fn give_up(
+    worker: &Worker,
+    entry: &Entry,
+    path: &str,
+    damage: &anyhow::Error,
+) -> Result<()> {
+    worker.repositories.mark_damaged(path);
+    let message = format!("{}; further backups go to another one", plan::message(damage));
+    Box::pin(worker.alert(entry, REASON, &message)).await;
+    if worker.ledger.current().is_none() {
+        return Ok(());
+    }
+    let mark = |entry: &mut Entry| {
+        entry.unfinished.take_if(|unfinished| unfinished == path);
+        // The entry keeps its snapshot, which may be intact, and the only one of its time.
+        if is_continued(entry, path) {
+            entry.checked = None;
+            entry.verification.completed = None;
+        }
+    };
+    worker.ledger.update(&entry.volume, mark).await
 }

@@ -1,18 +1,23 @@
-//! What a new catalog starts with, and when a repository is continued or checked. Pure.
+//! What a new catalog starts with, and when a repository is continued. Pure.
 //!
 //! An entry has an `error` until its claim is saved, so a catalog also says what remains to be done.
+//! Entries belong to volumes: a claim that is deleted and made again inherits nothing.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::Object;
-use kontiki_transfer::state::Entry;
+use kontiki_transfer::state::{
+    Catalog, DeletedClaim, Entry, LAST_BACKUP, RESTORED_FROM, SOURCE, Saved, Source,
+};
+use kontiki_volumes::objects::{annotation, stored};
 
 use crate::server::{catalog, claims, name::Name};
 
 const NOT_ATTEMPTED: &str = "it was not saved for this backup";
-const CHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(7 * 24);
 const MESSAGE_CHARS_MAX: usize = 600;
 
 /// Nodes and hooks choose parts of errors, which are stored.
@@ -21,71 +26,118 @@ pub(super) fn message(error: &anyhow::Error) -> String {
     format!("{error:#}").chars().take(MESSAGE_CHARS_MAX).map(printable).collect()
 }
 
-/// The claims of a new backup, each with its earlier backup, also if its volume is gone.
-pub(super) fn entries(
-    previous: &[Entry],
-    claims: &[PersistentVolumeClaim],
-    volumes: &[PersistentVolume],
-) -> Vec<Entry> {
-    let previous: BTreeMap<_, _> =
-        previous.iter().map(|one| ((one.namespace.as_str(), one.claim.as_str()), one)).collect();
-    let volumes: BTreeMap<_, _> = volumes.iter().map(|one| (one.name(), one)).collect();
+/// The objects of a backup that decide what its catalog has.
+pub(super) struct ClusterObjects {
+    pub(super) namespaces: Vec<Namespace>,
+    pub(super) claims: Vec<PersistentVolumeClaim>,
+    pub(super) volumes: Vec<PersistentVolume>,
+}
+
+pub(super) fn empty() -> Catalog {
+    Catalog { format: Catalog::FORMAT, complete: true, claims: Vec::new(), deleted: Vec::new() }
+}
+
+/// The catalog of a new backup. Each claim starts with its earlier backup, also if its volume is gone.
+pub(super) fn catalog(
+    backup: Name,
+    previous: Option<&(Name, Catalog)>,
+    objects: &ClusterObjects,
+    keep_deleted: Duration,
+) -> Catalog {
+    let earlier = previous.iter().flat_map(|(_, catalog)| catalog.entries());
+    let earlier: BTreeMap<&str, &Entry> = earlier.map(|entry| (&*entry.volume, entry)).collect();
+    let volumes: BTreeMap<_, _> =
+        objects.volumes.iter().map(|volume| (volume.name(), volume)).collect();
+    // A namespace that is being deleted cannot be restored from this backup.
+    let leaving = objects.namespaces.iter().filter(|namespace| namespace.is_deleting());
+    let leaving: BTreeSet<&str> = leaving.map(Object::name).collect();
     let mut entries = Vec::new();
-    for claim in claims {
-        let Some(volume) = claims::wanted_volume(claim) else { continue };
-        let has_data = volumes.get(volume).is_some_and(|one| claims::has_data_of(one, claim));
-        let error = Some(NOT_ATTEMPTED.to_owned());
-        match previous.get(&(claim.namespace(), claim.name())).copied() {
-            Some(earlier) if has_data || earlier.volume == volume => {
-                entries.push(Entry { error, ..earlier.clone() });
+    let mut claimed = BTreeSet::new();
+    for claim in objects.claims.iter().filter(|claim| !leaving.contains(claim.namespace())) {
+        let Some(name) = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) else {
+            continue;
+        };
+        let is_same_claim =
+            |entry: &Entry| entry.namespace == claim.namespace() && entry.claim == claim.name();
+        let own_volume = volumes.get(name).filter(|volume| claims::has_data_of(volume, claim));
+        let start = match (earlier.get(name), own_volume) {
+            (Some(&entry), Some(_)) => entry.clone(),
+            (Some(&entry), None) if !volumes.contains_key(name) && is_same_claim(entry) => {
+                entry.clone()
             }
-            None if has_data => entries.push(Entry {
+            (None, Some(volume)) => Entry { saved: origin(volume), ..Entry::default() },
+            (_, None) => continue,
+        };
+        if claimed.insert(name) && claims::wanted_volume(claim).is_some() {
+            let mut owners = claim.metadata.owner_references.iter().flatten();
+            entries.push(Entry {
                 namespace: claim.namespace().to_owned(),
                 claim: claim.name().to_owned(),
-                volume: volume.to_owned(),
-                saved: None,
-                checked: None,
-                error,
-            }),
-            _ => {}
+                volume: name.to_owned(),
+                error: Some(NOT_ATTEMPTED.to_owned()),
+                ephemeral: owners.any(|owner| owner.kind == "Pod"),
+                ..start
+            });
         }
     }
-    entries
+    let mut deleted = previous.map(|previous| former_claims(backup, previous)).unwrap_or_default();
+    deleted.retain_mut(|deleted| {
+        let volume = deleted.entry.volume.as_str();
+        if volumes.contains_key(volume) {
+            deleted.seen = backup.time;
+        }
+        let age = Duration::try_from(backup.time.duration_since(deleted.seen)).unwrap_or_default();
+        !claimed.contains(volume) && age < keep_deleted
+    });
+    Catalog { complete: entries.is_empty(), claims: entries, deleted, ..empty() }
+}
+
+/// All claims of the previous catalog that are worth keeping, as if they had just been deleted.
+fn former_claims(backup: Name, (name, previous): &(Name, Catalog)) -> Vec<DeletedClaim> {
+    let saved = previous.claims.iter().filter(|entry| entry.saved.is_some() && !entry.ephemeral);
+    let just_deleted = saved.map(|entry| DeletedClaim {
+        entry: entry.clone(),
+        backup: name.to_string(),
+        seen: backup.time,
+    });
+    previous.deleted.iter().cloned().chain(just_deleted).collect()
+}
+
+/// The backup that a volume was restored from, which stands for it until it has one of its own.
+fn origin(volume: &PersistentVolume) -> Option<Saved> {
+    let key = if annotation(volume, LAST_BACKUP).is_some() { SOURCE } else { RESTORED_FROM };
+    match stored(volume, key)? {
+        Source::Backup(saved) if catalog::check(&saved).is_ok() => Some(saved),
+        _ => None,
+    }
 }
 
 /// The repository to which an image of `size` bytes is added.
 ///
-/// That of another generation may still be pruned by its cluster, and that of another volume has
-/// data that this node may not read. The size of chunks is fixed, so a volume gets a new repository
-/// at each power of four. One that has failed its check has no `checked`.
-pub(super) fn reusable<'a>(
-    entry: &'a Entry,
-    backup: Name,
-    volume: &str,
-    size: u64,
-) -> Option<&'a str> {
-    let saved = entry.saved.as_ref()?;
-    let own = catalog::repositories(backup);
+/// That of another generation may still be pruned by its cluster. The size of chunks is fixed, so a
+/// volume gets a new repository at each power of four. One that is damaged, or has the data of another
+/// volume that this node may not read, has no `checked`.
+pub(super) fn reusable(entry: &Entry, backup: Name, size: u64) -> Option<&str> {
     let class = |size: u64| size.max(1 << 30).ilog(4);
-    let fits = entry.volume == volume && class(size) <= class(saved.size);
-    (fits && entry.checked.is_some() && saved.repository.starts_with(&own))
-        .then_some(saved.repository.as_str())
-}
-
-pub(super) fn is_check_due(entry: &Entry, now: Timestamp) -> bool {
-    entry.checked.is_some_and(|checked| now.duration_since(checked).abs() >= CHECK_INTERVAL)
+    let saved = entry.saved.as_ref();
+    let sound = saved.filter(|saved| entry.checked.is_some() && class(size) <= class(saved.size));
+    let candidates = entry.unfinished.iter().chain(sound.map(|saved| &saved.repository));
+    let own = catalog::repositories(backup);
+    candidates.map(String::as_str).find(|path| path.starts_with(&own))
 }
 
 #[cfg(test)]
 mod tests {
+    use jiff::{SignedDuration, Timestamp};
     use kontiki_api::local_volumes::{NODE_LABEL, PROVISIONED_BY, PROVISIONER, READY_ANNOTATION};
-    use kontiki_transfer::state::{OPT_OUT, Saved};
-    use serde_json::{from_value, json};
+    use kontiki_json::{Value, json};
+    use kontiki_transfer::state::OPT_OUT;
 
     use super::*;
 
     const TIME: Timestamp = Timestamp::UNIX_EPOCH;
     const BACKUP: Name = Name { cluster: 7, generation: 1, time: TIME, revision: 1 };
+    const MONTH: Duration = Duration::from_hours(30 * 24);
 
     fn entry() -> Entry {
         let repository = catalog::new_repository(BACKUP, "shop", "db");
@@ -95,62 +147,104 @@ mod tests {
             volume: "old".into(),
             saved: Some(Saved { repository, snapshot: "1".into(), time: TIME, size: 1 << 30 }),
             checked: Some(TIME),
-            error: None,
+            ..Entry::default()
+        }
+    }
+
+    fn previous() -> (Name, Catalog) {
+        (BACKUP, Catalog { claims: vec![entry()], ..empty() })
+    }
+
+    fn volume(name: &str, claim_uid: &str) -> PersistentVolume {
+        let volume = json!({
+            "metadata": {
+                "name": name,
+                "labels": {NODE_LABEL: "n1"},
+                "annotations": {PROVISIONED_BY: PROVISIONER, READY_ANNOTATION: "true"},
+            },
+            "spec": {"claimRef": {"uid": claim_uid}},
+        });
+        PersistentVolume::read(&volume).unwrap()
+    }
+
+    fn objects(claims: &[Value], volumes: Vec<PersistentVolume>) -> ClusterObjects {
+        let namespace = json!({"metadata": {"name": "leaving", "deletionTimestamp": TIME}});
+        ClusterObjects {
+            namespaces: vec![Namespace::read(&namespace).unwrap()],
+            claims: claims
+                .iter()
+                .map(|claim| PersistentVolumeClaim::read(claim).unwrap())
+                .collect(),
+            volumes,
         }
     }
 
     #[test]
-    fn claims_that_exist_keep_their_last_backup() {
-        let volumes: [PersistentVolume; 1] = [from_value(json!({
-            "metadata": {
-                "name": "local",
-                "labels": {NODE_LABEL: "n1"},
-                "annotations": {PROVISIONED_BY: PROVISIONER, READY_ANNOTATION: "true"},
-            },
-            "spec": {"claimRef": {"uid": "own"}},
-        }))
-        .unwrap()];
-        for (case, name, uid, volume, wanted, expected) in [
-            ("new", "web", "own", "local", "true", Some(("local", false))),
-            ("made again", "db", "own", "local", "true", Some(("old", true))),
-            ("volume lost", "db", "own", "old", "true", Some(("old", true))),
-            ("opted out", "db", "own", "local", "false", None),
-            ("now of a driver", "db", "own", "csi", "true", None),
-            ("volume of another claim", "web", "other", "local", "true", None),
+    fn backups_follow_volumes_and_not_the_names_of_claims() {
+        for (case, namespace, name, volume_name, present, wanted, expected) in [
+            ("unchanged", "shop", "db", "old", ("old", "own"), "true", "old saved"),
+            ("made again", "shop", "db", "new", ("new", "own"), "true", "new empty, deleted"),
+            ("volume lost", "shop", "db", "old", ("new", "other"), "true", "old saved"),
+            ("bound again", "shop", "web", "old", ("old", "own"), "true", "old saved"),
+            ("opted out", "shop", "db", "old", ("old", "own"), "false", ""),
+            ("now of a driver", "shop", "db", "csi", ("new", "other"), "true", "deleted"),
+            ("names a foreign volume", "shop", "web", "old", ("old", "other"), "true", "deleted"),
+            ("namespace leaves", "leaving", "db", "old", ("old", "own"), "true", "deleted"),
         ] {
             let claim = json!({
                 "metadata": {
-                    "namespace": "shop", "name": name, "uid": uid, "annotations": {OPT_OUT: wanted},
+                    "namespace": namespace, "name": name, "uid": "own",
+                    "annotations": {OPT_OUT: wanted},
                 },
-                "spec": {"volumeName": volume},
+                "spec": {"volumeName": volume_name},
             });
-            let all = entries(&[entry()], &[from_value(claim).unwrap()], &volumes);
-            assert!(all.iter().all(|one| one.error.is_some()), "{case}");
-            let found = all.iter().map(|one| (one.volume.as_str(), one.saved.is_some()));
-            assert!(found.eq(expected), "{case}: {all:?}");
+            let objects = objects(&[claim], vec![volume(present.0, present.1)]);
+            let new = catalog(BACKUP, Some(&previous()), &objects, MONTH);
+            assert!(new.claims.iter().all(|entry| entry.error.is_some()), "{case}");
+            let claims = new.claims.iter().map(|entry| {
+                format!(
+                    "{} {}",
+                    entry.volume,
+                    if entry.saved.is_some() { "saved" } else { "empty" }
+                )
+            });
+            let deleted = new.deleted.iter().map(|_| "deleted".to_owned());
+            assert_eq!(claims.chain(deleted).collect::<Vec<_>>().join(", "), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_deleted_claim_is_kept_for_its_time_after_its_volume_is_gone() {
+        for (case, retained_days, is_ephemeral, expected) in
+            [("deleted", 0, false, 30), ("retained", 100, false, 129), ("of a pod", 0, true, 0)]
+        {
+            let mut last = previous();
+            last.1.claims[0].ephemeral = is_ephemeral;
+            let mut kept_days = 0;
+            for day in 1..200 {
+                let name = Name { time: TIME + SignedDuration::from_hours(24 * day), ..BACKUP };
+                let volumes = Vec::from_iter((day <= retained_days).then(|| volume("old", "own")));
+                last = (name, catalog(name, Some(&last), &objects(&[], volumes), MONTH));
+                assert!(last.1.deleted.iter().all(|deleted| deleted.backup == BACKUP.to_string()));
+                kept_days += last.1.deleted.len();
+            }
+            assert_eq!(kept_days, expected, "{case}");
         }
     }
 
     #[test]
     fn a_repository_is_continued_only_while_it_fits() {
-        for (case, generation, volume, gibibytes, checked, expected) in [
-            ("grown a little", 1, "old", 3_u64, Some(TIME), true),
-            ("grown fourfold", 1, "old", 4, Some(TIME), false),
-            ("restored cluster", 2, "old", 1, Some(TIME), false),
-            ("other volume", 1, "new", 1, Some(TIME), false),
-            ("damaged", 1, "old", 1, None, false),
+        let unfinished = Some(catalog::new_repository(BACKUP, "shop", "db"));
+        for (case, generation, gibibytes, checked, unfinished, expected) in [
+            ("grown a little", 1, 3_u64, Some(TIME), None, true),
+            ("grown fourfold", 1, 4, Some(TIME), None, false),
+            ("restored cluster", 2, 1, Some(TIME), unfinished.clone(), false),
+            ("damaged", 1, 1, None, None, false),
+            ("interrupted", 1, 1, None, unfinished, true),
         ] {
-            let (entry, backup) = (Entry { checked, ..entry() }, Name { generation, ..BACKUP });
-            let found = reusable(&entry, backup, volume, gibibytes << 30);
+            let entry = Entry { checked, unfinished, ..entry() };
+            let found = reusable(&entry, Name { generation, ..BACKUP }, gibibytes << 30);
             assert_eq!(found.is_some(), expected, "{case}");
-        }
-    }
-
-    #[test]
-    fn checks_are_weekly() {
-        for (days, expected) in [(6, false), (7, true), (-30, true)] {
-            let now = TIME + SignedDuration::from_hours(24 * days);
-            assert_eq!(is_check_due(&entry(), now), expected, "{days}");
         }
     }
 }

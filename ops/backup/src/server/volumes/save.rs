@@ -1,66 +1,128 @@
 //! The backup of one volume: its repository, and the session with its node.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kontiki_api::Object;
-use kontiki_repository::{Access, Repository};
+use kontiki_repository::{Damaged, Repository};
 use kontiki_transfer::{
     File, Frame, Link, Message, Report, Task,
-    state::{Entry, Saved},
+    state::{Entry, Saved, Verification},
 };
 use kontiki_volumes::objects;
 use tokio::time::timeout;
 
-use super::{plan, worker::Worker};
+use super::{check, plan, worker::Worker};
 use crate::server::{catalog, name::Name};
 
-/// A node that only keeps its session alive must not stop the backups of others for ever.
+/// A node that only keeps its session alive must not keep its place for ever.
 const TIME_MIN: Duration = Duration::from_secs(3_600);
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
-/// Returns the entry that replaces `earlier`.
-pub(super) async fn run(
-    worker: &Worker,
-    backup: Name,
-    earlier: &Entry,
-    volume: &PersistentVolume,
-    report: Report<'_>,
-) -> Result<Entry> {
-    let node = objects::node_of(volume).context("its volume has no node")?;
-    let capacity = objects::image_size(volume);
-    let (nodes, name) = (&worker.cx.nodes, volume.name());
-    let work = Box::pin(async {
+pub(super) struct Save<'a> {
+    pub(super) worker: &'a Worker,
+    pub(super) backup: Name,
+    /// Earlier backups that a user still waits for. This one counts for them too.
+    pub(super) ordered: BTreeSet<Name>,
+    pub(super) entry: &'a Entry,
+    pub(super) volume: &'a PersistentVolume,
+    pub(super) report: Report<'a>,
+}
+
+impl Save<'_> {
+    /// Saves the volume, and records that in the catalogs.
+    pub(super) async fn run(&self) -> Result<()> {
+        let seconds = objects::image_size(self.volume) / BYTES_PER_SECOND_MIN;
+        let limit = TIME_MIN + Duration::from_secs(seconds);
+        let outcome = timeout(limit, Box::pin(self.choose_repository_and_upload())).await;
+        outcome.with_context(|| format!("it did not end within {limit:?}"))?
+    }
+
+    async fn choose_repository_and_upload(&self) -> Result<()> {
+        let Save { worker, entry, .. } = *self;
+        let node = objects::node_of(self.volume).context("its volume has no node")?;
         // Asked first, so that attempts for a lost node leave no empty repositories.
-        let image = nodes.run(node, Task::Inspect(File::Image(name.to_owned())), report).await?;
+        let inspect = Task::Inspect(File::Image(entry.volume.clone()));
+        let image = worker.cx.nodes.run(node, inspect, self.report).await?;
         let size = image.size.context("the image is missing: see `kontiki volume recover`")?;
-        let former = match plan::reusable(earlier, backup, name, size) {
-            Some(path) => worker.open(path).await?.map(|repository| (repository, path)),
-            None => None,
+        if let Some(path) = plan::reusable(entry, self.backup, size) {
+            let _in_use = worker.repositories.lock(path).await;
+            if let Some(repository) = worker.open(path).await? {
+                match Box::pin(self.upload(node, &repository, path, size)).await {
+                    // Finding that has marked the repository.
+                    Err(_) if worker.repositories.is_damaged(path) => {}
+                    outcome => return outcome,
+                }
+            }
+        }
+        let path = catalog::new_repository(self.backup, &entry.namespace, &entry.claim);
+        let _in_use = worker.repositories.lock(&path).await;
+        let capacity = objects::image_size(self.volume);
+        let passphrase = worker.passphrase()?;
+        let repository =
+            Repository::create(worker.destination.clone(), &path, &passphrase, capacity).await?;
+        worker.ledger.update(&entry.volume, |entry| entry.unfinished = Some(path.clone())).await?;
+        Box::pin(self.upload(node, &repository, &path, size)).await
+    }
+
+    async fn upload(
+        &self,
+        node: &str,
+        repository: &Repository,
+        path: &str,
+        size: u64,
+    ) -> Result<()> {
+        let Save { worker, entry, report, .. } = *self;
+        let task = Task::Backup { volume: entry.volume.clone(), key: repository.key() };
+        let mut link = worker.cx.nodes.open(node, task).await?;
+        let time = Box::pin(copy(worker, entry, node, &mut link, report)).await?;
+        let capacity = objects::image_size(self.volume);
+        let outcome = Box::pin(repository.serve_backup(&mut link, capacity, report)).await;
+        if let Err(damage) = &outcome
+            && damage.is::<Damaged>()
+        {
+            Box::pin(check::give_up(worker, entry, path, damage)).await?;
+        }
+        let outcome = outcome?;
+        ensure!(!worker.repositories.is_damaged(path), "a check has found {path} damaged");
+        let saved = Saved {
+            repository: path.to_owned(),
+            snapshot: outcome.snapshot.context("the node has named no snapshot")?,
+            time,
+            size: outcome.size.unwrap_or(size),
         };
-        let (repository, path, checked) = match former {
-            Some((repository, path)) => (repository, path.to_owned(), earlier.checked),
-            None => {
-                let path = catalog::new_repository(backup, &earlier.namespace, &earlier.claim);
-                let (objects, passphrase) = (worker.destination.clone(), worker.passphrase()?);
-                let new = Repository::create(objects, &path, &passphrase, capacity).await?;
-                (new, path, Some(Timestamp::now()))
+        Box::pin(self.record(&saved)).await?;
+        tracing::info!(added = outcome.added, "volume {} is saved in {path}", entry.volume);
+        Ok(())
+    }
+
+    /// Backups that were taken during the upload get the snapshot as their earlier data.
+    async fn record(&self, saved: &Saved) -> Result<()> {
+        let now = Timestamp::now();
+        let change = |name: Name, entry: &mut Entry| {
+            let is_awaited = self.ordered.contains(&name) && entry.error.is_some();
+            if name < self.backup && !is_awaited {
+                return;
+            }
+            if entry.saved.as_ref().is_none_or(|former| former.repository != saved.repository) {
+                entry.verification = Verification::default();
+            }
+            entry.saved = Some(saved.clone());
+            entry.checked =
+                (!self.worker.repositories.is_damaged(&saved.repository)).then_some(now);
+            entry.unfinished = None;
+            if name <= self.backup {
+                entry.error = None;
             }
         };
-        let task = Task::Backup { volume: name.to_owned(), key: repository.key() };
-        let mut link = nodes.open(node, task).await?;
-        let time = Box::pin(copy(worker, earlier, node, &mut link, report)).await?;
-        let outcome = repository.serve(&mut link, Access::Append { capacity }, report).await?;
-        let snapshot = outcome.snapshot.context("the node has named no snapshot")?;
-        tracing::info!(added = outcome.added, "volume {name} is saved in {path}");
-        let saved = Saved { repository: path, snapshot, time, size: outcome.size.unwrap_or(size) };
-        let (volume, saved) = (name.to_owned(), Some(saved));
-        anyhow::Ok(Entry { volume, saved, checked, error: None, ..earlier.clone() })
-    });
-    let limit = TIME_MIN + Duration::from_secs(capacity / BYTES_PER_SECOND_MIN);
-    timeout(limit, work).await.with_context(|| format!("it did not end within {limit:?}"))?
+        let first = self.ordered.first().copied().unwrap_or(self.backup);
+        self.worker.ledger.update_since(Some(first), &self.entry.volume, change).await
+    }
+}
+
+pub(super) fn needs_too_long_a_pause(_error: &anyhow::Error) -> bool {
+    false
 }
 
 /// Lets the node make its consistent copy between the hooks. The copy has all that was written before

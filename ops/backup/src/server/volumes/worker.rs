@@ -1,25 +1,35 @@
-//! What backups and checks of volumes use during one term.
+//! What backups and checks of volumes share during one term.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+};
 
 use anyhow::{Context as _, Result};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kontiki_client::{EventRecorder, EventType, Regarding};
+use kontiki_raft::Store;
 use kontiki_repository::Repository;
 use kontiki_transfer::state::Entry;
 use kontiki_volumes::Context;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::hooks::Hooks;
-use crate::server::{contents::Contents, destination::Destination, metrics};
+use super::{hooks::Hooks, ledger::Ledger};
+use crate::server::{contents::Contents, destination::Destination, metrics, scheduler::Scheduler};
 
 pub(super) struct Worker {
     pub(super) cx: Context,
-    pub(super) began: Timestamp,
+    pub(super) store: Store,
     pub(super) contents: Arc<Contents>,
     pub(super) destination: Arc<Destination>,
+    pub(super) scheduler: Arc<Scheduler>,
+    pub(super) has_volumes: bool,
     pub(super) events: EventRecorder,
     pub(super) hooks: Hooks,
+    pub(super) ledger: Ledger,
+    pub(super) repositories: Repositories,
+    /// Clean-ups and checks take turns, because a check would take deleted files for damage.
+    pub(super) maintenance: Mutex<()>,
 }
 
 impl Worker {
@@ -40,5 +50,41 @@ impl Worker {
         if let Ok(claim) = self.cx.client.get::<PersistentVolumeClaim>(namespace, claim).await {
             self.events.record(Regarding::object(&claim), EventType::Warning, reason, message);
         }
+    }
+}
+
+/// Which repositories are being written, and which were found damaged in this term.
+#[derive(Default)]
+pub(super) struct Repositories {
+    locks: parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
+    damaged: parking_lot::Mutex<BTreeSet<String>>,
+}
+
+impl Repositories {
+    /// A backup and a prune of one repository must not overlap.
+    pub(super) async fn lock(&self, path: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.locks.lock();
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
+            locks.insert(path.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
+
+    /// Those that may have files which no catalog names yet.
+    pub(super) fn in_use(&self) -> BTreeSet<String> {
+        let locks = self.locks.lock();
+        let held = locks.iter().filter(|(_, lock)| lock.strong_count() > 0);
+        held.map(|(path, _)| path.clone()).collect()
+    }
+
+    pub(super) fn mark_damaged(&self, path: &str) {
+        self.damaged.lock().insert(path.to_owned());
+    }
+
+    pub(super) fn is_damaged(&self, path: &str) -> bool {
+        self.damaged.lock().contains(path)
     }
 }

@@ -1,0 +1,163 @@
+//! The line of a cluster: its own generation, and those of its ancestors up to each restore.
+//!
+//! Production and a rehearsal of its recovery have the same cluster id and may share a destination.
+//! Each reads only the backups of its line, and deletes only those of its own generation.
+//!
+//! A restore writes the line to the data folder. The server moves it into the store, and the leader
+//! copies it to the destination for machines that have nothing else.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use kontiki_raft::{
+    FIRST_RANDOM_GENERATION, KeyRange, Op, Put, RangeRequest, Store, Txn,
+    backup::{self, Restored},
+};
+use kontiki_repository::Objects;
+use serde::{Deserialize, Serialize};
+
+use crate::server::{
+    destination::Destination,
+    name::{Name, PREFIX},
+};
+
+const FILE: &str = "restored-line";
+const KEY: &str = "/registry/kontiki/backups/line";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Line {
+    pub(crate) cluster: u64,
+    pub(crate) generation: u64,
+    /// The nearest ancestor comes first.
+    forks: Vec<Fork>,
+}
+
+/// The revision of an ancestor from which its descendant was restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Fork {
+    generation: u64,
+    revision: u64,
+}
+
+impl Line {
+    /// The line of a generation whose ancestors are not recorded.
+    pub(crate) fn new(cluster: u64, generation: u64) -> Line {
+        Line { cluster, generation, forks: Vec::new() }
+    }
+
+    /// The line of a cluster that is restored from a revision of this one.
+    pub(crate) fn fork(mut self, revision: u64, generation: u64) -> Line {
+        self.forks.insert(0, Fork { generation: self.generation, revision });
+        Line { generation, ..self }
+    }
+
+    pub(crate) fn contains(&self, name: &Name) -> bool {
+        self.surely_contains(name) || self.may_descend_from(name)
+    }
+
+    pub(crate) fn is_own(&self, name: &Name) -> bool {
+        (name.cluster, name.generation) == (self.cluster, self.generation)
+    }
+
+    pub(crate) fn surely_contains(&self, name: &Name) -> bool {
+        let is_before =
+            |fork: &Fork| name.generation == fork.generation && name.revision <= fork.revision;
+        self.is_own(name) || (name.cluster == self.cluster && self.forks.iter().any(is_before))
+    }
+
+    /// Releases up to 0.3.0 counted generations and recorded no forks, so all lower ones count.
+    fn may_descend_from(&self, name: &Name) -> bool {
+        let oldest = self.forks.last().map_or(self.generation, |fork| fork.generation);
+        name.cluster == self.cluster && name.generation < oldest && oldest < FIRST_RANDOM_GENERATION
+    }
+
+    /// The line of this server's cluster.
+    pub(crate) async fn own(store: &Store, data_dir: &Path) -> Result<Line> {
+        let unrecorded = Line::new(store.cluster_id(), store.generation());
+        if store.generation() < FIRST_RANDOM_GENERATION {
+            return Ok(unrecorded);
+        }
+        let file = data_dir.join(FILE);
+        if let Some(text) = kontiki_files::read_if_exists(&file)? {
+            if unrecorded.recorded_in(text.as_bytes()).is_some() {
+                store.txn(Txn::from_ops([Op::Put(Put::new(KEY, text.into_bytes()))])).await?;
+            }
+            kontiki_files::remove_if_exists(&file)?;
+        }
+        let stored = store.range(RangeRequest::new(KeyRange::key(KEY))).await?.kvs.pop();
+        Ok(stored.and_then(|stored| unrecorded.recorded_in(&stored.value)).unwrap_or(unrecorded))
+    }
+
+    /// Reads a record, if it is that of this generation. A restored store has its parent's.
+    fn recorded_in(&self, json: &[u8]) -> Option<Line> {
+        let line: Line = serde_json::from_slice(json).ok()?;
+        ((line.cluster, line.generation) == (self.cluster, self.generation)).then_some(line)
+    }
+
+    /// The line of the cluster that has taken a backup, as the destination records it.
+    pub(crate) async fn of_backup(destination: &Destination, name: &Name) -> Result<Line> {
+        let unrecorded = Line::new(name.cluster, name.generation);
+        if name.generation < FIRST_RANDOM_GENERATION {
+            return Ok(unrecorded);
+        }
+        let json = destination.get(&unrecorded.key(), None).await?;
+        Ok(json.and_then(|json| unrecorded.recorded_in(&json)).unwrap_or(unrecorded))
+    }
+
+    /// Records the line at the destination, unless it has no ancestors or is there already.
+    pub(crate) async fn publish(&self, destination: &Destination) -> Result<()> {
+        if self.forks.is_empty() {
+            return Ok(());
+        }
+        let key = self.key();
+        if Objects::list(destination, &key).await?.iter().any(|(found, _)| *found == key) {
+            return Ok(());
+        }
+        destination.put(&key, serde_json::to_vec_pretty(self)?.into()).await
+    }
+
+    fn key(&self) -> String {
+        format!("{PREFIX}{:016x}-{}.line", self.cluster, self.generation)
+    }
+}
+
+/// Notes in a data folder that its store was just made from the generation `parent`.
+pub(crate) fn record_fork(data_dir: &Path, parent: u64, restored: &Restored) -> Result<()> {
+    let file = data_dir.join(FILE);
+    let unrecorded = Line::new(restored.cluster, parent);
+    // The parent's line is still in the file if its server has never started.
+    let in_file = kontiki_files::read_if_exists(&file)?;
+    let in_store = backup::value_in(&data_dir.join("store"), KEY)?;
+    let parent = in_file
+        .and_then(|text| unrecorded.recorded_in(text.as_bytes()))
+        .or_else(|| unrecorded.recorded_in(&in_store?))
+        .unwrap_or(unrecorded);
+    let line = parent.fork(restored.before.0, restored.generation);
+    kontiki_files::write_private(&file, &serde_json::to_string(&line)?)
+        .context("cannot record what the cluster was restored from")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_its_ancestors_up_to_each_fork_and_no_sisters() {
+        let [child, sister, grandchild] = [3_000_000_007, 3_000_000_005, 4_000_000_001];
+        let line = Line::new(1, 2).fork(50, child).fork(80, grandchild);
+        for (cluster, generation, revision, expected) in [
+            (1, grandchild, 999, true),
+            (1, child, 80, true),
+            (1, child, 81, false),
+            (1, sister, 60, false),
+            (1, 2, 50, true),
+            (1, 2, 51, false),
+            (1, 1, 999, true),
+            (9, 2, 50, false),
+        ] {
+            let name = Name { cluster, generation, revision, time: jiff::Timestamp::UNIX_EPOCH };
+            assert_eq!(line.contains(&name), expected, "{name}");
+            assert!(!Line::new(1, 5_000_000_000).contains(&name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Reads a namespace from a file of `kontiki snapshot save`, on the machine of the command.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use kontiki_api::meta;
+use kontiki_command::session::Session;
+use kontiki_raft::backup::Unpacked;
+
+use super::contents::Contents;
+use crate::server::{name::Name, reader::namespace};
+
+/// The file has no data of volumes. They get that of the last scheduled backup before it.
+pub(super) async fn read(
+    session: &Session,
+    path: &Path,
+    passphrase: Option<&str>,
+    takes_single_objects: bool,
+) -> Result<Contents> {
+    let directory = tempfile::tempdir().context("cannot unpack the backup; set TMPDIR")?;
+    let backup = Unpacked::new(path, directory.path())?;
+    let keys = namespace::data_keys(&backup, None, passphrase)?;
+    let objects = namespace::objects(&backup, &keys, &session.namespace)?;
+    let name = Name::from_manifest(&backup.inspection.manifest).to_string();
+    // The Secrets must not stay on the disk if the restore is interrupted.
+    drop(backup);
+    drop(directory);
+    let (file, namespace) = (path.display(), &session.namespace);
+    let saved_namespace =
+        objects.first().with_context(|| format!("{file} has no namespace {namespace:?}"))?;
+    ensure!(
+        takes_single_objects || !meta::is_deleting(saved_namespace),
+        "{namespace} was being deleted when {file} was saved, so parts are missing; restore an \
+         earlier backup"
+    );
+    let claims = Contents::read(session, &[("backup", &name), ("file", "true")]).await?.claims;
+    Ok(Contents { name: file.to_string(), claims, objects })
+}

@@ -1,0 +1,87 @@
+//! Deletes the backups of the state that are no longer kept. The data of their volumes follows later.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use anyhow::{Context, Result};
+use kontiki_api::cluster_version::Feature;
+use kontiki_config::backups::Retention;
+use kontiki_raft::Store;
+use kontiki_repository::Objects;
+
+use super::{
+    catalog,
+    destination::Destination,
+    inventory::{Inventory, pin_key},
+    metrics::FAILURES,
+    name::Name,
+    plan,
+};
+
+#[derive(Clone)]
+pub(super) struct Expiry {
+    pub(super) store: Store,
+    pub(super) destination: Arc<Destination>,
+    pub(super) configured: Retention,
+    pub(super) has_volumes: bool,
+}
+
+impl Expiry {
+    /// The rules in force. A leader of an earlier release would delete all but the last backups.
+    pub(super) fn retention(&self) -> Retention {
+        if Feature::BackupRetention.is_allowed_by(self.store.cluster_version()) {
+            return self.configured;
+        }
+        let last = self.configured.last;
+        Retention {
+            last,
+            hourly: 0,
+            daily: 0,
+            weekly: 0,
+            monthly: 0,
+            deleted_claims: Duration::ZERO,
+        }
+    }
+
+    /// Deletes only earlier backups of the generation of `newest`. A failure is counted and logged.
+    pub(super) async fn apply(&self, newest: Name) {
+        if let Err(error) = self.delete_expired(newest).await {
+            FAILURES.inc();
+            tracing::warn!("cannot delete old backups in {}: {error:#}", self.destination);
+        }
+    }
+
+    async fn delete_expired(&self, newest: Name) -> Result<()> {
+        let inventory = Inventory::read(&self.destination).await?;
+        let names = inventory.backups.iter().map(|stored| stored.name);
+        let own: Vec<Name> = names.filter(|name| name.precedes(&newest)).chain([newest]).collect();
+        let mut expired = plan::expired(&own, &self.retention());
+        expired.retain(|name| !inventory.pins.contains(name));
+        if expired.is_empty() {
+            return Ok(());
+        }
+        let needed = self.last_of_claims(&inventory, newest).await?;
+        for name in expired.into_iter().filter(|name| !needed.contains(name)) {
+            // A pin may have come since the listing.
+            let pin = pin_key(name);
+            if Objects::list(&*self.destination, &pin).await?.is_empty() {
+                self.destination.delete(name).await.with_context(|| name.to_string())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The backups that are, or may turn out to be, the last with a claim that was deleted.
+    async fn last_of_claims(&self, inventory: &Inventory, newest: Name) -> Result<BTreeSet<Name>> {
+        let mut needed = BTreeSet::new();
+        let name = inventory.catalogs.range(..=newest).next_back();
+        let Some(name) = name.filter(|name| name.has_origin_of(&newest)) else { return Ok(needed) };
+        if !self.has_volumes || self.retention().deleted_claims.is_zero() {
+            return Ok(needed);
+        }
+        if let Some(catalog) = catalog::read(&self.destination, *name).await? {
+            needed.insert(*name);
+            needed.extend(catalog.deleted.iter().filter_map(|claim| Name::parse(&claim.backup)));
+        }
+        Ok(needed)
+    }
+}

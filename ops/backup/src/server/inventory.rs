@@ -1,0 +1,53 @@
+//! What a destination has, from one listing: backups, their catalogs and their pins.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use kontiki_repository::Objects;
+
+use super::{
+    catalog,
+    destination::Destination,
+    name::{Name, PREFIX, Stored},
+};
+use crate::line::Line;
+
+const PIN_SUFFIX: &str = ".pin";
+
+/// It covers all clusters at the destination.
+#[derive(Default)]
+pub(crate) struct Inventory {
+    /// In the order of their names.
+    pub(crate) backups: Vec<Stored>,
+    pub(crate) catalogs: BTreeSet<Name>,
+    pub(crate) pins: BTreeSet<Name>,
+}
+
+impl Inventory {
+    pub(crate) async fn read(destination: &Destination) -> Result<Inventory> {
+        let mut inventory = Inventory::default();
+        for (key, bytes) in Objects::list(destination, PREFIX).await? {
+            let name_before = |suffix: &str| Name::parse(key.strip_suffix(suffix)?);
+            inventory.backups.extend(Name::parse(&key).map(|name| Stored { name, bytes }));
+            inventory.catalogs.extend(name_before(catalog::SUFFIX));
+            inventory.pins.extend(name_before(PIN_SUFFIX));
+        }
+        inventory.backups.sort();
+        Ok(inventory)
+    }
+
+    pub(crate) fn has_backup(&self, name: Name) -> bool {
+        self.backups.binary_search_by_key(&name, |stored| stored.name).is_ok()
+    }
+
+    /// The catalog that describes the volumes of a backup in this line. That is an earlier one if the
+    /// leader has changed before it could write the backup's own.
+    pub(crate) fn catalog_of(&self, line: &Line, backup: Name) -> Option<Name> {
+        self.catalogs.range(..=backup).rev().find(|name| line.contains(name)).copied()
+    }
+}
+
+/// The empty file that keeps a backup from being deleted.
+pub(crate) fn pin_key(backup: Name) -> String {
+    format!("{backup}{PIN_SUFFIX}")
+}

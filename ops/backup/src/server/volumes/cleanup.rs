@@ -1,0 +1,282 @@
+//! Deletes the data of volumes whose backups of the cluster are gone: first catalogs, then what none
+//! names. After an interruption, every remaining catalog can therefore be restored.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_repository::{Objects, Reading};
+use kontiki_transfer::state::{Catalog, SOURCE, Saved, Source};
+use kontiki_volumes::objects::stored;
+use tokio::time::Instant;
+
+use super::{check, ledger::Current, saves::Saves, worker::Worker};
+use crate::server::{
+    catalog, claims, destination::Destination, directory::PARTIAL, inventory::Inventory, metrics,
+    name::Name,
+};
+
+/// A prune reads the list of chunks of every snapshot, which is too much for each backup.
+const PRUNE_INTERVAL: Duration = Duration::from_hours(6);
+
+/// Snapshots by repository.
+type Snapshots = BTreeMap<String, BTreeSet<String>>;
+
+/// Cleans up once for each backup: when its volumes are saved, or else when the next one is taken.
+pub(super) async fn run(worker: &Worker, saves: &Saves<'_>) {
+    let mut new_backups = worker.ledger.new_backups();
+    let mut pruned = BTreeMap::new();
+    new_backups.mark_changed();
+    while new_backups.changed().await.is_ok() {
+        let Some(current) = worker.ledger.current() else { continue };
+        let mut next_backup = new_backups.clone();
+        tokio::select! { biased;
+            () = saves.settled(&current) => {}
+            _ = next_backup.changed() => {}
+        }
+        if let Err(error) = Box::pin(clean_up(worker, &mut pruned)).await {
+            metrics::VOLUME_FAILURES.inc();
+            tracing::warn!("cannot delete old backups of volumes: {error:#}");
+        }
+    }
+}
+
+async fn clean_up(worker: &Worker, pruned: &mut BTreeMap<String, Instant>) -> Result<()> {
+    let _turn = worker.maintenance.lock().await;
+    let newest = worker.ledger.current().context("no backup is current")?.name;
+    // The order matters. A backup that has written one of these files is either still among the
+    // repositories in use, or in the catalogs that are read afterwards.
+    let files = Objects::list(&*worker.destination, &catalog::repositories(newest)).await?;
+    let in_use = worker.repositories.in_use();
+    let current = worker.ledger.current().context("no backup is current")?;
+    let mut restoring = Vec::new();
+    for volume in worker.cx.client.list::<PersistentVolume>(&claims::local_volumes()).await?.items {
+        if let Some(Source::Backup(saved)) = stored(&volume, SOURCE) {
+            restoring.push(saved);
+        }
+    }
+    let files: BTreeSet<String> = files.into_iter().map(|(key, _)| key).collect();
+    let needed = delete_unused(&worker.destination, &current, &files, &in_use, &restoring).await?;
+
+    pruned.retain(|_, time| time.elapsed() < PRUNE_INTERVAL);
+    // A damaged repository must not keep the others from shrinking.
+    let mut outcome = Ok(());
+    for (path, snapshots) in &needed {
+        if !snapshots.is_empty()
+            && !pruned.contains_key(path)
+            && !worker.repositories.is_damaged(path)
+        {
+            pruned.insert(path.clone(), Instant::now());
+            let is_whole =
+                snapshots.iter().all(|id| files.contains(&format!("{path}/snapshots/{id}")));
+            outcome =
+                outcome.and(Box::pin(prune(worker, &current, path, snapshots, is_whole)).await);
+        }
+    }
+    outcome
+}
+
+/// Deletes only in the generation of `current`, and nothing if one of its catalogs is unreadable.
+/// Returns the snapshots that remain.
+async fn delete_unused(
+    destination: &Destination,
+    current: &Current,
+    files: &BTreeSet<String>,
+    in_use: &BTreeSet<String>,
+    restoring: &[Saved],
+) -> Result<Snapshots> {
+    let newest = current.name;
+    let inventory = Inventory::read(destination).await?;
+    let mut needed = Snapshots::new();
+    let mut outdated = Snapshots::new();
+    add(&mut needed, restoring.iter().chain(saved_in(&current.catalog)));
+    for unfinished in current.catalog.claims.iter().filter_map(|entry| entry.unfinished.clone()) {
+        needed.entry(unfinished).or_default();
+    }
+    let mut expired = Vec::new();
+    // A cluster that was restored from this one relies on its snapshots until it has its own.
+    for &name in inventory.catalogs.iter().filter(|name| name.cluster == newest.cluster) {
+        if name.generation < newest.generation {
+            continue;
+        }
+        let is_expired = name.precedes(&newest) && !describes_a_backup(&inventory, name);
+        match catalog::read(destination, name).await {
+            Ok(Some(catalog)) if is_expired => add(&mut outdated, saved_in(&catalog)),
+            Ok(Some(catalog)) => add(&mut needed, saved_in(&catalog)),
+            Ok(None) => {}
+            Err(error)
+                if error.is::<catalog::Invalid>()
+                    && (is_expired || !name.has_origin_of(&newest)) => {}
+            Err(error) => return Err(error),
+        }
+        expired.extend(is_expired.then_some(name));
+    }
+    // An incomplete list must not make all data look unused.
+    anyhow::ensure!(
+        files.is_empty() || inventory.catalogs.contains(&newest),
+        "the catalog of {newest} is missing"
+    );
+    let own = catalog::repositories(newest);
+    needed.retain(|path, _| path.starts_with(&own));
+
+    for name in expired {
+        // With what interrupted writes of it have left.
+        let key = catalog::key(name);
+        for (found, _) in Objects::list(destination, &key).await? {
+            if found == key || found.ends_with(PARTIAL) {
+                destination.remove(&found).await?;
+            }
+        }
+    }
+    for key in files.iter().filter(|key| is_unused(key, &needed, &outdated, in_use)) {
+        destination.remove(key).await?;
+    }
+    Ok(needed)
+}
+
+fn saved_in(catalog: &Catalog) -> impl Iterator<Item = &Saved> {
+    catalog.entries().filter_map(|entry| entry.saved.as_ref())
+}
+
+fn add<'a>(snapshots: &mut Snapshots, all: impl Iterator<Item = &'a Saved>) {
+    for saved in all {
+        snapshots.entry(saved.repository.clone()).or_default().insert(saved.snapshot.clone());
+    }
+}
+
+/// A catalog also describes the later backups that have none of their own.
+fn describes_a_backup(inventory: &Inventory, catalog: Name) -> bool {
+    let first = inventory.backups.iter().map(|stored| stored.name).find(|name| *name >= catalog);
+    first.is_some_and(|backup| {
+        backup.has_origin_of(&catalog)
+            && inventory.catalogs.range(..=backup).next_back() == Some(&catalog)
+    })
+}
+
+fn is_unused(
+    key: &str,
+    needed: &Snapshots,
+    outdated: &Snapshots,
+    in_use: &BTreeSet<String>,
+) -> bool {
+    // Some tools make empty objects that stand for folders.
+    let Some((repository, file)) = catalog::split(key).filter(|_| !key.ends_with('/')) else {
+        return false;
+    };
+    let snapshot = file.strip_prefix("snapshots/");
+    let is_in = |snapshots: &Snapshots| {
+        snapshots.get(repository).zip(snapshot).is_some_and(|(ids, id)| ids.contains(id))
+    };
+    if in_use.contains(repository) {
+        return is_in(outdated) && !is_in(needed);
+    }
+    !needed.contains_key(repository)
+        || file.ends_with(PARTIAL)
+        || (snapshot.is_some() && !is_in(needed))
+}
+
+/// A prune that fails, or a snapshot that was not listed, is a reason for a check.
+async fn prune(
+    worker: &Worker,
+    current: &Current,
+    path: &str,
+    snapshots: &BTreeSet<String>,
+    is_whole: bool,
+) -> Result<()> {
+    // One with an earlier passphrase goes as a whole with its last catalog.
+    let Some(repository) = worker.open(path).await? else { return Ok(()) };
+    let mut outcome = Ok(());
+    if is_whole {
+        let _in_use = worker.repositories.lock(path).await;
+        outcome = repository.prune().await;
+    }
+    let entry = current.catalog.claims.iter().find(|entry| check::is_continued(entry, path));
+    if let Some(entry) = entry.filter(|_| !is_whole || outcome.is_err()) {
+        let snapshots = Vec::from_iter(snapshots.iter().cloned());
+        let checked = repository.check(&snapshots, Reading::Nothing, &|_| {}).await;
+        Box::pin(check::react(worker, entry, path, checked)).await?;
+    }
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use kontiki_config::backups::Location;
+    use kontiki_transfer::state::Entry;
+
+    use super::{super::plan, *};
+
+    fn name(generation: u64, revision: u64) -> Name {
+        Name { cluster: 1, generation, time: Timestamp::UNIX_EPOCH, revision }
+    }
+
+    fn repository(claim: &str) -> String {
+        format!("{}shop/{claim}", catalog::repositories(name(1, 0)))
+    }
+
+    fn saved(claim: &str, number: u64) -> Saved {
+        let snapshot = format!("{number:064}");
+        Saved { repository: repository(claim), snapshot, time: Timestamp::UNIX_EPOCH, size: 1 }
+    }
+
+    fn catalog_of(backup: Name) -> Catalog {
+        let entry =
+            |claim| Entry { saved: Some(saved(claim, backup.revision)), ..Entry::default() };
+        let new = Entry { unfinished: Some(repository("new")), ..Entry::default() };
+        Catalog { claims: vec![entry("idle"), entry("busy"), new], ..plan::empty() }
+    }
+
+    #[tokio::test]
+    async fn only_what_no_backup_no_restore_and_no_upload_needs_is_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let destination = Destination::new(&Location::Directory(directory.path().into())).unwrap();
+        // The backup 4 has no catalog of its own, and relies on that of 3.
+        let [expired, retained, inherited, newest] = [1, 2, 3, 5].map(|revision| name(1, revision));
+        let descendant = name(2, 6);
+        let mut files = vec![
+            (retained.to_string(), true),
+            (name(1, 4).to_string(), true),
+            (catalog::key(name(3, 1)), true),
+            (format!("{}/data/00/pack", repository("idle")), true),
+            (format!("{}/data/00/pack.1{PARTIAL}", repository("idle")), false),
+            (format!("{}/data/00/pack.1{PARTIAL}", repository("busy")), true),
+            (format!("{}/data/00/pack", repository("new")), true),
+            (format!("{}/config", repository("deleted")), false),
+        ];
+        // The snapshot 7 is being restored, and no catalog names 8.
+        for number in [1, 2, 3, 5, 6, 7, 8] {
+            for claim in ["idle", "busy"] {
+                let key =
+                    format!("{}/snapshots/{}", repository(claim), saved(claim, number).snapshot);
+                files.push((key, number != 1 && (number, claim) != (8, "idle")));
+            }
+        }
+        for (key, _) in &files {
+            destination.put(key, "x".into()).await.unwrap();
+        }
+        let listed = files.iter().map(|(key, _)| key.clone()).collect();
+        let current = Current { name: newest, catalog: catalog_of(newest) };
+        let in_use = BTreeSet::from([repository("busy")]);
+        let restoring = [saved("idle", 7)];
+        let clean_up = || delete_unused(&destination, &current, &listed, &in_use, &restoring);
+        assert!(clean_up().await.is_err(), "the newest catalog is not listed");
+
+        for backup in [expired, retained, inherited, newest, descendant] {
+            catalog::write(&destination, backup, &catalog_of(backup)).await.unwrap();
+            files.push((catalog::key(backup), backup != expired));
+        }
+        destination.put(&catalog::key(retained), "{".into()).await.unwrap();
+        assert!(clean_up().await.is_err(), "a catalog that is kept is unreadable");
+        assert!(files.iter().all(|(key, _)| directory.path().join(key).exists()));
+
+        catalog::write(&destination, retained, &catalog_of(retained)).await.unwrap();
+        clean_up().await.unwrap();
+        for (key, stays) in files {
+            assert_eq!(directory.path().join(&key).exists(), stays, "{key}");
+        }
+    }
+}

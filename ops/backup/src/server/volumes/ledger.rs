@@ -1,0 +1,187 @@
+//! The catalog of the newest backup, and the one way in which the leader changes catalogs.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use http::Method;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_api::Object;
+use kontiki_client::{Client, ObjectKey, Patch};
+use kontiki_json::{Value, json};
+use kontiki_transfer::state::{Catalog, Entry, LAST_BACKUP, LAST_VERIFIED};
+use kontiki_volumes::{Context, objects::annotation};
+use tokio::sync::{Mutex, watch};
+
+use super::plan::{self, ClusterObjects};
+use crate::server::{
+    catalog, contents::Contents, expiry::Expiry, inventory::Inventory, name::Name,
+};
+
+pub(super) struct Current {
+    pub(super) name: Name,
+    pub(super) catalog: Catalog,
+}
+
+impl Current {
+    pub(super) fn entry(&self, volume: &str) -> Option<&Entry> {
+        self.catalog.claims.iter().find(|entry| entry.volume == volume)
+    }
+}
+
+pub(super) struct Ledger {
+    cx: Context,
+    contents: Arc<Contents>,
+    expiry: Expiry,
+    /// It has only what is at the destination. Receivers wake for a new backup, not for its changes.
+    current: watch::Sender<Option<Arc<Current>>>,
+    writing: Mutex<()>,
+}
+
+impl Ledger {
+    pub(super) fn new(cx: Context, contents: Arc<Contents>, expiry: Expiry) -> Ledger {
+        Ledger { cx, contents, expiry, current: watch::Sender::new(None), writing: Mutex::new(()) }
+    }
+
+    pub(super) fn current(&self) -> Option<Arc<Current>> {
+        self.current.borrow().clone()
+    }
+
+    pub(super) fn new_backups(&self) -> watch::Receiver<Option<Arc<Current>>> {
+        self.current.subscribe()
+    }
+
+    /// Makes a backup the current one, unless a later one is. Returns the current one.
+    pub(super) async fn open(&self, name: Name) -> Result<Arc<Current>> {
+        let writing = self.writing.lock().await;
+        if let Some(current) = self.current().filter(|current| current.name >= name) {
+            return Ok(current);
+        }
+        let catalog = Box::pin(self.read_or_begin(name)).await?;
+        // Only this catalog tells whether the backup before it was the last one of a claim.
+        if catalog.is_some() {
+            Box::pin(self.expiry.apply(name)).await;
+        }
+        let current = Arc::new(Current { name, catalog: catalog.unwrap_or_else(plan::empty) });
+        for entry in &current.catalog.claims {
+            self.annotate(entry).await;
+        }
+        self.current.send_replace(Some(current.clone()));
+        drop(writing);
+        Ok(current)
+    }
+
+    /// A cluster that never had a volume gets no catalog.
+    async fn read_or_begin(&self, name: Name) -> Result<Option<Catalog>> {
+        let destination = &self.expiry.destination;
+        let line = self.contents.line().await?;
+        let mut previous = None;
+        if let Some(newest) = Inventory::read(destination).await?.catalog_of(&line, name) {
+            let found = catalog::read(destination, newest).await;
+            let found = found.context("if a catalog is damaged, delete it")?;
+            let found =
+                found.with_context(|| format!("the catalog of {newest} has disappeared"))?;
+            if newest == name {
+                return Ok(Some(found));
+            }
+            previous = Some((newest, found));
+        }
+        let client = &self.cx.client;
+        let objects = ClusterObjects {
+            namespaces: list_at(client, "namespaces", name).await?,
+            claims: list_at(client, "persistentvolumeclaims", name).await?,
+            volumes: list_at(client, "persistentvolumes", name).await?,
+        };
+        let keep_deleted = self.expiry.retention().deleted_claims;
+        let new = plan::catalog(name, previous.as_ref(), &objects, keep_deleted);
+        if new.claims.is_empty() && previous.is_none() {
+            return Ok(None);
+        }
+        catalog::write(destination, name, &new).await?;
+        Ok(Some(new))
+    }
+
+    /// Changes the entry of a volume in the current catalog.
+    pub(super) async fn update(
+        &self,
+        volume: &str,
+        change: impl Fn(&mut Entry) + Sync,
+    ) -> Result<()> {
+        self.update_since(None, volume, |_, entry| change(entry)).await
+    }
+
+    /// Changes the entry of a volume in the current catalog, and in all since the backup `first`.
+    pub(super) async fn update_since(
+        &self,
+        first: Option<Name>,
+        volume: &str,
+        change: impl Fn(Name, &mut Entry) + Sync,
+    ) -> Result<()> {
+        let _writing = self.writing.lock().await;
+        let destination = &self.expiry.destination;
+        let current = self.current().context("no backup is current")?;
+        let changed = |name: Name, former: &Catalog| {
+            let mut catalog = former.clone();
+            let deleted = catalog.deleted.iter_mut().map(|deleted| &mut deleted.entry);
+            let mut entries = catalog.claims.iter_mut().chain(deleted);
+            change(name, entries.find(|entry| entry.volume == volume)?);
+            catalog.complete = catalog.claims.iter().all(|entry| entry.error.is_none());
+            (catalog != *former).then_some(catalog)
+        };
+        if let Some(first) = first.filter(|first| *first < current.name) {
+            for &name in Inventory::read(destination).await?.catalogs.range(first..current.name) {
+                let former = catalog::read(destination, name).await?;
+                if let Some(catalog) = former.and_then(|former| changed(name, &former)) {
+                    catalog::write(destination, name, &catalog).await?;
+                }
+            }
+        }
+        let name = current.name;
+        let Some(catalog) = changed(name, &current.catalog) else { return Ok(()) };
+        catalog::write(destination, name, &catalog).await?;
+        let updated = Arc::new(Current { name, catalog });
+        self.current.send_if_modified(|current| {
+            *current = Some(updated.clone());
+            false
+        });
+        if let Some(entry) = updated.entry(volume) {
+            self.annotate(entry).await;
+        }
+        Ok(())
+    }
+
+    /// Shows on a volume what the catalog has for it, so it never names a backup that a restore would
+    /// not find. After a failure, the next catalog does it.
+    async fn annotate(&self, entry: &Entry) {
+        let key = ObjectKey::new("", &entry.volume);
+        let Some(volume) = self.cx.volumes.get(&key) else { return };
+        let saved = entry.saved.as_ref().and_then(|saved| serde_json::to_string(saved).ok());
+        let verified = entry.verification.completed.map(|time| format!("{time:.0}"));
+        if annotation(&*volume, LAST_BACKUP) == saved.as_deref()
+            && annotation(&*volume, LAST_VERIFIED) == verified.as_deref()
+        {
+            return;
+        }
+        let patch = json!({"metadata": {
+            "uid": volume.uid(), "annotations": {LAST_BACKUP: saved, LAST_VERIFIED: verified},
+        }});
+        match self.cx.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await {
+            Err(error) if !error.is_not_found() => {
+                tracing::warn!("cannot note the last backup in volume {}: {error}", entry.volume);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Lists a resource as a backup has it, or as it is now if that revision is compacted.
+async fn list_at<T: Object>(client: &Client, resource: &str, backup: Name) -> Result<Vec<T>> {
+    let path = format!("/api/v1/{resource}");
+    let exact = format!("{path}?resourceVersion={}&resourceVersionMatch=Exact", backup.revision);
+    let reply = match client.call(Method::GET, &exact, None).await {
+        Err(error) if error.is_expired() => client.call(Method::GET, &path, None).await?,
+        reply => reply?,
+    };
+    let list = Value::parse(&reply.body)?;
+    let items = list["items"].as_array().into_iter().flatten();
+    Ok(items.map(T::read).collect::<Result<_, _>>()?)
+}

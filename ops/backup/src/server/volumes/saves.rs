@@ -1,0 +1,238 @@
+//! One loop for each volume, which saves it whenever the newest backup lacks it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    time::Duration,
+};
+
+use anyhow::{Result, bail};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kontiki_base::backoff::Backoff;
+use kontiki_client::ObjectKey;
+use kontiki_transfer::state::{self, Entry};
+use kontiki_volumes::{
+    objects::{image_size, node_of},
+    progress::Publisher,
+    workers,
+};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep_until},
+};
+
+use super::{admission::Admission, ledger::Current, plan, save, worker::Worker};
+use crate::server::{claims, name::Name};
+
+const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_mins(30));
+/// How long a volume is left alone after its copy needed too long a pause of the application.
+const REST: Duration = Duration::from_hours(6);
+/// The first upload of a larger volume is expected to take long, and so is any after a long one.
+const BULK_BYTES: u64 = 1 << 30;
+const BULK_TIME: Duration = Duration::from_mins(10);
+const HELD: &str = "its volume is being filled or moved";
+
+/// The last attempt to save a volume.
+#[derive(Clone)]
+struct Attempt {
+    backup: Name,
+    failure: Option<String>,
+    took: Duration,
+    retry: Option<Instant>,
+    /// Whether even a new backup waits for `retry`, unless a user has ordered it.
+    rests: bool,
+}
+
+pub(super) struct Saves<'a> {
+    worker: &'a Worker,
+    admission: Admission,
+    attempts: watch::Sender<BTreeMap<String, Attempt>>,
+    running: Mutex<BTreeSet<String>>,
+    /// The backups that `kontiki backup now` waits for.
+    ordered: watch::Sender<Vec<Name>>,
+}
+
+impl<'a> Saves<'a> {
+    pub(super) fn new(worker: &'a Worker) -> Saves<'a> {
+        Saves {
+            worker,
+            admission: Admission::new(),
+            attempts: watch::Sender::default(),
+            running: Mutex::default(),
+            ordered: watch::Sender::default(),
+        }
+    }
+
+    pub(super) async fn run(&self) {
+        let changed = Notify::new();
+        let mut new_backups = self.worker.ledger.new_backups();
+        let notify = async {
+            while new_backups.changed().await.is_ok() {
+                changed.notify_one();
+            }
+        };
+        let plan = || {
+            // A backup that is under way ends by itself, and leaves no command of a pod half done.
+            let mut volumes = self.running.lock().clone();
+            if let Some(current) = self.worker.ledger.current() {
+                volumes.extend(current.catalog.claims.iter().map(|entry| entry.volume.clone()));
+            }
+            self.attempts.send_modify(|all| all.retain(|volume, _| volumes.contains(volume)));
+            volumes.into_iter().map(|volume| (format!("back up {volume}"), volume)).collect()
+        };
+        tokio::join!(notify, workers::run(&changed, plan, |volume| self.keep_saved(volume)));
+    }
+
+    /// Makes the volumes follow a backup that a user waits for. Returns it, or a later one that has
+    /// overtaken it, with the reason for each claim that was not saved.
+    pub(super) async fn complete(&self, backup: Name) -> Result<(Name, BTreeMap<String, String>)> {
+        let opened = Box::pin(self.worker.ledger.open(backup)).await?;
+        self.ordered.send_modify(|ordered| ordered.push(opened.name));
+        self.settled(&opened).await;
+        self.ordered.send_modify(|ordered| {
+            let index = ordered.iter().position(|name| *name == opened.name);
+            if let Some(index) = index {
+                ordered.remove(index);
+            }
+        });
+        let attempts = self.attempts.borrow();
+        let failure = |(volume, attempt): (&String, &Attempt)| {
+            Some((volume.clone(), attempt.failure.clone()?))
+        };
+        Ok((opened.name, attempts.iter().filter_map(failure).collect()))
+    }
+
+    /// Waits until each volume of a backup was attempted for it or a later one, or needs no attempt.
+    pub(super) async fn settled(&self, backup: &Current) {
+        let is_settled = |attempts: &BTreeMap<String, Attempt>| {
+            let current = self.worker.ledger.current();
+            let mut unsaved = backup.catalog.claims.iter().filter(|entry| entry.error.is_some());
+            unsaved.all(|entry| match attempts.get(&entry.volume) {
+                Some(attempt) if attempt.backup >= backup.name => true,
+                Some(attempt) if attempt.rests && !self.is_ordered_after(attempt) => true,
+                _ => current.as_ref().is_none_or(|current| current.entry(&entry.volume).is_none()),
+            })
+        };
+        let _ = self.attempts.subscribe().wait_for(is_settled).await;
+    }
+
+    fn is_ordered_after(&self, attempt: &Attempt) -> bool {
+        self.ordered.borrow().iter().any(|ordered| *ordered > attempt.backup)
+    }
+
+    async fn keep_saved(&self, volume: String) -> Result<()> {
+        let mut backoff = RETRY;
+        let mut last = None;
+        loop {
+            self.until_due(&volume, last.as_ref()).await?;
+            self.running.lock().insert(volume.clone());
+            let attempt = Box::pin(self.attempt(&volume, last.as_ref(), &mut backoff)).await;
+            self.running.lock().remove(&volume);
+            if let Some(attempt) = attempt {
+                self.attempts.send_modify(|all| drop(all.insert(volume.clone(), attempt.clone())));
+                last = Some(attempt);
+            }
+        }
+    }
+
+    async fn until_due(&self, volume: &str, last: Option<&Attempt>) -> Result<()> {
+        let mut new_backups = self.worker.ledger.new_backups();
+        let mut orders = self.ordered.subscribe();
+        loop {
+            let current = self.worker.ledger.current();
+            let lacking = current
+                .filter(|current| current.entry(volume).is_some_and(|entry| entry.error.is_some()));
+            let mut retry = None;
+            if let Some(current) = lacking {
+                let Some(last) = last else { return Ok(()) };
+                if current.name > last.backup && (!last.rests || self.is_ordered_after(last)) {
+                    return Ok(());
+                }
+                retry = last.retry;
+            }
+            let timer = async {
+                match retry {
+                    Some(time) => sleep_until(time).await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! { biased;
+                changed = new_backups.changed() => changed?,
+                changed = orders.changed() => changed?,
+                () = timer => return Ok(()),
+            }
+        }
+    }
+
+    /// `None` if the volume has left the catalog while it waited for its turn.
+    async fn attempt(
+        &self,
+        volume: &str,
+        last: Option<&Attempt>,
+        backoff: &mut Backoff,
+    ) -> Option<Attempt> {
+        let ledger = &self.worker.ledger;
+        let cached = self.worker.cx.volumes.get(&ObjectKey::new("", volume));
+        let node = cached.as_deref().and_then(node_of).unwrap_or_default();
+        let is_first = ledger.current()?.entry(volume)?.checked.is_none();
+        let is_bulk = (is_first && cached.as_deref().map_or(0, image_size) > BULK_BYTES)
+            || last.is_some_and(|last| last.took > BULK_TIME);
+        let work = async {
+            let began = Instant::now();
+            let current = ledger.current()?;
+            let outcome = Box::pin(self.save(current.name, current.entry(volume)?)).await;
+            Some((current.name, began.elapsed(), outcome.err()))
+        };
+        let (backup, took, error) = Box::pin(self.admission.run(node, is_bulk, work)).await?;
+        if last.is_none_or(|last| last.backup != backup) {
+            backoff.reset();
+        }
+        let rests = error.as_ref().is_some_and(save::needs_too_long_a_pause);
+        let pause = if rests { REST } else { backoff.next_exact_delay() };
+        let retry = error.is_some().then(|| Instant::now() + pause);
+        Some(Attempt { backup, failure: error.as_ref().map(plan::message), took, retry, rests })
+    }
+
+    async fn save(&self, backup: Name, entry: &Entry) -> Result<()> {
+        let outcome = match Box::pin(self.volume_of(entry)).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(volume)) if is_held(&volume) => bail!(HELD),
+            Ok(Some(volume)) => Box::pin(self.upload(backup, entry, &volume)).await,
+            Err(error) => Err(error),
+        };
+        let Err(error) = outcome else { return Ok(()) };
+        // A claim that was deleted or moved meanwhile is no reason for an alert.
+        match Box::pin(self.volume_of(entry)).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(volume)) if is_held(&volume) => {}
+            _ => Box::pin(self.worker.alert(entry, "BackupFailed", &plan::message(&error))).await,
+        }
+        Err(error)
+    }
+
+    async fn upload(&self, backup: Name, entry: &Entry, volume: &PersistentVolume) -> Result<()> {
+        let publisher = Publisher::new(&self.worker.cx, &entry.volume, "backup");
+        let report = |progress| publisher.report(progress);
+        let ordered = self.ordered.borrow().iter().copied().filter(|name| *name < backup).collect();
+        let save =
+            save::Save { worker: self.worker, backup, ordered, entry, volume, report: &report };
+        let outcome = Box::pin(save.run()).await;
+        publisher.finish(outcome.as_ref().err().map(plan::message)).await;
+        outcome
+    }
+
+    /// `None` if the claim needs no backup of this volume any more.
+    async fn volume_of(&self, entry: &Entry) -> Result<Option<Box<PersistentVolume>>> {
+        let client = &self.worker.cx.client;
+        let claim = client.find::<PersistentVolumeClaim>(&entry.namespace, &entry.claim).await?;
+        let claim = claim.filter(|claim| claims::wanted_volume(claim) == Some(&entry.volume));
+        let Some(claim) = claim else { return Ok(None) };
+        let volume = client.get::<PersistentVolume>("", &entry.volume).await?;
+        Ok(claims::has_data_of(&volume, &claim).then(|| Box::new(volume)))
+    }
+}
+
+fn is_held(volume: &PersistentVolume) -> bool {
+    state::is_held(volume.metadata.annotations.as_ref())
+}

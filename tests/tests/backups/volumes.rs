@@ -1,0 +1,230 @@
+//! Backups of volumes off the usual path: damage, slow claims, accidents and rehearsals.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use kontiki_json::json;
+use kontiki_tests::eventually;
+use rand::{RngCore, SeedableRng, rngs::StdRng};
+
+use super::{
+    node::Fault,
+    problems,
+    site::{Folder, Site, tree},
+    text, until,
+};
+
+const NO_TURNS: &str = "--backup-verify-budget=0";
+
+fn noise() -> Vec<u8> {
+    let mut bytes = vec![0; 200_000];
+    StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
+    bytes
+}
+
+async fn annotation(site: &Site, volume: &str, key: &str) -> Result<String> {
+    let volume = site.server.get(&format!("/api/v1/persistentvolumes/{volume}")).await?;
+    Ok(volume["metadata"]["annotations"][key].as_str().context("no annotation")?.to_owned())
+}
+
+/// The folder of the repository that has the last backup of a volume.
+async fn repository(folder: &Folder, site: &Site, volume: &str) -> Result<PathBuf> {
+    let saved = annotation(site, volume, "kontiki.dev/last-backup").await?;
+    let saved: serde_json::Value = serde_json::from_str(&saved)?;
+    Ok(folder.backups().join(saved["repository"].as_str().context("no repository")?))
+}
+
+fn largest_pack(repository: &Path) -> Result<PathBuf> {
+    let packs = tree(&repository.join("data"))?.into_iter();
+    packs.max_by_key(|pack| pack.metadata().map_or(0, |found| found.len())).context("no pack")
+}
+
+fn flip_a_bit(file: &Path) -> Result<()> {
+    let mut bytes = fs::read(file)?;
+    bytes[1_000] ^= 1;
+    Ok(fs::write(file, bytes)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_begins_a_new_repository_and_a_damaged_restore_ends() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    let volume = site.claim("data", &noise()).await?;
+    site.back_up().await?;
+    fs::remove_file(largest_pack(&repository(&folder, &site, &volume).await?)?)?;
+    let whole = site.back_up().await?;
+    site.run("restore latest -n default --only pvc/data --to whole")?.success()?;
+    ensure!(site.data("whole", "data").await? == noise());
+    site.run("delete namespace whole")?.success()?;
+
+    let second = repository(&folder, &site, &volume).await?;
+    flip_a_bit(&largest_pack(&second)?)?;
+    let line = format!("restore {whole} -n default --only pvc/data --to rest");
+    let refusal = site.run(&line)?.failure()?;
+    ensure!(refusal.contains("is damaged") && refusal.contains("accept-damage"), "{refusal}");
+    site.annotate_volume(&site.volume("rest", "data").await?, "kontiki.dev/accept-damage").await?;
+    let rest = eventually("the rest is restored", || site.data("rest", "data")).await?;
+    let differing = rest.iter().zip(noise()).filter(|(rest, original)| *rest != original).count();
+    ensure!((1..=16 << 10).contains(&differing), "{differing} bytes differ");
+
+    fs::remove_dir_all(second.join("snapshots"))?;
+    let refusal = site.run("backup check")?.failure()?;
+    ensure!(refusal.contains("is missing"), "{refusal}");
+    eventually("a third repository, without an order", || async {
+        ensure!(repository(&folder, &site, &volume).await? != second);
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_is_read_back_without_an_order() -> Result<()> {
+    let folder = Folder::new()?;
+    let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    let volume = site.claim("data", &noise()).await?;
+    site.back_up().await?;
+    let first = repository(&folder, &site, &volume).await?;
+    flip_a_bit(&largest_pack(&first)?)?;
+    site.server.kill()?;
+    site.server.remove_flag(NO_TURNS);
+    site.server.start_ready().await?;
+    eventually("a new repository", || async {
+        ensure!(repository(&folder, &site, &volume).await? != first);
+        Ok(())
+    })
+    .await?;
+
+    site.server.kill()?;
+    site.server.start_ready().await?;
+    eventually("it is verified", || annotation(&site, &volume, "kontiki.dev/last-verified"))
+        .await?;
+    eventually("the list says so", || async {
+        let listed = site.run("backup list")?.success()?;
+        ensure!(listed.contains("LAST VERIFIED") && !listed.contains("never"), "{listed}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_that_hang_delay_no_other() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &["--backup-interval=3s", NO_TURNS])?).await?;
+    let mut slow = Vec::new();
+    for name in ["slow-1", "slow-2"] {
+        let volume = site.claim(name, b"slow").await?;
+        site.node.set_fault(&volume, Some(Fault::Hangs));
+        slow.push(volume);
+    }
+    let small = site.claim("small", b"small").await?;
+    let mut last = String::new();
+    for _ in 0..3 {
+        last = eventually("the small claim is saved again", || async {
+            let saved = annotation(&site, &small, "kontiki.dev/last-backup").await?;
+            ensure!(saved != last);
+            Ok(saved)
+        })
+        .await?;
+    }
+    slow.iter().for_each(|volume| site.node.set_fault(volume, None));
+    let backup = site.back_up().await?;
+    site.run(&format!("restore {backup} -n default --only pvc/slow-1 --to copy"))?.success()?;
+    ensure!(site.data("copy", "slow-1").await? == b"slow");
+    assert_eq!(problems(&site.server), Vec::<String>::new());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pins_and_deleted_claims_outlast_the_count() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &["--backup-retention=1"])?).await?;
+    let volume = site.claim("data", b"pinned").await?;
+    site.run("backup now --pin")?.success()?;
+    let pinned = site.last_backup().await?;
+    fs::write(site.node.image(&volume), "expired")?;
+    let expired = site.back_up().await?;
+    fs::write(site.node.image(&volume), "last")?;
+    let last = site.back_up().await?;
+    site.delete_claim("data").await?;
+    site.claim("data", b"empty").await?;
+    site.back_up().await?;
+    site.back_up().await?;
+    ensure!(!folder.backups().join(&expired).exists());
+    let listed = site.run("backup list")?.success()?;
+    for (name, note) in [(&pinned, "pinned"), (&last, "last of default/data")] {
+        ensure!(listed.lines().any(|line| line.contains(name) && line.ends_with(note)), "{listed}");
+    }
+
+    let refusal = site.run(&format!("restore {last} -n default"))?.failure()?;
+    ensure!(refusal.contains("--overwrite"), "{refusal}");
+    let notes = site.run("restore latest -n default --dry-run")?.stderr;
+    ensure!(notes.contains("deleted and made again"), "{notes}");
+    for (name, expected) in [(&last, "last"), (&pinned, "pinned")] {
+        site.run(&format!("restore {name} -n default --only pvc/data --overwrite"))?.success()?;
+        ensure!(site.data("default", "data").await? == expected.as_bytes());
+    }
+    site.run(&format!("backup unpin {pinned}"))?.success()?;
+    site.back_up().await?;
+    ensure!(!folder.backups().join(&pinned).exists());
+    assert_eq!(problems(&site.server), Vec::<String>::new());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_comes_from_a_file_but_not_from_the_time_of_its_deletion() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &[])?).await?;
+    site.claim("data", b"saved").await?;
+    site.create("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await?;
+    let stuck = json!({"metadata": {"name": "stuck", "finalizers": ["example.com/stuck"]}});
+    site.create("/api/v1/namespaces/shop/configmaps", &stuck).await?;
+    let secret = json!({"metadata": {"name": "key"}, "stringData": {"key": "v"}});
+    site.create("/api/v1/namespaces/default/secrets", &secret).await?;
+    let before = site.back_up().await?;
+    let file = text(&folder.path("saved"));
+    site.run(&format!("snapshot save {file}"))?.success()?;
+    site.run("delete namespace shop --wait=false")?.success()?;
+    site.back_up().await?;
+    let refusal = site.run("restore latest -n shop --to copy")?.failure()?;
+    ensure!(refusal.contains("was being deleted") && refusal.contains(&before), "{refusal}");
+
+    let line = format!("restore {file} -n default --to copy");
+    ensure!(site.run(&line)?.failure()?.contains("--passphrase-file"));
+    site.run(&format!("{line} --passphrase-file {}", text(&folder.passphrase())))?.success()?;
+    ensure!(site.data("copy", "data").await? == b"saved");
+    ensure!(site.server.get("/api/v1/namespaces/copy/secrets/key").await?["data"]["key"] == "dg==");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_an_earlier_release_is_rehearsed_without_a_write() -> Result<()> {
+    let folder = Folder::new()?;
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("../raft/tests/data/0.3.0/backups");
+    for file in tree(&kept)? {
+        let copy = folder.backups().join(file.strip_prefix(&kept)?);
+        fs::create_dir_all(copy.parent().context("no folder")?)?;
+        fs::copy(file, copy)?;
+    }
+    fs::copy(kept.with_file_name("passphrase"), folder.passphrase())?;
+    let before = tree(&folder.backups())?;
+    let server = folder.server("rehearsal", &["--backup-read-only"])?;
+    let mut site = Site::restore(&folder, server, "latest", "a").await?;
+    ensure!(site.data("shop", "v").await? == b"written by 0.3.0\n");
+    for line in ["backup now", "backup pin latest"] {
+        ensure!(site.run(line)?.failure()?.contains("--backup-read-only"));
+    }
+    site.run("doctor")?;
+    assert_eq!(tree(&folder.backups())?, before);
+
+    site.server.kill()?;
+    site.server.remove_flag("--backup-read-only");
+    site.server.start_ready().await?;
+    let own = site.back_up().await?;
+    let newest = folder.server("next", &[])?;
+    ensure!(folder.restore_into(&newest, "latest")?.stderr.contains(&own));
+    until(&site.server, "the ancestor is whole", || Ok(before.iter().all(|file| file.exists())))
+        .await
+}
