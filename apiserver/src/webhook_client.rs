@@ -3,7 +3,7 @@
 
 mod connector;
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header, response::Parts};
@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper_util::{client::legacy, rt::TokioTimer};
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
 use kontiki_admission::webhook_users::WebhookUsers;
+use kontiki_base::errors::root_cause;
 use rustls::pki_types::InvalidDnsNameError;
 use serde::Deserialize;
 
@@ -179,7 +180,8 @@ impl Client {
             let user = users.find(&self.endpoint.host, self.endpoint.port).await;
             request.headers_mut().extend(user.headers);
         }
-        let response = self.http.request(request).await.map_err(|error| failed(cause(&error)))?;
+        let response =
+            self.http.request(request).await.map_err(|error| failed(root_cause(&error)))?;
         Ok(response.into_parts())
     }
 }
@@ -214,15 +216,6 @@ async fn read(parts: &Parts, body: Incoming) -> Result<Bytes, CallError> {
         )));
     }
     Ok(body)
-}
-
-/// What caused an error in the end.
-fn cause(error: &legacy::Error) -> String {
-    let mut cause = error.source();
-    while let Some(next) = cause.and_then(std::error::Error::source) {
-        cause = Some(next);
-    }
-    cause.map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 /// An HTTP error as client-go words it. A Status in the body speaks for itself.

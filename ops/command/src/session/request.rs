@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use bytes::{Bytes, BytesMut};
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
+use kontiki_base::errors::root_cause;
 use kontiki_client::{Body, Error};
 use kontiki_json::Value;
 
@@ -87,7 +88,7 @@ impl Session {
             .client
             .send_request(request)
             .await
-            .map_err(|error| Error::transport(innermost(&*error), &*error, false))?;
+            .map_err(|error| Error::transport(root_cause(&*error), &*error, false))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
@@ -95,15 +96,6 @@ impl Session {
         let bytes = collect(uri, response.into_body()).await.unwrap_or_default();
         Err(Error::refused(status, &bytes))
     }
-}
-
-/// The last source of an error: the others only say that a request failed.
-fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut current = error;
-    while let Some(source) = current.source() {
-        current = source;
-    }
-    current.to_string()
 }
 
 fn invalid(uri: &str, error: &serde_json::Error) -> Error {
