@@ -1,20 +1,12 @@
 //! TLS towards servers that users name, such as webhooks and aggregated API servers: which
 //! certificates are trusted, as Go decides and words it.
 
-mod authority;
-
 use std::{fmt, io, net::IpAddr, sync::Arc};
 
-use kontiki_base::tls::{self, CertificateVerifier, Credentials, peer::Validity};
+use kontiki_base::tls::{self, Credentials};
 use rustls::{
-    CertificateError, ClientConfig, Error, RootCertStore,
-    client::{
-        WebPkiServerVerifier,
-        danger::{ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime},
-    server::ParsedCertificate,
+    CertificateError, ClientConfig, Error,
+    pki_types::{InvalidDnsNameError, ServerName},
 };
 use tokio_rustls::TlsConnector;
 
@@ -66,10 +58,7 @@ pub fn client_config(
     client: Option<&Credentials>,
 ) -> Result<ClientConfig, TlsConfigError> {
     let mut config = match trust {
-        Trust::Authorities(bundle) => ClientConfig::builder()
-            .dangerous()
-            .with_custom_certificate_verifier(tls::verifier(Verifier::new(bundle)?))
-            .with_no_client_auth(),
+        Trust::Authorities(bundle) => trusting(bundle)?,
         Trust::Any => tls::insecure::client_config()?,
     };
     if let Some(client) = client {
@@ -79,55 +68,17 @@ pub fn client_config(
     Ok(config)
 }
 
-/// Accepts chains to trusted authorities. A server's own certificate may be an authority's, as self-signed ones
-/// often are, if it is trusted or a trusted authority has signed it.
-#[derive(Debug)]
-struct Verifier {
-    chains: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
-}
-
-impl Verifier {
-    fn new(bundle: &[u8]) -> Result<Verifier, TlsConfigError> {
-        let failed = TlsConfigError::Roots;
-        let pem = if bundle.is_empty() {
-            let file = tls::system_roots().ok_or_else(|| failed("the system has none".into()))?;
-            tls::Roots::load(&file).map_err(|error| failed(error.into()))?.pem
-        } else {
-            String::from_utf8_lossy(bundle).into_owned()
-        };
-        let trusted = tls::certificates(&pem)
-            .map_err(|_| failed("unable to parse bytes as PEM block".into()))?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        tls::install_provider();
-        let chains = WebPkiServerVerifier::builder(Arc::new(roots)).build();
-        Ok(Verifier { chains: chains.map_err(|error| failed(error.into()))?, trusted })
-    }
-}
-
-impl CertificateVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let verified =
-            self.chains.verify_server_cert(end_entity, intermediates, name, ocsp_response, now);
-        let vouches =
-            |one: &CertificateDer<'_>| one == end_entity || authority::has_signed(one, end_entity);
-        if verified.is_ok() || !self.trusted.iter().any(vouches) {
-            return verified;
-        }
-        verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
-        match Validity::from_certificate(end_entity) {
-            Some(validity) if validity.contains(now) => Ok(ServerCertVerified::assertion()),
-            _ => Err(CertificateError::Expired.into()),
-        }
-    }
+fn trusting(bundle: &[u8]) -> Result<ClientConfig, TlsConfigError> {
+    let failed = TlsConfigError::Roots;
+    let pem = if bundle.is_empty() {
+        let file = tls::system_roots().ok_or_else(|| failed("the system has none".into()))?;
+        tls::Roots::load(&file).map_err(|error| failed(error.into()))?.pem
+    } else {
+        String::from_utf8_lossy(bundle).into_owned()
+    };
+    let trusted =
+        tls::certificates(&pem).map_err(|_| failed("unable to parse bytes as PEM block".into()))?;
+    tls::external::client_config(trusted).map_err(|error| failed(error.into()))
 }
 
 /// A failed handshake as Go words it.

@@ -94,7 +94,10 @@ impl Webhook {
             options,
             requests: Semaphore::new(REQUESTS_MAX),
             warning: RareWarning::default(),
-            transport: Mutex::new((Arc::new(Transport::load(path)?), Instant::now())),
+            transport: Mutex::new((
+                Arc::new(Transport::load(path, options.timeout)?),
+                Instant::now(),
+            )),
         })))
     }
 
@@ -153,7 +156,7 @@ impl Webhook {
             *read = Instant::now();
         }
         let shared = self.0.clone();
-        let refresh = move || match Transport::load(&shared.path) {
+        let refresh = move || match Transport::load(&shared.path, shared.options.timeout) {
             Ok(transport) => shared.transport.lock().0 = Arc::new(transport),
             Err(error) => tracing::warn!("a webhook keeps its former settings: {error:#}"),
         };

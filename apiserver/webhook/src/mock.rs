@@ -14,7 +14,7 @@ use kontiki_base::{
     https::{Limits, Options, Peer, RequestBody, Serve, Service},
     pki::{Authority, CertificateRequest, Usage},
     tasks::{TaskKind, Tasks},
-    tls::{self, ClientCertificates, Roots},
+    tls::{self, ClientCertificates, Identity, Roots},
 };
 use kontiki_json::Value;
 use parking_lot::Mutex;
@@ -24,8 +24,8 @@ const TASK: TaskKind = TaskKind::logged("mock webhook");
 /// A request that the server has received.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// With the query.
     pub path: String,
+    pub query: String,
     pub headers: HeaderMap,
     /// Null if it is not JSON.
     pub body: Value,
@@ -50,7 +50,7 @@ struct Handler {
 }
 
 impl Mock {
-    /// `answer` gives the status and the body.
+    /// `answer` gives the status and the body. The body of a redirect is its location.
     pub async fn start<F: Future<Output = (u16, Value)> + Send + 'static>(
         answer: impl Fn(Call) -> F + Send + Sync + 'static,
     ) -> Mock {
@@ -58,9 +58,19 @@ impl Mock {
         let authority = Authority::generate("mock").expect("an authority");
         let request = CertificateRequest::serving("hook", Vec::new(), vec![local], Usage::Server);
         let identity = authority.issue(&request).expect("a certificate");
+        Mock::start_as(&identity, authority, answer).await
+    }
+
+    /// The same with a given certificate, which is valid for 127.0.0.1 and verified by `authority`.
+    pub async fn start_as<F: Future<Output = (u16, Value)> + Send + 'static>(
+        identity: &Identity,
+        authority: Authority,
+        answer: impl Fn(Call) -> F + Send + Sync + 'static,
+    ) -> Mock {
+        let local = Ipv4Addr::LOCALHOST;
         let roots = Roots { pem: authority.certificate_pem.clone() };
         let tls =
-            tls::server_config(&identity, &roots, ClientCertificates::Optional, &[b"http/1.1"]);
+            tls::server_config(identity, &roots, ClientCertificates::Optional, &[b"http/1.1"]);
         let listener = tokio::net::TcpListener::bind((local, 0)).await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         let answer = Box::new(move |call| answer(call).boxed());
@@ -137,14 +147,19 @@ impl Serve for Handler {
         let (parts, body) = request.into_parts();
         let body = body.collect().await.unwrap_or_default().to_bytes();
         let call = Call {
-            path: parts.uri.to_string(),
+            path: parts.uri.path().to_owned(),
+            query: parts.uri.query().unwrap_or_default().to_owned(),
             headers: parts.headers,
             body: serde_json::from_slice(&body).unwrap_or_default(),
             has_certificate: peer.certificates.is_some(),
         };
         self.calls.lock().push(call.clone());
         let (code, answer) = (self.answer)(call).await;
-        let response = Response::builder().status(code).header("content-type", "application/json");
+        let mut response =
+            Response::builder().status(code).header("content-type", "application/json");
+        if let (300..400, Some(location)) = (code, answer.as_str()) {
+            response = response.header("location", location);
+        }
         response.body(Full::from(answer.to_string())).expect("a valid status")
     }
 }

@@ -3,6 +3,7 @@
 //! Every connection between parts of a cluster is mutual TLS on rustls with aws-lc. An [`Identity`]
 //! is a certificate chain with its key; [`Roots`] are trusted authorities.
 
+pub mod external;
 pub mod insecure;
 pub mod peer;
 

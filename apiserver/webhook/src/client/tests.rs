@@ -56,7 +56,8 @@ async fn credentials_go_to_a_verified_server_and_are_renewed() {
     let directory = tempfile::tempdir().unwrap();
     let write = |name, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
     let mock = Mock::start(|call| async move {
-        (200, json!({"path": call.path, "user": call.headers["authorization"].to_str().unwrap()}))
+        let target = format!("{}?{}", call.path, call.query);
+        (200, json!({"path": target, "user": call.headers["authorization"].to_str().unwrap()}))
     })
     .await;
     write("ca", &mock.authority.certificate_pem);
@@ -64,7 +65,10 @@ async fn credentials_go_to_a_verified_server_and_are_renewed() {
     let cluster = format!("server: '{}/a/?b=c', certificate-authority: ca", mock.url);
     let ask = async |webhook: &Webhook| webhook.review::<Value>(&0).await;
     let basic = load(directory.path(), &cluster, "username: a, password: b").unwrap();
-    assert_eq!(ask(&basic).await.unwrap(), json!({"path": "/a/?b=c", "user": "Basic YTpi"}));
+    assert_eq!(
+        ask(&basic).await.unwrap(),
+        json!({"path": "/a/?b=c&timeout=30s", "user": "Basic YTpi"})
+    );
     let bearer = load(directory.path(), &cluster, "tokenFile: token").unwrap();
     assert_eq!(ask(&bearer).await.unwrap()["user"], "Bearer one");
     write("token", "two\n");

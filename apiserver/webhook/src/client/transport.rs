@@ -23,6 +23,7 @@ use hyper_util::{
     },
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
+use kontiki_api::duration;
 use kontiki_base::{errors::error_chain, https_proxy::Proxies, tls};
 use kontiki_client::Proxy;
 use kontiki_kubeconfig::{Access, public_roots};
@@ -61,8 +62,9 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    pub(super) fn load(path: &Path) -> anyhow::Result<Transport> {
+    pub(super) fn load(path: &Path, timeout: Duration) -> anyhow::Result<Transport> {
         let (url, access) = kontiki_kubeconfig::load_webhook(path)?;
+        let url = with_timeout(url, timeout)?;
         let tls = (url.scheme_str() == Some("https")).then(|| secure(&url, &access));
         let tls = tls.transpose().with_context(|| format!("kubeconfig {}", path.display()))?;
         let proxies = Arc::new(Proxies::from_env());
@@ -101,15 +103,35 @@ impl Transport {
     }
 }
 
+/// Tells the webhook how long its answer is waited for, as client-go does.
+fn with_timeout(url: Uri, timeout: Duration) -> anyhow::Result<Uri> {
+    let mut pairs: Vec<&str> = url.query().into_iter().flat_map(|query| query.split('&')).collect();
+    if pairs.iter().any(|pair| pair.starts_with("timeout=")) {
+        return Ok(url);
+    }
+    let own = format!("timeout={}", duration::format(timeout).replace('µ', "u"));
+    pairs.push(&own);
+    let target = format!("{}?{}", url.path(), pairs.join("&"));
+    let mut parts = url.into_parts();
+    parts.path_and_query = Some(target.parse()?);
+    Ok(Uri::from_parts(parts)?)
+}
+
 fn secure(url: &Uri, access: &Access) -> anyhow::Result<(TlsConnector, ServerName<'static>)> {
     let Access { roots, identity, route, .. } = access;
-    let mut config = if route.unverified && identity.is_none() {
+    let mut config = if route.unverified {
         tls::install_provider();
         ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
     } else {
         let roots = roots.clone().map_or_else(public_roots, Ok)?;
-        tls::client_config(&roots, identity.as_ref(), &[b"http/1.1"])?
+        tls::external::client_config(tls::certificates(&roots.pem)?)?
     };
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    if let Some(identity) = identity {
+        let credentials = tls::Credentials::from(identity);
+        credentials.key()?;
+        config.client_auth_cert_resolver = Arc::new(credentials);
+    }
     if route.unverified {
         tls::insecure::skip_verification(&mut config);
     }

@@ -35,7 +35,6 @@ fn uses_sha1(certificate: &X509Certificate<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kontiki_base::tls::CertificateVerifier;
     use rcgen::{
         BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose,
         GeneralSubtree, IsCa, KeyPair, NameConstraints, PKCS_ECDSA_P256_SHA256,
@@ -44,6 +43,7 @@ mod tests {
     use rustls::pki_types::UnixTime;
 
     use super::super::Verifier;
+    use crate::tls::CertificateVerifier;
 
     type Change = fn(&mut CertificateParams);
 
@@ -65,10 +65,8 @@ mod tests {
             [(); 2].map(|()| CertifiedIssuer::self_signed(parameters(of_issuer), key()).unwrap());
         let server = parameters(of_server).signed_by(&key(), &issuers[0]).unwrap();
         issuers.map(|trusted| {
-            let (verifier, name) = (
-                Verifier::new(trusted.pem().as_bytes()).unwrap(),
-                "hook.example".try_into().unwrap(),
-            );
+            let verifier = Verifier::new(vec![trusted.der().clone()]).unwrap();
+            let name = "hook.example".try_into().unwrap();
             verifier.verify_server_cert(server.der(), &[], &name, &[], UnixTime::now()).is_ok()
         })
     }
