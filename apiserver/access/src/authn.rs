@@ -231,3 +231,11 @@ impl Authenticator {
         Some(user)
     }
 }
+
+/// The outcome of an authentication, as the test data has the answers of kube-apiserver.
+#[cfg(test)]
+fn describe(user: Option<UserInfo>) -> String {
+    let Some(mut user) = user else { return "401".to_owned() };
+    user.groups.retain(|group| group != AUTHENTICATED);
+    format!("{:?} {:?} {:?}", user.name, user.uid, user.groups)
+}

@@ -11,10 +11,10 @@ use anyhow::{Context as _, Result};
 use kontiki_api::Status;
 use kontiki_base::{
     tasks::{TaskKind, Tasks},
-    tls::{self, ClientCertificates, Credentials, Roots},
+    tls::{self, ClientCertificates, Credentials, Roots, peer::ExternalAuthorities},
 };
 use kontiki_files::text;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::{ServerConfig, pki_types::UnixTime};
 
 pub use self::{cipher_suites::CipherSuites, named::NamedCertKey};
 
@@ -31,7 +31,7 @@ pub struct Settings {
 #[derive(Clone, Debug)]
 pub struct ClientCa {
     pub roots: Roots,
-    pub store: Arc<RootCertStore>,
+    pub authorities: ExternalAuthorities,
 }
 
 /// An extension of requests whose client certificate is of a [`ClientCa`].
@@ -52,7 +52,14 @@ impl ClientCa {
     pub fn load(path: &Path) -> Result<ClientCa> {
         let flag = || format!("--client-ca-file {}", path.display());
         let roots = Roots { pem: text::read(path).with_context(flag)? };
-        Ok(ClientCa { store: roots.store().with_context(flag)?, roots })
+        let authorities = ExternalAuthorities::parse(&roots).with_context(flag)?;
+        for warning in authorities.warnings(UnixTime::now()) {
+            tracing::warn!(
+                "{}: {warning}, so it vouches for no client; replace or remove it",
+                flag()
+            );
+        }
+        Ok(ClientCa { roots, authorities })
     }
 }
 

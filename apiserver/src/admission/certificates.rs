@@ -1,10 +1,11 @@
 //! Restrictions on CertificateSigningRequests.
 
-use kontiki_access::authz;
+use kontiki_access::{authn::bootstrap_token::SERVER_GROUP, authz};
 use kontiki_api::{
     Status,
     user::{MASTERS, NODE_PREFIX},
 };
+use kontiki_base::tls::subject::Subject;
 
 use super::{Attributes, Operation, Plugin};
 use crate::cluster_reader::ClusterReader;
@@ -95,7 +96,8 @@ impl Plugin for CertificateSigning {
     }
 }
 
-/// Client certificates cannot have the group `system:masters`.
+/// Client certificates cannot have the group `system:masters`. Nor can they have that of servers'
+/// join tokens, for which servers of earlier releases give out the cluster's private keys.
 pub(super) struct CertificateSubjectRestriction;
 
 impl Plugin for CertificateSubjectRestriction {
@@ -111,10 +113,10 @@ impl Plugin for CertificateSubjectRestriction {
         }
         let request = spec["request"].as_str().unwrap_or_default();
         let subject = subject(request).map_err(|why| attributes.forbidden(&why))?;
-        if subject.organizations.iter().any(|organization| organization == MASTERS) {
-            return Err(attributes.forbidden(&format!(
-                "use of {SIGNER} signer with {MASTERS} group is not allowed"
-            )));
+        let is_refused = |group: &&String| [MASTERS, SERVER_GROUP].contains(&group.as_str());
+        if let Some(group) = subject.organizations.iter().find(is_refused) {
+            let why = format!("use of {SIGNER} signer with {group} group is not allowed");
+            return Err(attributes.forbidden(&why));
         }
         Ok(())
     }
@@ -138,12 +140,6 @@ pub(super) fn check_of_node(attributes: &Attributes<'_>, node: &str) -> Result<(
     Err(attributes.forbidden(&format!("can only create a node CSR with CN={own}")))
 }
 
-/// The user and groups that a request asks for.
-struct Subject {
-    common_names: Vec<String>,
-    organizations: Vec<String>,
-}
-
 /// The subject of a base64-encoded PEM request.
 fn subject(request: &str) -> Result<Subject, String> {
     use base64::Engine as _;
@@ -157,14 +153,8 @@ fn subject(request: &str) -> Result<Subject, String> {
     let (_, request) =
         x509_parser::certification_request::X509CertificationRequest::from_der(&pem.contents)
             .map_err(|error| failed(&error))?;
-    let subject = &request.certification_request_info.subject;
-    let text = |attribute: &x509_parser::x509::AttributeTypeAndValue<'_>| {
-        attribute.as_str().unwrap_or_default().to_owned()
-    };
-    Ok(Subject {
-        common_names: subject.iter_common_name().map(text).collect(),
-        organizations: subject.iter_organization().map(text).collect(),
-    })
+    let subject = Subject::from_name(&request.certification_request_info.subject);
+    subject.ok_or_else(|| failed(&"a name in the subject is not a valid string"))
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ impl Connection {
             None => {
                 let chain = &self.peer.certificates.as_ref()?.0;
                 let own = verify_client(chain, roots, now).ok();
-                let validity = own.or_else(|| verify_client(chain, &further?.store, now).ok())?;
+                let validity = own.or_else(|| further?.authorities.verify(chain, now).ok())?;
                 let user = Arc::new(certificate::user_of(chain.first()?)?);
                 self.verified.get_or_init(|| Verified {
                     user,

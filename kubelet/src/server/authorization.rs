@@ -6,8 +6,8 @@
 //! but that of image archives.
 
 use http::{Method, StatusCode};
+use kontiki_base::tls::subject::Subject;
 use kontiki_json::{Value, json};
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::node::context::Context;
 
@@ -40,12 +40,9 @@ impl Caller {
 
     /// Reads the subject of a verified certificate.
     pub(super) fn from_certificate(der: &[u8]) -> Option<Caller> {
-        let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let subject = certificate.subject();
-        let name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-        let groups = subject.iter_organization().filter_map(|group| group.as_str().ok());
-        let groups = groups.map(str::to_owned).collect();
-        Some(Caller { name, uid: String::new(), groups, extra: Value::Null })
+        let subject = Subject::from_certificate(der)?;
+        let name = subject.user_name()?.to_owned();
+        Some(Caller { name, uid: String::new(), groups: subject.organizations, extra: Value::Null })
     }
 
     pub(super) fn is_superuser(&self) -> bool {

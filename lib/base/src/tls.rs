@@ -6,6 +6,7 @@
 pub mod external;
 pub mod insecure;
 pub mod peer;
+pub mod subject;
 
 use std::{path::Path, sync::Arc};
 

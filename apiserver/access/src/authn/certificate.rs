@@ -1,4 +1,4 @@
-//! The user of a client certificate: the common name is the user name, organizations are groups.
+//! The user of a client certificate: the last common name is the user name, organizations are groups.
 //!
 //! The certificate of a connection may have expired since the handshake, or another authority may
 //! have issued it. Requests on such a connection need a valid token; without one they get 401, so
@@ -8,10 +8,12 @@ use jiff::Timestamp;
 use kontiki_api::user::UserInfo;
 use kontiki_base::{
     pki,
-    tls::peer::{PeerCertificates, UnverifiedClient, verify_client},
+    tls::{
+        peer::{PeerCertificates, UnverifiedClient, verify_client},
+        subject::Subject,
+    },
 };
 use rustls::{RootCertStore, pki_types::UnixTime};
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The user of the peer certificates, if they are valid at this time and issued by one of the
 /// roots.
@@ -29,14 +31,16 @@ pub fn verify(
     Ok(peer_certificates.0.first().and_then(|leaf| user_of(leaf)))
 }
 
-/// The user in the subject of a verified certificate; `None` without a common name.
+/// The user in the subject of a verified certificate; `None` without a name, or with an unclear uid.
 pub fn user_of(der: &[u8]) -> Option<UserInfo> {
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let subject = certificate.subject();
-    let name = subject.iter_common_name().next()?.as_str().ok()?;
-    let groups: Vec<&str> =
-        subject.iter_organization().filter_map(|group| group.as_str().ok()).collect();
-    let mut user = UserInfo::new(name, &groups);
+    let subject = Subject::from_certificate(der)?;
+    let groups: Vec<&str> = subject.organizations.iter().map(String::as_str).collect();
+    let mut user = UserInfo::new(subject.user_name()?, &groups);
+    match subject.uids.as_slice() {
+        [] => {}
+        [uid] if !uid.is_empty() => user.uid.clone_from(uid),
+        _ => return None,
+    }
     let key = "authentication.kubernetes.io/credential-id".to_owned();
     // Identifies the certificate in audit logs.
     user.extra.insert(key, vec![format!("X509SHA256={}", pki::fingerprint(der))]);
@@ -48,8 +52,57 @@ mod tests {
     use super::*;
     use kontiki_base::{
         pki::{Authority, CertificateRequest},
-        tls,
+        tls::{self, peer::ExternalAuthorities},
     };
+
+    use crate::authn::describe;
+
+    /// A day in 2027, on which the test data that is not meant to be expired or early is valid.
+    const NOW: UnixTime = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
+
+    fn external_authorities() -> ExternalAuthorities {
+        let pem = include_str!("testdata/client-cas.crt").to_owned();
+        ExternalAuthorities::parse(&tls::Roots { pem }).unwrap()
+    }
+
+    #[test]
+    fn certificates_of_further_cas_get_the_answers_of_kube_apiserver() {
+        let authorities = external_authorities();
+        for case in include_str!("testdata/clients.txt").split("\n\n").skip(1) {
+            let (title, pem) = case.split_once('\n').unwrap();
+            let (name, expected) = title.split_once(" | ").unwrap();
+            let chain = tls::certificates(pem).unwrap();
+            let user = authorities.verify(&chain, NOW).ok().and_then(|_| user_of(&chain[0]));
+            assert_eq!(describe(user), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn an_open_connection_is_valid_no_longer_than_its_root() {
+        let cases = include_str!("testdata/clients.txt");
+        let case = cases.split("\n\n").find(|case| case.contains("a renewed copy")).unwrap();
+        let chain = tls::certificates(case).unwrap();
+        let validity = external_authorities().verify(&chain, NOW).unwrap();
+        let end = Timestamp::from_second(validity.not_after.as_secs().try_into().unwrap());
+        assert_eq!(end.unwrap().to_string(), "2050-01-01T00:00:00Z");
+    }
+
+    #[test]
+    fn roots_that_admit_no_client_are_named() {
+        assert_eq!(
+            external_authorities().warnings(NOW),
+            [
+                "certificate 2 (CN=expired) has expired",
+                "certificate 3 (CN=future) is not valid yet",
+                "certificate 4 (CN=renewed) has expired",
+                "certificate 6 (CN=no CA) lacks CA:TRUE or the key usage keyCertSign",
+                "certificate 7 (CN=unconstrained) lacks CA:TRUE or the key usage keyCertSign",
+                "certificate 8 (CN=no signing) lacks CA:TRUE or the key usage keyCertSign",
+                "certificate 9 (CN=servers) has extended key usages without clientAuth",
+                "certificate 10 (CN=critical) has an unknown critical extension",
+            ]
+        );
+    }
 
     #[test]
     fn a_subject_becomes_user_and_groups() {

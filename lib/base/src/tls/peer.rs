@@ -6,6 +6,8 @@
 //!
 //! [`ClientCertificates::Requested`]: super::ClientCertificates::Requested
 
+mod authorities;
+
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use rustls::{
@@ -18,6 +20,8 @@ use x509_parser::{
     certificate::X509Certificate,
     x509::X509Version,
 };
+
+pub use self::authorities::ExternalAuthorities;
 
 /// The certificates that the client presented, leaf first, as an extension of each request; absent if
 /// there were none. The client has the leaf's key. Their issuer is not verified unless the listener
@@ -66,6 +70,16 @@ impl Validity {
         })
     }
 
+    fn require(&self, now: UnixTime) -> Result<(), Error> {
+        if now < self.not_before {
+            return Err(Error::CertNotValidYet { time: now, not_before: self.not_before });
+        }
+        if now > self.not_after {
+            return Err(Error::CertExpired { time: now, not_after: self.not_after });
+        }
+        Ok(())
+    }
+
     fn and(self, other: Validity) -> Validity {
         let (from, until) = (self.not_before.max(other.not_before), self.not_after);
         Validity { not_before: from, not_after: until.min(other.not_after) }
@@ -76,6 +90,8 @@ impl Validity {
 ///
 /// Certificates of version 1 have no extensions, so their use is not restricted. `openssl x509 -req`
 /// makes them by default. They are valid if a root itself signed them.
+///
+/// Only the names and keys of the roots count. [`ExternalAuthorities`] checks their other limits too.
 pub fn verify_client(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
@@ -122,31 +138,35 @@ fn verify_version_1(
     if certificate.version() != X509Version::V1 || !certificate.extensions().is_empty() {
         return Err(Error::UnsupportedCertVersion);
     }
+    let validity = Validity::parse(der)?;
+    validity.require(now)?;
+    find_signer(der, roots).map(|_| validity)
+}
+
+/// The root that has signed a certificate, for those that webpki does not take.
+fn find_signer<'a>(
+    der: &[u8],
+    roots: &'a RootCertStore,
+) -> Result<&'a TrustAnchor<'static>, Error> {
+    let (_, certificate) = X509Certificate::from_der(der).map_err(|_| Error::BadDer)?;
     if certificate.signature_algorithm != certificate.tbs_certificate.signature {
         return Err(Error::SignatureAlgorithmMismatch);
-    }
-    let validity = Validity::parse(der)?;
-    if now < validity.not_before {
-        return Err(Error::CertNotValidYet { time: now, not_before: validity.not_before });
-    }
-    if now > validity.not_after {
-        return Err(Error::CertExpired { time: now, not_after: validity.not_after });
     }
     let (_, issuer) =
         Sequence::from_der(certificate.issuer().as_raw()).map_err(|_| Error::BadDer)?;
     let signed = Signed::parse(der).ok_or(Error::BadDer)?;
-    // Name constraints apply to names that version 1 does not have: such roots are skipped.
+    // Name constraints are not evaluated here, so roots that have some are skipped.
     let is_issuer = |root: &&TrustAnchor<'_>| {
         root.name_constraints.is_none() && root.subject.as_ref() == &*issuer.content
     };
     let mut outcome = Err(Error::UnknownIssuer);
     for root in roots.roots.iter().filter(is_issuer) {
-        outcome = signed.verify(root);
+        outcome = signed.verify(root).map(|()| root);
         if outcome.is_ok() {
             break;
         }
     }
-    outcome.map(|()| validity)
+    outcome
 }
 
 /// The signed part of a certificate, and its signature.

@@ -1,0 +1,185 @@
+//! Authorities of client certificates that a user has named, checked as Go checks them.
+//!
+//! Of a root, webpki keeps only the name and the key. Go also applies its validity, its basic
+//! constraints and its usages, and administrators count on that when a CA expires.
+
+use rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, TrustAnchor, UnixTime},
+};
+use webpki::{
+    ALL_VERIFICATION_ALGS, EndEntityCert, Error, ExtendedKeyUsageValidator, KeyPurposeIdIter,
+    VerifiedPath,
+};
+use x509_parser::{
+    asn1_rs::FromDer as _, certificate::X509Certificate, error::X509Error,
+    extensions::ParsedExtension, x509::X509Version,
+};
+
+use super::{UnverifiedClient, Validity, find_signer};
+use crate::tls::{self, Roots};
+
+/// The certificates of a file of client CAs.
+#[derive(Clone, Debug)]
+pub struct ExternalAuthorities {
+    /// In the order of `store.roots`.
+    certificates: Vec<CertificateDer<'static>>,
+    store: RootCertStore,
+}
+
+impl ExternalAuthorities {
+    /// Takes certificates that cannot be used, too: see [`ExternalAuthorities::warnings`].
+    pub fn parse(roots: &Roots) -> Result<ExternalAuthorities, tls::Error> {
+        let store = RootCertStore::clone(&*roots.store()?);
+        Ok(ExternalAuthorities { certificates: tls::certificates(&roots.pem)?, store })
+    }
+
+    /// Says of each certificate that cannot vouch for clients now why it cannot.
+    pub fn warnings(&self, now: UnixTime) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (index, der) in self.certificates.iter().enumerate() {
+            let checked = Limits::parse(der).and_then(|limits| limits.allow_signing(0, now));
+            let problem = match checked {
+                Ok(_) => continue,
+                Err(Error::CertExpired { .. }) => "has expired",
+                Err(Error::CertNotValidYet { .. }) => "is not valid yet",
+                Err(Error::EndEntityUsedAsCa) => "lacks CA:TRUE or the key usage keyCertSign",
+                Err(NOT_FOR_CLIENTS) => "has extended key usages without clientAuth",
+                Err(Error::UnsupportedCriticalExtension) => "has an unknown critical extension",
+                Err(_) => "cannot be parsed",
+            };
+            let parsed = X509Certificate::from_der(der);
+            let subject = parsed.map(|(_, root)| root.subject().to_string()).unwrap_or_default();
+            warnings.push(format!("certificate {} ({subject}) {problem}", index + 1));
+        }
+        warnings
+    }
+
+    /// Verifies a client's chain, leaf first. The validity includes that of the root.
+    pub fn verify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Validity, UnverifiedClient> {
+        self.verify_chain(chain, now).map_err(UnverifiedClient)
+    }
+
+    fn verify_chain(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<Validity, Error> {
+        let (leaf, intermediates) = chain.split_first().ok_or(Error::UnknownIssuer)?;
+        let limits = Limits::parse(leaf)?;
+        let validity = limits.allow_use(now)?;
+        if self.certificates.iter().any(|trusted| trusted.as_ref() == leaf.as_ref()) {
+            return Ok(validity);
+        }
+        // OpenSSL's default settings make leaves of version 1 or with `CA:TRUE`. webpki refuses both.
+        if limits.is_version_1 || limits.is_ca {
+            let root = find_signer(leaf, &self.store)?;
+            return Ok(validity.and(self.verify_root(root, 0, now)?));
+        }
+        let check = |path: &VerifiedPath<'_>| self.verify_issuers(path, now).map(drop);
+        let certificate = EndEntityCert::try_from(leaf)?;
+        let path = certificate.verify_for_usage(
+            ALL_VERIFICATION_ALGS,
+            &self.store.roots,
+            intermediates,
+            now,
+            CheckedByLimits,
+            None,
+            Some(&check),
+        )?;
+        Ok(validity.and(self.verify_issuers(&path, now)?))
+    }
+
+    fn verify_issuers(&self, path: &VerifiedPath<'_>, now: UnixTime) -> Result<Validity, Error> {
+        let depth = path.intermediate_certificates().count();
+        let mut validity = self.verify_root(path.anchor(), depth, now)?;
+        for (below, intermediate) in path.intermediate_certificates().enumerate() {
+            validity = validity.and(Limits::parse(&intermediate.der())?.allow_signing(below, now)?);
+        }
+        Ok(validity)
+    }
+
+    /// A renewed root has the name and the key of the old one, so the best of all copies counts.
+    fn verify_root(
+        &self,
+        root: &TrustAnchor<'_>,
+        depth: usize,
+        now: UnixTime,
+    ) -> Result<Validity, Error> {
+        let all = self.store.roots.iter().zip(&self.certificates);
+        let copies = all.filter(|(anchor, _)| *anchor == root);
+        let outcomes = copies.map(|(_, der)| Limits::parse(der)?.allow_signing(depth, now));
+        let end = |outcome: &Result<Validity, Error>| Some(outcome.as_ref().ok()?.not_after);
+        outcomes.max_by_key(end).unwrap_or(Err(Error::UnknownIssuer))
+    }
+}
+
+/// The error for other extended key usages. That of webpki cannot be made outside of it.
+const NOT_FOR_CLIENTS: Error = Error::ExtensionValueInvalid;
+
+/// Turns off webpki's check of extended key usages, which refuses `anyExtendedKeyUsage`.
+struct CheckedByLimits;
+
+impl ExtendedKeyUsageValidator for CheckedByLimits {
+    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+/// What a certificate says about its own use.
+struct Limits {
+    validity: Validity,
+    is_version_1: bool,
+    is_ca: bool,
+    /// The most intermediate authorities below it.
+    depth_max: Option<u32>,
+    may_sign_certificates: bool,
+    is_for_clients: bool,
+    has_unknown_critical_extension: bool,
+}
+
+impl Limits {
+    fn parse(der: &[u8]) -> Result<Limits, Error> {
+        let malformed = |_: X509Error| Error::MalformedExtensions;
+        let (_, certificate) = X509Certificate::from_der(der).map_err(|_| Error::BadDer)?;
+        let constraints = certificate.basic_constraints().map_err(malformed)?;
+        let usage = certificate.key_usage().map_err(malformed)?;
+        let purposes = certificate.extended_key_usage().map_err(malformed)?;
+        let has_unknown_critical_extension = certificate.extensions().iter().any(|extension| {
+            let parsed = extension.parsed_extension();
+            extension.critical && matches!(parsed, ParsedExtension::UnsupportedExtension { .. })
+        });
+        Ok(Limits {
+            validity: Validity::parse(der)?,
+            is_version_1: certificate.version() == X509Version::V1,
+            is_ca: certificate.is_ca(),
+            depth_max: constraints.and_then(|constraints| constraints.value.path_len_constraint),
+            may_sign_certificates: usage.is_none_or(|usage| usage.value.key_cert_sign()),
+            is_for_clients: purposes
+                .is_none_or(|purposes| purposes.value.client_auth || purposes.value.any),
+            has_unknown_critical_extension,
+        })
+    }
+
+    /// Checks what applies to every certificate of a client's chain.
+    fn allow_use(&self, now: UnixTime) -> Result<Validity, Error> {
+        self.validity.require(now)?;
+        if self.has_unknown_critical_extension {
+            return Err(Error::UnsupportedCriticalExtension);
+        }
+        if self.is_for_clients { Ok(self.validity) } else { Err(NOT_FOR_CLIENTS) }
+    }
+
+    /// Checks an issuer that has `depth` intermediate authorities below it.
+    fn allow_signing(&self, depth: usize, now: UnixTime) -> Result<Validity, Error> {
+        // Version 1 has no extensions, so such a root cannot say that it is one.
+        let is_authority = self.is_ca || self.is_version_1;
+        if !is_authority || !self.may_sign_certificates {
+            return Err(Error::EndEntityUsedAsCa);
+        }
+        if self.depth_max.is_some_and(|max| depth > max as usize) {
+            return Err(Error::PathLenConstraintViolated);
+        }
+        self.allow_use(now)
+    }
+}
