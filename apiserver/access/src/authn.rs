@@ -79,6 +79,16 @@ pub struct Credentials<'a> {
     pub now: Timestamp,
 }
 
+/// An extension of requests to a server's own routes, if the user is exactly the one that a credential
+/// of the cluster names. Names and groups alone prove less: issuers, webhooks, files and impersonation
+/// can give a user any of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterCredential {
+    BootstrapToken,
+    /// A client certificate of the cluster's CA.
+    Certificate,
+}
+
 /// All authenticators in the order in which they are tried.
 pub struct Authenticator {
     /// Signs and verifies service account tokens.

@@ -3,8 +3,14 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use kontiki_access::authn::{Credentials, bearer};
-use kontiki_api::{Status, user::UserInfo};
+use kontiki_access::{
+    authn::{ClusterCredential, Credentials, bearer, bootstrap_token},
+    serving::ExternalCertificate,
+};
+use kontiki_api::{
+    Status,
+    user::{AUTHENTICATED, UserInfo},
+};
 
 use super::{Flow, StageFuture, audit};
 use crate::{
@@ -70,4 +76,19 @@ async fn authenticate_after_catch_up(
     }
     let accepted = authenticator.ask_webhook(&token, None).await.ok_or(refusal)?;
     Ok(Arc::new(accepted.user))
+}
+
+/// The credential of the cluster that names the request's user, as that is after any impersonation.
+pub(super) fn cluster_credential(
+    state: &ServerState,
+    context: &RequestContext,
+) -> Option<ClusterCredential> {
+    if let Source::Network { certificate: Some(user) } = &context.source {
+        let is_external = context.parts.extensions.get::<ExternalCertificate>().is_some();
+        return (!is_external && *user == context.user).then_some(ClusterCredential::Certificate);
+    }
+    let token = bearer::token(&context.parts.headers).ok()??;
+    let mut user = bootstrap_token::user_of(&token, context.now, &*state.caches)?;
+    user.groups.push(AUTHENTICATED.to_owned());
+    (user == *context.user).then_some(ClusterCredential::BootstrapToken)
 }

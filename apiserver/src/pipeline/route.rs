@@ -147,6 +147,9 @@ async fn serve_fixed_path(
         if let Some(mark) = context.parts.extensions.get::<ExternalCertificate>() {
             request.extensions_mut().insert(*mark);
         }
+        if let Some(credential) = super::authenticate::cluster_credential(state, context) {
+            request.extensions_mut().insert(credential);
+        }
         // For extensions that read the caches or ask the authorizer.
         request.extensions_mut().insert(state.clone());
         return Ok(extension.call(&context.user, request).await);

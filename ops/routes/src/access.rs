@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Request;
-use kontiki_access::{authz::Attributes, request_info::RequestInfo, serving::ExternalCertificate};
+use kontiki_access::{
+    authn::ClusterCredential, authz::Attributes, request_info::RequestInfo,
+    serving::ExternalCertificate,
+};
 use kontiki_api::{
     Status,
     user::{MASTERS, UserInfo},
@@ -20,6 +23,8 @@ pub(crate) enum Access {
     AdministratorsAndNodes,
     /// The route acts for the node that calls it.
     Nodes,
+    /// The same, and only the node's own certificate counts, because the route makes new ones.
+    NodeCertificate,
     /// A join token of either role, or an administrator.
     AnyJoinToken,
     /// The join token of a server, or an administrator.
@@ -44,7 +49,15 @@ impl Access {
             Access::Administrators => require_group(user, &[MASTERS]),
             Access::AdministratorsAndNodes => require_group(user, &[MASTERS, "system:nodes"]),
             Access::Nodes => calling_node(user).map(drop),
-            Access::AnyJoinToken => require_group(user, &[agent, server, MASTERS]),
+            Access::NodeCertificate => {
+                calling_node(user)?;
+                require_credential(user, request, ClusterCredential::Certificate)
+            }
+            Access::AnyJoinToken | Access::ServerJoinToken if user.in_group(MASTERS) => Ok(()),
+            Access::AnyJoinToken => {
+                require_group(user, &[agent, server])?;
+                require_credential(user, request, ClusterCredential::BootstrapToken)
+            }
             Access::ServerJoinToken if user.in_group(agent) && !user.in_group(server) => {
                 Err(forbidden(
                     user,
@@ -52,7 +65,10 @@ impl Access {
                      `server-token`, or make one with `kontiki token create --server`",
                 ))
             }
-            Access::ServerJoinToken => require_group(user, &[server, MASTERS]),
+            Access::ServerJoinToken => {
+                require_group(user, &[server])?;
+                require_credential(user, request, ClusterCredential::BootstrapToken)
+            }
             Access::RightOnUrl => {
                 let info =
                     RequestInfo::parse(request.method(), request.uri().path(), &Query::default());
@@ -69,6 +85,23 @@ fn require_group(user: &UserInfo, groups: &[&str]) -> Result<(), Status> {
         return Ok(());
     }
     Err(forbidden(user, "not for this user"))
+}
+
+fn require_credential(
+    user: &UserInfo,
+    request: &Request<Bytes>,
+    required: ClusterCredential,
+) -> Result<(), Status> {
+    if request.extensions().get::<ClusterCredential>() == Some(&required) {
+        return Ok(());
+    }
+    let why = match required {
+        ClusterCredential::BootstrapToken => {
+            "the group counts only if it comes from a join token; make one with `kontiki token create`"
+        }
+        ClusterCredential::Certificate => "only for a node that shows its own certificate",
+    };
+    Err(forbidden(user, why))
 }
 
 /// The name of the node that the user is.

@@ -27,7 +27,7 @@ routes! {
         "signs the certificates of an agent",
     JoinServer        "POST"   Exact(JOIN_SERVER_PATH)     ServerJoinToken
         "gives a server the cluster's private keys",
-    Renew             "POST"   Exact(RENEW_PATH)           Nodes
+    Renew             "POST"   Exact(RENEW_PATH)           NodeCertificate
         "renews the certificates of the node that asks",
     ListServers       "GET"    Exact(SERVERS_PATH)         AdministratorsAndNodes
         "lists the servers and the cluster's settings",

@@ -1,3 +1,4 @@
+use kontiki_access::authn::ClusterCredential::{self, BootstrapToken, Certificate};
 use kontiki_api::user::MASTERS;
 use kontiki_pki::token::Role;
 
@@ -41,20 +42,41 @@ fn no_row_hides_another() {
 #[test]
 fn users_who_are_no_administrators_reach_only_their_routes() {
     use Route::*;
-    let cases: [(&str, &str, &[Route]); 6] = [
-        ("system:anonymous", "system:unauthenticated", &[]),
-        ("developer", "system:authenticated", &[]),
-        ("system:node:w1", "system:authenticated", &[]),
-        ("system:node:w1", "system:nodes", &[Renew, ListServers, Announce, Feed, UpgradeOrder]),
-        ("system:bootstrap:abcdef", Role::Agent.group(), &[JoinAgent]),
-        ("system:bootstrap:abcdef", Role::Server.group(), &[JoinAgent, JoinServer]),
+    const NODE: &str = "system:node:w1";
+    const JOINER: &str = "system:bootstrap:abcdef";
+    let agent = Role::Agent.group();
+    let server = Role::Server.group();
+    let cases: [(&str, &str, Option<ClusterCredential>, &[Route]); 11] = [
+        ("system:anonymous", "system:unauthenticated", None, &[]),
+        ("developer", "system:authenticated", Some(Certificate), &[]),
+        (NODE, "system:authenticated", Some(Certificate), &[]),
+        (
+            NODE,
+            "system:nodes",
+            Some(Certificate),
+            &[Renew, ListServers, Announce, Feed, UpgradeOrder],
+        ),
+        (NODE, "system:nodes", None, &[ListServers, Announce, Feed, UpgradeOrder]),
+        (JOINER, "system:bootstrappers", Some(BootstrapToken), &[]),
+        (JOINER, agent, Some(BootstrapToken), &[JoinAgent]),
+        (JOINER, agent, None, &[]),
+        (JOINER, server, Some(BootstrapToken), &[JoinAgent, JoinServer]),
+        (JOINER, server, Some(Certificate), &[]),
+        (JOINER, server, None, &[]),
     ];
-    for (name, group, own) in cases {
+    for (name, group, credential, own) in cases {
         let user = UserInfo::new(name, &[group]);
-        let reached: Vec<Route> =
-            ROWS.iter().filter_map(|row| authorize(&user, &example(row)).ok()).collect();
+        let reach = |row| {
+            let mut request = example(row);
+            if let Some(credential) = credential {
+                request.extensions_mut().insert(credential);
+            }
+            authorize(&user, &request).ok()
+        };
+        let reached: Vec<Route> = ROWS.iter().filter_map(reach).collect();
         // The handlers of these three use the caller's own rights.
-        assert_eq!(reached, [own, &[ObjectHistory, PlaceWorkloads, PlacePod]].concat(), "{group}");
+        let expected = [own, &[ObjectHistory, PlaceWorkloads, PlacePod]].concat();
+        assert_eq!(reached, expected, "{group} by {credential:?}");
     }
 }
 
@@ -98,6 +120,7 @@ fn the_manual_has_the_table() {
             Access::Administrators => "administrators",
             Access::AdministratorsAndNodes => "nodes, administrators",
             Access::Nodes => "nodes",
+            Access::NodeCertificate => "a node's certificate",
             Access::AnyJoinToken => "any join token, administrators",
             Access::ServerJoinToken => "a server's join token, administrators",
             Access::RightOnUrl => "users who may get this URL",

@@ -18,8 +18,10 @@ const CALLERS: &[(&str, &str, &str)] = &[
 
 /// Each route with those who are not refused, apart from administrators.
 const ROUTES: &[(&str, &str, &str)] = &[
-    ("POST", "/kontiki/v1/join/agent", "agent server"),
-    ("POST", "/kontiki/v1/join/server", "server"),
+    // These three need a token or a certificate of the cluster, and the callers are impersonated.
+    ("POST", "/kontiki/v1/join/agent", ""),
+    ("POST", "/kontiki/v1/join/server", ""),
+    ("POST", "/kontiki/v1/renew", ""),
     ("GET", "/kontiki/v1/servers", "node"),
     ("POST", "/kontiki/v1/announcements", "node"),
     ("POST", "/kontiki/v1/feed", "node"),

@@ -7,7 +7,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
-use kontiki_access::authn::certificate;
+use kontiki_access::authn::{ClusterCredential, certificate};
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, response};
 use kontiki_base::{
@@ -102,6 +102,10 @@ impl https::Serve for Endpoint {
             path if path.starts_with(PREFIX) => {}
             _ => return response::status(&Status::no_such_resource()),
         }
+        let credential = match shown {
+            Some(_) => ClusterCredential::Certificate,
+            None => ClusterCredential::BootstrapToken,
+        };
         let Some(user) = shown.or_else(|| self.user_of_token(&request)) else {
             let status = Status {
                 code: 401,
@@ -113,7 +117,8 @@ impl https::Serve for Endpoint {
             };
             return response::status(&status);
         };
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(credential);
         match Limited::new(body, BODY_BYTES_MAX).collect().await {
             Ok(body) => {
                 let body: Bytes = body.to_bytes();
