@@ -1,6 +1,7 @@
 //! Admission plugins: they may change or refuse an object before it is written.
 
 mod access_checks;
+mod administrators;
 mod backup_hooks;
 mod certificates;
 mod chain;
@@ -33,12 +34,14 @@ mod server_tokens;
 mod service_account;
 pub(crate) mod storage;
 mod taint_nodes_by_condition;
+mod upgrade_orders;
 mod volume_gate;
 mod webhooks;
 
 pub use chain::Chain;
 pub use node_restriction::is_allowed_label as is_allowed_node_label;
 pub use registry::PluginError;
+pub use upgrade_orders::UPGRADE_SECRET;
 
 use std::sync::Arc;
 

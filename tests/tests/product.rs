@@ -1,5 +1,6 @@
 //! The product as its users meet it: processes, files, verbs, and the real kubectl.
 
+mod access;
 mod backups;
 mod bad_input;
 mod cluster_settings;

@@ -8,7 +8,7 @@ use super::{
     default_toleration_seconds, device_access, images, limit_ranger, namespace_lifecycle,
     node_restriction, optional, owner_references, placement, pod_network, pod_resize, pod_security,
     pod_topology_labels, policy_params, priority, rbac_escalation, runtime_class, server_tokens,
-    service_account, storage, taint_nodes_by_condition, volume_gate,
+    service_account, storage, taint_nodes_by_condition, upgrade_orders, volume_gate,
 };
 
 /// A plugin in the table.
@@ -70,6 +70,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &volume_gate::VolumeGate),
     enabled("", &pod_network::PodNetwork),
     enabled("", &server_tokens::ServerTokens),
+    enabled("", &upgrade_orders::UpgradeOrders),
     enabled("TaintNodesByCondition", &taint_nodes_by_condition::TaintNodesByCondition),
     disabled("AlwaysPullImages", &images::AlwaysPullImages),
     disabled(IMAGE_POLICY, &images::ImagePolicyWebhook),

@@ -1,10 +1,10 @@
 //! A token with which a server can join gets the cluster's private keys. So the right to read Secrets
 //! does not show one, and the right to write Secrets does not make one.
 
-use kontiki_access::{authn::bootstrap_token, authz};
+use kontiki_access::authn::bootstrap_token;
 use kontiki_api::{Status, cluster_version::Feature, user::MASTERS};
 
-use super::{Attributes, Operation, Plugin};
+use super::{Attributes, Operation, Plugin, administrators::is_administrator};
 use crate::cluster_reader::ClusterReader;
 
 pub(super) struct ServerTokens;
@@ -49,26 +49,4 @@ impl Plugin for ServerTokens {
             bootstrap_token::SERVER_GROUP
         )))
     }
-}
-
-/// Whether the user can get the keys anyway.
-async fn is_administrator(cluster: ClusterReader<'_>, attributes: &Attributes<'_>) -> bool {
-    let user = &attributes.writer.user;
-    user.in_group(MASTERS)
-        || cluster
-            .allows(&authz::Attributes {
-                user,
-                verb: "impersonate",
-                is_resource: true,
-                namespace: "",
-                group: "",
-                version: "",
-                resource: "groups",
-                subresource: "",
-                name: MASTERS,
-                label_selector: "",
-                field_selector: "",
-                path: "",
-            })
-            .await
 }

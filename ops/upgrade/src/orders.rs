@@ -130,7 +130,8 @@ impl Follower<'_> {
                 return std::future::pending().await;
             }
             Action::RollBack { process } if process == self.process.id => {
-                self.blocking(Process::roll_back).await?;
+                let version = store.map(Store::cluster_version);
+                self.blocking(move |this| this.roll_back(version)).await?;
                 return std::future::pending().await;
             }
             Action::AwaitReady | Action::Restart { .. } | Action::RollBack { .. } => {

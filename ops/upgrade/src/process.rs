@@ -205,9 +205,18 @@ impl Process {
         Ok(())
     }
 
-    /// Stops, to run the previous binary.
-    pub(super) fn roll_back(&self) -> Result<()> {
+    /// Stops, to run the previous binary. On a server, that has to understand the cluster version.
+    pub(super) fn roll_back(&self, cluster_version: Option<u32>) -> Result<()> {
         let mut state = self.state.lock();
+        // The command checks this too, but the version may have risen since, and a server that has
+        // gone back too far cannot read its store.
+        if let Some(version) = cluster_version {
+            ensure!(
+                Record::load(&self.data_dir).previous_level >= version,
+                "its previous binary does not understand cluster version {version}; restore a \
+                 backup from before the upgrade instead"
+            );
+        }
         self.binaries.install_previous(&self.data_dir)?;
         if let Some(watchdog) = state.watchdog.take() {
             watchdog.stop();

@@ -1,13 +1,13 @@
 //! Orders and reports. Processes of different releases exchange them, so fields can only be added.
 //!
-//! The one current order is in a Secret of `kube-system`: who can write those can make join tokens,
-//! and so is an administrator. Servers watch it, and write their reports into it. Agents cannot read
-//! it: an annotation of their Node tells them to ask a server for their order, and they report in
-//! another one.
+//! The one current order is in a Secret of `kube-system`, which admission lets only administrators
+//! write. Servers watch it, and write their reports into it. Agents cannot read it: an annotation of
+//! their Node tells them to ask a server for their order, and they report in another one.
 
 use std::fmt;
 
 use k8s_openapi::api::core::v1::{Node, Secret};
+use kontiki_apiserver::admission::UPGRADE_SECRET;
 use kontiki_client::ObjectKey;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub(crate) const REPORT_ANNOTATION: &str = "kontiki.dev/upgrade-report";
 
 /// The Secret, which exists while the command runs.
 pub(crate) fn secret() -> ObjectKey {
-    ObjectKey::new("kube-system", "kontiki-upgrade")
+    ObjectKey::new("kube-system", UPGRADE_SECRET)
 }
 
 /// The key of a server's report in the Secret.
