@@ -1,6 +1,7 @@
 //! The product as its users meet it: processes, files, verbs, and the real kubectl.
 
 mod access;
+mod audit;
 mod backups;
 mod bad_input;
 mod cluster_settings;

@@ -14,7 +14,13 @@ mod metrics;
 mod policy;
 pub mod webhook;
 
-use std::{borrow::Cow, collections::BTreeMap, path::PathBuf, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -53,6 +59,9 @@ pub struct Log {
 impl Log {
     pub fn open(options: Options, tasks: &Tasks) -> std::io::Result<Log> {
         let Options { policy, path, rotation, webhook } = options;
+        for warning in &policy.warnings {
+            tracing::warn!("--audit-policy-file: {warning}");
+        }
         let file = path.map(|path| file::File::open(path, rotation)).transpose()?;
         Ok(Log { policy, file, webhook: webhook.map(|options| Backend::start(options, tasks)) })
     }
@@ -95,6 +104,8 @@ pub struct Record {
     user: Arc<UserInfo>,
     /// The request body, if the level includes it.
     pub request_object: Option<Bytes>,
+    /// The fields of `objectRef` that the object in the request's body has.
+    object_fields: Vec<(&'static str, String)>,
 }
 
 impl Record {
@@ -113,11 +124,26 @@ impl Record {
         };
         let user = request.user.clone();
         let open = log.webhook.as_ref().map(Backend::open_request);
-        Some(Record { log: log.clone(), config, id, open, user, request_object: None })
+        Some(Record {
+            log: log.clone(),
+            config,
+            id,
+            open,
+            user,
+            request_object: None,
+            object_fields: Vec::new(),
+        })
     }
 
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// Notes which object the request's body is. The URL of a creation does not name it.
+    pub fn note_object(&mut self, object: &Value) {
+        let field = |key: &'static str| Some((key, object["metadata"][key].as_str()?.to_owned()));
+        let keys = ["namespace", "name", "uid", "resourceVersion"];
+        self.object_fields = keys.into_iter().filter_map(field).collect();
     }
 
     /// Whether the request body is logged.
@@ -176,21 +202,21 @@ impl Drop for End {
     }
 }
 
-/// The client addresses: those in `X-Forwarded-For`, then the peer.
+/// The client addresses: those in `X-Forwarded-For` and `X-Real-Ip`, then the peer.
 fn source_ips(request: &Request<'_>) -> Vec<String> {
-    let forwarded = request.parts.headers.get("x-forwarded-for");
-    let mut all: Vec<String> = forwarded
-        .and_then(|value| value.to_str().ok())
-        .into_iter()
-        .flat_map(|text| text.split(','))
-        .filter_map(|text| text.trim().parse::<std::net::IpAddr>().ok())
-        .map(|address| address.to_string())
-        .collect();
-    if request.in_process {
-        all.push("::1".to_owned());
+    let header = |name: &str| request.parts.headers.get(name)?.to_str().ok();
+    let forwarded = header("x-forwarded-for").unwrap_or_default().split(',');
+    let mut addresses: Vec<IpAddr> =
+        forwarded.filter_map(|text| text.trim().parse().ok()).collect();
+    let real = header("x-real-ip").and_then(|text| text.parse::<IpAddr>().ok());
+    let real = real.filter(|address| !addresses.contains(address));
+    addresses.extend(real);
+    let peer = if request.in_process {
+        Some(IpAddr::from(Ipv6Addr::LOCALHOST))
     } else {
-        let peer = request.parts.extensions.get::<PeerAddress>();
-        all.extend(peer.map(|peer| peer.0.ip().to_string()));
-    }
-    all
+        request.parts.extensions.get::<PeerAddress>().map(|peer| peer.0.ip())
+    };
+    let peer = peer.filter(|address| addresses.last() != Some(address));
+    addresses.extend(peer);
+    addresses.iter().map(IpAddr::to_string).collect()
 }

@@ -5,6 +5,7 @@ mod nulls;
 use std::sync::Arc;
 
 use http::Response;
+use kontiki_access::audit::Record;
 use kontiki_api::{
     Status,
     managed_fields::{self, ApplyConfiguration},
@@ -62,6 +63,10 @@ pub async fn read_request(context: &mut RequestContext) -> Result<ApplyRequest, 
     let validation = request_body::field_validation(context)?;
     let bytes = context.read_body().await?;
     let (config, repeated) = parse(&bytes)?;
+    // The body may be YAML, which an audit event cannot hold.
+    if context.audit.as_ref().is_some_and(Record::logs_request_body) {
+        context.annotations.keep_request(&config.to_string().into());
+    }
     if !config.is_object() {
         let what = "error decoding YAML: the configuration must be an object";
         return Err(Status::bad_request(what));

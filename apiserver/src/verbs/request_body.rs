@@ -86,6 +86,9 @@ pub async fn read_kind<'a>(
     let (json, repeated) = read_text(context, unreadable).await?;
     let decoded = schema::decode_yaml(expected, &json, &repeated, field_validation(context)?)?;
     context.warnings.extend(decoded.warnings);
+    if let Some(record) = &mut context.audit {
+        record.note_object(&decoded.object);
+    }
     Ok(decoded.object)
 }
 
@@ -97,6 +100,9 @@ pub fn decode<'a>(
 ) -> Result<Value, Status> {
     let decoded = schema::decode(expected, body, field_validation(context)?)?;
     context.warnings.extend(decoded.warnings);
+    if let Some(record) = &mut context.audit {
+        record.note_object(&decoded.object);
+    }
     Ok(decoded.object)
 }
 

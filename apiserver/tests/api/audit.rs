@@ -81,7 +81,7 @@ async fn audit_log_follows_policy() {
     assert_eq!(
         created["objectRef"],
         json!({
-            "resource": "configmaps", "namespace": "default", "apiVersion": "v1",
+            "resource": "configmaps", "namespace": "default", "name": "a", "apiVersion": "v1",
         })
     );
     cluster.stop().await;

@@ -10,6 +10,9 @@ use super::{Level, Record, Request, ResponseInfo, Stage, source_ips};
 /// How the annotations for patches of admission webhooks begin.
 const PATCH: &str = "patch.webhook.admission.k8s.io/";
 
+/// Longer user agents are cut, as upstream.
+const USER_AGENT_BYTES_MAX: usize = 1024;
+
 /// The event of a stage.
 pub(super) fn build(
     record: &Record,
@@ -18,8 +21,6 @@ pub(super) fn build(
     response: Option<&ResponseInfo>,
 ) -> Value {
     let info = request.info;
-    let user_agent = request.parts.headers.get(http::header::USER_AGENT);
-    let user_agent = user_agent.and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut event = json!({
         "kind": "Event",
         "apiVersion": "audit.k8s.io/v1",
@@ -30,7 +31,7 @@ pub(super) fn build(
         "verb": info.verb,
         "user": user(&record.user),
         "sourceIPs": source_ips(request),
-        "userAgent": user_agent,
+        "userAgent": user_agent(request),
         "requestReceivedTimestamp": micro_time(request.received),
         "stageTimestamp": micro_time(Timestamp::now()),
     });
@@ -38,12 +39,15 @@ pub(super) fn build(
         event["impersonatedUser"] = user(request.user);
     }
     if info.is_resource {
-        event["objectRef"] = reference(request);
+        event["objectRef"] = reference(record, request);
     }
-    if record.config.level >= Level::Request
-        && let Some(object) = record.request_object.as_ref().and_then(parsed)
+    // Only bodies of resources are logged, as upstream: other paths take and return private keys.
+    if info.is_resource
+        && record.logs_request_body()
+        && let Some(body) = record.request_object.as_ref().and_then(parsed)
     {
-        event["requestObject"] = redacted(object, record);
+        // A patch is logged as it was sent, also where it changes managed fields.
+        event["requestObject"] = if info.verb == "patch" { body } else { redacted(body, record) };
     }
     if let Some(response) = response {
         add_response(&mut event, record, response, info.is_resource);
@@ -61,10 +65,9 @@ pub(super) fn build(
     event
 }
 
-/// Only bodies of resources are logged, as upstream: other paths answer with private keys.
 fn add_response(event: &mut Value, record: &Record, response: &ResponseInfo, is_resource: bool) {
     let mut status = json!({"metadata": {}, "code": response.code});
-    let body = response.body.as_ref().and_then(parsed);
+    let body = response.body.as_ref().and_then(parsed).filter(Value::is_object);
     if let Some(body) = body.as_ref().filter(|body| body["kind"] == "Status") {
         for field in ["status", "message", "reason", "details"] {
             if !body[field].is_null() {
@@ -78,28 +81,45 @@ fn add_response(event: &mut Value, record: &Record, response: &ResponseInfo, is_
     }
 }
 
+/// A body that is an object, or a list as a JSON patch is.
 fn parsed(bytes: &Bytes) -> Option<Value> {
-    Value::parse(bytes).ok().filter(Value::is_object)
+    Value::parse(bytes).ok().filter(|body| body.is_object() || body.is_array())
 }
 
-/// An object as the policy wants it redacted.
+fn user_agent(request: &Request<'_>) -> String {
+    let header = request.parts.headers.get(http::header::USER_AGENT);
+    let bytes = header.map(http::HeaderValue::as_bytes).unwrap_or_default();
+    let kept = String::from_utf8_lossy(&bytes[..bytes.len().min(USER_AGENT_BYTES_MAX)]);
+    if bytes.len() > USER_AGENT_BYTES_MAX {
+        format!("{kept}...TRUNCATED")
+    } else {
+        kept.into_owned()
+    }
+}
+
+/// An object, a list or a table as the policy wants it redacted.
 fn redacted(mut object: Value, record: &Record) -> Value {
     if record.config.omits_managed_fields {
-        if let Some(metadata) = object["metadata"].as_object_mut() {
-            metadata.shift_remove("managedFields");
+        remove_managed_fields(&mut object);
+        for item in object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+            remove_managed_fields(item);
         }
-        for item in object["items"].as_array_mut().into_iter().flatten() {
-            if let Some(metadata) = item["metadata"].as_object_mut() {
-                metadata.shift_remove("managedFields");
-            }
-        }
+        let rows = object.get_mut("rows").and_then(Value::as_array_mut).into_iter().flatten();
+        rows.filter_map(|row| row.get_mut("object")).for_each(remove_managed_fields);
     }
     object
 }
 
-fn reference(request: &Request<'_>) -> Value {
+fn remove_managed_fields(object: &mut Value) {
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.shift_remove("managedFields");
+    }
+}
+
+/// The object of a request: what the URL says of it, and otherwise what the body says.
+fn reference(record: &Record, request: &Request<'_>) -> Value {
     let info = request.info;
-    let fields = [
+    let from_url = [
         ("resource", info.resource.as_str()),
         ("namespace", &info.namespace),
         ("name", &info.name),
@@ -107,8 +127,14 @@ fn reference(request: &Request<'_>) -> Value {
         ("apiVersion", &info.version),
         ("subresource", &info.subresource),
     ];
-    let set = fields.into_iter().filter(|(_, value)| !value.is_empty());
-    Value::Object(set.map(|(key, value)| (key.to_owned(), value.into())).collect())
+    let from_body = record.object_fields.iter().map(|(key, value)| (*key, value.as_str()));
+    let mut reference = Map::new();
+    for (key, value) in from_url.into_iter().chain(from_body) {
+        if !value.is_empty() && reference.get(key).is_none() {
+            reference.insert(key, value.into());
+        }
+    }
+    Value::Object(reference)
 }
 
 fn user(user: &UserInfo) -> Value {

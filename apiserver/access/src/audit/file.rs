@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use jiff::Timestamp;
+use jiff::{Timestamp, civil::DateTime};
 use parking_lot::Mutex;
 
 /// When files are rotated and removed.
@@ -22,6 +22,8 @@ pub struct Rotation {
 }
 
 const BYTES_MAX: u64 = 100 << 20;
+/// The time in the names of rotated files.
+const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S.%6f";
 
 pub(super) struct File {
     path: PathBuf,
@@ -78,7 +80,7 @@ impl File {
     /// The path of a rotated file, with the time before the extension.
     fn backup_path(&self, now: Timestamp) -> PathBuf {
         let (stem, extension) = self.parts();
-        let time = now.strftime("%Y-%m-%dT%H-%M-%S.%6f");
+        let time = now.strftime(TIME_FORMAT);
         self.path.with_file_name(format!("{stem}-{time}{extension}"))
     }
 
@@ -91,7 +93,8 @@ impl File {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let between = name.strip_prefix(&format!("{stem}-"));
-            if between.is_some_and(|rest| rest.ends_with(&extension) && rest.starts_with('2')) {
+            let time = between.and_then(|rest| rest.strip_suffix(&extension));
+            if time.is_some_and(is_time_of_rotation) && entry.file_type()?.is_file() {
                 backups.push((name, entry.path(), entry.metadata()?.modified()?));
             }
         }
@@ -108,6 +111,12 @@ impl File {
         }
         Ok(())
     }
+}
+
+/// Whether rotation could have written this text. Other files in the folder are not the server's.
+fn is_time_of_rotation(text: &str) -> bool {
+    DateTime::strptime(TIME_FORMAT, text)
+        .is_ok_and(|time| time.strftime(TIME_FORMAT).to_string() == text)
 }
 
 impl Open {
@@ -150,6 +159,28 @@ mod tests {
             ]
         );
         assert_eq!(fs::read_to_string(path).unwrap(), "line 4\n");
+    }
+
+    #[test]
+    fn files_that_rotation_has_not_made_are_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let foreign = [
+            "audit-2025-report.log",
+            "audit-2025-01-15T08-00-00.000.log",
+            "audit-2025-01-15T08-00-00.000000-copy.log",
+            "audit-2-2025-01-15T08-00-00.000000.log",
+        ];
+        let foreign = foreign.map(|name| directory.path().join(name));
+        for path in &foreign {
+            fs::write(path, "").unwrap();
+        }
+        let rotation = Rotation { bytes_max: 1, backups_max: 1, ..Rotation::default() };
+        let file = File::open(directory.path().join("audit.log"), rotation).unwrap();
+        for second in 0..4 {
+            file.write_line("line", Timestamp::constant(1_800_000_000 + second, 0)).unwrap();
+        }
+        assert!(foreign.iter().all(|path| path.exists()));
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), foreign.len() + 2);
     }
 
     #[test]

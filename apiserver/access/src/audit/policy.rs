@@ -1,5 +1,7 @@
 //! The audit policy: the first rule that matches a request determines how much of it is logged.
 
+mod mistakes;
+
 use kontiki_api::user::UserInfo;
 use serde::Deserialize;
 
@@ -55,6 +57,9 @@ pub struct Policy {
     omit_stages: Vec<Stage>,
     #[serde(default)]
     omit_managed_fields: bool,
+    /// Likely mistakes in the file, which do not keep a server from starting.
+    #[serde(skip)]
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -131,7 +136,7 @@ impl Policy {
     /// Parses and validates a policy file.
     pub fn parse(text: &str) -> Result<Policy, PolicyError> {
         // Settings are not read as objects are: an unquoted `no` or `123` can be a name here.
-        let policy: Policy = serde_saphyr::from_str(text)
+        let mut policy: Policy = serde_saphyr::from_str(text)
             .map_err(|error| PolicyError::Unreadable(error.to_string()))?;
         if policy.kind != "Policy" || policy.api_version != "audit.k8s.io/v1" {
             let what = format!("{}, Kind={}", policy.api_version, policy.kind);
@@ -143,6 +148,7 @@ impl Policy {
         for (at, rule) in policy.rules.iter().enumerate() {
             rule.validate().map_err(|(field, why)| PolicyError::Rule { at, field, why })?;
         }
+        policy.warnings = mistakes::find(text, &policy);
         Ok(policy)
     }
 
@@ -210,7 +216,7 @@ impl Rule {
 
 impl Resources {
     fn matches(&self, info: &RequestInfo) -> bool {
-        if self.group != info.group {
+        if self.group != info.group && self.group != "*" {
             return false;
         }
         if self.resources.is_empty() {
@@ -297,6 +303,39 @@ rules:
         let config = Policy::parse(POLICY).unwrap().evaluate(&eve, &info);
         assert!(config.omits(Stage::RequestReceived) && config.omits(Stage::ResponseStarted));
         assert!(!config.omits(Stage::ResponseComplete));
+    }
+
+    #[test]
+    fn a_star_stands_for_all_groups() {
+        let text = "{apiVersion: audit.k8s.io/v1, kind: Policy, \
+                    rules: [{level: Metadata, resources: [{group: '*', resources: ['*/status']}]}]}";
+        let policy = Policy::parse(text).unwrap();
+        assert!(policy.warnings.is_empty());
+        for (path, expected) in [
+            ("/api/v1/nodes/a/status", Level::Metadata),
+            ("/apis/apps/v1/namespaces/x/deployments/d/status", Level::Metadata),
+            ("/api/v1/nodes/a", Level::None),
+        ] {
+            let info = RequestInfo::parse(&Method::GET, path, &Query::default());
+            assert_eq!(policy.evaluate(&UserInfo::anonymous(), &info).level, expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn likely_mistakes_are_warnings() {
+        assert_eq!(Policy::parse(POLICY).unwrap().warnings, [""; 0]);
+        let text = "{apiVersion: audit.k8s.io/v1, kind: Policy, metadata: {name: a}, omitStage: [], \
+                    rules: [{level: None, verb: [get]}, \
+                    {level: None, resources: [{group: apps/v1, resource: [a]}]}]}";
+        let warnings = Policy::parse(text).unwrap().warnings;
+        let fields = warnings.iter().map(|warning| warning.split(' ').next().unwrap());
+        let expected = [
+            "omitStage",
+            "rules[0].verb",
+            "rules[1].resources[0].resource",
+            "rules[1].resources[0].group",
+        ];
+        assert_eq!(Vec::from_iter(fields), expected, "{warnings:?}");
     }
 
     #[test]
