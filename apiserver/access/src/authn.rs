@@ -176,7 +176,8 @@ impl Authenticator {
         })
     }
 
-    /// Fetches the keys of a token's issuer if it names an unknown one, and tells whether it does.
+    /// Fetches the keys of a token's issuer if none of the known ones has signed it. Returns whether
+    /// the token names an issuer, and so is worth another attempt.
     pub async fn fetch_missing_key(&self, token: &str) -> bool {
         self.issuers.fetch_missing_key(token).await
     }
@@ -227,13 +228,11 @@ impl Authenticator {
         let known = self.static_tokens.user_of(token).or_else(bootstrap).filter(|_| for_api_server);
         let mut user = if let Some(user) = known {
             user
-        } else if token.starts_with("ey") {
-            match self.tokens.verify(token, audiences, now) {
-                Some(claims) => service_account::user_of(&claims, now, objects)?,
-                None if for_api_server => legacy_token::user_of(&self.tokens, token, objects)
-                    .or_else(|| self.issuers.user_of(token, now))?,
-                None => return None,
-            }
+        } else if let Some(claims) = self.tokens.verify(token, audiences, now) {
+            service_account::user_of(&claims, now, objects)?
+        } else if for_api_server {
+            legacy_token::user_of(&self.tokens, token, objects)
+                .or_else(|| self.issuers.user_of(token, now))?
         } else {
             return None;
         };

@@ -1,7 +1,7 @@
 //! Authentication by ID tokens of OpenID Connect issuers.
 //!
-//! For each issuer a task fetches the keys at startup, every hour, and when a token names an unknown
-//! key; in the last case the request waits for the result for a few seconds.
+//! For each issuer a task fetches the keys at startup, every hour, and when no known key has signed
+//! a token; in the last case the request waits for the result for a few seconds.
 
 pub(super) mod expression;
 mod flags;
@@ -10,6 +10,7 @@ mod keys;
 pub(super) mod mapping;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use std::sync::Arc;
 
@@ -81,15 +82,14 @@ impl Issuers {
         issuers.iter().find(|issuer| issuer.is_named(&claims.iss)).cloned()
     }
 
-    /// Fetches the keys of a token's issuer if it names an unknown one, and tells whether it does.
+    /// Fetches the keys of a token's issuer if none of the known ones has signed it. Returns whether
+    /// the token names an issuer: keys may also have come since it was refused.
     pub(super) async fn fetch_missing_key(&self, token: &str) -> bool {
         let Some(issuer) = self.issuer_of(token) else { return false };
-        let is_missing = jsonwebtoken::decode_header(token)
-            .is_ok_and(|header| !issuer.keys.has(header.kid.as_deref()));
-        if is_missing {
+        if issuer.lacks_key_of(token) {
             issuer.keys.refresh().await;
         }
-        is_missing
+        true
     }
 
     /// The user of a valid ID token.

@@ -55,13 +55,7 @@ impl Flags {
         if algorithms.is_empty() {
             algorithms.push(Algorithm::RS256);
         }
-        let mut required_claims = Vec::new();
-        for pair in &self.required_claims {
-            let (claim, value) = pair
-                .split_once('=')
-                .ok_or_else(|| format!("oidc-required-claim {pair:?} must be key=value"))?;
-            required_claims.push((claim.to_owned(), value.to_owned()));
-        }
+        let required_claims = required_claims(&self.required_claims)?;
         let prefix = self.groups_prefix.unwrap_or_default();
         let groups = self.groups_claim.filter(|claim| !claim.is_empty());
         Ok(Some(Settings {
@@ -76,6 +70,23 @@ impl Flags {
             },
         }))
     }
+}
+
+/// Reads pairs of `CLAIM=VALUE`. Lists in settings are split at commas, so an item that is no pair
+/// continues the value before it.
+fn required_claims(items: &[String]) -> Result<Vec<(String, String)>, String> {
+    let mut claims: Vec<(String, String)> = Vec::new();
+    for item in items {
+        if let Some((claim, value)) = item.split_once('=') {
+            claims.push((claim.to_owned(), value.to_owned()));
+        } else if let Some((_, value)) = claims.last_mut() {
+            value.push(',');
+            value.push_str(item);
+        } else {
+            return Err(format!("oidc-required-claim {item:?} must be key=value"));
+        }
+    }
+    Ok(claims)
 }
 
 #[cfg(test)]
@@ -117,6 +128,14 @@ mod tests {
         assert!(http.unwrap_err().contains("https"));
         assert!(settings(|flags| flags.signing_algs = vec!["HS256".to_owned()]).is_err());
         assert!(settings(|flags| flags.required_claims = vec!["a".to_owned()]).is_err());
+    }
+
+    #[test]
+    fn the_value_of_a_required_claim_may_have_commas() {
+        let items = ["team=a", "b", "hd=corp", "dn=CN=a,OU=b"].map(str::to_owned);
+        let expected = [("team", "a,b"), ("hd", "corp"), ("dn", "CN=a,OU=b")];
+        let expected = expected.map(|(claim, value)| (claim.to_owned(), value.to_owned()));
+        assert_eq!(required_claims(&items).unwrap(), expected);
     }
 
     #[test]

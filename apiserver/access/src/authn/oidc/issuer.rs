@@ -3,18 +3,15 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use jiff::Timestamp;
-use jsonwebtoken::{Algorithm, Validation};
+use jsonwebtoken::Algorithm;
 use kontiki_api::user::UserInfo;
-use kontiki_json::Value;
 
 use super::{
     keys::{KeySource, Keys},
     mapping::Mapping,
+    token::{SignedToken, has_audience, validity},
 };
 use crate::authn::token_cache::TokenCache;
-
-/// Tolerated clock skew of the issuer, as in kube-apiserver.
-const CLOCK_SKEW_SECONDS: f64 = 60.0;
 
 /// An accepted issuer, and the mapping of its claims.
 #[derive(Clone, Debug)]
@@ -61,26 +58,22 @@ impl Issuer {
         verified.user.clone()
     }
 
+    /// Whether the token may be signed by a key that is not known yet. Its key ID does not tell:
+    /// issuers replace keys under the same ID, or use no IDs.
+    pub(super) fn lacks_key_of(&self, token: &str) -> bool {
+        let token = SignedToken::parse(token, &self.settings.algorithms);
+        token.is_ok_and(|token| !self.keys.have_signed(&token))
+    }
+
     fn verify(&self, token: &str) -> Result<Verified, String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
-        if !self.settings.algorithms.contains(&header.alg) {
-            return Err(format!("unsupported signature algorithm {:?}", header.alg));
+        let token = SignedToken::parse(token, &self.settings.algorithms)?;
+        if !self.keys.have_signed(&token) {
+            return Err("no key of the issuer has signed it".to_owned());
         }
-        let mut validation = Validation::new(header.alg);
-        validation.set_audience(&self.settings.audiences);
-        // The library compares only the claims that a token has.
-        validation.set_required_spec_claims(&["exp", "aud"]);
-        // Expiry is checked for every request.
-        validation.validate_exp = false;
-        validation.validate_nbf = false;
-        let keys = self.keys.candidates(header.kid.as_deref());
-        let verify = |key| jsonwebtoken::decode::<Value>(token, key, &validation).ok();
-        let claims =
-            keys.iter().find_map(verify).ok_or("wrong signature or audience, or no expiry")?.claims;
-        let time = |claim: &str| claims[claim].as_f64().unwrap_or(0.0);
-        Ok(Verified {
-            validity: time("nbf") - CLOCK_SKEW_SECONDS..=time("exp"),
-            user: self.settings.mapping.user_of(&claims),
-        })
+        let claims = token.claims()?;
+        if !has_audience(&claims, &self.settings.audiences) {
+            return Err("wrong audience".to_owned());
+        }
+        Ok(Verified { validity: validity(&claims)?, user: self.settings.mapping.user_of(&claims) })
     }
 }

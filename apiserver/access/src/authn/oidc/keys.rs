@@ -10,10 +10,11 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
-use jsonwebtoken::{DecodingKey, jwk::JwkSet};
+use jsonwebtoken::DecodingKey;
 use kontiki_base::{
     CancellationToken,
     backoff::Backoff,
@@ -23,13 +24,17 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls,
 };
-use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
+use kontiki_json::Value;
+use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_rustls::TlsConnector;
+use url::Url;
+
+use super::token::SignedToken;
 
 const TASK: TaskKind = TaskKind::logged("OIDC keys");
 
@@ -37,12 +42,13 @@ const TASK: TaskKind = TaskKind::logged("OIDC keys");
 const FETCH_MAX: Duration = Duration::from_secs(10);
 /// Largest size of a fetched document.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+/// Most requests for one document, as in Go.
+const REQUESTS_MAX: usize = 10;
 /// Most keys of an issuer.
 const KEYS_MAX: usize = 100;
 /// How often keys are fetched.
 const FETCH_INTERVAL: Duration = Duration::from_secs(3600);
-/// The shortest time between two fetches, so that tokens with unknown key IDs cannot flood the
-/// issuer.
+/// The shortest time between two fetches, so that forged tokens cannot flood the issuer.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How long a request waits for keys.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -73,6 +79,12 @@ pub(super) struct Keys {
 struct Discovery {
     issuer: String,
     jwks_uri: String,
+}
+
+enum Download {
+    Document(Bytes),
+    /// With its location, which may be relative.
+    Redirect(String),
 }
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -108,20 +120,8 @@ impl Keys {
         self.epoch.load(Ordering::Acquire)
     }
 
-    /// Whether a key with this ID is known; without an ID, whether there is any key.
-    pub(super) fn has(&self, id: Option<&str>) -> bool {
-        let current = self.current.load();
-        match id {
-            None => !current.is_empty(),
-            id => current.iter().any(|(known, _)| known.as_deref() == id),
-        }
-    }
-
-    /// The candidates for a token's signature: the key with this ID, or all keys without an ID.
-    pub(super) fn candidates(&self, id: Option<&str>) -> Vec<DecodingKey> {
-        let current = self.current.load();
-        let candidates = current.iter().filter(|(known, _)| id.is_none() || known.as_deref() == id);
-        candidates.map(|(_, key)| key.clone()).collect()
+    pub(super) fn have_signed(&self, token: &SignedToken<'_>) -> bool {
+        self.current.load().iter().any(|(id, key)| token.is_signed_by(id.as_deref(), key))
     }
 
     /// Requests another fetch and waits for it for a limited time.
@@ -194,10 +194,21 @@ impl Keys {
     }
 
     async fn get(&self, url: &str) -> Result<Bytes, FetchError> {
-        self.download(url).await.map_err(|source| FetchError::Get { url: url.to_owned(), source })
+        let mut current = url.to_owned();
+        for _ in 0..REQUESTS_MAX {
+            let failed = |source: BoxError| FetchError::Get { url: current.clone(), source };
+            let location = match self.download(&current).await.map_err(failed)? {
+                Download::Document(document) => return Ok(document),
+                Download::Redirect(location) => location,
+            };
+            let next = Url::parse(&current).and_then(|base| base.join(&location));
+            current = next.map_err(|error| failed(error.into()))?.into();
+        }
+        Err(FetchError::Get { url: url.to_owned(), source: "too many redirects".into() })
     }
 
-    async fn download(&self, url: &str) -> Result<Bytes, BoxError> {
+    /// Refuses plain HTTP also after a redirect, because the network could then choose the keys.
+    async fn download(&self, url: &str) -> Result<Download, BoxError> {
         let uri: Uri = url.parse()?;
         let host = uri.host().filter(|_| uri.scheme_str() == Some("https"));
         let host = host.ok_or("not an https URL")?;
@@ -213,16 +224,19 @@ impl Keys {
             .header(header::CONNECTION, "close")
             .body(Empty::<Bytes>::new())?;
         let response = send_once(stream, request).await?;
+        if matches!(response.status().as_u16(), 301..=303 | 307 | 308)
+            && let Some(location) = response.headers().get(header::LOCATION)
+        {
+            return Ok(Download::Redirect(location.to_str()?.to_owned()));
+        }
         if response.status() != StatusCode::OK {
             return Err(response.status().to_string().into());
         }
         let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX);
-        Ok(body.collect().await?.to_bytes())
+        Ok(Download::Document(body.collect().await?.to_bytes()))
     }
 
     async fn connector(&self) -> Result<TlsConnector, BoxError> {
-        tls::install_provider();
-        let mut store = RootCertStore::empty();
         let roots = match &self.source.roots {
             Some(pem) => tls::certificates(pem)?,
             None => {
@@ -230,18 +244,34 @@ impl Keys {
                 tls::certificates(&tokio::fs::read_to_string(bundle).await?)?
             }
         };
-        // A system bundle may contain certificates that cannot be parsed.
-        store.add_parsable_certificates(roots);
-        let config = ClientConfig::builder().with_root_certificates(store).with_no_client_auth();
-        Ok(TlsConnector::from(Arc::new(config)))
+        Ok(TlsConnector::from(Arc::new(tls::external::client_config(roots)?)))
     }
 }
 
 /// Reads a JSON Web Key Set; keys of unsupported types are skipped.
 fn read_keys(document: &[u8]) -> Result<Vec<(Option<String>, DecodingKey)>, FetchError> {
-    let set: JwkSet = serde_json::from_slice(document)?;
+    #[derive(Deserialize)]
+    struct KeySet {
+        keys: Vec<Value>,
+    }
+    let set: KeySet = serde_json::from_slice(document)?;
     let keys = set.keys.iter().take(KEYS_MAX);
     Ok(keys
-        .filter_map(|key| Some((key.common.key_id.clone(), DecodingKey::from_jwk(key).ok()?)))
+        .filter_map(|key| Some((key["kid"].as_str().map(str::to_owned), read_key(key)?)))
         .collect())
+}
+
+fn read_key(key: &Value) -> Option<DecodingKey> {
+    let field = |name: &str| Some(key[name].as_str()?.trim_end_matches('='));
+    // Some issuers write numbers with a zero byte for the sign, which aws-lc refuses.
+    let number = |name: &str| {
+        let bytes = URL_SAFE_NO_PAD.decode(field(name)?).ok()?;
+        Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>())
+    };
+    match key["kty"].as_str()? {
+        "RSA" => Some(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)),
+        "EC" => DecodingKey::from_ec_components(field("x")?, field("y")?).ok(),
+        "OKP" => DecodingKey::from_ed_components(field("x")?).ok(),
+        _ => None,
+    }
 }

@@ -74,6 +74,12 @@ impl Mapping {
     }
 
     fn check_claims(&self, claims: &Value) -> Result<(), String> {
+        // Kubernetes reads null as an empty name, and so makes one user of all who lack a name.
+        if let Attribute::Claim { name, .. } = &self.username
+            && claims[name.as_str()].is_null()
+        {
+            return Err(format!("no username claim {name:?}"));
+        }
         if matches!(&self.username, Attribute::Claim { name, .. } if name == "email")
             && claims.get("email_verified").is_some_and(|verified| *verified != true)
         {
@@ -82,7 +88,7 @@ impl Mapping {
         for (claim, expected) in &self.required_claims {
             match claims.get(claim.as_str()) {
                 None => return Err(format!("required claim {claim} not present in ID token")),
-                Some(value) if value.as_str() != Some(expected) => {
+                Some(value) if text_of(value) != Some(expected) => {
                     return Err(format!("required claim {claim} value does not match"));
                 }
                 Some(_) => {}
@@ -97,7 +103,7 @@ impl Mapping {
             Attribute::Expression(expression) => return expression.texts(input),
             Attribute::Claim { name, prefix } => (name.as_str(), prefix),
         };
-        let prefixed = |group: &Value| group.as_str().map(|group| format!("{prefix}{group}"));
+        let prefixed = |group: &Value| text_of(group).map(|group| format!("{prefix}{group}"));
         let groups = match &claims[name] {
             Value::Null => Some(Vec::new()),
             Value::Array(groups) => groups.iter().map(prefixed).collect(),
@@ -114,12 +120,19 @@ impl Attribute {
         match self {
             Attribute::Unset => Ok(String::new()),
             Attribute::Expression(expression) => expression.text(input),
-            Attribute::Claim { name, prefix } => match claims[name.as_str()].as_str() {
-                Some(text) => Ok(format!("{prefix}{text}")),
-                None => Err(format!("no {what} claim {name:?}")),
-            },
+            Attribute::Claim { name, prefix } => {
+                match claims.get(name.as_str()).and_then(text_of) {
+                    Some(text) => Ok(format!("{prefix}{text}")),
+                    None => Err(format!("no {what} claim {name:?}")),
+                }
+            }
         }
     }
+}
+
+/// Reads null as an empty string, as Go does.
+fn text_of(claim: &Value) -> Option<&str> {
+    if claim.is_null() { Some("") } else { claim.as_str() }
 }
 
 fn check_rules(rules: &[Rule], input: &Cel<'_>) -> Result<(), String> {
