@@ -7,14 +7,24 @@ FOLDER/objects, and incomplete uploads are files in FOLDER/uploads that hold the
 request of each kind fails. While FOLDER/full exists, second parts are refused. It prints its port,
 and ends with its input. With an ADDRESS of the lab it serves plain HTTP there until it is killed.
 
-While FOLDER/failing exists, all requests fail, and while FOLDER/slow exists, it carries 4 MiB a
-second. FOLDER/GET and FOLDER/PUT get a line with the bytes of each request for a volume's data.
+FOLDER/GET and FOLDER/PUT get a line with the bytes of each request for a volume's data, and
+FOLDER/requests a line of JSON for every request. These files in FOLDER are faults:
+
+    failing           all requests are refused for good
+    busy              all requests are told to slow down
+    slow              it carries 4 MiB a second
+    read-only         uploads are refused
+    range-200         a part of an object has the status 200
+    no-content-range  the same, and no header says that it is a part
+    no-tokens         a truncated list has no token, and is continued by a marker
+    no-markers        markers are ignored
 """
 
 import base64
 import hashlib
 import hmac
 import http.server
+import json
 import pathlib
 import re
 import socketserver
@@ -71,9 +81,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
         path, _, query = self.path.partition("?")
         path, query = unquote(path), dict(parse_qsl(query, keep_blank_values=True))
         headers = {"ETag": etag(body), "Connection": "close"}
+        with lock, (FOLDER / "requests").open("a") as log:
+            log.write(json.dumps([self.command, self.path, dict(self.headers)]) + "\n")
         try:
             self.verify(path, query, body)
-            require(not (FOLDER / "failing").exists(), 500, "InternalError")
+            require(not (FOLDER / "failing").exists(), 403, "AllAccessDisabled")
+            require(not (FOLDER / "busy").exists(), 503, "SlowDown")
+            is_refused = self.command == "PUT" and (FOLDER / "read-only").exists()
+            require(not is_refused, 403, "AccessDenied")
+            if self.headers["host"].startswith("bucket."):
+                path = f"/bucket{path}"
             bucket, _, key = path[1:].partition("/")
             require(bucket == "bucket", 404, "NoSuchBucket")
             kind = (self.command, *sorted(query))
@@ -142,9 +159,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
         first, last = int(wanted[1]), min(int(wanted[2] or size), size - 1)
         require(first <= last, 416, "InvalidRange")
         headers["Content-Range"] = f"bytes {first}-{last}/{size}"
+        status = 200 if (FOLDER / "range-200").exists() else 206
+        if (FOLDER / "no-content-range").exists():
+            status = 200
+            del headers["Content-Range"]
         with (OBJECTS / key).open("rb") as file:
             file.seek(first)
-            return 206, file.read(last + 1 - first)
+            return status, file.read(last + 1 - first)
 
     def list(self, query):
         if "uploads" in query:
@@ -153,7 +174,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
                 for one in UPLOADS.iterdir()
             ]
             return element("ListMultipartUploadsResult", *uploads)
-        after = query.get("continuation-token", "")
+        marker = "" if (FOLDER / "no-markers").exists() else query.get("marker", "")
+        after = query.get("continuation-token", marker)
         keys = sorted(str(one.relative_to(OBJECTS)) for one in OBJECTS.rglob("*") if one.is_file())
         keys = [key for key in keys if key.startswith(query["prefix"]) and key > after]
         found = [
@@ -161,7 +183,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             for key in keys[:PAGE]
         ]
         found.append(element("IsTruncated", str(len(keys) > PAGE).lower()))
-        if len(keys) > PAGE:
+        if len(keys) > PAGE and not (FOLDER / "no-tokens").exists():
             found.append(element("NextContinuationToken", escape(keys[PAGE - 1])))
         return element("ListBucketResult", *found)
 

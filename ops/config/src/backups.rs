@@ -50,6 +50,14 @@ settings! {
         /// AWS credentials file for the bucket
         backup_s3_credentials_file: PathBuf, "FILE",
             prose "the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+        /// Put the bucket's name into the host name of requests, not into their path
+        backup_s3_host_style: bool;
+        /// Get credentials for the bucket from the metadata service of this EC2 instance
+        backup_s3_instance_role: bool;
+        /// Role that is assumed for the bucket with --backup-s3-web-identity-file
+        backup_s3_role_arn: String, "ARN";
+        /// File with an OpenID Connect token, which is exchanged for credentials of that role
+        backup_s3_web_identity_file: PathBuf, "FILE";
     }
 }
 
@@ -116,18 +124,34 @@ pub enum Location {
 pub struct S3Location {
     /// Scheme, host and port only.
     pub endpoint: Url,
+    /// Whether the host of `endpoint` begins with the bucket, so that paths do not name it.
+    pub is_host_style: bool,
     pub bucket: String,
     /// Empty, or with a slash at the end.
     pub prefix: String,
     pub region: String,
     pub ca_file: Option<PathBuf>,
-    pub credentials_file: Option<PathBuf>,
+    pub credentials: S3Credentials,
+}
+
+/// The only source of a bucket's credentials. No other one is tried if it fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum S3Credentials {
+    Variables,
+    File(PathBuf),
+    InstanceRole,
+    WebIdentity { token_file: PathBuf, role_arn: String },
 }
 
 impl Backups {
     /// Whether volumes are backed up, in a cluster with this default.
     pub fn has_volumes(&self, default: bool) -> bool {
         self.volumes.unwrap_or(default) && self.schedule.is_some() && self.passphrase_file.is_some()
+    }
+
+    /// Whether the user has written that volumes are not to be backed up.
+    pub fn declines_volumes(&self) -> bool {
+        self.volumes == Some(false)
     }
 
     pub(crate) fn from_settings(settings: &BackupSettings) -> Result<Backups> {
@@ -146,6 +170,10 @@ impl Backups {
                     settings.backup_s3_region.is_some(),
                     settings.backup_s3_ca_file.is_some(),
                     settings.backup_s3_credentials_file.is_some(),
+                    settings.backup_s3_host_style.is_some(),
+                    settings.backup_s3_instance_role.is_some(),
+                    settings.backup_s3_role_arn.is_some(),
+                    settings.backup_s3_web_identity_file.is_some(),
                 ];
                 ensure!(!s3.contains(&true), "--backup-s3-* flags do not go with --backup-dir");
                 Location::Directory(std::path::absolute(directory).context("--backup-dir")?)
@@ -199,6 +227,14 @@ settings! {
         /// AWS credentials file for the bucket
         backup_s3_credentials_file: PathBuf, "FILE",
             prose "the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+        /// Put the bucket's name into the host name of requests, not into their path
+        backup_s3_host_style: bool;
+        /// Get credentials for the bucket from the metadata service of this EC2 instance
+        backup_s3_instance_role: bool;
+        /// Role that is assumed for the bucket with --backup-s3-web-identity-file
+        backup_s3_role_arn: String, "ARN";
+        /// File with an OpenID Connect token, which is exchanged for credentials of that role
+        backup_s3_web_identity_file: PathBuf, "FILE";
     }
 }
 
@@ -212,6 +248,10 @@ impl LocationArguments {
             backup_s3_region: self.backup_s3_region,
             backup_s3_ca_file: self.backup_s3_ca_file,
             backup_s3_credentials_file: self.backup_s3_credentials_file,
+            backup_s3_host_style: self.backup_s3_host_style,
+            backup_s3_instance_role: self.backup_s3_instance_role,
+            backup_s3_role_arn: self.backup_s3_role_arn,
+            backup_s3_web_identity_file: self.backup_s3_web_identity_file,
             ..BackupSettings::default()
         };
         Ok(Backups::from_settings(&settings)?.schedule.map(|schedule| schedule.location))
@@ -236,14 +276,53 @@ fn s3_location(settings: &BackupSettings, bucket: &str) -> Result<S3Location> {
         !directories.iter().any(|directory| matches!(*directory, "." | "..")),
         "--backup-s3-prefix {prefix:?} may not have the folders . and .."
     );
+    let endpoint = endpoint(settings.backup_s3_endpoint.as_deref())?;
+    let is_host_style = settings.backup_s3_host_style == Some(true);
     Ok(S3Location {
-        endpoint: endpoint(settings.backup_s3_endpoint.as_deref())?,
+        endpoint: if is_host_style { with_bucket_in_host(endpoint, bucket)? } else { endpoint },
+        is_host_style,
         bucket: bucket.to_owned(),
         prefix: directories.iter().map(|directory| format!("{directory}/")).collect(),
         region,
         ca_file: settings.backup_s3_ca_file.clone(),
-        credentials_file: settings.backup_s3_credentials_file.clone(),
+        credentials: s3_credentials(settings)?,
     })
+}
+
+fn with_bucket_in_host(mut endpoint: Url, bucket: &str) -> Result<Url> {
+    let domain = endpoint.domain().with_context(|| {
+        format!("--backup-s3-host-style needs a host name in --backup-s3-endpoint {endpoint}")
+    })?;
+    let host = format!("{bucket}.{domain}");
+    // Host names lose their capital letters, which would name another bucket.
+    let is_kept = endpoint.set_host(Some(&host)).is_ok() && endpoint.domain() == Some(&*host);
+    ensure!(
+        is_kept,
+        "--backup-s3-bucket {bucket:?} cannot be in a host name; leave out --backup-s3-host-style"
+    );
+    Ok(endpoint)
+}
+
+fn s3_credentials(settings: &BackupSettings) -> Result<S3Credentials> {
+    let web_identity = match (&settings.backup_s3_web_identity_file, &settings.backup_s3_role_arn) {
+        (Some(token_file), Some(role_arn)) => Some(S3Credentials::WebIdentity {
+            token_file: token_file.clone(),
+            role_arn: role_arn.clone(),
+        }),
+        (None, None) => None,
+        _ => bail!("give both --backup-s3-web-identity-file and --backup-s3-role-arn"),
+    };
+    let file = settings.backup_s3_credentials_file.clone().map(S3Credentials::File);
+    let instance =
+        (settings.backup_s3_instance_role == Some(true)).then_some(S3Credentials::InstanceRole);
+    let mut given = [file, instance, web_identity].into_iter().flatten();
+    let credentials = given.next().unwrap_or(S3Credentials::Variables);
+    ensure!(
+        given.next().is_none(),
+        "give only one of --backup-s3-credentials-file, --backup-s3-instance-role and \
+         --backup-s3-web-identity-file"
+    );
+    Ok(credentials)
 }
 
 fn endpoint(text: Option<&str>) -> Result<Url> {
@@ -279,6 +358,47 @@ mod tests {
         let yaml = "backup-s3-bucket: b, backup-s3-endpoint: 'https://h', backup-s3-prefix: /x//y";
         let Location::S3(s3) = check(yaml).unwrap().unwrap().location else { panic!("a folder") };
         assert_eq!([s3.prefix, s3.region], ["x/y/", "us-east-1"]);
+    }
+
+    fn check_s3(yaml: &str) -> Result<S3Location> {
+        match check(&format!("backup-s3-{}", yaml.replace(", ", ", backup-s3-")))? {
+            Some(Schedule { location: Location::S3(s3), .. }) => Ok(*s3),
+            _ => bail!("no bucket"),
+        }
+    }
+
+    #[test]
+    fn host_style_puts_the_bucket_into_the_host() {
+        for (bucket, endpoint, expected) in [
+            ("a.b", "https://h:9000", "https://a.b.h:9000/"),
+            ("b", "https://127.0.0.1", "needs a host name"),
+            ("b", "https://[::1]", "needs a host name"),
+            ("B", "https://h", "cannot be in a host name"),
+        ] {
+            let s3 =
+                check_s3(&format!("bucket: {bucket}, endpoint: '{endpoint}', host-style: true"));
+            let found = s3.map_or_else(|error| error.to_string(), |s3| s3.endpoint.into());
+            assert!(found.contains(expected), "{found}");
+        }
+    }
+
+    #[test]
+    fn credentials_have_one_source() {
+        for (yaml, expected) in [
+            ("instance-role: false", "Variables"),
+            ("instance-role: true", "InstanceRole"),
+            ("instance-role: false, credentials-file: /c", "File"),
+            ("role-arn: r, web-identity-file: /t", "WebIdentity"),
+            ("role-arn: r", "give both"),
+            ("web-identity-file: /t", "give both"),
+            ("instance-role: true, credentials-file: /c", "give only one"),
+            ("instance-role: true, role-arn: r, web-identity-file: /t", "give only one"),
+        ] {
+            let s3 = check_s3(&format!("bucket: b, endpoint: 'https://h', {yaml}"));
+            let found =
+                s3.map_or_else(|error| error.to_string(), |s3| format!("{:?}", s3.credentials));
+            assert!(found.starts_with(expected), "{yaml}: {found}");
+        }
     }
 
     #[test]

@@ -14,6 +14,8 @@ use super::{
 };
 
 /// A place for backups, which may have other files too.
+///
+/// A request to a bucket outlasts minutes of trouble there. Dropping its future cancels it.
 pub(crate) enum Destination {
     Directory(Directory),
     S3(Box<Bucket>),
@@ -26,6 +28,14 @@ impl Destination {
             Location::Directory(path) => Destination::Directory(Directory::new(path.clone())),
             Location::S3(location) => Destination::S3(Box::new(Bucket::new((**location).clone())?)),
         })
+    }
+
+    /// The same destination for requests that a person waits for: they fail within seconds.
+    pub(crate) fn impatient(&self) -> Destination {
+        match self {
+            Destination::Directory(directory) => Destination::Directory(directory.clone()),
+            Destination::S3(bucket) => Destination::S3(Box::new(bucket.impatient())),
+        }
     }
 
     /// The backups of any cluster, in no order.

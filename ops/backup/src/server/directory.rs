@@ -33,6 +33,7 @@ const THREADS_MAX: usize = 4;
 pub(super) const PARTIAL: &str = ".partial";
 
 /// A directory, which is created with the first backup.
+#[derive(Clone)]
 pub(crate) struct Directory {
     path: PathBuf,
     threads: Arc<Semaphore>,

@@ -58,7 +58,7 @@ impl Handler for Endpoint {
 impl Endpoint {
     async fn list(&self) -> HandlerResult {
         let mut stored = match &self.destination {
-            Some(destination) => destination.list().await.map_err(unavailable)?,
+            Some(destination) => destination.impatient().list().await.map_err(unavailable)?,
             None => Vec::new(),
         };
         stored.retain(|one| one.name.cluster == self.store.cluster_id());

@@ -59,7 +59,7 @@ impl Handler for Runs {
             Method::PUT | Method::DELETE => {
                 let is_pinned = method == Method::PUT;
                 let wanted = query.get("backup").unwrap_or_default();
-                let name = Box::pin(self.pin(destination, wanted, is_pinned)).await?;
+                let name = Box::pin(self.pin(&destination.impatient(), wanted, is_pinned)).await?;
                 tracing::info!(is_pinned, "pin of {name} changed by {}", user.name);
                 return json(&name.to_string());
             }
@@ -67,7 +67,8 @@ impl Handler for Runs {
         }
         let mut backups = Vec::new();
         if query.flag("backups") {
-            backups = Box::pin(self.backups(destination)).await.map_err(unavailable)?;
+            backups =
+                Box::pin(self.backups(&destination.impatient())).await.map_err(unavailable)?;
         }
         let (last, _) = record::read(&self.store).await.map_err(unavailable)?;
         json(&Overview {

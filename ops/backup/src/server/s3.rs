@@ -2,10 +2,18 @@
 //!
 //! A backup is uploaded while it is read, one part in memory at a time, and never touches the disk.
 //! An object appears only when it is complete, and the server verifies the SHA-256 of every part.
+//!
+//! Signatures and the credentials of roles are those of the crate `object_store`. The requests are
+//! ours, because its store cannot list interrupted uploads, takes a truncated list without a token
+//! for complete, refuses a range with status 200, and takes a missing bucket for a missing object.
 
 mod client;
 mod credentials;
-mod signature;
+mod listing;
+mod patience;
+mod response;
+mod role;
+mod transport;
 mod xml;
 
 use std::{fmt, ops::Range, time::Duration};
@@ -18,7 +26,7 @@ use kontiki_base::CancellationToken;
 use kontiki_config::backups::S3Location;
 use kontiki_raft::backup::Backup;
 
-use self::client::Client;
+use self::{client::Client, listing::Cursor, response::Reply};
 use super::{
     name,
     name::{Name, Stored},
@@ -34,6 +42,7 @@ const PAGES_MAX: usize = 1_000;
 const ABORT_MAX: Duration = Duration::from_secs(2);
 
 /// A directory in a bucket.
+#[derive(Clone)]
 pub(crate) struct Bucket {
     client: Client,
     name: String,
@@ -46,28 +55,29 @@ impl Bucket {
         Ok(Bucket { client: Client::new(location)?, name, prefix })
     }
 
+    pub(super) fn impatient(&self) -> Bucket {
+        Bucket { client: self.client.impatient(), ..self.clone() }
+    }
+
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {
         let stored = |(key, bytes): (String, u64)| Some(Stored { name: Name::parse(&key)?, bytes });
         Ok(self.keys(name::PREFIX).await?.into_iter().filter_map(stored).collect())
     }
 
     pub(super) async fn keys(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
-        let (prefix, mut token, mut found) = (self.key(prefix), None::<String>, Vec::new());
+        let prefix = self.key(prefix);
+        let mut cursor = Cursor::Start;
+        let mut found = Vec::new();
         for _ in 0..PAGES_MAX {
-            let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
-            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
-            let page = self.client.send(Method::GET, "", &query, Bytes::new()).await;
-            let page = page.context("cannot list the bucket")?.text;
-            if !page.contains("<ListBucketResult") {
-                bail!("the answer is no list of a bucket; is --backup-s3-endpoint an S3 server?");
-            }
-            found.extend(xml::elements(&page, "Contents").filter_map(|object| {
-                let bytes: u64 = xml::text(object, "Size")?.parse().ok()?;
-                Some((xml::text(object, "Key")?.strip_prefix(&self.prefix)?.to_owned(), bytes))
-            }));
-            token = xml::text(&page, "NextContinuationToken").filter(|token| !token.is_empty());
-            if token.is_none() || xml::text(&page, "IsTruncated").as_deref() != Some("true") {
-                return Ok(found);
+            let query = cursor.query(&prefix);
+            let reply = self.client.send(Method::GET, "", &query, Bytes::new()).await;
+            let page = reply.and_then(|reply| listing::page(&reply.text, &cursor));
+            let page = page.context("cannot list the bucket")?;
+            let wanted = page.objects.into_iter().filter(|(key, _)| key.starts_with(&prefix));
+            found.extend(wanted.map(|(key, bytes)| (key[self.prefix.len()..].to_owned(), bytes)));
+            match page.next {
+                Some(next) => cursor = next,
+                None => return Ok(found),
             }
         }
         bail!("cannot list the bucket: it has more than {PAGES_MAX} pages of backups")
@@ -89,12 +99,8 @@ impl Bucket {
             };
             return cancel.run_until_cancelled(put).await.unwrap_or_else(cancelled).map(drop);
         }
-        if let Err(error) = self.abort_earlier_uploads(&file.name).await {
-            tracing::info!("cannot look for incomplete uploads in {self}: {error:#}");
-        }
-        let created = self.client.send(Method::POST, &key, &[("uploads", "")], Bytes::new()).await;
-        let created = created.context("cannot begin the upload")?.text;
-        let id = xml::text(&created, "UploadId").context("the server has sent no UploadId")?;
+        let id = cancel.run_until_cancelled(self.begin_upload(&file.name)).await;
+        let id = id.context("it was cancelled")??;
         let uploaded = cancel.run_until_cancelled(self.upload(&key, &id, parts)).await;
         let uploaded = uploaded.unwrap_or_else(cancelled);
         if uploaded.is_err() {
@@ -115,7 +121,19 @@ impl Bucket {
         self.client.delete(&self.key(key)).await
     }
 
-    async fn upload(&self, key: &str, id: &str, mut parts: UploadParts) -> Result<client::Reply> {
+    /// Returns the id of the upload.
+    async fn begin_upload(&self, name: &Name) -> Result<String> {
+        // A backup does not wait for minutes on a store that fails at this.
+        if let Err(error) = self.impatient().abort_earlier_uploads(name).await {
+            tracing::info!("cannot look for incomplete uploads in {self}: {error:#}");
+        }
+        let key = self.key(name);
+        let created = self.client.send(Method::POST, &key, &[("uploads", "")], Bytes::new()).await;
+        let created = created.context("cannot begin the upload")?.text;
+        xml::text(&created, "UploadId").context("the server has sent no UploadId")
+    }
+
+    async fn upload(&self, key: &str, id: &str, mut parts: UploadParts) -> Result<Reply> {
         let (mut number, mut list) = (0, String::new());
         while let Some(part) = parts.next().await? {
             number += 1;

@@ -118,7 +118,8 @@ async fn download(arguments: &Arguments, directory: &Path) -> Result<Option<Name
     }
     let Some(location) = arguments.location.clone().into_location()? else { return Ok(None) };
     let destination = Destination::new(&location)?;
-    let stored = select::at_destination(&destination, &arguments.path.to_string_lossy()).await?;
+    let stored =
+        select::at_destination(&destination.impatient(), &arguments.path.to_string_lossy()).await?;
     Output.note(&format!("Reading {} ({} bytes) from {destination}.", stored.name, stored.bytes));
     fetch::download(&destination, stored, directory).await.map(Some)
 }

@@ -1,50 +1,80 @@
-//! Credentials for S3: from a file, or else from the `AWS_*` variables, and from nowhere else.
+//! Credentials for S3, from the one source that the settings name.
 
-use std::path::Path;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use anyhow::{Context, Result, ensure};
+use kontiki_config::backups::{S3Credentials, S3Location};
 use kontiki_files::text;
+use object_store::aws::AwsCredential;
 
-/// An access key. It has no `Debug`, so that it cannot be logged.
-pub(super) struct Credentials {
-    pub(super) id: String,
-    pub(super) secret: String,
-    /// Only temporary credentials have one.
-    pub(super) session_token: Option<String>,
+use super::{patience::Failure, role::Role};
+
+/// Where the credentials of each request come from.
+pub(super) enum CredentialSource {
+    /// The `AWS_*` variables, or a file. That is read each time, so that it can be replaced.
+    Key(Option<PathBuf>),
+    Role(Role),
 }
 
-impl Credentials {
-    pub(super) fn load(file: Option<&Path>) -> Result<Credentials> {
-        let Some(path) = file else {
-            return Credentials::from_variables(|name| std::env::var(name).ok()).context(
-                "without --backup-s3-credentials-file, the credentials are read from variables",
-            );
+impl CredentialSource {
+    /// Checks what can be checked without a request.
+    pub(super) fn new(location: &S3Location) -> Result<CredentialSource> {
+        let file = match &location.credentials {
+            S3Credentials::Variables => None,
+            S3Credentials::File(path) => Some(path.clone()),
+            S3Credentials::InstanceRole => {
+                return Role::of_instance(location).map(CredentialSource::Role);
+            }
+            S3Credentials::WebIdentity { token_file, role_arn } => {
+                let role = Role::with_web_identity(location, token_file, role_arn)?;
+                return Ok(CredentialSource::Role(role));
+            }
         };
-        let wrong = || format!("--backup-s3-credentials-file {}", path.display());
-        let text = text::read(path).with_context(wrong)?;
-        Credentials::from_variables(|name| setting(&text, name)).with_context(wrong)
+        load(file.as_deref())?;
+        Ok(CredentialSource::Key(file))
     }
 
-    fn from_variables(find: impl Fn(&str) -> Option<String>) -> Result<Credentials> {
-        let optional = |name: &str| {
-            let value = find(name).unwrap_or_default().trim().to_owned();
-            let is_plain = value.bytes().all(|byte| byte.is_ascii_graphic());
-            ensure!(is_plain, "{name} has spaces or characters other than ASCII");
-            Ok(Some(value).filter(|value| !value.is_empty()))
-        };
-        let required = |name: &str| optional(name)?.with_context(|| format!("{name} is not set"));
-        Ok(Credentials {
-            id: required("AWS_ACCESS_KEY_ID")?,
-            secret: required("AWS_SECRET_ACCESS_KEY")?,
-            session_token: optional("AWS_SESSION_TOKEN")?,
-        })
+    pub(super) async fn current(&self) -> Result<Arc<AwsCredential>, Failure> {
+        match self {
+            CredentialSource::Key(file) => Ok(Arc::new(load(file.as_deref())?)),
+            CredentialSource::Role(role) => role.credentials().await,
+        }
     }
+}
 
-    /// A server's text without the credentials that it may repeat.
-    pub(super) fn redact(&self, text: &str) -> String {
-        let values = self.session_token.iter().chain([&self.secret, &self.id]);
-        values.fold(text.to_owned(), |text, value| text.replace(value, "[redacted]"))
-    }
+/// The values that no error may show.
+pub(super) fn secrets(credentials: &AwsCredential) -> Vec<&str> {
+    let keys = [&credentials.secret_key, &credentials.key_id];
+    credentials.token.iter().chain(keys).map(String::as_str).collect()
+}
+
+fn load(file: Option<&Path>) -> Result<AwsCredential> {
+    let Some(path) = file else {
+        return from_variables(|name| std::env::var(name).ok()).context(
+            "without --backup-s3-credentials-file or a role, the credentials are read from variables",
+        );
+    };
+    let wrong = || format!("--backup-s3-credentials-file {}", path.display());
+    let text = text::read(path).with_context(wrong)?;
+    from_variables(|name| setting(&text, name)).with_context(wrong)
+}
+
+fn from_variables(find: impl Fn(&str) -> Option<String>) -> Result<AwsCredential> {
+    let optional = |name: &str| {
+        let value = find(name).unwrap_or_default().trim().to_owned();
+        let is_plain = value.bytes().all(|byte| byte.is_ascii_graphic());
+        ensure!(is_plain, "{name} has spaces or characters other than ASCII");
+        Ok(Some(value).filter(|value| !value.is_empty()))
+    };
+    let required = |name: &str| optional(name)?.with_context(|| format!("{name} is not set"));
+    Ok(AwsCredential {
+        key_id: required("AWS_ACCESS_KEY_ID")?,
+        secret_key: required("AWS_SECRET_ACCESS_KEY")?,
+        token: optional("AWS_SESSION_TOKEN")?,
+    })
 }
 
 /// A value in lines of `NAME = VALUE`, before any profile or in `[default]`. Names have any case.
@@ -65,8 +95,8 @@ mod tests {
     use super::*;
 
     fn check(text: &str) -> String {
-        match Credentials::from_variables(|name| setting(text, name)) {
-            Ok(found) => format!("{} {} {:?}", found.id, found.secret, found.session_token),
+        match from_variables(|name| setting(text, name)) {
+            Ok(found) => format!("{} {} {:?}", found.key_id, found.secret_key, found.token),
             Err(error) => error.to_string(),
         }
     }
