@@ -4,6 +4,7 @@
 //! with the store's cannot be told from those that do not.
 
 mod files;
+pub(super) mod mount;
 
 use std::{
     fmt, fs,

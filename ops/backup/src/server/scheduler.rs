@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     contents::Contents,
     destination::Destination,
+    directory::mount,
     expiry::Expiry,
     metrics::{self, FAILURES},
     name::{Name, Stored},
@@ -159,6 +160,7 @@ impl Scheduler {
         let passphrase = self.contents.passphrase()?;
         let stored = to.list().await?;
         self.store.read_index().await.context("the store has no quorum")?;
+        mount::require(&self.store, &self.server, to, &stored).await?;
         self.contents.line().await?.publish(to).await?;
         let backup = self.contents.take(passphrase).await?;
         let mut new = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };

@@ -1,0 +1,154 @@
+//! Notices that the file system of the backup folder is not mounted.
+//!
+//! Backups would go to the server's own disk then, fill it, and be hidden by the next mount. So the
+//! store remembers for each server below which mount point it has written. A folder that is merely
+//! new or was emptied is no error. Servers of earlier releases ignore the keys.
+
+use std::{
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail};
+use kontiki_raft::{Consistency, KeyRange, Op, Put, RangeRequest, Store, Txn};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
+use serde::{Deserialize, Serialize};
+
+use crate::server::{destination::Destination, name::Stored};
+
+/// The name of a server follows.
+const KEY_PREFIX: &str = "/registry/kontiki/backups/mounts/";
+
+/// Where a server has found its folder.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Mount {
+    /// A restored cluster may run on other machines with the same names.
+    generation: u64,
+    folder: PathBuf,
+    mount_point: PathBuf,
+}
+
+impl Mount {
+    /// Whether the folder is now on the file system that `self` was mounted over.
+    fn is_gone(&self, now: &Mount) -> bool {
+        (self.generation, &self.folder) == (now.generation, &now.folder)
+            && !now.mount_point.starts_with(&self.mount_point)
+    }
+}
+
+/// Like [`check`], before a backup is written. It remembers where the folder is.
+pub(crate) async fn require(
+    store: &Store,
+    server: &str,
+    destination: &Destination,
+    stored: &[Stored],
+) -> Result<()> {
+    let Some(changed) = compare(store, server, destination, stored).await? else { return Ok(()) };
+    let write = async {
+        let put = Put::new(format!("{KEY_PREFIX}{server}"), serde_json::to_vec(&changed)?);
+        anyhow::Ok(store.txn(Txn::from_ops([Op::Put(put)])).await?)
+    };
+    // A store that takes no writes still needs its backups. The next one tries again.
+    if let Err(error) = write.await {
+        tracing::info!("cannot record the mount point of {destination}: {error:#}");
+    }
+    Ok(())
+}
+
+/// Fails if the destination, which has the backups `stored`, is a folder that is not mounted.
+pub(crate) async fn check(
+    store: &Store,
+    server: &str,
+    destination: &Destination,
+    stored: &[Stored],
+) -> Result<()> {
+    compare(store, server, destination, stored).await.map(drop)
+}
+
+/// Returns where the folder is, unless the store knows that already.
+async fn compare(
+    store: &Store,
+    server: &str,
+    destination: &Destination,
+    stored: &[Stored],
+) -> Result<Option<Mount>> {
+    let Destination::Directory(directory) = destination else { return Ok(None) };
+    let found = directory.blocking(|folder| Ok(mount_point(folder)?)).await;
+    let now = Mount {
+        generation: store.generation(),
+        folder: directory.path.clone(),
+        mount_point: found
+            .with_context(|| format!("cannot find the mount point of {directory}"))?,
+    };
+    let request = RangeRequest::new(KeyRange::key(format!("{KEY_PREFIX}{server}")));
+    let reply =
+        store.range(RangeRequest { consistency: Consistency::Serializable, ..request }).await?;
+    let former = reply.kvs.first().and_then(|kv| serde_json::from_slice::<Mount>(&kv.value).ok());
+    match former {
+        Some(former) if former == now => Ok(None),
+        Some(former) if stored.is_empty() && former.is_gone(&now) => bail!(
+            "{directory} has no backups, and is no longer on the file system that was mounted at \
+             {}; mount it again, or if the folder has moved on purpose, copy a backup into it",
+            former.mount_point.display()
+        ),
+        _ => Ok(Some(now)),
+    }
+}
+
+/// The mount point of the file system that has the folder, or on which it would be created.
+fn mount_point(folder: &Path) -> io::Result<PathBuf> {
+    let mut existing = PathBuf::from("/");
+    for ancestor in folder.ancestors() {
+        match ancestor.canonicalize() {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            resolved => existing = resolved?,
+        }
+        break;
+    }
+    while !is_mount_point(&existing)? {
+        existing.pop();
+    }
+    Ok(existing)
+}
+
+fn is_mount_point(path: &Path) -> io::Result<bool> {
+    let Some(parent) = path.parent() else { return Ok(true) };
+    // A bind mount may have the device of its parent. Linux tells of it since 5.8.
+    let status = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    let is_root =
+        status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
+    Ok(is_root || path.metadata()?.dev() != parent.metadata()?.dev())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_that_does_not_exist_has_the_mount_point_of_its_parent() {
+        assert_eq!(mount_point(Path::new("/proc/self/no/such")).unwrap(), Path::new("/proc"));
+        assert_eq!(mount_point(Path::new("/no/such")).unwrap(), Path::new("/"));
+    }
+
+    #[test]
+    fn only_the_same_folder_on_an_outer_file_system_is_gone() {
+        let mount = |generation, folder: &str, mount_point: &str| Mount {
+            generation,
+            folder: folder.into(),
+            mount_point: mount_point.into(),
+        };
+        let former = mount(1, "/mnt/nas/b", "/mnt/nas");
+        for (now, is_gone) in [
+            (mount(1, "/mnt/nas/b", "/"), true),
+            (mount(1, "/mnt/nas/b", "/mnt"), true),
+            (mount(1, "/mnt/nas/b", "/mnt/nas"), false),
+            (mount(1, "/mnt/nas/b", "/mnt/nas/b"), false),
+            (mount(1, "/other", "/"), false),
+            (mount(2, "/mnt/nas/b", "/"), false),
+        ] {
+            assert_eq!(former.is_gone(&now), is_gone, "{now:?}");
+        }
+    }
+}
