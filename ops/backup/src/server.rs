@@ -121,7 +121,8 @@ pub fn start(
     kontiki_routes::mount(api, SNAPSHOT_PATH, endpoint.clone());
     kontiki_routes::mount(api, BACKUPS_PATH, endpoint);
     kontiki_routes::mount(api, BACKUP_RUNS_PATH, runs);
-    kontiki_routes::mount(api, BACKUP_PROBE_PATH, Probe { destination, has_volumes });
+    let probe = Probe::new(config, store, contents.clone(), destination.as_deref(), has_volumes);
+    kontiki_routes::mount(api, BACKUP_PROBE_PATH, probe);
     let attachments: SnapshotAttachments = Arc::new(move || {
         let contents = contents.clone();
         Box::pin(async move { contents.for_etcd().await.map_err(|error| format!("{error:#}")) })

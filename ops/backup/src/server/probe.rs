@@ -1,73 +1,190 @@
 //! `/kontiki/v1/backup-probe`: tests this server's access to its destination, for `kontiki doctor`.
 //!
-//! A folder is shared if every server reads a file that one of them has written.
+//! Every server writes, reads and deletes an object of its own. A folder is shared if every server
+//! finds a file that one of them has written.
+
+mod fingerprint;
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::Request;
 use kontiki_api::user::UserInfo;
+use kontiki_config::Server;
+use kontiki_raft::Store;
 use kontiki_repository::Objects;
 use kontiki_routes::{Handler, HandlerResult, Route, decode, json};
 use serde::{Deserialize, Serialize};
 
-use super::destination::Destination;
+use self::fingerprint::Fingerprints;
+use super::{
+    contents::Contents,
+    destination::Destination,
+    directory::mount,
+    name::{Name, Stored},
+    record,
+};
+
+/// The contents of a probe. No part of it equals another.
+const SAMPLE: &[u8] = b"0123456789abcdef";
+/// Where it is read. At 0, a server that gets ranges wrong would pass.
+const OFFSET: usize = 5;
 
 pub(super) struct Probe {
-    pub(super) destination: Option<Arc<Destination>>,
-    pub(super) has_volumes: bool,
+    store: Store,
+    server: String,
+    contents: Arc<Contents>,
+    destination: Option<Destination>,
+    has_volumes: bool,
+    declines_volumes: bool,
+    fingerprints: Fingerprints,
 }
 
-/// Each has a token, which names the file.
+/// A token names the file that shows whether a folder is shared.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Step {
     Write(u32),
+    /// Looks for the file, and makes all other tests of the destination.
     Read(u32),
     Remove(u32),
+    /// Servers of 0.3.0 refuse this one.
+    Passphrase,
 }
 
 #[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Reply {
     destination: Option<String>,
     volumes: bool,
-    /// Whether the file is there; `None` for a bucket, which needs no such test.
+    /// Whether `--backup-volumes=false` is given.
+    volumes_declined: bool,
+    /// Whether the file is there; `None` for a bucket.
     found: Option<bool>,
+    /// The cluster's last backup, if the destination lacks it.
+    missing: Option<String>,
+    /// Its fingerprint, which is empty if this server has none.
+    passphrase: Option<String>,
     error: Option<String>,
 }
 
 impl Handler for Probe {
     async fn handle(&self, _: Route, _: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
         let step = decode(request)?;
-        let mut reply = Reply { volumes: self.has_volumes, ..Reply::default() };
-        if let Some(destination) = &self.destination {
-            reply.destination = Some(destination.to_string());
-            match probe(destination, step).await {
-                Ok(found) => reply.found = found,
-                Err(error) => reply.error = Some(format!("{error:#}")),
-            }
+        let mut reply = Reply {
+            destination: self.destination.as_ref().map(ToString::to_string),
+            volumes: self.has_volumes,
+            volumes_declined: self.declines_volumes,
+            ..Reply::default()
+        };
+        if let Err(error) = Box::pin(self.take(step, &mut reply)).await {
+            reply.error = Some(format!("{error:#}"));
         }
         json(&reply)
     }
 }
 
-async fn probe(destination: &Destination, step: Step) -> Result<Option<bool>> {
-    let (Step::Write(token) | Step::Read(token) | Step::Remove(token)) = step;
-    let key = format!("probe-{token:08x}");
-    let is_folder = matches!(destination, Destination::Directory(_));
-    match step {
-        Step::Write(_) if is_folder => destination.put(&key, Bytes::new()).await?,
-        Step::Remove(_) if is_folder => destination.remove(&key).await?,
-        Step::Write(_) | Step::Remove(_) => {}
-        Step::Read(_) => {
-            let newest = destination.list().await?.into_iter().max_by_key(|one| one.name.time);
-            if let Some(name) = newest.map(|one| one.name.to_string()) {
-                destination.get(&name, Some(0..1)).await.context("cannot read a backup")?;
-            }
+impl Probe {
+    pub(super) fn new(
+        config: &Server,
+        store: &Store,
+        contents: Arc<Contents>,
+        destination: Option<&Destination>,
+        has_volumes: bool,
+    ) -> Probe {
+        Probe {
+            store: store.clone(),
+            server: config.common.node_name.clone(),
+            contents,
+            destination: destination.map(Destination::impatient),
+            has_volumes,
+            declines_volumes: config.backups.declines_volumes(),
+            fingerprints: Fingerprints::default(),
         }
     }
-    Ok(if is_folder { Some(destination.get(&key, None).await?.is_some()) } else { None })
+
+    async fn take(&self, step: Step, reply: &mut Reply) -> Result<()> {
+        match (step, &self.destination) {
+            (Step::Passphrase, _) => reply.passphrase = Some(self.fingerprint().await?),
+            (_, None) => {}
+            (Step::Read(_), Some(destination)) => {
+                reply.missing = self.test_reading(destination).await?;
+                test_writing(destination).await?;
+                reply.found = share(destination, step).await?;
+            }
+            (_, Some(destination)) => reply.found = share(destination, step).await?,
+        }
+        Ok(())
+    }
+
+    async fn fingerprint(&self) -> Result<String> {
+        let Some(passphrase) = self.contents.passphrase()? else { return Ok(String::new()) };
+        self.fingerprints.of(passphrase, self.store.cluster_id()).await
+    }
+
+    /// Returns the cluster's last backup, if it was written to this destination and is not there.
+    async fn test_reading(&self, destination: &Destination) -> Result<Option<String>> {
+        // The record is read first, so that the list has its backup or a later one.
+        let (record, _) = record::read(&self.store).await?;
+        let stored = destination.list().await?;
+        mount::check(&self.store, &self.server, destination, &stored).await?;
+        if let Some(newest) = stored.iter().map(|backup| backup.name).max() {
+            read_in_parts(destination, &newest.to_string())
+                .await
+                .context("cannot read a backup")?;
+        }
+        let last = record
+            .filter(|record| record.destination == destination.to_string())
+            .and_then(|record| Name::parse(&record.backup.name))
+            // The record of a restored store names a backup that may have expired long ago.
+            .filter(|name| name.generation == self.store.generation());
+        Ok(last.filter(|last| is_missing(last, &stored)).map(|last| last.to_string()))
+    }
+}
+
+fn is_missing(last: &Name, stored: &[Stored]) -> bool {
+    !stored.iter().any(|backup| backup.name == *last || last.precedes(&backup.name))
+}
+
+/// Writes an object, reads it back and deletes it.
+async fn test_writing(destination: &Destination) -> Result<()> {
+    let key = format!("probe-{:016x}", rand::random::<u64>());
+    destination.put(&key, Bytes::from_static(SAMPLE)).await?;
+    let read = read_in_parts(destination, &key).await;
+    let removed = destination.remove(&key).await;
+    ensure!(read?.as_deref() == Some(SAMPLE), "{key} was written, but is not read back as it was");
+    removed
+}
+
+/// Returns the first bytes of an object, after reading them at an offset too.
+async fn read_in_parts(objects: &dyn Objects, key: &str) -> Result<Option<Bytes>> {
+    let end = SAMPLE.len() as u64;
+    let head = objects.get(key, Some(0..end)).await?;
+    let tail = objects.get(key, Some(OFFSET as u64..end)).await?;
+    // Retention may have deleted a backup meanwhile.
+    let Some((head, tail)) = head.zip(tail) else { return Ok(None) };
+    ensure!(
+        head.get(OFFSET..).unwrap_or_default() == &tail[..],
+        "a part of {key} is read with wrong bytes, so backups cannot be restored from there"
+    );
+    Ok(Some(head))
+}
+
+/// Returns whether a folder has the file of the step's token after the step.
+async fn share(destination: &Destination, step: Step) -> Result<Option<bool>> {
+    let (Destination::Directory(_), Step::Write(token) | Step::Read(token) | Step::Remove(token)) =
+        (destination, step)
+    else {
+        return Ok(None);
+    };
+    let key = format!("probe-{token:08x}");
+    match step {
+        Step::Write(_) => destination.put(&key, Bytes::new()).await?,
+        Step::Remove(_) => destination.remove(&key).await?,
+        Step::Read(_) | Step::Passphrase => {}
+    }
+    Ok(Some(destination.get(&key, None).await?.is_some()))
 }
 
 #[cfg(test)]
@@ -87,7 +204,7 @@ mod tests {
             ("a", Step::Remove(1), false),
         ] {
             let location = Location::Directory(root.path().join(folder));
-            let found = probe(&Destination::new(&location).unwrap(), step).await.unwrap();
+            let found = share(&Destination::new(&location).unwrap(), step).await.unwrap();
             assert_eq!(found, Some(expected));
         }
     }

@@ -1,9 +1,11 @@
 //! Checks the destination of backups from each server, and the age of each claim's last backup.
 
-use std::time::Duration;
+mod coverage;
+
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use http::Method;
 use jiff::Timestamp;
 use kontiki_command::{
@@ -16,15 +18,21 @@ use kontiki_membership::join::wire::MemberStatusList;
 use kontiki_routes::paths::{BACKUP_PROBE_PATH, BACKUP_RUNS_PATH};
 use kontiki_transfer::state::{Activity, Saved};
 
+pub(super) use self::coverage::Coverage;
 use super::report::Finding;
 
 /// How long a backup may take beyond two intervals.
 const GRACE: Duration = Duration::from_secs(15 * 60);
 
-/// `None` if no server has a destination. Servers that do not answer are left to other checks.
+/// The names of servers with their replies to a step of the probe.
+type Replies<'a> = [(&'a str, Value)];
+
+/// `None` if no server has a destination, and no claim lacks one. Servers that do not answer are
+/// left to other checks.
 pub(super) async fn check(
     flags: &ConnectionArguments,
     members: &MemberStatusList,
+    coverage: &Coverage,
     now: Timestamp,
 ) -> Result<Option<Vec<Finding>>> {
     let mut servers = Vec::new();
@@ -43,15 +51,26 @@ pub(super) async fn check(
         let reply = session.send(Method::POST, BACKUP_PROBE_PATH, "application/json", &step).await;
         reply.ok().map(|reply| (*name, reply))
     };
+    let probe_all = async |step: Value| -> Vec<_> {
+        let replies = join_all((0..servers.len()).map(|index| probe(index, step.clone()))).await;
+        replies.into_iter().flatten().collect()
+    };
     let written = probe(0, json!({"write": token})).await;
-    let read = join_all((0..servers.len()).map(|index| probe(index, json!({"read": token})))).await;
+    // A hash takes 64 MiB, so a lone server is not asked for one.
+    let fingerprints =
+        async { if servers.len() > 1 { probe_all(json!("passphrase")).await } else { Vec::new() } };
+    let (mut replies, fingerprints) = join(probe_all(json!({"read": token})), fingerprints).await;
     probe(0, json!({"remove": token})).await;
-    let mut replies: Vec<_> = read.into_iter().flatten().collect();
-    replies.extend(written.filter(|(_, reply)| !reply["error"].is_null()));
+    let uncovered = coverage.findings(&replies);
     if replies.iter().all(|(_, reply)| reply["destination"].is_null()) {
-        return Ok(None);
+        return Ok((!uncovered.is_empty()).then_some(uncovered));
+    }
+    if replies.iter().all(|(_, reply)| reply["error"].is_null()) {
+        replies.extend(written.filter(|(_, reply)| !reply["error"].is_null()));
     }
     let mut findings = destinations(&replies);
+    findings.extend(passphrases(&fingerprints));
+    findings.extend(uncovered);
     for (_, session) in &servers {
         if let Ok(overview) = session.get(BACKUP_RUNS_PATH, Accept::Json).await {
             findings.extend(claims(&overview, now));
@@ -61,7 +80,7 @@ pub(super) async fn check(
     Ok(Some(findings))
 }
 
-fn destinations(replies: &[(&str, Value)]) -> Vec<Finding> {
+fn destinations(replies: &Replies<'_>) -> Vec<Finding> {
     let having = |field: &str, value: Option<bool>| -> Vec<&str> {
         let expected = value.map_or(Value::Null, Value::Bool);
         replies.iter().filter(|(_, reply)| reply[field] == expected).map(|one| one.0).collect()
@@ -74,7 +93,7 @@ fn destinations(replies: &[(&str, Value)]) -> Vec<Finding> {
         if let Some(error) = reply["error"].as_str() {
             findings.push(severity(
                 format!("server {server} cannot use {}: {error}", text(&reply["destination"])),
-                "check its access; a bucket's key also needs s3:GetObject",
+                "repair that; a server needs the rights to list, read, write and delete there",
             ));
         }
     }
@@ -90,7 +109,59 @@ fn destinations(replies: &[(&str, Value)]) -> Vec<Finding> {
             findings.push(severity(format!("{what} {}", some_of(&servers)), remedy));
         }
     }
+    // Servers may have mounted one shared folder at different paths.
+    let is_shared = having("found", Some(true)).len() == replies.len();
+    let places = servers_by(replies, "destination");
+    if places.len() > 1 && !is_shared {
+        let place =
+            |(place, servers): (&&str, &Vec<&str>)| format!("{place} on {}", some_of(servers));
+        let places = places.iter().map(place).collect::<Vec<_>>().join("; ");
+        findings.push(severity(format!("servers have different destinations: {places}"), same));
+    }
+    for (backup, servers) in servers_by(replies, "missing") {
+        findings.push(severity(
+            format!(
+                "the last backup, {backup}, is not in the destination of {}",
+                some_of(&servers)
+            ),
+            "check that its file system is mounted, or that --backup-s3-endpoint is right and no \
+             rule of the bucket deletes objects; then run `kontiki backup now`",
+        ));
+    }
     findings
+}
+
+/// After a change of leader, backups would have a passphrase that the user does not know of.
+fn passphrases(replies: &Replies<'_>) -> Vec<Finding> {
+    let remedy = "give all servers the same text in --backup-passphrase-file, and keep the other \
+                  passphrases for the backups that were made with them";
+    let mut findings = Vec::new();
+    for (error, servers) in servers_by(replies, "error") {
+        findings.push(Finding::error(format!("on {}: {error}", some_of(&servers)), remedy));
+    }
+    let fingerprints = servers_by(replies, "passphrase");
+    if fingerprints.len() > 1 {
+        let group = |(fingerprint, servers): (&&str, &Vec<&str>)| {
+            let which = if fingerprint.is_empty() { "none" } else { "one" };
+            format!("{which} on {}", some_of(servers))
+        };
+        let mut groups: Vec<String> = fingerprints.iter().map(group).collect();
+        groups.sort();
+        let message = format!("servers have different passphrases: {}", groups.join("; "));
+        findings.push(Finding::error(message, remedy));
+    }
+    findings
+}
+
+/// The servers whose reply has a text in `field`, by that text.
+fn servers_by<'a>(replies: &'a Replies<'_>, field: &str) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let mut groups = BTreeMap::<_, Vec<&str>>::new();
+    for (server, reply) in replies {
+        if let Some(value) = reply[field].as_str() {
+            groups.entry(value).or_default().push(server);
+        }
+    }
+    groups
 }
 
 fn claims(overview: &Value, now: Timestamp) -> Vec<Finding> {
@@ -133,11 +204,41 @@ mod tests {
             (true, "error", json!("denied"), "error: server b cannot use /b: denied"),
             (true, "volumes", json!(false), "error: volumes are not backed up by b"),
             (false, "destination", Value::Null, "warning: backups have no destination on b"),
+            (true, "destination", json!("/shared"), ""),
+            (
+                true,
+                "missing",
+                json!("x"),
+                "error: the last backup, x, is not in the destination of b",
+            ),
         ] {
             let first = json!({"destination": "/b", "volumes": volumes, "found": true});
             let mut second = first.clone();
             second[field] = value;
             assert_eq!(lines(&destinations(&[("a", first), ("b", second)])), expected);
+        }
+    }
+
+    #[test]
+    fn buckets_are_compared_by_their_names() {
+        let replies = [("a", "s3://b/x/"), ("b", "s3://b/y/"), ("c", "s3://b/x/")]
+            .map(|(server, bucket)| (server, json!({"destination": bucket, "volumes": true})));
+        let expected =
+            "error: servers have different destinations: s3://b/x/ on a, c; s3://b/y/ on b";
+        assert_eq!(lines(&destinations(&replies)), expected);
+    }
+
+    #[test]
+    fn every_server_must_have_the_same_passphrase() {
+        let different = "error: servers have different passphrases:";
+        for (reply, expected) in [
+            (json!({"passphrase": "01"}), String::new()),
+            (json!({"passphrase": "00"}), format!("{different} one on a; one on b")),
+            (json!({"passphrase": ""}), format!("{different} none on b; one on a")),
+            (json!({"error": "cannot read"}), "error: on b: cannot read".to_owned()),
+        ] {
+            let replies = [("a", json!({"passphrase": "01"})), ("b", reply)];
+            assert_eq!(lines(&passphrases(&replies)), expected);
         }
     }
 

@@ -96,7 +96,8 @@ pub(super) async fn checks(environment: &Environment, timeout: Duration) -> Vec<
         checks = failed(Finding::error(message, "if that lasts, start the other servers"));
     }
     let others = join_all(wanted.into_iter().map(|(name, check)| run(name, timeout, check)));
-    let (others, backups) = futures::join!(others, cluster.backups(timeout).boxed_local());
+    let backups = cluster.backups(probe.status == 200, timeout).boxed_local();
+    let (others, backups) = futures::join!(others, backups);
     checks.extend(others.into_iter().chain(backups));
     checks
 }
@@ -208,12 +209,19 @@ impl Cluster<'_> {
         Ok(join_all(all).await.concat())
     }
 
-    /// `None` without backups, or if the members are unknown, which their own check reports.
-    async fn backups(&self, timeout: Duration) -> Option<Check> {
+    /// `None` if it does not apply, or if the members are unknown, which their own check reports.
+    async fn backups(&self, is_api_ready: bool, timeout: Duration) -> Option<Check> {
         let members = tokio::time::timeout(timeout, self.statuses()).await.ok()?.ok()?;
         let mut applies = true;
         let findings = async {
-            let found = backups::check(self.flags, &members, self.now).await?;
+            let mut coverage = backups::Coverage::default();
+            if is_api_ready {
+                self.each("/api/v1/persistentvolumes", |volume| coverage.add_volume(volume))
+                    .await?;
+                self.each("/api/v1/persistentvolumeclaims", |claim| coverage.add_claim(claim))
+                    .await?;
+            }
+            let found = backups::check(self.flags, &members, &coverage, self.now).await?;
             applies = found.is_some();
             anyhow::Ok(found.unwrap_or_default())
         };
