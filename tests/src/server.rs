@@ -27,6 +27,7 @@ pub struct Server {
     peer_port: u16,
     store_port: u16,
     extra: Vec<String>,
+    variables: Vec<(&'static str, String)>,
     child: Option<Child>,
 }
 
@@ -41,6 +42,7 @@ impl Server {
             peer_port,
             store_port,
             extra: Vec::new(),
+            variables: Vec::new(),
             child: None,
         })
     }
@@ -51,6 +53,7 @@ impl Server {
             directory: self.directory.clone(),
             name: self.name.clone(),
             extra: self.extra.clone(),
+            variables: self.variables.clone(),
             child: None,
             ..*self
         }
@@ -64,6 +67,12 @@ impl Server {
     /// Removes a flag for the next start.
     pub fn remove_flag(&mut self, flag: &str) {
         self.extra.retain(|given| given != flag);
+    }
+
+    /// Adds variables to its environment.
+    pub fn with_variables(mut self, variables: &[(&'static str, String)]) -> Server {
+        self.variables.extend_from_slice(variables);
+        self
     }
 
     pub fn name(&self) -> &str {
@@ -120,7 +129,8 @@ impl Server {
             .arg(format!("--api-port={}", self.api_port))
             .arg(format!("--peer-port={}", self.peer_port))
             .arg(format!("--store-port={}", self.store_port))
-            .args(&self.extra);
+            .args(&self.extra)
+            .envs(self.variables.clone());
         Ok(command)
     }
 

@@ -1,6 +1,7 @@
 //! Scheduled backups, to a directory and to an S3 server.
 
 mod directory;
+mod doctor;
 mod histories;
 mod node;
 mod s3;

@@ -27,6 +27,7 @@ mod pgo;
 mod prebuilt;
 mod python;
 mod release;
+mod s3_servers;
 mod server;
 mod setup;
 mod skip;

@@ -19,7 +19,8 @@ pub(crate) struct Venv {
 /// The clients that tests use. `kontiki_testkit::programs::python` looks for this directory.
 pub(crate) const CLIENTS: Venv = Venv {
     name: "python",
-    packages: "kubernetes==37.0.2 grpcio==1.86.1 grpcio-tools==1.86.0 protobuf==7.37.1",
+    packages: "kubernetes==37.0.2 grpcio==1.86.1 grpcio-tools==1.86.0 protobuf==7.37.1 \
+               botocore==1.45.11",
 };
 
 /// Astral's builds of these programs: compiling one takes as long as half of the workspace.

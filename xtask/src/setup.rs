@@ -9,7 +9,7 @@ use crate::{
     environment::Environment,
     kubectl, lint,
     packages::{self, Package},
-    prebuilt, python,
+    prebuilt, python, s3_servers,
     skip::{Requirement, Skipped},
 };
 
@@ -36,6 +36,9 @@ pub(crate) fn for_tests(environment: &Environment, skipped: &Skipped) -> Result<
         lint::ensure_tools(environment)?;
         if !skipped.has(Requirement::Python) {
             python::CLIENTS.ensure(environment)?;
+        }
+        if !skipped.has(Requirement::Python) && !skipped.has(Requirement::Garage) {
+            s3_servers::ensure_garage(environment)?;
         }
         if !skipped.has(Requirement::Kubectl) {
             kubectl::ensure_installed(environment)?;

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 pub(crate) enum Requirement {
     Advisories,
     Browser,
+    Garage,
     Kubectl,
     Python,
     Root,
@@ -16,6 +17,7 @@ pub(crate) enum Requirement {
 const REQUIREMENTS: &[(Requirement, &str, &str)] = &[
     (Requirement::Advisories, "advisories", "none()"),
     (Requirement::Browser, "browser", "binary(black_box) & test(/^ui::/) | binary(suite)"),
+    (Requirement::Garage, "garage", "binary(black_box) & test(::servers::garage)"),
     (
         Requirement::Kubectl,
         "kubectl",

@@ -1,4 +1,9 @@
-//! Backups to the S3 server of `python/s3_server.py`.
+//! Backups to S3: to real servers, and to that of `python/s3_server.py`, which has faults.
+
+mod faults;
+mod proxy;
+mod roles;
+mod servers;
 
 use std::{
     fs,
@@ -9,19 +14,42 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::pki::{Authority, CertificateRequest, Usage};
-use kontiki_tests::{command::run_kontiki, server::Server};
+use kontiki_tests::{
+    command::{run, run_kontiki},
+    server::Server,
+};
 use tempfile::TempDir;
 
 use super::{FAILURES, Helper, LAST_SUCCESS, create, files, metric, problems, rises, text, until};
 
 /// It has characters that are escaped in paths, queries and XML.
 const PREFIX: &str = "site ü/a&b+c";
+const REGION: &str = "test-region";
 const SECRETS: [&str; 3] = ["test-key-id", "test/secret+key", "test-token"];
 const FOREIGN: [&str; 3] = [
     "kontiki-0000000000000001-1-20200101T000000Z-1.backup",
     "kontiki-0000000000000001-1-20200102T000000Z-1.backup",
     "kontiki-notes.txt",
 ];
+
+fn python_script(name: &str) -> Result<Command> {
+    let mut command = Command::new(kontiki_testkit::programs::python()?);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python").join(name));
+    Ok(command)
+}
+
+/// Writes a CA, and a server's certificate and key in the files that the S3 servers look for.
+fn write_certificates(directory: &Path) -> Result<()> {
+    let authority = Authority::generate("s3")?;
+    let names = vec![format!("bucket.{}", proxy::DOMAIN)];
+    let addresses = vec![Ipv4Addr::LOCALHOST.into()];
+    let request = CertificateRequest::serving("s3-server", names, addresses, Usage::Server);
+    let identity = authority.issue(&request)?;
+    fs::write(directory.join("public.crt"), &identity.chain_pem)?;
+    fs::write(directory.join("private.key"), &identity.key_pem)?;
+    fs::write(directory.join("server.pem"), identity.chain_pem + &identity.key_pem)?;
+    Ok(fs::write(directory.join("ca.crt"), &authority.certificate_pem)?)
+}
 
 struct S3 {
     _helper: Helper,
@@ -30,15 +58,10 @@ struct S3 {
 }
 
 impl S3 {
-    fn start(python: &Path) -> Result<S3> {
-        let (directory, authority) = (tempfile::tempdir()?, Authority::generate("s3")?);
-        let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-        let request = CertificateRequest::serving("s3-server", vec![], addresses, Usage::Server);
-        let identity = authority.issue(&request)?;
-        fs::write(directory.path().join("server.pem"), identity.chain_pem + &identity.key_pem)?;
-        fs::write(directory.path().join("ca.crt"), &authority.certificate_pem)?;
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/s3_server.py");
-        let (helper, port) = Helper::start(Command::new(python).arg(script).arg(directory.path()))?;
+    fn start() -> Result<S3> {
+        let directory = tempfile::tempdir()?;
+        write_certificates(directory.path())?;
+        let (helper, port) = Helper::start(python_script("s3_server.py")?.arg(directory.path()))?;
         let s3 = S3 { _helper: helper, directory, port };
         fs::create_dir_all(s3.objects())?;
         FOREIGN.iter().try_for_each(|name| fs::write(s3.objects().join(name), "x"))?;
@@ -70,13 +93,35 @@ impl S3 {
         Ok(fs::rename(self.path("next"), self.path("credentials"))?)
     }
 
+    fn endpoint(&self) -> String {
+        format!("https://127.0.0.1:{}", self.port)
+    }
+
+    fn credentials_flag(&self) -> String {
+        format!("--backup-s3-credentials-file={}", text(&self.path("credentials")))
+    }
+
     fn server(&self) -> Result<Server> {
+        Ok(self.server_at(&self.endpoint())?.with(&[&self.credentials_flag()]))
+    }
+
+    /// A server without credentials.
+    fn server_at(&self, endpoint: &str) -> Result<Server> {
         Ok(Server::new("one")?
-            .with(&["--backup-s3-endpoint", &format!("https://127.0.0.1:{}", self.port)])
+            .with(&["--backup-s3-endpoint", endpoint, "--backup-s3-region", REGION])
             .with(&["--backup-s3-bucket=bucket", "--backup-s3-prefix", PREFIX])
-            .with(&["--backup-s3-ca-file", &text(&self.path("ca.crt"))])
-            .with(&["--backup-s3-credentials-file", &text(&self.path("credentials"))])
-            .with(&["--backup-s3-region=test-region", "--backup-retention=1"]))
+            .with(&["--backup-s3-ca-file", &text(&self.path("ca.crt")), "--backup-retention=1"]))
+    }
+
+    /// Compares the signatures of all requests so far, among which these kinds have to be.
+    fn has_signatures_of_botocore(&self, kinds: &[&str]) -> Result<()> {
+        let mut command = python_script("s3_signatures.py")?;
+        command.arg(self.path("requests")).args([SECRETS[0], SECRETS[1], REGION]);
+        let compared = run(command, None)?.success()?;
+        for kind in kinds {
+            ensure!(compared.lines().any(|line| line == *kind), "no {kind} in:\n{compared}");
+        }
+        Ok(())
     }
 }
 
@@ -86,8 +131,7 @@ async fn logs(server: &Server, words: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_reach_an_unreliable_s3_server_and_can_be_restored() -> Result<()> {
-    let python = kontiki_testkit::programs::python()?;
-    let s3 = S3::start(&python)?;
+    let s3 = S3::start()?;
     s3.write_credentials("wrong")?;
     let mut server = s3.server()?.with(&["--backup-interval=2s"]);
     server.start_ready().await?;
@@ -95,6 +139,8 @@ async fn backups_reach_an_unreliable_s3_server_and_can_be_restored() -> Result<(
     assert_eq!(metric(&server, LAST_SUCCESS).await?, 0.0);
     s3.write_credentials(SECRETS[1])?;
     rises(&server, LAST_SUCCESS, 0.0).await?;
+    // The requests so far include those with the wrong secret.
+    fs::remove_file(s3.path("requests"))?;
     // Requests that succeed when they are repeated are no failures.
     let lines = problems(&server);
     ensure!(lines.iter().all(|line| line.contains("SignatureDoesNotMatch")), "{lines:#?}");
@@ -120,6 +166,17 @@ async fn backups_reach_an_unreliable_s3_server_and_can_be_restored() -> Result<(
     server.kill()?;
     ensure!(FOREIGN.iter().all(|name| s3.objects().join(name).exists()));
     ensure!(!SECRETS.iter().any(|secret| server.log().contains(secret)), "{}", server.log());
+    s3.has_signatures_of_botocore(&[
+        "DELETE",
+        "DELETE uploadId",
+        "GET continuation-token list-type prefix",
+        "GET list-type prefix",
+        "GET prefix uploads",
+        "POST uploadId",
+        "POST uploads",
+        "PUT",
+        "PUT partNumber uploadId",
+    ])?;
     restored_cluster_keeps_the_backups_of_its_original(&s3).await
 }
 

@@ -10,13 +10,14 @@ use crate::{
     build::{self, Profile},
     deny,
     environment::{Environment, run as run_command, say},
-    fuzz, pgo, release,
+    fuzz, pgo, release, s3_servers,
     skip::{Requirement, Skipped},
     test_host,
 };
 
 /// The tests that start `kontiki`, without the one that needs its failpoints.
 const BLACK_BOX: &str = "binary(/^(black_box|faults|lab|suite)$/) - test(deliberate_bug)";
+const OTHER_S3_SERVERS: &str = "binary(black_box) & test(/^backups::s3::servers::(minio|rclone)/)";
 const REGRESSIONS: &str = "chaos/suite/regressions";
 const FUZZ_SECONDS: u64 = 10;
 
@@ -47,6 +48,9 @@ pub(super) fn run(
     })?;
     downloads::run(environment, skipped, &product, timings)?;
     timings.step("replaced components", || replacements(environment, skipped, &product))?;
+    if !skipped.has(Requirement::Python) {
+        timings.step("S3 servers", || other_s3_servers(environment, skipped, &product))?;
+    }
     timings.step("certificates by ACME", || {
         let mut tests = tests(environment, skipped, "binary(lab) & test(/^acme::/)");
         run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", &product))
@@ -88,6 +92,13 @@ fn replacements(environment: &Environment, skipped: &Skipped, product: &Path) ->
     crate::conda::install(environment, "kube-proxy", "kubernetes-node=1.34.3")?
         .context("kube-proxy comes from conda-forge; install micromamba")?;
     let mut tests = tests(environment, skipped, "binary(faults) & test(/^replacements::/)");
+    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
+}
+
+/// Backups to MinIO and rclone. Those to Garage are among the black-box tests.
+fn other_s3_servers(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
+    s3_servers::ensure_others(environment)?;
+    let mut tests = tests(environment, skipped, OTHER_S3_SERVERS);
     run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
 }
 
