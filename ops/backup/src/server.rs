@@ -74,7 +74,7 @@ pub fn start(
     let schedule = config.backups.schedule.as_ref();
     let destination = schedule.map(|schedule| Destination::new(&schedule.location)).transpose()?;
     let destination = destination.map(Arc::new);
-    let is_read_only = schedule.is_some_and(|schedule| schedule.is_read_only);
+    let is_read_only = config.backups.is_read_only();
     let has_volumes = config.backups.has_volumes(cluster.fixed.backs_up_volumes) && !is_read_only;
     let claims = has_volumes.then(|| Claims::start(&leader.client(), tasks));
     if let Some(claims) = &claims {

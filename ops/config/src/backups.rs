@@ -154,6 +154,10 @@ impl Backups {
         self.volumes == Some(false)
     }
 
+    pub fn is_read_only(&self) -> bool {
+        self.schedule.as_ref().is_some_and(|schedule| schedule.is_read_only)
+    }
+
     pub(crate) fn from_settings(settings: &BackupSettings) -> Result<Backups> {
         let passphrase_file = settings.backup_passphrase_file.clone();
         let volumes = settings.backup_volumes;

@@ -36,6 +36,7 @@ pub(super) struct Probe {
     server: String,
     contents: Arc<Contents>,
     destination: Option<Destination>,
+    is_read_only: bool,
     has_volumes: bool,
     declines_volumes: bool,
     fingerprints: Fingerprints,
@@ -58,7 +59,7 @@ enum Step {
 struct Reply {
     destination: Option<String>,
     volumes: bool,
-    /// Whether `--backup-volumes=false` is given.
+    /// Whether `--backup-volumes=false` is given, or the destination is read-only.
     volumes_declined: bool,
     /// Whether the file is there; `None` for a bucket.
     found: Option<bool>,
@@ -93,13 +94,15 @@ impl Probe {
         destination: Option<&Destination>,
         has_volumes: bool,
     ) -> Probe {
+        let is_read_only = config.backups.is_read_only();
         Probe {
+            is_read_only,
             store: store.clone(),
             server: config.common.node_name.clone(),
             contents,
             destination: destination.map(Destination::impatient),
             has_volumes,
-            declines_volumes: config.backups.declines_volumes(),
+            declines_volumes: config.backups.declines_volumes() || is_read_only,
             fingerprints: Fingerprints::default(),
         }
     }
@@ -108,6 +111,10 @@ impl Probe {
         match (step, &self.destination) {
             (Step::Passphrase, _) => reply.passphrase = Some(self.fingerprint().await?),
             (_, None) => {}
+            (Step::Read(_), Some(destination)) if self.is_read_only => {
+                self.test_reading(destination).await?;
+            }
+            _ if self.is_read_only => {}
             (Step::Read(_), Some(destination)) => {
                 reply.missing = self.test_reading(destination).await?;
                 test_writing(destination).await?;

@@ -24,6 +24,9 @@ use super::report::Finding;
 /// How long a backup may take beyond two intervals.
 const GRACE: Duration = Duration::from_secs(15 * 60);
 
+/// How long the data of a claim's backup may go without being read back.
+const UNVERIFIED_MAX: Duration = Duration::from_hours(30 * 24);
+
 /// The names of servers with their replies to a step of the probe.
 type Replies<'a> = [(&'a str, Value)];
 
@@ -74,6 +77,7 @@ pub(super) async fn check(
     for (_, session) in &servers {
         if let Ok(overview) = session.get(BACKUP_RUNS_PATH, Accept::Json).await {
             findings.extend(claims(&overview, now));
+            findings.extend(verification(&overview, now));
             break;
         }
     }
@@ -164,10 +168,48 @@ fn servers_by<'a>(replies: &'a Replies<'_>, field: &str) -> BTreeMap<&'a str, Ve
     groups
 }
 
-fn claims(overview: &Value, now: Timestamp) -> Vec<Finding> {
+/// Whether a backup that is taken in every interval should be newer.
+fn is_overdue(overview: &Value, time: Timestamp, now: Timestamp) -> bool {
     let interval = overview["intervalSeconds"].as_i64().unwrap_or_default();
-    let limit = 2 * interval + GRACE.as_secs().cast_signed();
-    let is_old = |time: Timestamp| now.as_second() - time.as_second() > limit;
+    now.as_second() - time.as_second() > 2 * interval + GRACE.as_secs().cast_signed()
+}
+
+fn verification(overview: &Value, now: Timestamp) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    // Servers of 0.3.0 verify nothing, and a read-only one has nothing of its own to verify.
+    if overview["readOnly"] != false {
+        return findings;
+    }
+    let time = |value: &Value| text(value).parse::<Timestamp>().ok();
+    if let Some(verified) = time(&overview["verified"])
+        && is_overdue(overview, verified, now)
+    {
+        findings.push(Finding::warning(
+            format!("a backup of the state was last verified {} ago", age(verified, now)),
+            "run `kontiki backup now`, which says why",
+        ));
+    }
+    let mut unverified = Vec::new();
+    for claim in items(&overview["claims"]).iter().filter(|claim| !claim["last"].is_null()) {
+        let verified = time(&claim["verified"]);
+        let since = verified.or(time(&claim["created"])).unwrap_or(now);
+        if now.duration_since(since).as_secs() > UNVERIFIED_MAX.as_secs().cast_signed() {
+            let when = verified.map_or("never".to_owned(), |time| age(time, now));
+            let name = format!("{}/{}", text(&claim["namespace"]), text(&claim["claim"]));
+            unverified.push(format!("{name} ({when})"));
+        }
+    }
+    if !unverified.is_empty() {
+        findings.push(Finding::warning(
+            format!("the backup was last verified too long ago: {}", some_of(&unverified)),
+            "run `kontiki backup check --read-data`, or raise --backup-verify-budget",
+        ));
+    }
+    findings
+}
+
+fn claims(overview: &Value, now: Timestamp) -> Vec<Finding> {
+    let is_old = |time: Timestamp| is_overdue(overview, time, now);
     let (mut old, mut failed) = (Vec::new(), Vec::new());
     for claim in items(&overview["claims"]) {
         let name = format!("{}/{}", text(&claim["namespace"]), text(&claim["claim"]));
@@ -239,6 +281,26 @@ mod tests {
         ] {
             let replies = [("a", json!({"passphrase": "01"})), ("b", reply)];
             assert_eq!(lines(&passphrases(&replies)), expected);
+        }
+    }
+
+    #[test]
+    fn backups_that_were_not_read_back_are_named() {
+        let (old, recent) = ("2026-01-01T00:00:00Z", "2026-03-01T11:00:00Z");
+        for (state, created, data, expected) in [
+            (recent, old, Some(recent), ""),
+            (recent, recent, None, ""),
+            (old, old, Some(recent), "warning: a backup of the state was last verified 59d ago"),
+            (recent, old, None, "warning: the backup was last verified too long ago: a/b (never)"),
+        ] {
+            let claim = json!({
+                "namespace": "a", "claim": "b", "last": {}, "created": created, "verified": data,
+            });
+            let overview = json!({
+                "intervalSeconds": 3600, "readOnly": false, "verified": state, "claims": [claim],
+            });
+            let now = "2026-03-01T12:00:00Z".parse().unwrap();
+            assert_eq!(lines(&verification(&overview, now)), expected);
         }
     }
 
