@@ -7,6 +7,7 @@ mod checks;
 mod cni;
 mod containers;
 mod data;
+mod foreign;
 mod iptables;
 mod layout;
 mod name;

@@ -1,6 +1,6 @@
 //! Reasons not to reset a host.
 
-use std::{fs::File, time::Duration};
+use std::{fs::File, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use http::Method;
@@ -23,6 +23,8 @@ pub(super) fn stopped(layout: &Layout) -> Result<Option<File>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         Err(error) => bail!("cannot open the data folder {directory}: {error}; run this with sudo"),
     };
+    // A package may be purged in a chroot, which shares the network of a host that runs Kontiki.
+    ensure!(Path::new("/proc/self").exists(), "cannot tell whether kontiki runs; mount /proc");
     let all = processes::all();
     if let Some(service) = all.iter().find(|process| process.is_service()) {
         bail!("kontiki runs on this host as process {}; {STOP_IT}", service.pid);

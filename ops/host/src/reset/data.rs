@@ -13,7 +13,10 @@ use kontiki_ingress::handover;
 use kontiki_kubelet::volumes::filesystem::{mounts_below, unmount_and_remove_empty};
 use kontiki_netproxy::command;
 
-use super::layout::{Layout, is_ours, names};
+use super::{
+    foreign,
+    layout::{Layout, is_ours, names},
+};
 
 /// Directories for which an administrator may have mounted a disk. It stays mounted, and is emptied.
 const DISKS: [&str; 10] = [
@@ -60,7 +63,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
         kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
     }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
-    empty_data_directory(&directory, &mounts(&directory)?)
+    empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)
 }
 
 /// Gives logind its own limit for delays of a shutdown again.
@@ -137,15 +140,21 @@ fn remove_logs(layout: &Layout) -> Result<()> {
 }
 
 /// Deletes our entries, and the directory if they were all. Returns notes about what is kept.
-fn empty_data_directory(directory: &Path, mounts: &[PathBuf]) -> Result<Vec<String>> {
+fn empty_data_directory(
+    directory: &Path,
+    is_worker: bool,
+    mounts: &[PathBuf],
+) -> Result<Vec<String>> {
     let is_disk = |mount: &&PathBuf| DISKS.iter().any(|disk| directory.join(disk) == **mount);
-    let (disks, foreign): (Vec<&PathBuf>, Vec<&PathBuf>) = mounts.iter().partition(is_disk);
+    let (disks, other_mounts): (Vec<&PathBuf>, Vec<&PathBuf>) = mounts.iter().partition(is_disk);
+    let foreign = foreign::entries(directory, is_worker, &other_mounts);
+    let kept = [mounts, &foreign].concat();
     let (mut ours, others): (Vec<String>, Vec<String>) =
         names(directory).into_iter().partition(|name| is_ours(name));
     let mut notes = Vec::new();
     // By these two a second run knows the directory.
     ours.sort_by_key(|name| (name == "lock", name == "cluster.json"));
-    if mounts.iter().any(|mount| ours.iter().any(|name| mount.starts_with(directory.join(name)))) {
+    if kept.iter().any(|path| ours.iter().any(|name| path.starts_with(directory.join(name)))) {
         ours.retain(|name| name != "lock");
     }
     for path in ours.iter().map(|name| directory.join(name)) {
@@ -158,26 +167,26 @@ fn empty_data_directory(directory: &Path, mounts: &[PathBuf]) -> Result<Vec<Stri
         }
         for disk in disks.iter().filter(|disk| disk.starts_with(&path)) {
             let entries = names(disk).into_iter().filter(|name| name != "lost+found");
-            entries.map(|name| disk.join(name)).try_for_each(|entry| delete(&entry, mounts))?;
+            entries.map(|name| disk.join(name)).try_for_each(|entry| delete(&entry, &kept))?;
         }
-        delete(&path, mounts)?;
+        delete(&path, &kept)?;
     }
-    let kept = foreign.into_iter().map(|mount| format!("Kept the mount {}.", mount.display()));
-    notes.extend(kept);
-    let others = others.iter().filter(|name| *name != "lost+found");
-    notes.extend(others.map(|name| format!("Kept {}.", directory.join(name).display())));
+    notes.extend(other_mounts.iter().map(|mount| format!("Kept the mount {}.", mount.display())));
+    let others = others.iter().map(|name| directory.join(name)).chain(foreign);
+    let others = others.filter(|path| !path.ends_with("lost+found"));
+    notes.extend(others.map(|path| format!("Kept {}.", path.display())));
     // It may be a mount point, too.
     let _ = fs::remove_dir(directory);
     Ok(notes)
 }
 
-/// Deletes a file or a tree, but no mount, and no directory that leads to one.
-fn delete(path: &Path, mounts: &[PathBuf]) -> Result<()> {
-    if mounts.iter().any(|mount| mount == path) {
+/// Deletes a file or a tree, except for the `kept` paths and the directories that lead to them.
+fn delete(path: &Path, kept: &[PathBuf]) -> Result<()> {
+    if kept.iter().any(|inner| inner == path) {
         return Ok(());
     }
-    if mounts.iter().any(|mount| mount.starts_with(path)) {
-        return names(path).iter().try_for_each(|name| delete(&path.join(name), mounts));
+    if kept.iter().any(|inner| inner.starts_with(path)) {
+        return names(path).iter().try_for_each(|name| delete(&path.join(name), kept));
     }
     let deleted = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
@@ -216,9 +225,47 @@ mod tests {
         }
         std::os::unix::fs::symlink("../elsewhere", data.join("manifests")).unwrap();
         let mounts = ["kubelet/seccomp", "store"].map(|mount| data.join(mount));
-        let notes = empty_data_directory(&data, &mounts).unwrap();
+        let notes = empty_data_directory(&data, true, &mounts).unwrap();
         assert_eq!(files.map(|(file, _)| (file, root.path().join(file).exists())), files);
         assert_eq!(names(&data), ["backup.tar", "kubelet", "lock", "store"]);
         assert_eq!(notes.len(), 3, "{notes:?}");
+    }
+
+    #[test]
+    fn files_of_others_in_directories_with_our_names_are_kept_and_named() {
+        const POD: &str =
+            "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a}]}}";
+        let root = tempfile::tempdir().unwrap();
+        let own = [
+            ("images/.uploads/part", ""),
+            ("images/app.tar", ""),
+            ("kubelet/image-archives.json", r#"{"app.tar": {}}"#),
+            ("manifests/pod.yaml", POD),
+            ("pki/admin.key.old", ""),
+            ("programs/0123456789abcdef/bin/runc", ""),
+            ("store/log/1.log", ""),
+        ];
+        let foreign = [
+            ("images/photos.tar", ""),
+            ("images/vm.qcow2", ""),
+            ("manifests/shop.yaml", "{apiVersion: apps/v1, kind: Deployment}"),
+            ("pki/vpn.key", ""),
+            ("programs/editor", ""),
+            ("store/index.html", ""),
+        ];
+        for (file, text) in own.iter().chain(&foreign) {
+            fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+            fs::write(root.path().join(file), text).unwrap();
+        }
+        let notes = empty_data_directory(root.path(), true, &[]).unwrap();
+        assert!(own.iter().all(|(file, _)| !root.path().join(file).exists()));
+        assert!(foreign.iter().all(|(file, _)| root.path().join(file).exists()));
+        let named = foreign.map(|(file, _)| format!("Kept {}.", root.path().join(file).display()));
+        assert_eq!(notes, named);
+
+        // A server without a worker runs no static pods.
+        fs::write(root.path().join("manifests/pod.yaml"), POD).unwrap();
+        empty_data_directory(root.path(), false, &[]).unwrap();
+        assert!(root.path().join("manifests/pod.yaml").exists());
     }
 }

@@ -1,0 +1,76 @@
+//! Finds the files of others in directories whose names Kontiki uses, too.
+//!
+//! The data directory may be the root of a disk that has an `images` or a `store` already.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use kontiki_kubelet::sources::manifest;
+use serde::de::IgnoredAny;
+
+use super::layout::names;
+
+/// The names in `pki`, up to their first dot.
+const KEYS: [&str; 9] = [
+    "admin",
+    "ca",
+    "front-proxy",
+    "kubelet",
+    "kubelet-client",
+    "rotated",
+    "rotation",
+    "service-account",
+    "store",
+];
+const STORE: [&str; 4] = ["DAMAGE", "log", "snapshots", "state"];
+const PROGRAMS: [&str; 3] = ["current", "partial", "previous"];
+/// A version of the bundled programs is named by this many hexadecimal digits.
+const VERSION_DIGITS: usize = 16;
+
+/// Returns the entries that Kontiki has neither made nor used. It does not look behind links, or
+/// into the `unread` mounts, of which nothing is deleted anyway.
+pub(super) fn entries(data_dir: &Path, is_worker: bool, unread: &[&PathBuf]) -> Vec<PathBuf> {
+    let archives = imported_archives(data_dir);
+    let is_own = |directory: &str, name: &str| match directory {
+        "images" => name == ".uploads" || archives.contains_key(name),
+        "manifests" => is_worker && is_static_pod(&data_dir.join(directory), name),
+        "pki" => name.split('.').next().is_some_and(|stem| KEYS.contains(&stem)),
+        "store" => STORE.contains(&name.trim_end_matches(".partial")),
+        _ => PROGRAMS.contains(&name) || is_version(name),
+    };
+    let mut foreign = Vec::new();
+    for directory in ["images", "manifests", "pki", kontiki_bundle::DIRECTORY, "store"] {
+        let path = data_dir.join(directory);
+        if unread.contains(&&path) || path.is_symlink() {
+            continue;
+        }
+        if path.is_file() {
+            foreign.push(path);
+            continue;
+        }
+        let mut others = names(&path);
+        others.retain(|name| !unread.contains(&&path.join(name)) && !is_own(directory, name));
+        foreign.extend(others.iter().map(|name| path.join(name)));
+    }
+    foreign
+}
+
+/// The node's record of its imports tells archives of images from other files that end in `.tar`.
+fn imported_archives(data_dir: &Path) -> BTreeMap<String, IgnoredAny> {
+    let records = fs::read(data_dir.join("kubelet/image-archives.json")).unwrap_or_default();
+    serde_json::from_slice(&records).unwrap_or_default()
+}
+
+fn is_static_pod(directory: &Path, name: &str) -> bool {
+    let path = directory.join(name);
+    !name.starts_with('.')
+        && path.is_file()
+        && kontiki_files::text::read(&path).is_ok_and(|text| manifest::read(&text, "").is_ok())
+}
+
+fn is_version(name: &str) -> bool {
+    name.len() == VERSION_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
