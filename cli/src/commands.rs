@@ -19,7 +19,7 @@ use kontiki_command::{
 use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, uncordon, version};
 use kontiki_envtest as envtest;
 use kontiki_explain::{plan, why};
-use kontiki_host::{doctor, reset, support, tools};
+use kontiki_host::{doctor, installer, reset, support, tools};
 use kontiki_images::command as image;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
@@ -117,6 +117,9 @@ enum Verb {
     /// Run many agents without containers, for benchmarks of servers
     #[command(hide = true)]
     HollowAgents(Box<hollow::Arguments>),
+    /// Read or delete settings for the install script and for packages
+    #[command(hide = true, subcommand)]
+    Installer(installer::Verb),
     /// Hold the freeze of a local volume for the agent
     #[command(hide = true)]
     VolumeGuard(volume_guard::Arguments),
@@ -191,6 +194,7 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::EnvtestEtcd(arguments) => done(block_on(envtest::etcd::run(arguments))),
         Verb::EnvtestKubeApiserver(arguments) => done(envtest::apiserver::run(&arguments)),
         Verb::HollowAgents(arguments) => done(block_on(hollow::run(arguments))),
+        Verb::Installer(verb) => done(installer::run(&verb)),
         Verb::VolumeGuard(arguments) => done(block_on(volume_guard::run(arguments))),
         Verb::VolumeRepository { image } => kontiki_repository::child::main(image),
         Verb::Version(arguments) => done(block_on(version::run(arguments))),

@@ -81,16 +81,18 @@ set_option() {
     case $2 in '' | --*) fail "$1 needs a value" ;; esac
 }
 
-# The last value of a key in the configuration.
+# The value of a key in the configuration, as the release in $WORK reads it.
 setting() {
-    sed -sn "s/^$1: *[\"']\{0,1\}\([^\"'#]*[^\"'# ]\).*/\1/p" "$CONFIG" "$CONFIG.d"/*.yaml \
-        2>/dev/null | tail -n 1
+    "$WORK/files/bin/kontiki" installer setting "$1" ||
+        fail "$release cannot read $CONFIG; correct that, or use the install.sh of its release"
 }
 
 # Finds out what this host is or becomes. `origin` is empty until it belongs to a cluster.
 choose_role() {
     data=$(setting data-dir)
     data=${data:-/var/lib/kontiki}
+    saved_join=$(setting join)
+    saved_token=$(setting token)
     origin=$(sed -n 's/.*"origin": *"\([a-z]*\)".*/\1/p' "$data/cluster.json" 2>/dev/null || :)
     remedy="first run: sh $SHARE/install.sh --uninstall"
     case $origin in
@@ -98,15 +100,17 @@ choose_role() {
         if [ -z "$join" ] && has_systemd && systemctl --quiet is-enabled kontiki-agent 2>/dev/null; then
             role=agent
         fi
-        [ "$role" != agent ] || [ -z "$start" ] || [ -n "$join$(setting join)" ] ||
+        [ "$role" != agent ] || [ -z "$start" ] || [ -n "$join$saved_join" ] ||
             fail "an agent needs --join with the address of a server"
-        [ -z "$join" ] || [ -n "$token$(setting token)" ] ||
+        [ -z "$join" ] || [ -n "$token$saved_token" ] ||
             fail "--join needs KONTIKI_TOKEN, from /var/lib/kontiki/${role:-server}-token of the first server"
+        [ -z "$token" ] || [ -z "$start" ] || [ -n "$join$saved_join" ] ||
+            fail "a token needs --join with the address of a server; the first server takes no token"
         ;;
     agent) role=agent ;;
     *) [ "$role" != agent ] || fail "this host is a server; to make it an agent, $remedy" ;;
     esac
-    [ -z "$origin" ] || [ -z "$join" ] || [ "$join" = "$(setting join)" ] ||
+    [ -z "$origin" ] || [ -z "$join" ] || [ "$join" = "$saved_join" ] ||
         fail "this host is in a cluster already; leave out --join, or $remedy"
     role=${role:-server} unit=kontiki other_unit=kontiki-agent
     [ "$role" = server ] || unit=kontiki-agent other_unit=kontiki
@@ -249,10 +253,14 @@ start_unit() {
 }
 
 install_node() {
-    choose_role
     unpack
+    choose_role
     install_files
     say "Installed $release in $PREFIX."
+    # The purge of release 0.3.0 and earlier ones has no guards.
+    ! grep -qs delete_data /var/lib/dpkg/info/kontiki.postrm ||
+        say "Do not purge the removed package kontiki: that would delete this host's data. To be rid" \
+            "of it, install this release's package, and purge that."
     ! has_systemd || systemctl daemon-reload
     if [ -n "$origin" ]; then
         say "This host is in a cluster already, so nothing was started or restarted."
@@ -282,8 +290,10 @@ reset_node() {
     fail "Kontiki is still installed"
 }
 
+is_mount() { cut -d' ' -f5 /proc/self/mountinfo | grep -qxF "$(readlink -f "$1")"; }
+
 remove_empty_directories() (
-    [ -d "$1" ] && [ ! -L "$1" ] || exit 0
+    [ -d "$1" ] && [ ! -L "$1" ] && ! is_mount "$1" || exit 0
     for inner in "$1"/*; do
         remove_empty_directories "$inner"
     done
@@ -299,10 +309,13 @@ uninstall() {
         read -r answer
         case $answer in y | Y | yes) ;; *) fail "nothing was changed" ;; esac
     fi
-    [ ! -e "$KONTIKI" ] || reset_node
+    if [ -e "$KONTIKI" ]; then
+        reset_node
+        "$KONTIKI" installer delete-settings || say "Kept the settings in ${CONFIG%/*}."
+    fi
     ! has systemctl || systemctl --quiet disable kontiki kontiki-agent 2>/dev/null || :
     [ "$(readlink "$PREFIX/bin/kubectl")" != kontiki ] || rm "$PREFIX/bin/kubectl"
-    rm -rf "$KONTIKI" "$KONTIKI.next" "$KONTIKI.previous" /etc/kontiki
+    rm -f "$KONTIKI" "$KONTIKI.next" "$KONTIKI.previous"
     # This script and its list go last, so that it can be run again.
     grep -v "^$SHARE/" "$MANIFEST" | sort -r | while read -r path; do
         if [ -d "$path" ]; then remove_empty_directories "$path"; else rm -f "$path" "$path.partial"; fi

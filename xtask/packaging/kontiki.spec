@@ -24,8 +24,18 @@ are in /usr/share/doc/kontiki/copyright.
 mkdir -p "%{buildroot}"
 cp -al "%{kontiki_tree}/." "%{buildroot}"
 mv "%{buildroot}/usr/share/zsh/vendor-completions" "%{buildroot}/usr/share/zsh/site-functions"
+install -D -m 644 "%{buildroot}/etc/kontiki/config.yaml" "%{buildroot}/usr/share/kontiki/config.yaml"
 
 %post
+config=/etc/kontiki/config.yaml
+if [ ! -e $config ] && [ ! -L $config ]; then
+    # The removal of release 0.3.0 or an earlier one has renamed the file.
+    if [ "$1" = 1 ] && [ -e $config.rpmsave ]; then
+        mv $config.rpmsave $config || :
+    else
+        (umask 077 && cp /usr/share/kontiki/config.yaml $config) || :
+    fi
+fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || :
 fi
@@ -54,7 +64,9 @@ fi
 %files
 %defattr(-,root,root,-)
 %dir /etc/kontiki
-%config(noreplace) /etc/kontiki/config.yaml
+# RPM neither deletes nor renames a configuration file that is a ghost. If the package did not own
+# the file at all, an upgrade from one that does would remove it.
+%ghost %config(noreplace) /etc/kontiki/config.yaml
 /usr/bin/kontiki
 /usr/include/kontiki
 /usr/lib/systemd/system/*
@@ -62,5 +74,6 @@ fi
 %dir /usr/share/doc/kontiki
 %license /usr/share/doc/kontiki/copyright
 /usr/share/fish/vendor_completions.d/kontiki.fish
+/usr/share/kontiki
 /usr/share/man/man1/*
 /usr/share/zsh/site-functions/_kontiki

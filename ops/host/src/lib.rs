@@ -1,7 +1,9 @@
 //! What Kontiki needs of a host and what it leaves there: the checks at the start ([`preflight`]) and of
-//! [`doctor`], the archive of [`support`], [`reset`], and the [`tools`] of other projects.
+//! [`doctor`], the archive of [`support`], [`reset`], the help for an [`installer`], and the [`tools`] of
+//! other projects.
 
 pub mod doctor;
+pub mod installer;
 pub mod node_record;
 pub mod preflight;
 pub mod reset;

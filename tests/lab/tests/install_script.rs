@@ -20,6 +20,12 @@ program() { printf '#!/bin/sh\n%s\n' "$2" >$1; chmod +x $1; }
 program k/bin/kontiki 'case $1 in
     --version) echo kontiki 1.2.3 ;;
     doctor) echo "ok       servers" ;;
+    installer)
+        if [ "$2" = setting ]; then
+            sed "s/^$3: .//; s/.$//" /etc/kontiki/config.yaml.d/$3.yaml 2>/dev/null || :
+        else
+            rm -r /etc/kontiki
+        fi ;;
     reset) [ "$3" = --force ] && rm /var/lib/kontiki/cluster.json ;;
 esac'
 program /usr/bin/systemctl 'case $* in
@@ -59,6 +65,7 @@ fn a_refused_or_truncated_script_changes_nothing() -> Result<()> {
         ("--from /srv/none.tar.gz", "cannot get none.tar.gz"),
         ("--agent", "an agent needs --join"),
         ("--join one", "--join needs KONTIKI_TOKEN"),
+        ("--token secret", "a token needs --join"),
         ("--join 'one two' --token secret", "--join takes HOST"),
         ("--join --token secret", "--join needs a value"),
         ("--token \"secret'\"", "the token has a space or a quote"),

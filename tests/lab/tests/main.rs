@@ -17,6 +17,7 @@ mod package;
 mod pod_network;
 mod prometheus;
 mod release;
+mod removal;
 mod rollouts;
 mod rotation_of_nodes;
 mod tutorial;

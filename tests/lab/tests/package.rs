@@ -54,7 +54,8 @@ async fn an_installed_package_runs_a_cluster_and_is_purged() {
     machine.run(&["apt-get", "remove", "--yes", "kontiki"]).unwrap();
     machine.run(&["test", "-d", "/var/lib/kontiki/store"]).expect("a removal keeps the data");
     machine.run(&["apt-get", "purge", "--yes", "kontiki"]).unwrap();
-    assert_eq!(machine.run(&["ls", "/var/lib/kontiki"]).unwrap(), "", "a purge deletes the data");
+    let left = machine.run(&["ls", "/var/lib/kontiki"]).unwrap();
+    assert_eq!(left, "kontiki.deb\n", "a purge deletes the data, and no other file");
     let runtime = machine.run(&["sh", "-c", "grep -l containerd /proc/[0-9]*/comm || true"]);
     assert_eq!(runtime.unwrap(), "", "a purge ends containerd and the containers");
     let name = lab.name().to_owned();

@@ -147,6 +147,8 @@ async fn the_rpm_runs_a_pod_and_its_removal_keeps_the_data() -> Result<()> {
     rpm("--verify", "kontiki")?;
     assert_eq!(machine.shell("stat -c %a /etc/kontiki/config.yaml")?, "600\n");
     assert!(start_server_and_pod(&machine)?.stop(STOP_MAX).await.success());
+    machine.shell("echo 'profile: cis' >>/etc/kontiki/config.yaml")?;
     rpm("--erase", "kontiki")?;
+    machine.shell("grep ^profile /etc/kontiki/config.yaml")?;
     machine.shell("test ! -e /usr/bin/kontiki; test -d /var/lib/kontiki/store").map(drop)
 }

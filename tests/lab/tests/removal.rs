@@ -1,0 +1,102 @@
+//! What a purge and the install script's uninstall delete and keep. A few files stand for the data
+//! of a node that has run.
+
+use std::path::Path;
+
+use anyhow::Result;
+use kontiki_lab::{Lab, Options, cluster::product};
+
+use crate::machine::Machine;
+
+/// Makes a package and an archive that are quick to install, because their binary is a script that
+/// runs the real one.
+const SETUP: &str = r#"
+cd /srv
+mkdir -p k/bin k/share/kontiki deb/DEBIAN deb/usr/bin deb/etc/kontiki
+printf '#!/bin/sh\nexec /opt/kontiki "$@"\n' >k/bin/kontiki
+chmod +x k/bin/kontiki
+cp /mnt/config.yaml k/share/kontiki
+tar -czf k.tar.gz k
+sha256sum k.tar.gz >SHA256SUMS
+cp k/bin/kontiki deb/usr/bin
+cp /mnt/config.yaml deb/etc/kontiki
+install /mnt/postinst /mnt/prerm /mnt/postrm deb/DEBIAN
+echo /etc/kontiki/config.yaml >deb/DEBIAN/conffiles
+printf '%s\n' 'Package: kontiki' 'Version: 1' 'Architecture: all' >deb/DEBIAN/control
+dpkg-deb --build deb kontiki.deb
+"#;
+const INSTALL: &str = "dpkg --install /srv/kontiki.deb >/dev/null 2>&1";
+const PURGE: &str = "dpkg --purge kontiki 2>&1";
+const DATA: &str = "mkdir -p /var/lib/kontiki/pki; cd /var/lib/kontiki; touch lock pki/ca.key";
+const SHARE: &str = "mkdir -p /srv/share /etc/kontiki/manifests.d; touch /srv/share/shop.yaml
+    mount --bind /srv/share /etc/kontiki/manifests.d; touch /etc/kontiki/backup-passphrase";
+const SCRIPT: &str = "sh /mnt/install.sh --from /srv/k.tar.gz --join one --token secret";
+
+#[test]
+fn a_removal_has_the_guards_of_a_reset_and_deletes_nothing_of_others() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = Machine::new(lab.host("n1")?)?;
+    machine.attach(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../xtask/packaging"))?;
+    machine.shell("touch /opt/kontiki")?;
+    let binary = format!("{}/opt/kontiki", machine.root.display());
+    machine.host.run(&["mount", "-o", "bind,ro", &product()?.to_string_lossy(), &binary])?;
+    machine.shell(SETUP)?;
+    refused_purges_keep_data_and_settings(&machine)?;
+    mounts_are_found_behind_a_link(&machine)?;
+    the_scripts_installation_outlasts_a_purge(&machine)
+}
+
+fn refused_purges_keep_data_and_settings(machine: &Machine) -> Result<()> {
+    let volume = "mkdir -p kubelet/local-volumes; touch kubelet/local-volumes/pvc-1.img";
+    for (before, reason) in [
+        ("exec 8<lock; flock 8", "another process uses the data folder"),
+        (volume, "the only copy of the data of local volumes"),
+        ("echo 'data-dir: /srv/data' >>/etc/kontiki/config.yaml", "kept the data in /srv/data"),
+    ] {
+        machine.shell(&format!("{INSTALL}; echo 'profile: cis' >/etc/kontiki/config.yaml"))?;
+        let output = machine.shell(&format!("{DATA}; {before}; {PURGE}"))?;
+        assert!(output.contains(reason) && output.contains("kept the data"), "{output}");
+        machine.shell(
+            "test -e /var/lib/kontiki/pki/ca.key; test ! -e /usr/lib/kontiki
+            grep ^profile /etc/kontiki/config.yaml; rm -rf /etc/kontiki /var/lib/kontiki/*",
+        )?;
+    }
+    Ok(())
+}
+
+fn mounts_are_found_behind_a_link(machine: &Machine) -> Result<()> {
+    machine.shell(
+        "umount /var/lib/kontiki; mv /var/lib /srv/lib; ln -s /srv/lib /var/lib
+        volume=/var/lib/kontiki/kubelet/pods/1/volumes/nfs
+        mkdir -p $volume /srv/nfs; touch /srv/nfs/rows; mount --bind /srv/nfs $volume",
+    )?;
+    let output = machine.shell(&format!("{INSTALL}; {SHARE}; {DATA}; mkdir backups; {PURGE}"))?;
+    for kept in ["kontiki/backups.", "kontiki/backup-passphrase.", "kontiki/manifests.d."] {
+        assert!(output.contains(kept), "{output}");
+    }
+    let left = machine.shell("ls -A /var/lib/kontiki; ls -A /etc/kontiki; ls /srv/nfs")?;
+    assert_eq!(left, "backups\nbackup-passphrase\nmanifests.d\nrows\n");
+    machine.shell("test -e /srv/share/shop.yaml; umount /etc/kontiki/manifests.d").map(drop)
+}
+
+fn the_scripts_installation_outlasts_a_purge(machine: &Machine) -> Result<()> {
+    machine.shell(&format!("{INSTALL}; dpkg --remove kontiki; {SCRIPT}; {SHARE}; {DATA}"))?;
+    let output = machine.shell(PURGE)?;
+    assert!(output.contains("install.sh has installed Kontiki"), "{output}");
+    machine.shell("test -e /var/lib/kontiki/pki/ca.key; test -e /etc/kontiki/config.yaml")?;
+
+    // The script finds the data folder in every file that a server reads.
+    let output = machine.shell(
+        r#"mkdir /srv/data; touch /srv/data/lock; echo '{"origin": "agent"}' >/srv/data/cluster.json
+        printf '"data-dir" : /srv/data\r\n' >/etc/kontiki/config.yaml.d/data.yml
+        sh /mnt/install.sh --from /srv/k.tar.gz"#,
+    )?;
+    assert!(output.contains("in a cluster already"), "{output}");
+
+    machine.shell("sh /mnt/install.sh --uninstall --yes; test ! -e /srv/data")?;
+    assert_eq!(
+        machine.shell("cd /etc/kontiki; find . -type f | sort")?,
+        "./backup-passphrase\n./config.yaml.d/data.yml\n./manifests.d/shop.yaml\n"
+    );
+    Ok(())
+}
