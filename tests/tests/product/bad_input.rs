@@ -161,11 +161,22 @@ async fn wrong_tokens_and_data_directories_have_different_errors() -> Result<()>
     let elsewhere = format!("K10{}::{credential}", "0a".repeat(32));
     refuse(&join(&elsewhere)?, "it belongs to another cluster: its CA hash is")?;
 
+    for token in ["shared-secret", &elsewhere] {
+        let first = Server::new("first")?.with(&["--token", token]);
+        refuse(&first, "`token` (--token, KONTIKI_TOKEN) needs `join`")?;
+        assert!(!first.data_dir().join("pki").exists());
+    }
+
     // The same directory, once with the process alive and once as another cluster's.
     refuse(&server.twin(), "is in use by another kontiki process")?;
     server.signal("TERM")?;
     assert!(server.ended().await?.success(), "{}", server.log());
-    let twin = server.twin().with(&["--token", &elsewhere]);
+    let twin = server.twin().with(&["--join", &address, "--token", &elsewhere]);
     refuse(&twin, "belongs to another cluster: its CA hash is")?;
+
+    // Earlier releases have created clusters in spite of such a token.
+    let mut founder = server.twin().with(&["--token", "shared-secret"]);
+    founder.start_ready().await?;
+    assert!(founder.log().contains("has no effect without `join`"), "{}", founder.log());
     Ok(())
 }

@@ -36,7 +36,15 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
             state.node_name
         ),
         (Some(state), Some(secrets)) => {
-            directory.check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
+            if config.common.join.is_some() {
+                directory
+                    .check_cluster(&secrets.fingerprints()?, config.common.token.as_deref())?;
+            } else if has_foreign_token(config, directory, Some(&secrets))? {
+                tracing::warn!(
+                    "the setting `token` is not of this server's cluster, and has no effect without \
+                     `join`; remove it"
+                );
+            }
             (secrets, state)
         }
         (Some(_), None) => bail!(
@@ -45,7 +53,7 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
         ),
         (None, saved) => {
             let (secrets, state) = match &config.common.join {
-                None => create(config, saved)?,
+                None => create(config, directory, saved)?,
                 Some(host) => join(config, host, directory, saved).await?,
             };
             pki.save(&secrets)?;
@@ -91,10 +99,32 @@ fn check_kind(requested: bool, actual: bool) -> Result<()> {
     }
 }
 
-fn create(config: &Server, saved: Option<Secrets>) -> Result<(Secrets, State)> {
+/// Whether a token is given that does not belong to the cluster of these `secrets`.
+fn has_foreign_token(
+    config: &Server,
+    directory: &DataDirectory,
+    secrets: Option<&Secrets>,
+) -> Result<bool> {
+    let token = config.common.token.as_deref().filter(|token| !token.trim().is_empty());
+    let hashes = secrets.map(Secrets::fingerprints).transpose()?.unwrap_or_default();
+    Ok(directory.check_cluster(&hashes, token).is_err())
+}
+
+fn create(
+    config: &Server,
+    directory: &DataDirectory,
+    saved: Option<Secrets>,
+) -> Result<(Secrets, State)> {
     ensure!(
         !config.is_witness,
         "a witness cannot be the first server; give it --join HOST and --token TOKEN"
+    );
+    // The user probably meant to join a cluster. A restored store is a cluster already.
+    let is_restored = directory.path.join("store/state/CURRENT").exists();
+    ensure!(
+        is_restored || !has_foreign_token(config, directory, saved.as_ref())?,
+        "the setting `token` (--token, KONTIKI_TOKEN) needs `join` with the address of a server; \
+         to create a cluster, remove it, because the first server makes the tokens itself"
     );
     // Ranges of a family that this host lacks must not be saved: they are there for good.
     config.advertised(&config.cluster)?;
