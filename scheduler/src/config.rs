@@ -56,7 +56,7 @@ struct ProfileEntry {
 impl Config {
     /// Reads YAML or JSON.
     pub fn parse(text: &str) -> Result<Config> {
-        let mut file: File = serde_saphyr::from_str(text)?;
+        let mut file: File = kontiki_files::yaml::parse(text)?;
         let File { api_version, kind, .. } = &file;
         ensure!(api_version == API_VERSION, "apiVersion {api_version:?} must be {API_VERSION}");
         ensure!(kind == KIND, "kind {kind:?} must be {KIND}");

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::yaml;
+use kontiki_files::yaml::name_special_space;
 use kontiki_json::{Value, from_value, json};
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -180,7 +181,8 @@ fn entries(text: &str) -> Result<Vec<Entry>> {
 
 /// The only document of a text.
 fn document(text: &str) -> Result<Value> {
-    let mut documents = yaml::documents(text).collect::<Result<Vec<_>, _>>()?;
+    let documents = yaml::documents(text).collect::<Result<Vec<_>, _>>();
+    let mut documents = documents.map_err(|error| name_special_space(error.into(), text))?;
     documents.retain(|document| !document.value.is_null());
     let [only] = &mut *documents else {
         bail!("it has {} YAML documents instead of one", documents.len());

@@ -1,11 +1,14 @@
 //! The files that operators write and those with a host's secrets, with errors that name the path.
 
 pub mod text;
+pub mod yaml;
 
 use std::{fs, fs::Permissions, io::ErrorKind, os::unix::fs::PermissionsExt, path::Path};
 
 use anyhow::{Context, Result};
 use kontiki_base::fs::{PRIVATE, sync_directory, write_atomic};
+
+pub use self::yaml::parse as parse_secret_yaml;
 
 /// Where a host keeps its state, unless `--data-dir` is given.
 pub const DATA_DIR: &str = "/var/lib/kontiki";
@@ -60,11 +63,6 @@ pub fn remove_if_exists(path: &Path) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-/// Parses YAML that may hold keys or tokens: an error has the place, and does not quote its lines.
-pub fn parse_secret_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T> {
-    serde_saphyr::from_str(text).map_err(|error| anyhow::anyhow!("{}", error.without_snippet()))
 }
 
 #[cfg(test)]

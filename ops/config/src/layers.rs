@@ -1,9 +1,11 @@
 //! Reads configuration files and merges them with variables and flags.
 
+mod spelling;
+
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow};
-use kontiki_files::read_if_exists;
+use anyhow::{Context, Result, anyhow, ensure};
+use kontiki_files::{read_if_exists, yaml};
 use kontiki_json::{Map, Value, json};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -37,33 +39,33 @@ fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Re
         return Ok(());
     }
     let location = || format!("in configuration {}", path.display());
-    let value: Option<Map> = kontiki_files::parse_secret_yaml(text).with_context(location)?;
-    for (key, value) in value.unwrap_or_default() {
-        let value = coerce::<T>(&key, value).with_context(location)?;
-        merged.insert(key, value);
+    let keys: Option<Map> = yaml::parse(text).with_context(location)?;
+    let keys = keys.unwrap_or_default();
+    let spelled = spelling::read(text, &keys);
+    for (key, value) in keys {
+        let as_text = spelled[key.as_str()].clone();
+        let value = coerce::<T>(&key, value, as_text);
+        let value = value.map_err(|error| yaml::name_special_space(error, text));
+        merged.insert(key, value.with_context(location)?);
     }
     Ok(())
 }
 
 /// The value in the form that its key has. A key takes what its flag takes: a list as one text with
-/// commas, and numbers and booleans with or without quotes.
-fn coerce<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value> {
+/// commas, and numbers and booleans with or without quotes. `as_text` is the value with its numbers
+/// and booleans as the file spells them.
+fn coerce<T: DeserializeOwned>(key: &str, value: Value, as_text: Value) -> Result<Value> {
+    let name = yaml::key_without_value(key);
+    ensure!(name == key, "`{name}` must be followed by a colon and a space");
     let read = |value: &Value| kontiki_json::from_value::<T>(json!({key: value})).map(drop);
     let Err(error) = read(&value) else { return Ok(value) };
-    let to_text = |value: &Value| match value {
-        Value::Number(_) | Value::Bool(_) => value.to_string().into(),
-        other => other.clone(),
-    };
-    let mut forms = vec![to_text(&value)];
-    match &forms[0].clone() {
-        Value::Array(items) => forms.push(items.iter().map(to_text).collect()),
-        Value::String(text) => {
-            let scalar = Value::parse(text.as_bytes()).ok();
-            forms.extend(scalar.filter(|one| matches!(one, Value::Number(_) | Value::Bool(_))));
-            forms.push(text.split(',').map(Value::from).collect());
-        }
-        _ => {}
+    let mut forms = Vec::new();
+    if let Value::String(text) = &as_text {
+        let scalar = Value::parse(text.as_bytes()).ok();
+        forms.extend(scalar.filter(|scalar| matches!(scalar, Value::Number(_) | Value::Bool(_))));
+        forms.push(text.split(',').map(Value::from).collect());
     }
+    forms.insert(0, as_text);
     forms.into_iter().find(|form| read(form).is_ok()).ok_or_else(|| match read(&Value::Null) {
         Ok(()) => anyhow!("{key}: {error}"),
         // The key is unknown, and the error names it.
@@ -121,6 +123,25 @@ mod tests {
     }
 
     #[test]
+    fn a_mistyped_line_does_not_show_its_token() {
+        let directory = tempfile::tempdir().unwrap();
+        let main = directory.path().join("config.yaml");
+        for (text, expected) in [
+            ("token:K10::hunter2", "a colon and a space"),
+            ("token=K10::hunter2", "a colon and a space"),
+            ("{token:K10::hunter2}", "`token` must be followed by a colon and a space"),
+            ("token:\u{a0}K10::hunter2", "line 1 has a no-break space"),
+            ("join: a\ntoken:\u{a0}K10::hunter2\nnode-name: b", "line 2 has a no-break space"),
+            ("\u{a0}token: hunter2", "line 1 has a no-break space"),
+            ("join: a\n---\ntoken: hunter2", "more than one YAML document"),
+        ] {
+            std::fs::write(&main, text).unwrap();
+            let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
+        }
+    }
+
+    #[test]
     fn the_packaged_file_is_inert_and_its_examples_are_valid() {
         let packaged = include_str!("../../../xtask/packaging/config.yaml");
         assert!(packaged.lines().all(|line| line.is_empty() || line.starts_with('#')));
@@ -145,6 +166,21 @@ mod tests {
             ("api-port: '41001'", json!({"api-port": 41001})),
             ("anonymous-auth: 'false'", json!({"anonymous-auth": false})),
             ("node-name: 101", json!({"node-name": "101"})),
+            ("node-name: 007", json!({"node-name": "007"})),
+            ("node-name: no", json!({"node-name": "no"})),
+            ("api-port: !!int 7", json!({"api-port": 7})),
+            ("node-name: &a 0x1F\njoin: *a", json!({"node-name": "0x1F", "join": "0x1F"})),
+            ("backup-s3-prefix: 2024.10 # month", json!({"backup-s3-prefix": "2024.10"})),
+            (
+                "oidc-client-id: 123456789012345678901",
+                json!({"oidc-client-id": "123456789012345678901"}),
+            ),
+            ("tls-san: [1.10, 1e3, 1_0, On]", json!({"tls-san": ["1.10", "1e3", "1_0", "On"]})),
+            ("tls-san: 1.10", json!({"tls-san": ["1.10"]})),
+            (
+                "anonymous-auth: no\napi-port: 0x10",
+                json!({"anonymous-auth": false, "api-port": 16}),
+            ),
         ] {
             assert_eq!(read(line).unwrap(), expected, "{line}");
         }
