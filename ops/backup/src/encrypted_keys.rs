@@ -6,6 +6,7 @@
 use std::{
     num::NonZeroU32,
     path::{Path, PathBuf},
+    sync::Once,
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -13,6 +14,7 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
+use kontiki_command::output::Output;
 use kontiki_files::text;
 use kontiki_pki::Secrets;
 use serde::{Deserialize, Serialize};
@@ -35,21 +37,54 @@ const PURPOSE: &[u8] = b"kontiki cluster secrets 1";
 /// Source of the passphrase. Not a flag, because all users of the host can see flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PassphraseArguments {
-    /// File with the passphrase for the cluster's keys in the backup
+    /// File whose first line is the passphrase for the cluster's keys in the backup
     #[arg(long, env = "KONTIKI_PASSPHRASE_FILE", value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
 impl PassphraseArguments {
-    /// The passphrase, if there is one.
+    /// The passphrase, if there is one. Warns the user of lines that are ignored.
     pub(crate) fn read(&self) -> Result<Option<String>> {
-        self.passphrase_file.as_deref().map(read_passphrase).transpose()
+        let warn = |warning: &str| Output.note(&format!("Warning: {warning}."));
+        self.passphrase_file.as_deref().map(|path| read_first_line(path, warn)).transpose()
     }
 }
 
-/// The passphrase in a file: its first line.
+/// The passphrase in a server's file. The log warns once of lines that are ignored.
 pub(crate) fn read_passphrase(path: &Path) -> Result<String> {
-    passphrase(&text::read(path)?, &path.display().to_string())
+    static WARNED: Once = Once::new();
+    read_first_line(path, |warning| WARNED.call_once(|| tracing::warn!("{warning}")))
+}
+
+/// Fails if the file has more than its passphrase, whose line may then be a comment or the head of
+/// a PEM key. This is only for a destination without a backup of this cluster: existing backups
+/// are encrypted with that line, and have to go on.
+pub(crate) fn require_single_line(path: &Path) -> Result<()> {
+    ensure!(
+        !has_further_lines(&text::read(path)?),
+        "{} has more than one line, and only the first would be the passphrase; put the \
+         passphrase alone into the file",
+        path.display()
+    );
+    Ok(())
+}
+
+fn read_first_line(path: &Path, warn: impl FnOnce(&str)) -> Result<String> {
+    let text = text::read(path)?;
+    let name = path.display().to_string();
+    if !has_further_lines(&text) {
+        return passphrase(&text, &name);
+    }
+    let passphrase = passphrase(&text, &format!("the first line of {name}"))?;
+    warn(&format!(
+        "{name} has more than one line, and only the first is the passphrase; if that is a comment \
+         or the head of a PEM key, others can guess it and read the backups"
+    ));
+    Ok(passphrase)
+}
+
+fn has_further_lines(text: &str) -> bool {
+    text.lines().skip(1).any(|line| !line.trim().is_empty())
 }
 
 /// The passphrase in a text, which errors call `name`.
@@ -135,6 +170,27 @@ fn key(passphrase: &str, salt: &[u8], memory_kib: u32, passes: u32) -> Result<Le
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn further_lines_are_ignored_with_a_warning_and_refused_for_a_new_destination() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected, is_single) in [
+            ("correct horse", "correct horse", true),
+            (" correct horse \r\n\r\n \n", "correct horse", true),
+            ("# for the backups\ncorrect horse\n", "# for the backups", false),
+            ("correct horse\n\nsecond", "correct horse", false),
+        ] {
+            std::fs::write(file.path(), text).unwrap();
+            let mut warning = None;
+            let read = read_first_line(file.path(), |text| warning = Some(text.to_owned()));
+            assert_eq!(read.unwrap(), expected);
+            assert_eq!(warning.is_none(), is_single, "{text}");
+            assert_eq!(require_single_line(file.path()).is_ok(), is_single, "{text}");
+        }
+        std::fs::write(file.path(), "# key\ncorrect horse\n").unwrap();
+        let error = read_passphrase(file.path()).unwrap_err().to_string();
+        assert!(error.starts_with("the passphrase in the first line of"), "{error}");
+    }
 
     #[test]
     fn only_the_passphrase_decrypts_the_keys() {

@@ -32,8 +32,8 @@ settings! {
         backup_verify_budget: u32, "MIB", default "2048";
         /// Only restore from the destination, and never write or delete there
         backup_read_only: bool, default "false";
-        /// File with the passphrase for the cluster's keys in backups; a cluster that is created
-        /// with it encrypts its Secrets
+        /// File whose first line is the passphrase for the cluster's keys in backups; a cluster
+        /// that is created with it encrypts its Secrets
         backup_passphrase_file: PathBuf, "FILE", prose "keys are left out";
         /// Back up the data of local volumes too
         backup_volumes: bool, prose "on in a cluster created with a destination and a passphrase";
