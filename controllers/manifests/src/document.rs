@@ -1,13 +1,15 @@
 //! From the text of a file to the objects that it asks for.
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use k8s_openapi::ByteString;
 use kontiki_api::{names, yaml};
 use kontiki_base::digest::sha256_hex;
+use kontiki_files::yaml::name_special_space;
 use kontiki_json::Value;
 
 use crate::id::Id;
 
-const PRUNE_ANNOTATION: &str = "kontiki.dev/prune";
+pub(crate) const PRUNE_ANNOTATION: &str = "kontiki.dev/prune";
 const NAME_BYTES_MAX: usize = 253;
 /// The output of `kubectl get` has these, and they belong to the cluster that it came from.
 const SERVER_FIELDS: [&str; 6] =
@@ -35,6 +37,10 @@ pub(crate) struct Contents {
 
 /// Errors quote no values: they are shown to users who may not read Secrets.
 pub(crate) fn parse(text: &str) -> Result<Contents> {
+    read_all(text).map_err(|error| name_special_space(error, text))
+}
+
+fn read_all(text: &str) -> Result<Contents> {
     let all = yaml::manifests(text).map_err(|error| match error {
         yaml::Error::Invalid(reason) if reason.contains('`') => {
             anyhow!("yaml: a value does not have the type that its tag, such as !!int, names")
@@ -80,9 +86,31 @@ fn read(source: yaml::Document) -> Result<Document> {
         }
     }
     object.sort_all_objects();
-    let body = object.to_vec();
-    let digest = sha256_hex(&body)[..16].to_owned();
-    Ok(Document { id, api_version, body, digest, prune, is_new: true })
+    // Servers of all releases compare this digest, so it is that of the object as the file has it.
+    let digest = sha256_hex(object.to_vec())[..16].to_owned();
+    if api_version == "v1" && object["kind"] == "Secret" {
+        object = with_encoded_data(&object).unwrap_or(object);
+    }
+    Ok(Document { id, api_version, body: object.to_vec(), digest, prune, is_new: true })
+}
+
+/// Moves `stringData` into `data`. The API would do that too, but then no manager would own the
+/// keys, and one that leaves the file would stay. Returns `None` if there is nothing to move, or if
+/// it is malformed, which the API reports.
+fn with_encoded_data(secret: &Value) -> Option<Value> {
+    let mut secret = secret.clone();
+    let fields = secret.as_object_mut()?;
+    let texts = fields.remove("stringData")?;
+    let mut data = match fields.remove("data") {
+        None | Some(Value::Null) => kontiki_json::Map::new(),
+        Some(data) => data.as_object()?.clone(),
+    };
+    for (key, text) in texts.as_object()? {
+        let text = if text.is_null() { "" } else { text.as_str()? };
+        data.insert(key.clone(), kontiki_json::to_value(ByteString(text.into())).ok()?);
+    }
+    fields.insert("data", Value::Object(data));
+    Some(secret)
 }
 
 fn required<'a>(value: &'a Value, field: &str) -> Result<&'a str> {

@@ -21,6 +21,8 @@ const OBJECTS_MAX: usize = 2000;
 
 /// The name of the folder itself, among those of its files.
 const ROOT: &str = ".";
+/// The file by which a user says that a folder is meant to be empty.
+const KEEP: &str = ".keep";
 
 /// What a path below the folder is.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,7 +32,8 @@ enum Entry {
         bytes: u64,
         changed: (i64, i64),
     },
-    /// An empty folder or a link without a target: this is how a missing mount looks.
+    /// A link without a target, or a folder with nothing but hidden and vacant entries. This is how
+    /// a missing mount looks, and a clone or a copy that has only begun.
     Vacant,
     Unreadable(String),
 }
@@ -87,7 +90,7 @@ impl Folder {
     fn differs(&mut self) -> bool {
         let mut walk = Walk { root: &self.root, listing: Listing::new(), entries: 0, bytes: 0 };
         let listing = match walk.visit(Path::new("")) {
-            Ok(()) => walk.listing,
+            Ok(_) => walk.listing,
             Err(limit) => Listing::from([(PathBuf::new(), Entry::Unreadable(limit.to_string()))]),
         };
         let differs = std::mem::replace(&mut self.seen, listing) != self.seen;
@@ -180,8 +183,9 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Follows links. Fails only at a limit.
-    fn visit(&mut self, path: &Path) -> Result<()> {
+    /// Returns whether the path has contents, which a vacant one lacks. Follows links, and fails only
+    /// at a limit.
+    fn visit(&mut self, path: &Path) -> Result<bool> {
         let (full, depth) = (self.root.join(path), path.components().count());
         ensure!(depth <= DEPTH_MAX, "{} is nested too deeply, or a loop of links", path.display());
         let extension = path.extension().unwrap_or_default();
@@ -191,11 +195,11 @@ impl Walk<'_> {
             |error| Entry::Unreadable(format!("cannot read {}: {error}", full.display()));
         let entry = match fs::metadata(&full) {
             Ok(metadata) if metadata.is_dir() => match names(&full) {
-                Ok(names) if names.is_empty() => Entry::Vacant,
-                Ok(names) => return self.visit_all(path, &names),
+                Ok(names) if self.visit_all(path, &names)? => return Ok(true),
+                Ok(_) => Entry::Vacant,
                 Err(error) => unreadable(error),
             },
-            Ok(_) if !is_manifest => return Ok(()),
+            Ok(_) if !is_manifest => return Ok(true),
             Ok(metadata) if metadata.is_file() => {
                 self.bytes = self.bytes.saturating_add(metadata.len());
                 ensure!(
@@ -211,15 +215,19 @@ impl Walk<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !is_manifest => Entry::Vacant,
             Err(error) => unreadable(error),
         };
+        let has_contents = entry != Entry::Vacant;
         self.listing.insert(path.to_owned(), entry);
-        Ok(())
+        Ok(has_contents)
     }
 
-    fn visit_all(&mut self, folder: &Path, names: &[PathBuf]) -> Result<()> {
+    fn visit_all(&mut self, folder: &Path, names: &[PathBuf]) -> Result<bool> {
         self.entries += names.len();
         ensure!(self.entries <= ENTRIES_MAX, "it has more than {ENTRIES_MAX} files and folders");
-        let mut visible = names.iter().filter(|name| !name.to_string_lossy().starts_with('.'));
-        visible.try_for_each(|name| self.visit(&folder.join(name)))
+        let mut has_contents = names.iter().any(|name| name == Path::new(KEEP));
+        for name in names.iter().filter(|name| !name.to_string_lossy().starts_with('.')) {
+            has_contents |= self.visit(&folder.join(name))?;
+        }
+        Ok(has_contents)
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct Record {
     pub(crate) file: String,
     pub(crate) digest: String,
     pub(crate) error: Option<String>,
-    /// From the file: the annotations of the live object are open to others.
+    /// From the file. The annotation of the live object is open to others, so it can only keep it.
     pub(crate) prune: Option<bool>,
     /// Its path in the API, once it was applied.
     pub(crate) path: Option<String>,

@@ -14,7 +14,10 @@ use kontiki_client::{
 use kontiki_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use crate::{document::Document, id::Id};
+use crate::{
+    document::{Document, PRUNE_ANNOTATION},
+    id::Id,
+};
 
 /// One manager for all files and servers, so that a document can move between them.
 const APPLY_QUERY: &str = "fieldManager=kontiki-manifests&force=true&fieldValidation=Strict";
@@ -116,6 +119,15 @@ pub(crate) async fn established(client: &Client, path: &str, deadline: Instant) 
         ensure!(Instant::now() < deadline, "it is not established yet");
         backoff.wait().await;
     }
+}
+
+/// Whether the object in the cluster has the annotation that keeps it.
+pub(crate) async fn is_protected(client: &Client, path: &str) -> Result<bool> {
+    let object: Value = match client.call(Method::GET, path, None).await {
+        Err(error) if error.is_not_found() => return Ok(false),
+        reply => serde_json::from_slice(&reply?.body)?,
+    };
+    Ok(object["metadata"]["annotations"][PRUNE_ANNOTATION] == "false")
 }
 
 /// Succeeds also if the object is gone, or if another has its name now.

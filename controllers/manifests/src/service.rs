@@ -209,8 +209,8 @@ impl<B: Backend> Service<B> {
             self.delete_at.insert(id.clone(), at);
             let (Some(path), Some(uid)) = (&record.path, &record.created) else { continue };
             if at <= now && (is_retry || record.error.is_none()) {
-                tracing::info!("deleting {id}, which was in the manifest {}", record.file);
-                let error = requests::delete(&self.client, path, uid).await.err();
+                let error =
+                    delete_unless_protected(&self.client, id, &record.file, path, uid).await.err();
                 outcomes.push((id, uid, error.map(|error| message(&requests::redact(id, error)))));
             }
         }
@@ -236,6 +236,22 @@ impl<B: Backend> Service<B> {
         }
         status::publish(&self.client, &files).await
     }
+}
+
+/// Afterwards the object is no longer the concern of any file.
+async fn delete_unless_protected(
+    client: &Client,
+    id: &Id,
+    file: &str,
+    path: &str,
+    uid: &str,
+) -> Result<()> {
+    if requests::is_protected(client, path).await? {
+        tracing::info!("keeping {id}, which was in the manifest {file}, as its annotation asks");
+        return Ok(());
+    }
+    tracing::info!("deleting {id}, which was in the manifest {file}");
+    requests::delete(client, path, uid).await
 }
 
 async fn attempt(

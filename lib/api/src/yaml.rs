@@ -97,13 +97,28 @@ pub fn manifests(text: &str) -> Result<Vec<Document>, Error> {
         let is_list = document.value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
         match document.value["items"].as_array() {
             Some(items) if is_list => manifests.extend(items.iter().map(|item| Document {
-                value: item.clone(),
+                value: typed_item(item, &document.value),
                 duplicate_keys: std::mem::take(&mut document.duplicate_keys),
             })),
             _ => manifests.push(document),
         }
     }
     Ok(manifests)
+}
+
+/// The API leaves kind and version out of the items of a list such as a `ConfigMapList`.
+fn typed_item(item: &Value, list: &Value) -> Value {
+    let is_unset = |field: &str| item[field].as_str().is_none_or(str::is_empty);
+    let kind = list["kind"].as_str().and_then(|kind| kind.strip_suffix("List")).unwrap_or_default();
+    let mut typed = item.clone();
+    if let Some(fields) = typed.as_object_mut()
+        && is_unset("kind")
+        && is_unset("apiVersion")
+    {
+        fields.insert("apiVersion", list["apiVersion"].clone());
+        fields.insert("kind", kind.into());
+    }
+    typed
 }
 
 #[cfg(test)]

@@ -46,7 +46,9 @@ fn after(steps: &str) -> Ledger {
         for file in files.split_terminator(", ") {
             let (name, words) = file.split_once(' ').unwrap_or((file, ""));
             if name.ends_with('/') {
-                std::fs::create_dir(root.path().join(name)).unwrap();
+                std::fs::create_dir_all(root.path().join(name)).unwrap();
+            } else if name.ends_with(".keep") {
+                write(root.path(), name, "");
             } else {
                 write(root.path(), &format!("{name}.yaml"), yaml(words));
             }
@@ -115,6 +117,10 @@ fn only_what_was_created_and_then_removed_on_purpose_is_deleted() {
         ("one f a=1; one lost+found/",                     "",    "Incomplete"),
         ("one f a=1; one; one .keep",                      "a",   "Pruning"),
         ("one d/e/f a=1; one d/",                          "",    "Incomplete"),
+        ("one f a=1; one .git/, .f",                       "",    "Incomplete"),
+        ("one f a=1; one d/e/",                            "",    "Incomplete"),
+        ("one d/f a=1; one .keep, d/.git/",                "",    "Incomplete"),
+        ("one d/f a=1; one d/.keep",                       "a",   "Pruning"),
     ];
     for (steps, deleted, expected) in cases {
         let ledger = after(steps);

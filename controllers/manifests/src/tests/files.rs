@@ -2,6 +2,8 @@
 
 use std::{fs, os::unix::fs::symlink};
 
+use kontiki_json::{Value, json};
+
 use super::{read, settle, write, yaml};
 use crate::{folder::Poll, ledger::message};
 
@@ -28,6 +30,10 @@ fn all_spellings_of_an_object_are_equal() {
         format!("\u{feff}{}", YAML.replace('\n', "\r\n")),
         format!("# Source: chart\n---\n---\n{YAML}---\n# nothing\n...\n"),
         format!("apiVersion: v1\nkind: List\nitems:\n- {JSON}\n"),
+        format!(
+            "apiVersion: v1\nkind: SecretList\nitems:\n- {}\n",
+            JSON.replace(r#""kind":"Secret","apiVersion":"v1","#, "")
+        ),
         format!("apiVersion: v1\nkind: List\nitems: []\n---\n{YAML}"),
         YAML.replace("name: a", "name: a\n  namespace: default\n  uid: x\n  resourceVersion: '7'"),
     ] {
@@ -35,6 +41,16 @@ fn all_spellings_of_an_object_are_equal() {
     }
     let utf16 = Vec::from_iter(format!("\u{feff}{YAML}").encode_utf16().flat_map(u16::to_le_bytes));
     assert_eq!(outcome(utf16), expected);
+}
+
+#[test]
+fn string_data_is_applied_as_data_and_keeps_its_digest() {
+    let text = format!("{YAML}data: {{k: eA==, other: eA==}}\n");
+    let applied = crate::document::parse(&text).unwrap().documents.remove(0);
+    let body: Value = serde_json::from_slice(&applied.body).unwrap();
+    assert_eq!(body["data"], json!({"k": "w7wK", "other": "eA=="}));
+    assert!(body["stringData"].is_null());
+    assert_eq!(crate::document::parse(YAML).unwrap().documents[0].digest, "dc5985ef714e4def");
 }
 
 #[test]
@@ -50,6 +66,8 @@ fn errors_name_the_cause_and_no_value() {
         (YAML.replace("name: a", "name: a/status"), "metadata.name may not contain"),
         (YAML.replace("v1", "v1?a"), "apiVersion must be like"),
         (format!("```yaml\n{YAML}```\n"), "yaml: line"),
+        (YAML.replace("kind: ", "kind:\u{a0}"), "line 2 has a no-break space"),
+        (YAML.replace("name: ", "name:\u{a0}"), "line 4 has a no-break space"),
         (yaml("a=1!yes"), "must be \"true\" or \"false\""),
         (yaml("a=1 a=2"), "two versions of ConfigMap a"),
         (JSON.repeat(2001), "more than 2000 objects"),

@@ -52,7 +52,12 @@ impl Api {
                 let condition = json!({"type": "Established", "status": status});
                 return (200, json!({"status": {"conditions": [condition]}}));
             }
-            _ => return (404, json!({})),
+            _ => {
+                return self
+                    .objects
+                    .get(path)
+                    .map_or((404, json!({})), |found| (200, found.clone()));
+            }
         };
         let resources = kinds.iter().map(|(kind, namespaced)| {
             json!({"kind": kind, "name": kind.to_lowercase() + "s", "namespaced": namespaced})
@@ -203,4 +208,16 @@ async fn deletion_waits_for_the_delay_and_ignores_what_config_maps_say() {
     drop(folder);
     assert!(cluster.writes_within(100).await.is_empty());
     assert_eq!(cluster.status()["state"], "Incomplete");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_annotation_in_the_cluster_keeps_an_object() {
+    let cluster = Cluster::default();
+    let folder = cluster.start("one", "a=1 b=1 c=1");
+    cluster.writes_within(5).await;
+    let annotated = json!({"metadata": {"annotations": {"kontiki.dev/prune": "false"}}});
+    cluster.api.lock().objects.insert("/api/v1/namespaces/default/configmaps/a".into(), annotated);
+    write(folder.path(), "f.yaml", yaml("c=1"));
+    assert_eq!(cluster.writes_within(100).await, ["PATCH c", "DELETE b"]);
+    assert_eq!(cluster.status()["state"], "Applied");
 }
