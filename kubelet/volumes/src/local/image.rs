@@ -1,6 +1,8 @@
 //! The file that holds the data of a local volume: a file system, or the blocks of a device. The
 //! kernel shows it as a loop device.
 
+mod e2fsprogs;
+
 use std::{
     ffi::OsString,
     fs::{self, File},
@@ -15,6 +17,7 @@ use rustix::{
     io::Errno,
 };
 
+use self::e2fsprogs::FEATURES;
 use super::mounted::Mounted;
 use crate::{Error, filesystem, in_background, program};
 
@@ -44,7 +47,7 @@ impl Image {
         in_background(move || create_sparse(&file, size)).await?;
         if self.mount_point.is_some() {
             // Nothing is reserved for root: containers may use all of it.
-            let arguments = ["-q", "-F", "-m", "0"].map(OsString::from);
+            let arguments = ["-q", "-F", "-m", "0", "-O", FEATURES].map(OsString::from);
             let arguments = [&arguments[..], &[next.clone().into()]].concat();
             program::run("mkfs.ext4", &arguments, LIMIT).await?;
         }
@@ -87,8 +90,24 @@ impl Image {
         Ok(in_background(move || filesystem::is_mount_point(&path)).await?)
     }
 
+    /// An earlier release may have made the file system with features that this node's e2fsck does
+    /// not know. The kernel replays the journal too, and refuses features that it cannot handle.
+    async fn check_before_mount(&self, device: &Path) -> Result<(), Error> {
+        let error = match check(device, &["-p"]).await {
+            Err(Error::Program(error)) if e2fsprogs::is_too_old(&error) => error,
+            outcome => return outcome,
+        };
+        let file = self.file.clone();
+        if in_background(move || has_errors(&File::open(file)?)).await? {
+            return Err(error.into());
+        }
+        let file = self.file.display();
+        tracing::warn!("mounting {file} without a check; install e2fsprogs 1.47 or later: {error}");
+        Ok(())
+    }
+
     async fn mount(&self, device: &Path, mount_point: &Path) -> Result<(), Error> {
-        check(device, &["-p"]).await?;
+        self.check_before_mount(device).await?;
         let path = mount_point.to_owned();
         in_background(move || fs::create_dir_all(path)).await?;
         // With `discard`, deleted files free space on the node's disk.
@@ -168,7 +187,7 @@ impl Image {
         program::run("losetup", &["--set-capacity".into(), device.clone().into_os_string()], LIMIT)
             .await?;
         let Some(mount_point) = &self.mount_point else { return Ok(()) };
-        match program::run_to_end("resize2fs", &[&device]).await {
+        match e2fsprogs::run("resize2fs", &[&device]).await {
             Err(error) if is_used => Err(error.into()),
             // The kernel grows a mounted file system only for processes with CAP_SYS_RESOURCE.
             Err(_) => self.grow_unmounted(mount_point).await,
@@ -181,7 +200,7 @@ impl Image {
         in_background(move || filesystem::unmount_unused(&path)).await?;
         let device = self.attach_device().await?;
         check(&device, &["-f", "-p"]).await?;
-        let grown = program::run_to_end("resize2fs", &[&device]).await;
+        let grown = e2fsprogs::run("resize2fs", &[&device]).await;
         self.mount(&device, mount_point).await?;
         grown?;
         Ok(())
@@ -263,11 +282,20 @@ fn file_system_size(image: &File) -> io::Result<u64> {
     Ok(blocks.saturating_mul(1024 << field(0x18)?.min(6)))
 }
 
+/// Whether the kernel has noted in ext4's superblock that the file system needs a repair.
+fn has_errors(image: &File) -> io::Result<bool> {
+    const STATE_OFFSET: u64 = 1024 + 0x3a;
+    const ERROR_FLAG: u16 = 2;
+    let mut state = [0; 2];
+    image.read_exact_at(&mut state, STATE_OFFSET)?;
+    Ok(u16::from_le_bytes(state) & ERROR_FLAG != 0)
+}
+
 /// Repairs what a power failure may have left. A clean file system takes no time.
 pub(super) async fn check(device: &Path, options: &[&str]) -> Result<(), Error> {
     let mut arguments: Vec<OsString> = options.iter().map(OsString::from).collect();
     arguments.push(device.into());
-    match program::run_to_end("e2fsck", &arguments).await {
+    match e2fsprogs::run("e2fsck", &arguments).await {
         // Errors were corrected.
         Err(error) if matches!(error.exit_code(), Some(1 | 2)) => Ok(()),
         // Running containers may still have it mounted: then the kernel mounts the same once more.
@@ -312,6 +340,25 @@ fn is_busy(error: &program::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_new_file_system_has_exactly_the_fixed_features() {
+        let root = tempfile::tempdir().unwrap();
+        let file = root.path().join("a.img");
+        let mount_point = Some(root.path().join("a"));
+        let image = Image { file: file.clone(), mount_point, options: Vec::new() };
+        image.create(16 << 20).await.unwrap();
+        let header = program::run("dumpe2fs", &[Path::new("-h"), &file], LIMIT).await.unwrap();
+        let listed = header.lines().find_map(|line| line.strip_prefix("Filesystem features:"));
+        let mut features: Vec<&str> = listed.unwrap().split_whitespace().collect();
+        features.sort_unstable();
+        assert_eq!(format!("none,{}", features.join(",")), FEATURES);
+
+        assert!(!has_errors(&File::open(&file).unwrap()).unwrap());
+        let mark = ["-w", "-R", "ssv state 3", file.to_str().unwrap()];
+        program::run("debugfs", &mark, LIMIT).await.unwrap();
+        assert!(has_errors(&File::open(&file).unwrap()).unwrap());
+    }
 
     #[test]
     fn published_files_replace_nothing_and_outlast_a_start() {

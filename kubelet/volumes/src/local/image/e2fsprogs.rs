@@ -1,0 +1,28 @@
+//! Lets nodes with different releases of e2fsprogs use each other's file systems.
+
+use std::ffi::OsStr;
+
+use kontiki_base::programs;
+
+use crate::program::{self, Error};
+
+/// The features of a new file system, which e2fsprogs has known since 1.43. `none` clears the host's
+/// defaults: from 1.47 on they have `orphan_file`, which an earlier e2fsck refuses.
+pub(super) const FEATURES: &str = "none,64bit,dir_index,dir_nlink,ext_attr,extent,extra_isize,\
+    filetype,flex_bg,has_journal,huge_file,large_file,metadata_csum,resize_inode,sparse_super";
+
+/// Runs the host's program, and the bundled one if the host's is too old for the file system.
+pub(super) async fn run(name: &str, arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
+    match (program::run_to_end(name, arguments).await, programs::bundled()) {
+        (Err(error), Some(bundled)) if is_too_old(&error) => {
+            let path = bundled.fallback_dir.join(name);
+            program::run_to_end(&path.to_string_lossy(), arguments).await
+        }
+        (outcome, _) => outcome,
+    }
+}
+
+/// No exit code stands for this alone, so only the message tells.
+pub(super) fn is_too_old(error: &Error) -> bool {
+    matches!(error, Error::Failed { message, .. } if message.contains("has unsupported feature"))
+}
