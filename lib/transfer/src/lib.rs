@@ -4,6 +4,7 @@
 pub mod child;
 mod link;
 mod message;
+mod pause;
 pub mod state;
 
 pub use self::{
@@ -11,4 +12,5 @@ pub use self::{
     message::{
         File, KUBELET_PATH, Key, Message, Outcome, PROTOCOL, Progress, Report, Task, is_name,
     },
+    pause::PauseTooLong,
 };

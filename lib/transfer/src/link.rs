@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::message::Message;
+use crate::{message::Message, pause::PauseTooLong};
 
 pub const FRAME_BYTES_MAX: usize = 2 << 20;
 /// How long the other end may be silent, or take nothing.
@@ -89,8 +89,8 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// The next frame other than `Alive`. `Failed` and the end of the stream are errors. A call that is
-    /// cancelled loses nothing.
+    /// The next frame other than `Alive`. `Failed` and the end of the stream are errors, of which
+    /// [`PauseTooLong`] has a type. A call that is cancelled loses nothing.
     pub async fn receive(&mut self) -> io::Result<Frame> {
         loop {
             self.fill(HEAD_BYTES).await?;
@@ -103,7 +103,7 @@ impl Receiver {
                 DATA => return Ok(Frame::Data(contents)),
                 MESSAGE => match serde_json::from_slice(&contents)? {
                     Message::Alive => {}
-                    Message::Failed(why) => return Err(io::Error::other(why)),
+                    Message::Failed(why) => return Err(failure(why)),
                     message => return Ok(Frame::Message(message)),
                 },
                 _ => return Err(io::Error::other(format!("unknown kind of frame {kind}"))),
@@ -122,6 +122,10 @@ impl Receiver {
     }
 }
 
+fn failure(why: String) -> io::Error {
+    PauseTooLong::decode(&why).map_or_else(|| io::Error::other(why), io::Error::from)
+}
+
 fn check_length(bytes: usize) -> io::Result<()> {
     if bytes > FRAME_BYTES_MAX {
         return Err(io::Error::other(format!("a frame of {bytes} bytes is too long")));
@@ -132,6 +136,25 @@ fn check_length(bytes: usize) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_pause_that_is_too_long_arrives_with_its_type() {
+        let refusal = io::Error::from(PauseTooLong::new("it was not frozen")).to_string();
+        let of_release_0_3 = "cannot keep the volume frozen: error: the copy needs a pause of more \
+                              than 30s; stop the pod, or keep the node's data on XFS or Btrfs";
+        let (input, output) = tokio::io::duplex(1024);
+        let mut link = Link::new(input, output);
+        for (text, is_typed) in [
+            (refusal.as_str(), true),
+            (of_release_0_3, true),
+            ("cannot keep the volume frozen: error: the guard was terminated", false),
+        ] {
+            link.sender.message(&Message::Failed(text.to_owned())).await.unwrap();
+            let error = link.receiver.receive().await.unwrap_err();
+            assert_eq!(error.to_string(), text);
+            assert_eq!(PauseTooLong::is_cause_of(&error), is_typed, "{text}");
+        }
+    }
 
     #[tokio::test]
     async fn frames_arrive_in_order_and_invalid_ones_are_refused() {

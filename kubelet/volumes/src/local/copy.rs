@@ -17,11 +17,17 @@ use std::{
 
 use kontiki_transfer::{Message, Progress, Sender};
 use rustix::fs::{ioctl_ficlone, syncfs};
-use tokio::{sync::OwnedMutexGuard, time::sleep};
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{Instant, sleep, timeout},
+};
 
 use self::{pass::Files, unchanged::Entry};
 use super::{
-    freeze,
+    freeze::{
+        self,
+        guard::{PAUSE_MAX, Writers},
+    },
     image::{Image, TEMPORARY},
     mounted::Mounted,
     plan, space, sync,
@@ -29,6 +35,8 @@ use super::{
 use crate::{VolumeManager, in_background};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The most free space that a reflink needs at its start.
+const REFLINK_BYTES_MAX: u64 = 256 << 20;
 
 /// A file that is removed on drop, or at the kubelet's next start.
 pub(crate) struct Temporary(PathBuf);
@@ -45,6 +53,18 @@ impl Temporary {
 
     pub(crate) fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Runs `work` that reads the file, and fails before the disk is full. A reflink takes no space at
+    /// first, and grows with each block that is overwritten in its volume.
+    pub(crate) async fn while_disk_has_room<T>(
+        &self,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        tokio::select! {
+            outcome = work => outcome,
+            error = space::exhausted(self.0.with_file_name("")) => Err(error),
+        }
     }
 }
 
@@ -111,9 +131,49 @@ impl Prepared {
         let (lock, device) = self.lock_and_flush().await?;
         drop(lock);
         if device.is_some() {
-            pass::run(&self.files, unchanged::ranges(&self.recorded), 1).await?;
+            Box::pin(self.catch_up()).await?;
         }
         Ok(())
+    }
+
+    /// Copies what was written during the first pass. That reads what the last pass will read, so it
+    /// also shows whether the pause would be too long.
+    async fn catch_up(&mut self) -> io::Result<()> {
+        self.forget_changed_files().await?;
+        let started = Instant::now();
+        pass::run(&self.files, unchanged::ranges(&self.recorded), 1).await?;
+        let was_quick = started.elapsed() < PAUSE_MAX / 2;
+        let has_more_to_read = self.forget_changed_files().await?;
+        if was_quick && !has_more_to_read {
+            return Ok(());
+        }
+        // Only a trial tells how much more threads help on this disk.
+        let trial = pass::run(&self.files, unchanged::ranges(&self.recorded), pass::all_threads());
+        if let Ok(outcome) = timeout(PAUSE_MAX, trial).await {
+            return outcome;
+        }
+        if freeze::writers(&self.manager, &self.volume, &self.image)? == Writers::default() {
+            return Ok(());
+        }
+        Err(freeze::too_long("the volume was not frozen, because a trial took more than"))
+    }
+
+    /// Has later passes compare the large files that have changed. Returns whether there were any.
+    async fn forget_changed_files(&mut self) -> io::Result<bool> {
+        let mut recorded = mem::take(&mut self.recorded);
+        let count = recorded.len();
+        let file = self.image.file.clone();
+        // An open file would keep the volume from being unmounted.
+        let lock = self.manager.local_volumes.lock(&self.volume).lock_owned().await;
+        self.recorded = in_background(move || {
+            let _lock = lock;
+            if let Ok(root) = Mounted::open(&file) {
+                unchanged::confirm(&root, &mut recorded);
+            }
+            Ok(recorded)
+        })
+        .await?;
+        Ok(self.recorded.len() < count)
     }
 
     async fn record_files(&self) -> io::Result<Vec<Entry>> {
@@ -207,10 +267,11 @@ fn open(path: &Path) -> io::Result<(Files, Temporary, bool)> {
     })?;
     let directory = path.with_file_name(TEMPORARY);
     let (temporary, copy) = Temporary::create(&directory)?;
-    // A reflink needs as much, once the volume has been overwritten.
-    space::check(&directory, allocated(&image)?)?;
     let (_probe, empty) = Temporary::create(&directory)?;
     let has_reflinks = ioctl_ficlone(&copy, &empty).is_ok();
+    let size = allocated(&image)?;
+    // A reflink only needs room for what is overwritten while it exists.
+    space::check(&directory, if has_reflinks { size.min(REFLINK_BYTES_MAX) } else { size })?;
     Ok((Files { image, copy, directory, compared: AtomicU64::new(0) }, temporary, has_reflinks))
 }
 

@@ -11,11 +11,12 @@ use std::{io, process::Stdio, time::Duration};
 use kontiki_base::tasks::TaskKind;
 use kontiki_kubelet_core::resources::hierarchy::Hierarchy;
 use kontiki_kubelet_runtime::protect;
+use kontiki_transfer::PauseTooLong;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
     sync::oneshot,
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use self::{
@@ -81,6 +82,7 @@ pub(super) async fn during<T>(
     if *writers == Writers::default() {
         return work.await;
     }
+    let started = Instant::now();
     let mut child = spawn(writers)?;
     let mut input = child.stdin.take().expect("it is piped");
     let mut output = child.stdout.take().expect("it is piped");
@@ -99,8 +101,18 @@ pub(super) async fn during<T>(
         }
     }
     drop(input);
-    ended.await.map_err(io::Error::other)??;
-    outcome
+    match ended.await.map_err(io::Error::other)? {
+        Ok(()) => outcome,
+        // The guard has thawed at its deadline, or was killed after it.
+        Err(_) if started.elapsed() >= PAUSE_MAX => Err(too_long("the copy was given up after")),
+        Err(error) => Err(error),
+    }
+}
+
+/// The error for a copy that does not fit into a pause. The limit follows `what_happened`.
+pub(super) fn too_long(what_happened: &str) -> io::Error {
+    let remedy = "stop the pod for the copy, or keep the node's data on XFS or Btrfs";
+    PauseTooLong::new(&format!("{what_happened} {PAUSE_MAX:?}; {remedy}")).into()
 }
 
 fn spawn(writers: &Writers) -> io::Result<Child> {

@@ -1,11 +1,22 @@
 //! Keeps copies from filling the node's disk.
 
-use std::{io, path::Path, sync::OnceLock};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::OnceLock,
+    time::Duration,
+};
+
+use tokio::time::sleep;
+
+use crate::in_background;
 
 /// How much may be written between two checks.
 pub(crate) const CHECK_BYTES: u64 = 64 << 20;
 /// For what pods and other copies write meanwhile. Small disks keep a twentieth.
 const MARGIN_MAX: u64 = 1 << 30;
+/// A fast disk takes longer than this to fill the margin.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// From the capacity of a disk to the free bytes below which pods are evicted.
 pub type Reserve = Box<dyn Fn(u64) -> u64 + Send + Sync>;
@@ -34,6 +45,17 @@ pub(crate) fn check(directory: &Path, more: u64) -> io::Result<()> {
         room >> 20
     );
     Err(io::Error::new(io::ErrorKind::StorageFull, message))
+}
+
+/// Returns once other writers have left the disk no room for a copy.
+pub(crate) async fn exhausted(directory: PathBuf) -> io::Error {
+    loop {
+        sleep(WATCH_INTERVAL).await;
+        let directory = directory.clone();
+        if let Err(error) = in_background(move || check(&directory, 1)).await {
+            return error;
+        }
+    }
 }
 
 fn room(capacity: u64, free: u64, threshold: u64) -> u64 {

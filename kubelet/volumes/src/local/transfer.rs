@@ -39,7 +39,8 @@ pub(crate) async fn run(
             let sender = link.sender.clone();
             let copy = async { Prepared::new(manager, &volume, &sender).await?.finish().await };
             let copy = while_open(&mut link.receiver, Box::pin(copy)).await?;
-            Outgoing::begin(copy.path(), link).await?.finish(link).await?
+            let send = async { Outgoing::begin(copy.path(), link).await?.finish(link).await };
+            copy.while_disk_has_room(Box::pin(send)).await?
         }
         Task::Send(file) => Outgoing::begin(&locate(file)?, link).await?.finish(link).await?,
         Task::Receive { volume, size } => incoming::receive(image(&volume)?, size, link).await?,

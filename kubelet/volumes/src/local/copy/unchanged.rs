@@ -66,7 +66,7 @@ pub(super) fn record(root: &Mounted, paths: &[PathBuf]) -> Vec<Entry> {
         .collect()
 }
 
-/// For the second freeze: drops the files that have changed.
+/// Drops the files that have changed. Only during a freeze does it find all of them.
 pub(super) fn confirm(root: &Mounted, entries: &mut Vec<Entry>) {
     let mut budget = EXTENTS_MAX;
     entries.retain(|entry| read(root, &entry.path, &mut budget).is_ok_and(|now| now == *entry));

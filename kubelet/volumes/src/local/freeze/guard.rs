@@ -20,7 +20,7 @@ use tokio::{
 use super::cgroup::Freezer;
 use crate::local::mounted::Mounted;
 
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(super) const FREEZE: u8 = b'F';
 
 /// What has to be frozen so that an image does not change.
@@ -101,8 +101,7 @@ async fn released(mut input: impl AsyncRead + Unpin, deadline: Instant) -> io::R
     tokio::select! {
         read = input.read(&mut byte) => read.map(drop),
         () = sleep_until(deadline) => Err(io::Error::other(format!(
-            "the copy needs a pause of more than {PAUSE_MAX:?}; stop the pod, or keep the node's \
-             data on XFS or Btrfs"
+            "it was not released for more than {PAUSE_MAX:?}"
         ))),
     }
 }
