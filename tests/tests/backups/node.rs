@@ -10,7 +10,7 @@ use kontiki_base::{
 };
 use kontiki_json::{Value, json};
 use kontiki_tests::{command::kontiki_binary, server::Server};
-use kontiki_transfer::{File, Frame, Link, Message, Outcome, PROTOCOL, Task};
+use kontiki_transfer::{File, Frame, Link, Message, Outcome, PROTOCOL, PauseTooLong, Task};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::{
@@ -26,6 +26,7 @@ use tokio_rustls::TlsAcceptor;
 pub(super) enum Fault {
     Fails,
     Hangs,
+    NeedsTooLongAPause,
 }
 
 struct Disk {
@@ -135,6 +136,9 @@ impl Disk {
                 while fault() == Some(Fault::Hangs) {
                     link.sender.message(&Message::Alive).await?;
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+                }
+                if fault() == Some(Fault::NeedsTooLongAPause) {
+                    bail!(PauseTooLong::new("it was not frozen"));
                 }
                 ensure!(fault().is_none(), "the disk fails");
                 link.sender.message(&Message::Ready).await?;

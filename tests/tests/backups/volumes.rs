@@ -138,6 +138,36 @@ async fn claims_that_hang_delay_no_other() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_an_order_repeats_a_pause_that_was_too_long() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &["--backup-interval=2s", NO_TURNS])?).await?;
+    let volume = site.claim("large", b"large").await?;
+    site.node.set_fault(&volume, Some(Fault::NeedsTooLongAPause));
+    until(&site.server, "a refusal", || Ok(!problems(&site.server).is_empty())).await?;
+    let backups = || site.server.log().matches(" written to ").count();
+    let before = backups();
+    until(&site.server, "further backups", || Ok(backups() >= before + 3)).await?;
+    assert_eq!(problems(&site.server).len(), 1);
+    site.node.set_fault(&volume, None);
+    ensure!(site.run("backup now")?.success()?.contains("and 1 volume"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_line_in_the_passphrase_file_is_refused_only_for_a_new_destination() -> Result<()>
+{
+    let folder = Folder::new()?;
+    let two_lines = "# the passphrase of backups\nsome long words\n";
+    fs::write(folder.passphrase(), two_lines)?;
+    let site = Site::start(folder.server("one", &[])?).await?;
+    ensure!(site.run("backup now")?.failure()?.contains("more than one line"));
+    fs::write(folder.passphrase(), "# the passphrase of backups\n")?;
+    site.back_up().await?;
+    fs::write(folder.passphrase(), two_lines)?;
+    site.back_up().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pins_and_deleted_claims_outlast_the_count() -> Result<()> {
     let folder = Folder::new()?;
     let site = Site::start(folder.server("one", &["--backup-retention=1"])?).await?;

@@ -52,6 +52,12 @@ impl Contents {
         read.transpose().context("--backup-passphrase-file")
     }
 
+    /// Checks the passphrase before the first backup to a destination.
+    pub(super) fn check_new_passphrase(&self) -> Result<()> {
+        let checked = self.passphrase_file.as_deref().map(encrypted_keys::require_single_line);
+        checked.unwrap_or(Ok(())).context("--backup-passphrase-file")
+    }
+
     pub(super) async fn line(&self) -> Result<Line> {
         Line::own(&self.store, &self.data_dir).await
     }

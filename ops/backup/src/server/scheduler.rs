@@ -161,6 +161,9 @@ impl Scheduler {
         let stored = to.list().await?;
         self.store.read_index().await.context("the store has no quorum")?;
         mount::require(&self.store, &self.server, to, &stored).await?;
+        if self.is_new_destination(&stored) {
+            self.contents.check_new_passphrase()?;
+        }
         self.contents.line().await?.publish(to).await?;
         let backup = self.contents.take(passphrase).await?;
         let mut new = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
@@ -178,6 +181,13 @@ impl Scheduler {
         self.record(new, began.elapsed(), unverified.is_none()).await;
         self.expiry.apply(new.name).await;
         Ok(Taken { name: new.name, unverified })
+    }
+
+    /// With a folder on each server, only the record shows that the cluster has used it before.
+    fn is_new_destination(&self, stored: &[Stored]) -> bool {
+        let recorded = self.last.lock().as_ref().map(|record| record.destination.clone());
+        recorded != Some(self.destination.to_string())
+            && stored.iter().all(|backup| backup.name.cluster != self.store.cluster_id())
     }
 
     /// Fails if the backup is corrupt. A key that may only write makes backups too, so a failed

@@ -121,10 +121,6 @@ impl Save<'_> {
     }
 }
 
-pub(super) fn needs_too_long_a_pause(_error: &anyhow::Error) -> bool {
-    false
-}
-
 /// Lets the node make its consistent copy between the hooks. The copy has all that was written before
 /// the time that is returned.
 async fn copy(

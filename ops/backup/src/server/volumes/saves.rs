@@ -10,7 +10,10 @@ use anyhow::{Result, bail};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kontiki_base::backoff::Backoff;
 use kontiki_client::ObjectKey;
-use kontiki_transfer::state::{self, Entry};
+use kontiki_transfer::{
+    PauseTooLong,
+    state::{self, Entry},
+};
 use kontiki_volumes::{
     objects::{image_size, node_of},
     progress::Publisher,
@@ -188,7 +191,7 @@ impl<'a> Saves<'a> {
         if last.is_none_or(|last| last.backup != backup) {
             backoff.reset();
         }
-        let rests = error.as_ref().is_some_and(save::needs_too_long_a_pause);
+        let rests = error.as_ref().is_some_and(|error| PauseTooLong::is_cause_of(error.as_ref()));
         let pause = if rests { REST } else { backoff.next_exact_delay() };
         let retry = error.is_some().then(|| Instant::now() + pause);
         Some(Attempt { backup, failure: error.as_ref().map(plan::message), took, retry, rests })
