@@ -45,7 +45,8 @@ pub struct Config {
 impl Config {
     /// Checks the text that was read from `path`, and reports all its invalid fields.
     pub fn parse(path: PathBuf, text: String) -> Result<Config> {
-        let format::Document { api_version, kind, jwt, anonymous } = serde_saphyr::from_str(&text)?;
+        let format::Document { api_version, kind, jwt, anonymous } =
+            kontiki_files::yaml::parse(&text)?;
         let (mut errors, at) = (Errors::new(), Path::new("jwt"));
         for (field, value, known) in
             [("apiVersion", api_version, &VERSIONS[..]), ("kind", kind, &[KIND])]

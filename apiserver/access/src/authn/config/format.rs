@@ -1,11 +1,18 @@
 //! The fields of an AuthenticationConfiguration, which are the same in all its versions.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+
+/// A key without a value is empty, as in Go.
+fn or_empty<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    Ok(Option::deserialize(input)?.unwrap_or_default())
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Document {
+    #[serde(deserialize_with = "or_empty")]
     pub api_version: String,
+    #[serde(deserialize_with = "or_empty")]
     pub kind: String,
     pub jwt: Vec<Jwt>,
     pub anonymous: Option<Anonymous>,
@@ -21,6 +28,7 @@ pub(super) struct Anonymous {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Condition {
+    #[serde(deserialize_with = "or_empty")]
     pub path: String,
 }
 
@@ -36,21 +44,30 @@ pub(super) struct Jwt {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Issuer {
+    #[serde(deserialize_with = "or_empty")]
     pub url: String,
     #[serde(rename = "discoveryURL")]
+    #[serde(deserialize_with = "or_empty")]
     pub discovery_url: String,
+    #[serde(deserialize_with = "or_empty")]
     pub certificate_authority: String,
     pub audiences: Vec<String>,
+    #[serde(deserialize_with = "or_empty")]
     pub audience_match_policy: String,
+    #[serde(deserialize_with = "or_empty")]
     pub egress_selector_type: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct ClaimRule {
+    #[serde(deserialize_with = "or_empty")]
     pub claim: String,
+    #[serde(deserialize_with = "or_empty")]
     pub required_value: String,
+    #[serde(deserialize_with = "or_empty")]
     pub expression: String,
+    #[serde(deserialize_with = "or_empty")]
     pub message: String,
 }
 
@@ -66,28 +83,36 @@ pub(super) struct ClaimMappings {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Prefixed {
+    #[serde(deserialize_with = "or_empty")]
     pub claim: String,
     pub prefix: Option<String>,
+    #[serde(deserialize_with = "or_empty")]
     pub expression: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Unprefixed {
+    #[serde(deserialize_with = "or_empty")]
     pub claim: String,
+    #[serde(deserialize_with = "or_empty")]
     pub expression: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Extra {
+    #[serde(deserialize_with = "or_empty")]
     pub key: String,
+    #[serde(deserialize_with = "or_empty")]
     pub value_expression: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct UserRule {
+    #[serde(deserialize_with = "or_empty")]
     pub expression: String,
+    #[serde(deserialize_with = "or_empty")]
     pub message: String,
 }
