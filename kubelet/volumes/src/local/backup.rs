@@ -20,7 +20,7 @@ pub(crate) async fn run(
     match &task {
         Task::Backup { volume, .. } => {
             let copy = consistent_copy(manager, volume, link).await?;
-            run_child(&task, copy.path(), link).await
+            copy.while_disk_has_room(Box::pin(run_child(&task, copy.path(), link))).await
         }
         Task::Restore { volume, .. } => restore(manager, volume, &task, link).await,
         _ => Err(unexpected()),
