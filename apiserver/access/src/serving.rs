@@ -55,7 +55,8 @@ impl ClientCa {
         let authorities = ExternalAuthorities::parse(&roots).with_context(flag)?;
         for warning in authorities.warnings(UnixTime::now()) {
             tracing::warn!(
-                "{}: {warning}, so it vouches for no client; replace or remove it",
+                "{}: {warning}, so what it has signed is refused; replace or remove it, unless it \
+                 is there as a client's own certificate",
                 flag()
             );
         }

@@ -8,7 +8,10 @@ use kontiki_base::tls::system_roots;
 use kontiki_files::text;
 use kontiki_webhook::Webhook;
 
-use crate::{list, table::settings};
+use crate::{
+    list,
+    table::{settings, value::Pairs},
+};
 
 settings! {
     pub(crate) struct AccessSettings {
@@ -40,7 +43,7 @@ settings! {
         /// Accepted signature algorithms of ID tokens
         oidc_signing_algs: Vec<String>, "ALGS", default "RS256";
         /// Claim that ID tokens must have, with its value; may be given several times
-        oidc_required_claim: Vec<String>, "CLAIM=VALUE";
+        oidc_required_claim: Pairs, "CLAIM=VALUE";
         /// CA of the issuer
         oidc_ca_file: PathBuf, "FILE", prose "the system's";
         /// Concurrent requests that read; with priority and fairness, the sum of this and
@@ -179,7 +182,11 @@ fn oidc_flags(settings: &AccessSettings) -> oidc::Flags {
         groups_claim: settings.oidc_groups_claim.clone(),
         groups_prefix: settings.oidc_groups_prefix.clone(),
         signing_algs: settings.oidc_signing_algs.clone().unwrap_or_default(),
-        required_claims: settings.oidc_required_claim.clone().unwrap_or_default(),
+        required_claims: settings
+            .oidc_required_claim
+            .clone()
+            .map(|pairs| pairs.0)
+            .unwrap_or_default(),
     };
     // Without an issuer any other flag is an error, so a default must not look like one.
     if flags.issuer_url.is_some() {

@@ -167,6 +167,11 @@ mod tests {
             ("anonymous-auth: 'false'", json!({"anonymous-auth": false})),
             ("node-name: 101", json!({"node-name": "101"})),
             ("node-name: 007", json!({"node-name": "007"})),
+            ("oidc-required-claim: a=b,c,d=e", json!({"oidc-required-claim": ["a=b,c", "d=e"]})),
+            (
+                "oidc-required-claim: ['a=b,d=e', c]",
+                json!({"oidc-required-claim": ["a=b,d=e", "c"]}),
+            ),
             ("node-name: no", json!({"node-name": "no"})),
             ("api-port: !!int 7", json!({"api-port": 7})),
             ("node-name: &a 0x1F\njoin: *a", json!({"node-name": "0x1F", "join": "0x1F"})),

@@ -93,6 +93,44 @@ impl Value for Repeated {
     }
 }
 
+/// A list of `KEY=VALUE`. In a flag or a single text, a comma begins another pair only if a `=`
+/// follows. The items of a list in a file are taken whole.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Pairs(pub(crate) Vec<String>);
+
+impl Pairs {
+    fn split(text: &str) -> Vec<String> {
+        let mut pairs: Vec<String> = Vec::new();
+        for piece in text.split(',') {
+            match pairs.last_mut() {
+                Some(pair) if !piece.contains('=') => *pair = format!("{pair},{piece}"),
+                _ => pairs.push(piece.to_owned()),
+            }
+        }
+        pairs
+    }
+}
+
+impl Value for Pairs {
+    fn configure(flag: Arg) -> Arg {
+        Repeated::configure(flag)
+    }
+
+    fn from_matches(matches: &ArgMatches, id: &str) -> Option<Self> {
+        Some(Pairs(matches.get_many::<String>(id)?.flat_map(|text| Pairs::split(text)).collect()))
+    }
+
+    fn deserialize_key<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Self>, D::Error> {
+        match Option::<kontiki_json::Value>::deserialize(input)? {
+            Some(kontiki_json::Value::String(text)) => Ok(Some(Pairs(Pairs::split(&text)))),
+            list => {
+                list.map(kontiki_json::from_value).transpose().map_err(serde::de::Error::custom)
+            }
+        }
+    }
+}
+
 /// One string that the shell may have split, such as a token that was pasted with spaces.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -72,21 +72,14 @@ impl Flags {
     }
 }
 
-/// Reads pairs of `CLAIM=VALUE`. Lists in settings are split at commas, so an item that is no pair
-/// continues the value before it.
-fn required_claims(items: &[String]) -> Result<Vec<(String, String)>, String> {
-    let mut claims: Vec<(String, String)> = Vec::new();
-    for item in items {
-        if let Some((claim, value)) = item.split_once('=') {
-            claims.push((claim.to_owned(), value.to_owned()));
-        } else if let Some((_, value)) = claims.last_mut() {
-            value.push(',');
-            value.push_str(item);
-        } else {
-            return Err(format!("oidc-required-claim {item:?} must be key=value"));
-        }
-    }
-    Ok(claims)
+fn required_claims(pairs: &[String]) -> Result<Vec<(String, String)>, String> {
+    let split = |pair: &String| {
+        let (claim, value) = pair
+            .split_once('=')
+            .ok_or_else(|| format!("oidc-required-claim {pair:?} must be key=value"))?;
+        Ok((claim.to_owned(), value.to_owned()))
+    };
+    pairs.iter().map(split).collect()
 }
 
 #[cfg(test)]
@@ -132,10 +125,11 @@ mod tests {
 
     #[test]
     fn the_value_of_a_required_claim_may_have_commas() {
-        let items = ["team=a", "b", "hd=corp", "dn=CN=a,OU=b"].map(str::to_owned);
+        let items = ["team=a,b", "hd=corp", "dn=CN=a,OU=b"].map(str::to_owned);
         let expected = [("team", "a,b"), ("hd", "corp"), ("dn", "CN=a,OU=b")];
         let expected = expected.map(|(claim, value)| (claim.to_owned(), value.to_owned()));
         assert_eq!(required_claims(&items).unwrap(), expected);
+        assert!(required_claims(&["hd=corp", "team"].map(str::to_owned)).is_err());
     }
 
     #[test]

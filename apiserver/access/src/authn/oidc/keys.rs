@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
@@ -69,6 +69,8 @@ pub(super) struct Keys {
     stopped: CancellationToken,
     proxies: Proxies,
     current: ArcSwap<Vec<(Option<String>, DecodingKey)>>,
+    /// Where the last discovery document said that the keys are.
+    address: ArcSwapOption<String>,
     epoch: AtomicU64,
     requested: Notify,
     /// Counts finished fetches.
@@ -108,6 +110,7 @@ impl Keys {
             stopped: CancellationToken::new(),
             proxies: Proxies::from_env(),
             current: ArcSwap::default(),
+            address: ArcSwapOption::empty(),
             epoch: AtomicU64::new(0),
             requested: Notify::new(),
             fetched: watch::Sender::new(0),
@@ -183,6 +186,16 @@ impl Keys {
     }
 
     async fn fetch(&self) -> Result<Vec<(Option<String>, DecodingKey)>, FetchError> {
+        // Kubernetes discovers only once, so new keys are found there while the discovery fails.
+        let address = match self.discover().await {
+            Ok(address) => Arc::new(address),
+            Err(error) => self.address.load_full().ok_or(error)?,
+        };
+        self.address.store(Some(address.clone()));
+        read_keys(&self.get(&address).await?)
+    }
+
+    async fn discover(&self) -> Result<String, FetchError> {
         let base = self.source.issuer_url.trim_end_matches('/');
         let usual = format!("{base}/.well-known/openid-configuration");
         let document = self.get(self.source.discovery_url.as_ref().unwrap_or(&usual)).await?;
@@ -190,7 +203,7 @@ impl Keys {
         if discovery.issuer != self.source.issuer_url {
             return Err(FetchError::OtherIssuer(discovery.issuer));
         }
-        read_keys(&self.get(&discovery.jwks_uri).await?)
+        Ok(discovery.jwks_uri)
     }
 
     async fn get(&self, url: &str) -> Result<Bytes, FetchError> {

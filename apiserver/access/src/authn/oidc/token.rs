@@ -81,6 +81,9 @@ pub(super) fn validity(claims: &Value) -> Result<RangeInclusive<f64>, String> {
         let quoted = || serde_json::from_str::<f64>(value.as_str()?).ok();
         value.as_f64().or_else(quoted).ok_or_else(|| format!("the claim {claim} is not a time"))
     };
+    if !claims["iat"].is_null() {
+        seconds("iat")?;
+    }
     let start = if claims["nbf"].is_null() { 0.0 } else { seconds("nbf")? };
     Ok(start - CLOCK_SKEW_SECONDS..=seconds("exp")?)
 }
