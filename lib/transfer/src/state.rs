@@ -21,6 +21,8 @@ pub const LAST_BACKUP: &str = "kontiki.dev/last-backup";
 pub const LAST_VERIFIED: &str = "kontiki.dev/last-verified";
 /// Of a PersistentVolume that waits for a damaged backup: `true` accepts zeros in place of lost data.
 pub const ACCEPT_DAMAGE: &str = "kontiki.dev/accept-damage";
+/// Of a PersistentVolume: how many bytes its restore has filled with zeros.
+pub const LOST_BYTES: &str = "kontiki.dev/lost-bytes";
 /// Of a claim: `false` leaves its data out of backups.
 pub const OPT_OUT: &str = "kontiki.dev/backup";
 /// Of a pod: a command, as an array.

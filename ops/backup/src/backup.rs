@@ -79,7 +79,11 @@ pub async fn run(verb: Verb) -> Result<()> {
             if let Some(why) = &result.unverified {
                 session.output.note(&printable(&format!("The backup was not read back: {why}")));
             }
-            let mut text = conclusion(&result)?;
+            let concluded = conclusion(&result);
+            if now.pin && concluded.is_err() {
+                session.output.note("The backup is not pinned.");
+            }
+            let mut text = concluded?;
             if now.pin {
                 let name = result.name.context(TOO_OLD).context("the backup is not pinned")?;
                 text +=
@@ -90,7 +94,11 @@ pub async fn run(verb: Verb) -> Result<()> {
         Verb::List(_) => tables(&ask(&session, "?backups=true", None).await?, Timestamp::now()),
         Verb::Check(check) => {
             let job = if check.read_data { Job::CheckData } else { Job::Check };
-            conclusion(&follow(&session, order(job)).await?)?
+            let result = follow(&session, order(job)).await?;
+            for skipped in &result.skipped {
+                session.output.note(&printable(&format!("Not checked: {skipped}")));
+            }
+            conclusion(&result)?
         }
         Verb::Pin(arguments) => pin(&session, Method::PUT, &arguments.backup).await?,
         Verb::Unpin(arguments) => pin(&session, Method::DELETE, &arguments.backup).await?,

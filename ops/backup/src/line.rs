@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::server::{
     destination::Destination,
-    name::{Name, PREFIX},
+    name::{Name, PREFIX, Stored},
 };
 
 const FILE: &str = "restored-line";
@@ -37,6 +37,8 @@ pub(crate) struct Line {
 struct Fork {
     generation: u64,
     revision: u64,
+    /// Whether that revision is a scheduled backup's, and not a saved file's or a survivor's.
+    is_scheduled: bool,
 }
 
 impl Line {
@@ -46,13 +48,24 @@ impl Line {
     }
 
     /// The line of a cluster that is restored from a revision of this one.
-    pub(crate) fn fork(mut self, revision: u64, generation: u64) -> Line {
-        self.forks.insert(0, Fork { generation: self.generation, revision });
+    pub(crate) fn fork(mut self, revision: u64, is_scheduled: bool, generation: u64) -> Line {
+        self.forks.insert(0, Fork { generation: self.generation, revision, is_scheduled });
         Line { generation, ..self }
     }
 
     pub(crate) fn contains(&self, name: &Name) -> bool {
         self.surely_contains(name) || self.may_descend_from(name)
+    }
+
+    /// Whether the backup that this cluster was restored from is not among these any more. Earlier
+    /// backups of its ancestors must then not be taken in its place.
+    pub(crate) fn has_lost_origin(&self, backups: &[Stored]) -> bool {
+        self.forks.first().is_some_and(|fork| {
+            let origin = (self.cluster, fork.generation, fork.revision);
+            let mut names = backups.iter().map(|stored| stored.name);
+            fork.is_scheduled
+                && !names.any(|name| (name.cluster, name.generation, name.revision) == origin)
+        })
     }
 
     pub(crate) fn is_own(&self, name: &Name) -> bool {
@@ -122,7 +135,12 @@ impl Line {
 }
 
 /// Notes in a data folder that its store was just made from the generation `parent`.
-pub(crate) fn record_fork(data_dir: &Path, parent: u64, restored: &Restored) -> Result<()> {
+pub(crate) fn record_fork(
+    data_dir: &Path,
+    parent: u64,
+    is_scheduled: bool,
+    restored: &Restored,
+) -> Result<()> {
     let file = data_dir.join(FILE);
     let unrecorded = Line::new(restored.cluster, parent);
     // The parent's line is still in the file if its server has never started.
@@ -132,7 +150,7 @@ pub(crate) fn record_fork(data_dir: &Path, parent: u64, restored: &Restored) -> 
         .and_then(|text| unrecorded.recorded_in(text.as_bytes()))
         .or_else(|| unrecorded.recorded_in(&in_store?))
         .unwrap_or(unrecorded);
-    let line = parent.fork(restored.before.0, restored.generation);
+    let line = parent.fork(restored.before.0, is_scheduled, restored.generation);
     kontiki_files::write_private(&file, &serde_json::to_string(&line)?)
         .context("cannot record what the cluster was restored from")
 }
@@ -144,7 +162,7 @@ mod tests {
     #[test]
     fn a_line_has_its_ancestors_up_to_each_fork_and_no_sisters() {
         let [child, sister, grandchild] = [3_000_000_007, 3_000_000_005, 4_000_000_001];
-        let line = Line::new(1, 2).fork(50, child).fork(80, grandchild);
+        let line = Line::new(1, 2).fork(50, true, child).fork(80, true, grandchild);
         for (cluster, generation, revision, expected) in [
             (1, grandchild, 999, true),
             (1, child, 80, true),

@@ -42,7 +42,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         );
     }
     let (recovered, kept) = backup::recover(&chosen, &own, &state.node_name)?;
-    line::record_fork(&directory.path, chosen.generation, &recovered)?;
+    line::record_fork(&directory.path, chosen.generation, false, &recovered)?;
     clear_servers(&mut state, &directory)?;
     if let Some(kept) = kept {
         Output.note(&format!(

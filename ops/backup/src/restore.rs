@@ -101,7 +101,7 @@ async fn read(session: &Session, arguments: &Arguments) -> Result<Contents> {
     }
     let only = takes_single_objects.to_string();
     let query = [("backup", backup), ("namespace", &session.namespace), ("only", &only)];
-    Contents::read(session, &query).await
+    Ok(Contents { is_latest: backup == "latest", ..Contents::read(session, &query).await? })
 }
 
 #[derive(Debug, Default)]
@@ -127,6 +127,7 @@ async fn restore(session: &Session, contents: &Contents, options: &Options) -> R
     for (object, why) in plan.skipped {
         Output.line(&format!("{} skipped: {why}", qualified_name(object)))?;
     }
+    check_for_accidents(contents, &plan.objects, &session.namespace, options)?;
     let namespace = options.to.as_deref().unwrap_or(&session.namespace);
     let own = contents.of_kind("Namespace").next().context("the backup has no such namespace")?;
     let writer = Writer::open(session, catalogue, options, own, namespace).await?;
@@ -140,16 +141,7 @@ async fn restore(session: &Session, contents: &Contents, options: &Options) -> R
             continue;
         }
         let outcome = match plan::kind(object) {
-            plan::CLAIM => {
-                if let Some(former) = contents.predecessor_of(object) {
-                    Output.note(&format!(
-                        "{name} was deleted and made again before this backup. The former claim \
-                         was last saved at {:.0}; `kontiki backup list` names its backup.",
-                        former.time
-                    ));
-                }
-                Box::pin(claims.restore(object)).await
-            }
+            plan::CLAIM => Box::pin(claims.restore(object)).await,
             _ => writer.restore(object).await,
         };
         match outcome {
@@ -169,6 +161,40 @@ async fn restore(session: &Session, contents: &Contents, options: &Options) -> R
     }
     ensure!(failed == 0, "{} failed; remove the cause and run this again", count(failed, "object"));
     Ok(if options.dry_run { Restored::default() } else { claims.restored })
+}
+
+/// The newest backup is often from after the accident, and has an empty claim or none.
+fn check_for_accidents(
+    contents: &Contents,
+    wanted: &[&Value],
+    namespace: &str,
+    options: &Options,
+) -> Result<()> {
+    const REMEDY: &str = "`kontiki backup list` marks its last backup";
+    for claim in wanted.iter().filter(|object| plan::kind(object) == plan::CLAIM) {
+        let Some(former) = contents.predecessor_of(claim) else { continue };
+        let finding = format!(
+            "{} was deleted and made again before this backup. The former claim was last saved at \
+             {:.0}, and {REMEDY}",
+            qualified_name(claim),
+            former.time
+        );
+        ensure!(
+            !contents.is_latest,
+            "{finding}. Restore that one, or name {} in place of `latest` for the present claim",
+            contents.name
+        );
+        Output.note(&format!("{finding}."));
+    }
+    if options.only.is_empty() {
+        let entries = contents.claims.iter().filter(|entry| entry.namespace == namespace);
+        let mut gone: BTreeSet<&str> = entries.map(|entry| entry.claim.as_str()).collect();
+        gone.retain(|name| !contents.of_kind(plan::CLAIM).any(|claim| meta::name(claim) == *name));
+        for name in gone {
+            Output.note(&format!("The claim {name} was deleted before this backup; {REMEDY}."));
+        }
+    }
+    Ok(())
 }
 
 fn find_named<'a>(catalogue: &Catalogue, contents: &'a Contents, word: &str) -> Result<&'a Value> {

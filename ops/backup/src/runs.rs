@@ -35,7 +35,10 @@ pub(crate) struct RunResult {
     /// The volumes or repositories that have succeeded; `None` if volumes are not backed up.
     pub(crate) volumes: Option<usize>,
     pub(crate) failures: Vec<String>,
-    /// The name of that backup.
+    /// The repositories of a former passphrase, which a check has left out.
+    #[serde(default)]
+    pub(crate) skipped: Vec<String>,
+    /// The name of the backup of the state.
     pub(crate) name: Option<String>,
     /// Why that backup could not be read back.
     pub(crate) unverified: Option<String>,

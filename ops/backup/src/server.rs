@@ -47,8 +47,15 @@ use kontiki_routes::paths::{BACKUP_PROBE_PATH, BACKUP_RUNS_PATH, BACKUPS_PATH, S
 use kontiki_volumes::{Backups, Leader};
 
 use self::{
-    claims::Claims, contents::Contents, destination::Destination, endpoint::Endpoint,
-    expiry::Expiry, overview::Runs, probe::Probe, scheduler::Scheduler, volumes::Volumes,
+    claims::Claims,
+    contents::Contents,
+    destination::Destination,
+    endpoint::Endpoint,
+    expiry::Expiry,
+    overview::Runs,
+    probe::Probe,
+    scheduler::Scheduler,
+    volumes::{DamageReports, Volumes},
 };
 
 const SCHEDULER: TaskKind = TaskKind::logged("scheduled backups");
@@ -80,6 +87,7 @@ pub fn start(
     if let Some(claims) = &claims {
         metrics::register_volumes(claims);
     }
+    let damage = Arc::new(DamageReports::default());
     if let Some((schedule, destination)) = schedule.zip(destination.clone())
         && !is_read_only
     {
@@ -99,6 +107,7 @@ pub fn start(
             scheduler,
             contents: contents.clone(),
             expiry,
+            damage: damage.clone(),
             verified_bytes_a_day: schedule.verified_bytes_a_day,
         };
         tasks.spawn_infallible(VOLUMES, volumes.run(leader.clone()));
@@ -111,7 +120,7 @@ pub fn start(
         interval: schedule.map(|schedule| schedule.interval).unwrap_or_default(),
         claims,
     };
-    let backups = reader::start(api, store, config, contents.clone(), destination.clone());
+    let backups = reader::start(api, store, config, contents.clone(), destination.clone(), damage);
     let endpoint = Endpoint {
         store: store.clone(),
         server: server.clone(),

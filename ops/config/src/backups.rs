@@ -16,7 +16,7 @@ settings! {
         backup_dir: PathBuf, "DIR", prose "no scheduled backups";
         /// Time between scheduled backups
         backup_interval: Duration, "TIME", default "1h";
-        /// Newest backups to keep; if it is given, hours, days, weeks and months default to 0
+        /// Newest backups to keep; if it is given, the flags --backup-keep-* default to 0
         backup_retention: usize, "NUMBER", default "24";
         /// Hours of which the last backup is kept
         backup_keep_hourly: usize, "NUMBER", default "24";
@@ -108,7 +108,10 @@ impl Retention {
             daily: tier(settings.backup_keep_daily, settings.backup_keep_daily()),
             weekly: tier(settings.backup_keep_weekly, settings.backup_keep_weekly()),
             monthly: tier(settings.backup_keep_monthly, settings.backup_keep_monthly()),
-            deleted_claims: settings.backup_keep_deleted(),
+            deleted_claims: match (settings.backup_keep_deleted, settings.backup_retention) {
+                (None, Some(_)) => Duration::ZERO,
+                _ => settings.backup_keep_deleted(),
+            },
         })
     }
 }
@@ -416,6 +419,7 @@ mod tests {
             let kept = check(&format!("backup-dir: /b, {yaml}")).unwrap().unwrap().retention;
             let found = [kept.last.get(), kept.hourly, kept.daily, kept.weekly, kept.monthly];
             assert_eq!(found, expected, "{yaml}");
+            assert_eq!(kept.deleted_claims.is_zero(), yaml.contains("retention"), "{yaml}");
         }
     }
 

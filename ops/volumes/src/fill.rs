@@ -16,7 +16,7 @@ use kontiki_client::{EventRecorder, EventType, Informer, ListOptions, Regarding,
 use kontiki_json::json;
 use kontiki_transfer::{
     File, Report, Task,
-    state::{ACCEPT_DAMAGE, PROGRESS, SOURCE, Source},
+    state::{ACCEPT_DAMAGE, LOST_BYTES, PROGRESS, SOURCE, Source},
 };
 use tokio::sync::{Notify, Semaphore};
 
@@ -152,6 +152,7 @@ impl Filler {
         if copied.as_ref().is_err_and(|error| error.is::<PermanentFailure>()) {
             publisher.mark_permanent();
         }
+        let lost = copied.as_ref().ok().filter(|lost| **lost > 0).map(u64::to_string);
         let failure = copied.err().map(|error| format!("{error:#}"));
         publisher.finish(failure.clone()).await;
         if let Some(why) = failure {
@@ -160,7 +161,7 @@ impl Filler {
         }
         let Some(volume) = self.current(planned).await? else { return Ok(()) };
         let patch = json!({"metadata": {"annotations": {
-            SOURCE: null, PROGRESS: null, ACCEPT_DAMAGE: null,
+            SOURCE: null, PROGRESS: null, ACCEPT_DAMAGE: null, LOST_BYTES: lost,
         }}});
         if Write::patch(&volume, patch).send(&self.cx.client).await? {
             let message = format!("The volume {} has its data", volume.name());
@@ -174,17 +175,18 @@ impl Filler {
         Ok(found.filter(|found| filling(found) == filling(planned)))
     }
 
+    /// Returns the bytes that a damaged backup has lost.
     async fn copy(
         &self,
         volume: &PersistentVolume,
         source: Source,
         report: Report<'_>,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         let (name, target) = (volume.name(), node_of(volume).unwrap_or_default());
         let inspect = Task::Inspect(File::Image(name.to_owned()));
         // An image gets its name only when it is complete.
         if self.cx.nodes.run(target, inspect, report).await?.size.is_some() {
-            return Ok(());
+            return Ok(0);
         }
         let size = image_size(volume);
         let (node, file) = match source {
@@ -199,7 +201,7 @@ impl Filler {
                     tracing::warn!("{message}");
                     self.record(volume, EventType::Warning, "VolumeDataLost", &message);
                 }
-                return Ok(());
+                return Ok(lost);
             }
             Source::Snapshot { node, name } => (node, File::Snapshot(name)),
             Source::Volume(name) => {
@@ -217,7 +219,7 @@ impl Filler {
         let to =
             self.cx.nodes.open(target, Task::Receive { volume: name.to_owned(), size }).await?;
         let from = self.cx.nodes.open(&node, Task::Send(file)).await?;
-        nodes::relay(from, to, report).await
+        nodes::relay(from, to, report).await.map(|()| 0)
     }
 
     /// The Event is about the claim, if there is one: its users may not see the volume.

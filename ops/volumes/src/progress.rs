@@ -22,6 +22,8 @@ use crate::{context::Context, objects};
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(2);
 const READ_INTERVAL: Duration = Duration::from_millis(250);
+/// By then the leader has made another attempt, or has nothing that it could try.
+const NEXT_ATTEMPT_MAX: Duration = Duration::from_secs(45);
 /// Errors come from nodes too.
 const ERROR_CHARS_MAX: usize = 1000;
 
@@ -139,11 +141,19 @@ pub async fn follow(
     is_done: impl Fn(&PersistentVolume) -> bool + Send,
 ) -> Result<()> {
     let mut printed = String::new();
+    // The user may just have removed the cause of a failure that is there from the start.
+    let mut is_outdated = true;
+    let began = Instant::now();
     loop {
         let text = match client.get::<PersistentVolume>("", volume).await {
             Ok(found) if is_done(&found) => return Ok(()),
             Ok(found) => {
-                let activity = objects::stored::<Activity>(&found, PROGRESS);
+                let mut activity = objects::stored::<Activity>(&found, PROGRESS);
+                is_outdated &= activity.as_ref().is_some_and(|activity| activity.is_permanent)
+                    && began.elapsed() < NEXT_ATTEMPT_MAX;
+                if let Some(activity) = &mut activity {
+                    activity.is_permanent &= !is_outdated;
+                }
                 let claim = objects::claim_of(&found).map(|claim| claim.to_string());
                 let subject = claim.as_deref().unwrap_or(volume);
                 activity.map(|activity| describe(subject, &activity)).transpose()?

@@ -114,7 +114,17 @@ impl Cluster {
     async fn step(&mut self, folder: &Folder, random: &mut StdRng) -> Result<()> {
         let claim = CLAIMS[random.random_range(0..CLAIMS.len())];
         let choice = random.random_range(0..12);
-        println!("{}: step {choice} with {claim}", self.site.server.name());
+        let outcome = Box::pin(self.act(choice, claim, folder, random)).await;
+        outcome.with_context(|| format!("{}: step {choice} with {claim}", self.site.server.name()))
+    }
+
+    async fn act(
+        &mut self,
+        choice: u8,
+        claim: &'static str,
+        folder: &Folder,
+        random: &mut StdRng,
+    ) -> Result<()> {
         match choice {
             0..=2 => self.write(claim, random).await?,
             3 => {
@@ -187,7 +197,11 @@ impl Cluster {
         let Some(backup) = backup.cloned() else { return Ok(()) };
         let flag = if overwrites { " --overwrite" } else { "" };
         let line = format!("restore {} -n default{flag}", name.as_deref().unwrap_or("latest"));
-        let finished = self.site.run(&line)?;
+        let mut finished = self.site.run(&line)?;
+        if finished.stderr.contains("in place of `latest`") {
+            ensure!(finished.stderr.contains(&backup.name), "{}", finished.stderr);
+            finished = self.site.run(&line.replace("latest", &backup.name))?;
+        }
         let printed = format!("{line}\n{}{}", finished.stdout, finished.stderr);
         let is_kept = folder.backups().join(&backup.name).exists();
         let succeeds = finished.code == Some(0);

@@ -37,6 +37,21 @@ async fn repository(folder: &Folder, site: &Site, volume: &str) -> Result<PathBu
     Ok(folder.backups().join(saved["repository"].as_str().context("no repository")?))
 }
 
+/// Waits until a volume has a backup in another repository than the damaged one.
+async fn replacement(
+    folder: &Folder,
+    site: &Site,
+    volume: &str,
+    damaged: &Path,
+) -> Result<PathBuf> {
+    eventually("another repository, without an order", || async {
+        let path = repository(folder, site, volume).await?;
+        ensure!(path != damaged);
+        Ok(path)
+    })
+    .await
+}
+
 fn largest_pack(repository: &Path) -> Result<PathBuf> {
     let packs = tree(&repository.join("data"))?.into_iter();
     packs.max_by_key(|pack| pack.metadata().map_or(0, |found| found.len())).context("no pack")
@@ -69,15 +84,15 @@ async fn damage_begins_a_new_repository_and_a_damaged_restore_ends() -> Result<(
     let rest = eventually("the rest is restored", || site.data("rest", "data")).await?;
     let differing = rest.iter().zip(noise()).filter(|(rest, original)| *rest != original).count();
     ensure!((1..=16 << 10).contains(&differing), "{differing} bytes differ");
+    let notes = site.run(&line)?.stderr;
+    ensure!(notes.contains("16384 bytes") && !notes.contains("error"), "{notes}");
 
-    fs::remove_dir_all(second.join("snapshots"))?;
+    // What the restore has found counts for the original volume too.
+    let third = replacement(&folder, &site, &volume, &second).await?;
+    fs::remove_dir_all(third.join("snapshots"))?;
     let refusal = site.run("backup check")?.failure()?;
-    ensure!(refusal.contains("is missing"), "{refusal}");
-    eventually("a third repository, without an order", || async {
-        ensure!(repository(&folder, &site, &volume).await? != second);
-        Ok(())
-    })
-    .await
+    ensure!(refusal.contains("is missing or corrupt"), "{refusal}");
+    replacement(&folder, &site, &volume, &third).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,11 +106,7 @@ async fn data_is_read_back_without_an_order() -> Result<()> {
     site.server.kill()?;
     site.server.remove_flag(NO_TURNS);
     site.server.start_ready().await?;
-    eventually("a new repository", || async {
-        ensure!(repository(&folder, &site, &volume).await? != first);
-        Ok(())
-    })
-    .await?;
+    replacement(&folder, &site, &volume, &first).await?;
 
     site.server.kill()?;
     site.server.start_ready().await?;
@@ -129,6 +140,7 @@ async fn claims_that_hang_delay_no_other() -> Result<()> {
         })
         .await?;
     }
+    site.run("backup check")?.success()?;
     slow.iter().for_each(|volume| site.node.set_fault(volume, None));
     let backup = site.back_up().await?;
     site.run(&format!("restore {backup} -n default --only pvc/slow-1 --to copy"))?.success()?;
@@ -170,7 +182,9 @@ async fn a_second_line_in_the_passphrase_file_is_refused_only_for_a_new_destinat
 #[tokio::test(flavor = "multi_thread")]
 async fn pins_and_deleted_claims_outlast_the_count() -> Result<()> {
     let folder = Folder::new()?;
-    let site = Site::start(folder.server("one", &["--backup-retention=1"])?).await?;
+    let site =
+        Site::start(folder.server("one", &["--backup-retention=1", "--backup-keep-deleted=1h"])?)
+            .await?;
     let volume = site.claim("data", b"pinned").await?;
     site.run("backup now --pin")?.success()?;
     let pinned = site.last_backup().await?;
@@ -190,8 +204,8 @@ async fn pins_and_deleted_claims_outlast_the_count() -> Result<()> {
 
     let refusal = site.run(&format!("restore {last} -n default"))?.failure()?;
     ensure!(refusal.contains("--overwrite"), "{refusal}");
-    let notes = site.run("restore latest -n default --dry-run")?.stderr;
-    ensure!(notes.contains("deleted and made again"), "{notes}");
+    let refusal = site.run("restore latest -n default")?.failure()?;
+    ensure!(refusal.contains("deleted and made again"), "{refusal}");
     for (name, expected) in [(&last, "last"), (&pinned, "pinned")] {
         site.run(&format!("restore {name} -n default --only pvc/data --overwrite"))?.success()?;
         ensure!(site.data("default", "data").await? == expected.as_bytes());
@@ -226,6 +240,39 @@ async fn a_namespace_comes_from_a_file_but_not_from_the_time_of_its_deletion() -
     site.run(&format!("{line} --passphrase-file {}", text(&folder.passphrase())))?.success()?;
     ensure!(site.data("copy", "data").await? == b"saved");
     ensure!(site.server.get("/api/v1/namespaces/copy/secrets/key").await?["data"]["key"] == "dg==");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_backup_is_recovered_only_by_its_name() -> Result<()> {
+    let folder = Folder::new()?;
+    let original = Site::start(folder.server("one", &["--backup-retention=1"])?).await?;
+    let volume = original.claim("data", b"january").await?;
+    original.run("backup now --pin")?.success()?;
+    let january = original.last_backup().await?;
+    fs::write(original.node.image(&volume), "june")?;
+    let june = original.back_up().await?;
+    let server = folder.server("standby", &["--backup-read-only"])?;
+    folder.restore_into(&server, &june)?.success()?;
+    fs::write(folder.passphrase(), "another passphrase")?;
+    original.back_up().await?;
+    let checked = original.run("backup check")?;
+    ensure!(checked.stderr.contains("has another passphrase"), "{}", checked.stderr);
+    checked.success()?;
+    let catalog = folder.backups().join(format!("{june}.volumes"));
+    until(&original.server, "the backup has expired", || Ok(!catalog.exists())).await?;
+    drop(original);
+
+    fs::write(folder.passphrase(), "some long words for backups")?;
+    let standby = Site::start(server).await?;
+    let path = format!("/api/v1/persistentvolumes/{volume}");
+    standby.patch(&path, &json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}})).await?;
+    standby.run("delete pvc data")?.success()?;
+    standby.patch(&path, &json!({"spec": {"claimRef": null}})).await?;
+    standby.run("delete node one")?.success()?;
+    ensure!(standby.run("volume recover one")?.failure()?.contains("--backup"));
+    standby.run(&format!("volume recover one --backup {january}"))?.success()?;
+    ensure!(fs::read(standby.node.image(&volume))? == b"january");
     Ok(())
 }
 

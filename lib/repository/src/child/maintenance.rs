@@ -77,7 +77,8 @@ fn check(backend: &Backend, key: &Key, snapshots: &[String], reading: Reading) -
         // A second prune loses the size of the packs that an interrupted backup has left, but no
         // snapshot needs a pack that is marked for deletion. Rustic exports neither of these types.
         if format!("{level:?}") != "Warn" && !format!("{finding:?}").contains("to_delete: true") {
-            bail!("{finding}");
+            // Further lines have rustic's details and a backtrace.
+            bail!("{}", finding.to_string().lines().next().unwrap_or_default());
         }
     }
     Ok(())

@@ -126,6 +126,7 @@ impl<'a> Claims<'a> {
             "it is another claim than the one in the backup, and lacks that data. Stop its pods and \
              give --overwrite to replace it, or leave it out with --only"
         );
+        volume.iter().for_each(volumes::warn_of_lost_data);
         self.restored.kept.push(meta::name(saved).to_owned());
         Ok("exists; --overwrite replaces its data".to_owned())
     }

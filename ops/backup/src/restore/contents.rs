@@ -14,6 +14,8 @@ use crate::server::reader::Item;
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) name: String,
+    /// Whether the user has asked for `latest`, and so has not chosen this backup.
+    pub(super) is_latest: bool,
     pub(super) claims: Vec<Entry>,
     pub(super) objects: Vec<Value>,
 }

@@ -33,6 +33,9 @@ pub(super) async fn read(
         "{namespace} was being deleted when {file} was saved, so parts are missing; restore an \
          earlier backup"
     );
-    let claims = Contents::read(session, &[("backup", &name), ("file", "true")]).await?.claims;
-    Ok(Contents { name: file.to_string(), claims, objects })
+    let volumes = Contents::read(session, &[("backup", &name), ("file", "true")]).await;
+    let claims = volumes
+        .context("cannot look for the volumes, which needs servers of 0.4.0 or later")?
+        .claims;
+    Ok(Contents { name: file.to_string(), is_latest: false, claims, objects })
 }

@@ -114,7 +114,14 @@ fn last_backup(volume: &PersistentVolume, entries: &[Entry], is_chosen: bool) ->
     volumes::source(volume, SOURCE)
         .or(saved)
         .or_else(|| volumes::source(volume, RESTORED_FROM))
-        .context("it has no backup; to start with an empty volume, delete its claim or its PersistentVolume")
+        .context("it has no backup, or the one that this cluster was restored from has expired. Name one of `kontiki \
+             backup list` with --backup, or delete the claim to start with an empty volume")
+}
+
+/// What the user knows a volume by: its claim, if it has one.
+fn label(volume: &PersistentVolume) -> String {
+    let claim = volumes::claim_of(volume).map(|(namespace, name)| format!("{namespace}/{name}"));
+    claim.unwrap_or_else(|| volume.name().to_owned())
 }
 
 fn is_bound(volume: &PersistentVolume) -> bool {
@@ -132,12 +139,12 @@ impl Recovery {
         self.failed += 1;
     }
 
-    /// By the namespace of their claims.
+    /// By the namespace of their claims, which is empty for those that have none.
     async fn lost_volumes(&self) -> Result<BTreeMap<String, Vec<PersistentVolume>>> {
         let (session, node) = (&self.session, self.arguments.node.as_str());
         let mut lost = BTreeMap::<String, Vec<PersistentVolume>>::new();
         for volume in self.storage.volumes.iter().filter(|one| volumes::node_of(one) == node) {
-            let Some((namespace, _)) = volumes::claim_of(volume) else { continue };
+            let (namespace, _) = volumes::claim_of(volume).unwrap_or_default();
             let is_wanted = (is_bound(volume) || is_retained(volume))
                 && (!session.namespace_given || session.namespace == namespace);
             // On a node that runs, these explain why there is no image.
@@ -162,8 +169,8 @@ impl Recovery {
         namespace: &str,
         lost: Vec<PersistentVolume>,
     ) -> Result<()> {
-        let claims: Vec<&str> =
-            lost.iter().filter_map(volumes::claim_of).map(|one| one.1).collect();
+        let claims = lost.iter().map(|volume| volumes::claim_of(volume).unwrap_or_default());
+        let claims: Vec<&str> = claims.map(|(_, name)| name).collect();
         let options = ListOptions::namespace(namespace);
         let mut pods = self.session.client.list::<Pod>(&options).await?.items;
         pods.retain(|pod| claims.iter().any(|claim| volumes::uses(pod, claim)));
@@ -183,8 +190,8 @@ impl Recovery {
         let node = self.choose_node(&preferred, &pods, &lost[0]).await?;
         for (volume, claim) in lost.iter().zip(claims) {
             let key = ObjectKey::new(namespace, claim);
-            if let Err(error) = Box::pin(self.recover_one(volume, &key, &node)).await {
-                self.fail(&format!("{namespace}/{claim}"), &error);
+            if let Err(error) = Box::pin(self.recover_one(volume, &node)).await {
+                self.fail(&label(volume), &error);
             } else if !self.arguments.dry_run && node.name() != former && is_bound(volume) {
                 self.redirect(&key, &node, &pods).await?;
             }
@@ -211,12 +218,7 @@ impl Recovery {
         }
     }
 
-    async fn recover_one(
-        &mut self,
-        volume: &PersistentVolume,
-        claim: &ObjectKey,
-        node: &Node,
-    ) -> Result<()> {
+    async fn recover_one(&mut self, volume: &PersistentVolume, node: &Node) -> Result<()> {
         let (name, target) = (volume.name(), node.name());
         let saved = last_backup(volume, &self.entries, self.arguments.backup.is_some())?;
         ensure!(
@@ -224,7 +226,7 @@ impl Recovery {
             "{target} already has a file {name}.img; move that away, or name another node with --to"
         );
         let outcome = volumes::describe(target, &saved);
-        let claim = format!("{}/{}", claim.namespace, claim.name);
+        let claim = label(volume);
         if self.arguments.dry_run {
             return Output.line(&format!("{claim} would be restored {outcome}"));
         }

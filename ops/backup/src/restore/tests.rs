@@ -43,7 +43,7 @@ fn backup() -> Contents {
     let claims = json!([{"namespace": "shop", "claim": "data", "volume": "old", "saved": {
         "repository": "r", "snapshot": "s", "time": "2026-01-01T00:00:00Z", "size": 1,
     }}]);
-    Contents { name: String::new(), claims: kontiki_json::from_value(claims).unwrap(), objects }
+    Contents { claims: kontiki_json::from_value(claims).unwrap(), objects, ..Contents::default() }
 }
 
 fn cluster() -> (FakeApi, Session) {

@@ -10,8 +10,8 @@ use kontiki_api::{
     local_volumes::NODE_LABEL,
 };
 use kontiki_client::ListOptions;
-use kontiki_command::{render::age, session::Session};
-use kontiki_transfer::state::{SOURCE, Saved, Source};
+use kontiki_command::{output::Output, render::age, session::Session};
+use kontiki_transfer::state::{LOST_BYTES, SOURCE, Saved, Source};
 use kontiki_volumes::{
     objects::{self, annotation, choose_node},
     progress,
@@ -87,5 +87,15 @@ pub(super) async fn wait_for_data(session: &Session, name: &str) -> Result<()> {
     progress::follow(&session.client, name, is_filled).await?;
     let volume: PersistentVolume = session.client.get("", name).await?;
     ensure!(!volume.is_deleting(), "the volume {name} was deleted during its restore");
+    warn_of_lost_data(&volume);
     Ok(())
+}
+
+pub(super) fn warn_of_lost_data(volume: &PersistentVolume) {
+    if let Some(bytes) = objects::stored::<u64>(volume, LOST_BYTES) {
+        let name = volume.name();
+        Output.note(&format!(
+            "Warning: {bytes} bytes of {name} were damaged in the backup, and are zeros."
+        ));
+    }
 }

@@ -40,6 +40,13 @@ impl Inventory {
         self.backups.binary_search_by_key(&name, |stored| stored.name).is_ok()
     }
 
+    /// The catalogs from which a cluster takes the last backups of its volumes, the newest first.
+    pub(crate) fn catalogs_to_continue(&self, line: &Line) -> Vec<Name> {
+        let is_cut_off = line.has_lost_origin(&self.backups);
+        let counts = |name: &Name| line.is_own(name) || (line.contains(name) && !is_cut_off);
+        self.catalogs.iter().rev().copied().filter(counts).collect()
+    }
+
     /// The catalog that describes the volumes of a backup in this line. That is an earlier one if the
     /// leader has changed before it could write the backup's own.
     pub(crate) fn catalog_of(&self, line: &Line, backup: Name) -> Option<Name> {

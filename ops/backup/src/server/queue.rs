@@ -21,9 +21,11 @@ pub(super) async fn add(store: &Store, order: Order) -> Result<()> {
 }
 
 pub(super) async fn finish(store: &Store, order: Order, mut result: RunResult) -> Result<()> {
-    if result.failures.len() > FAILURES_MAX {
-        let more = result.failures.split_off(FAILURES_MAX).len();
-        result.failures.push(format!("and {more} more"));
+    for lines in [&mut result.failures, &mut result.skipped] {
+        if lines.len() > FAILURES_MAX {
+            let more = lines.split_off(FAILURES_MAX).len();
+            lines.push(format!("and {more} more"));
+        }
     }
     update(store, |runs| {
         if let Some(run) = runs.iter_mut().find(|run| run.order == order) {

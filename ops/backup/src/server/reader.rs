@@ -38,6 +38,7 @@ use super::{
     inventory::Inventory,
     name::{Name, Stored},
     select,
+    volumes::DamageReports,
 };
 use crate::line::Line;
 
@@ -62,6 +63,7 @@ struct Reader {
     data_dir: PathBuf,
     contents: Arc<Contents>,
     destination: Option<Arc<Destination>>,
+    damage: Arc<DamageReports>,
     /// Only one backup at a time takes room on the store's disk.
     unpacking: Arc<Mutex<()>>,
 }
@@ -72,12 +74,19 @@ pub(super) fn start(
     config: &Server,
     contents: Arc<Contents>,
     destination: Option<Arc<Destination>>,
+    damage: Arc<DamageReports>,
 ) -> Option<Arc<dyn Backups>> {
     let data_dir = config.common.data_dir.clone();
     // A crash may have left a backup there.
     let _ = std::fs::remove_dir_all(data_dir.join(SCRATCH));
-    let reader =
-        Reader { store: store.clone(), data_dir, contents, destination, unpacking: Arc::default() };
+    let reader = Reader {
+        store: store.clone(),
+        data_dir,
+        contents,
+        destination,
+        damage,
+        unpacking: Arc::default(),
+    };
     kontiki_routes::mount(api, BACKUP_CONTENTS_PATH, reader.clone());
     kontiki_routes::mount(api, VOLUME_FILES_PATH, reader.clone());
     kontiki_routes::mount(api, GENERATION_PATH, Generation(store.clone()));
@@ -119,15 +128,17 @@ impl Backups for Reader {
             accepts_damage: annotation(volume, ACCEPT_DAMAGE) == Some("true"),
         };
         let mut link = cx.nodes.open(node, task).await?;
-        match repository.serve_restore(&mut link, &from.snapshot, report).await {
-            Err(damage) if damage.is::<Damaged>() => Err(PermanentFailure(format!(
-                "{damage}. Restore a backup in another repository, or take what is left with \
-                 `kubectl annotate pv {} {ACCEPT_DAMAGE}=true`",
-                volume.name()
-            ))
-            .into()),
-            outcome => Ok(outcome?.lost),
-        }
+        let damage = match repository.serve_restore(&mut link, &from.snapshot, report).await {
+            Err(damage) if damage.is::<Damaged>() => damage,
+            outcome => return Ok(outcome?.lost),
+        };
+        let failure = PermanentFailure(format!(
+            "{damage}. Restore a backup in another repository, or take what is left with `kubectl \
+             annotate pv {} {ACCEPT_DAMAGE}=true`",
+            volume.name()
+        ));
+        self.damage.add(path, damage);
+        Err(failure.into())
     }
 }
 
@@ -260,9 +271,8 @@ impl Reader {
     async fn newest_entries(&self) -> Result<Vec<Item>> {
         let destination = self.destination()?;
         let line = Line::own(&self.store, &self.data_dir).await?;
-        let catalogs = Inventory::read(&destination).await?.catalogs;
         let mut newest = BTreeMap::<String, Entry>::new();
-        for name in catalogs.into_iter().rev().filter(|name| line.contains(name)) {
+        for name in Inventory::read(&destination).await?.catalogs_to_continue(&line) {
             let catalog = match catalog::read(&destination, name).await {
                 Ok(catalog) => catalog,
                 Err(error) if newest.is_empty() => {

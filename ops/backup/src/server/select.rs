@@ -111,7 +111,7 @@ mod tests {
             stored(2, 1, 6, 8),
         ];
         let original = Line::new(1, 1);
-        let child = original.clone().fork(1, CHILD);
+        let child = original.clone().fork(1, true, CHILD);
         for (wanted, line, expected) in [
             ("latest", &original, "revision 3"),
             ("latest", &child, "revision 5"),
@@ -132,7 +132,7 @@ mod tests {
         let root =
             |cluster, revision, day| (stored(cluster, 1, revision, day), Line::new(cluster, 1));
         let restored =
-            |generation| (stored(1, generation, 9, 5), Line::new(1, 1).fork(2, generation));
+            |generation| (stored(1, generation, 9, 5), Line::new(1, 1).fork(2, true, generation));
         let unrecorded = |generation| (stored(1, generation, 9, 5), Line::new(1, generation));
         for (case, ends, expected) in [
             ("restored once", vec![root(1, 2, 20), restored(CHILD)], "revision 9"),

@@ -27,6 +27,7 @@ use kontiki_base::backoff::Backoff;
 use kontiki_client::EventRecorder;
 use kontiki_volumes::{Context, Leader};
 
+pub(super) use self::check::DamageReports;
 use self::{hooks::Hooks, ledger::Ledger, saves::Saves, worker::Worker};
 use super::{
     catalog, contents::Contents, expiry::Expiry, metrics, name::Name, record, scheduler::Scheduler,
@@ -42,6 +43,7 @@ pub(super) struct Volumes {
     pub(super) contents: Arc<Contents>,
     /// Without its `has_volumes`, orders save the state only.
     pub(super) expiry: Expiry,
+    pub(super) damage: Arc<DamageReports>,
     pub(super) verified_bytes_a_day: u64,
 }
 
@@ -73,6 +75,7 @@ impl Volumes {
                 tokio::join!(
                     Box::pin(follow_backups(&worker)),
                     Box::pin(saves.run()),
+                    Box::pin(self.damage.follow(&worker)),
                     Box::pin(cleanup::run(&worker, &saves)),
                     Box::pin(turns::run(&worker, self.verified_bytes_a_day)),
                 );

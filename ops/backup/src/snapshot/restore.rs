@@ -20,7 +20,7 @@ use crate::{
     encrypted_keys::PassphraseArguments,
     line,
     protection::DATA_KEYS,
-    server::{destination::Destination, reader::fetch, select},
+    server::{destination::Destination, name::Name, reader::fetch, select},
 };
 
 #[derive(Args, Debug)]
@@ -60,7 +60,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let former = if arguments.new_keys { sealed_secrets(arguments, &inspection)? } else { None };
     restored_tokens::mark(&directory.path)?;
     let (inspection, restored) = backup::restore(path, &directory.path.join("store"), &node_name)?;
-    line::record_fork(&directory.path, inspection.manifest.generation, &restored)?;
+    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_scheduled = downloaded.is_some() || Name::parse(&file_name).is_some();
+    line::record_fork(&directory.path, inspection.manifest.generation, is_scheduled, &restored)?;
     let lacks_keys = match &own {
         Some(own) => !keep_data_keys(&directory.path, &inspection, own, former.as_ref())?,
         None => false,

@@ -54,9 +54,8 @@ pub(super) async fn checks(environment: &Environment, timeout: Duration) -> Vec<
         }
     };
     let probed = tokio::time::timeout(timeout, probe(&session.client)).await;
-    let probe = match probed
-        .unwrap_or_else(|_| Err(anyhow::anyhow!("no response within {timeout:?}")))
-    {
+    let probed = probed.unwrap_or_else(|_| Err(anyhow::anyhow!("no response within {timeout:?}")));
+    let probe = match probed {
         Ok(probe) if probe.status == 401 => {
             return failed(Finding::error(
                 "the servers refuse the kubeconfig's credentials",

@@ -1,12 +1,17 @@
 //! Checks of repositories. One that is damaged is not continued: later backups would rely on its data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
-use kontiki_repository::{Damaged, Reading, Repository};
-use kontiki_transfer::state::{Catalog, Entry};
+use kontiki_repository::{Damaged, Objects, Reading, Repository};
+use kontiki_transfer::state::Entry;
 use kontiki_volumes::progress::Publisher;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::{plan, worker::Worker};
 use crate::{
@@ -16,46 +21,91 @@ use crate::{
 
 const REASON: &str = "BackupCheckFailed";
 
+/// The damage that restores have proved, by repository, until the leader has acted on it.
+#[derive(Default)]
+pub(crate) struct DamageReports {
+    reports: Mutex<BTreeMap<String, anyhow::Error>>,
+    added: Notify,
+}
+
+impl DamageReports {
+    pub(crate) fn add(&self, path: &str, damage: anyhow::Error) {
+        self.reports.lock().insert(path.to_owned(), damage);
+        self.added.notify_one();
+    }
+
+    pub(super) async fn follow(&self, worker: &Worker) {
+        let _ = worker.ledger.new_backups().wait_for(Option::is_some).await;
+        loop {
+            let reports = std::mem::take(&mut *self.reports.lock());
+            for (path, damage) in reports {
+                if let Some(entry) = continuing(worker, &path) {
+                    let _ = Box::pin(react(worker, &entry, &path, Err(damage))).await;
+                }
+            }
+            self.added.notified().await;
+        }
+    }
+}
+
+/// The entry whose next backup would go into a repository. Other entries may name it too: those of
+/// volumes that were restored from it.
+fn continuing(worker: &Worker, path: &str) -> Option<Entry> {
+    let current = worker.ledger.current()?;
+    current.catalog.claims.iter().find(|entry| is_continued(entry, path)).cloned()
+}
+
 /// Checks every snapshot that a catalog of this cluster's line names.
 pub(super) async fn all(worker: &Worker, reading: Reading) -> Result<RunResult> {
     let _turn = worker.maintenance.lock().await;
     let line = worker.contents.line().await?;
     let mut repositories = BTreeMap::<String, (Entry, BTreeSet<String>)>::new();
+    // The repositories that have the last backup of a claim.
+    let mut newest = None;
     let catalogs = Inventory::read(&worker.destination).await?.catalogs;
     for name in catalogs.into_iter().rev().filter(|name| line.contains(name)) {
-        for entry in
-            catalog::read(&worker.destination, name).await?.iter().flat_map(Catalog::entries)
-        {
+        let Some(catalog) = catalog::read(&worker.destination, name).await? else { continue };
+        let last_backups = catalog.claims.iter().flat_map(|entry| entry.saved.clone());
+        newest
+            .get_or_insert_with(|| BTreeSet::from_iter(last_backups.map(|saved| saved.repository)));
+        for entry in catalog.entries() {
             let Some(saved) = &entry.saved else { continue };
             let known = repositories.entry(saved.repository.clone());
-            known
-                .or_insert_with(|| (entry.clone(), BTreeSet::new()))
-                .1
-                .insert(saved.snapshot.clone());
+            let (_, snapshots) = known.or_insert_with(|| (entry.clone(), BTreeSet::new()));
+            snapshots.insert(saved.snapshot.clone());
         }
     }
     let mut result = RunResult::default();
-    for (path, (entry, snapshots)) in &repositories {
-        let snapshots = Vec::from_iter(snapshots.iter().cloned());
-        if let Err(error) = Box::pin(one(worker, entry, path, &snapshots, reading)).await {
-            let failure = format!("{}/{}: {}", entry.namespace, entry.claim, plan::message(&error));
-            result.failures.push(failure);
+    let mut sound = 0;
+    for (path, (entry, snapshots)) in repositories {
+        let entry = continuing(worker, &path).unwrap_or(entry);
+        let claim = format!("{}/{}", entry.namespace, entry.claim);
+        let opened = open(worker, &path).await;
+        let is_replaced = newest.as_ref().is_some_and(|newest| !newest.contains(&path));
+        if is_replaced && opened.as_ref().is_err_and(|error| error.is::<OtherPassphrase>()) {
+            result.skipped.push(format!("{claim}: {path} has another passphrase"));
+            continue;
+        }
+        let snapshots = Vec::from_iter(snapshots);
+        match Box::pin(one(worker, &entry, &path, opened, &snapshots, reading)).await {
+            Ok(()) => sound += 1,
+            Err(error) => result.failures.push(format!("{claim}: {}", plan::message(&error))),
         }
     }
-    Ok(RunResult { volumes: Some(repositories.len() - result.failures.len()), ..result })
+    Ok(RunResult { volumes: Some(sound), ..result })
 }
 
 async fn one(
     worker: &Worker,
     entry: &Entry,
     path: &str,
+    opened: Result<Repository>,
     snapshots: &[String],
     reading: Reading,
 ) -> Result<()> {
     let publisher = Publisher::new(&worker.cx, &entry.volume, "check");
     let report = |progress| publisher.report(progress);
-    let check = async { open(worker, path).await?.check(snapshots, reading, &report).await };
-    let outcome = Box::pin(check).await;
+    let outcome = Box::pin(async { opened?.check(snapshots, reading, &report).await }).await;
     publisher.finish(None).await;
     Box::pin(react(worker, entry, path, outcome)).await?;
     if reading == Reading::All && worker.ledger.current().is_some() {
@@ -71,9 +121,24 @@ async fn one(
     Ok(())
 }
 
+#[derive(Debug)]
+struct OtherPassphrase;
+
+impl fmt::Display for OtherPassphrase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it has another passphrase, or has lost its key")
+    }
+}
+
+impl std::error::Error for OtherPassphrase {}
+
 pub(super) async fn open(worker: &Worker, path: &str) -> Result<Repository> {
-    let repository = worker.open(path).await?;
-    repository.with_context(|| format!("{path} is missing, or has another passphrase"))
+    if let Some(repository) = worker.open(path).await? {
+        return Ok(repository);
+    }
+    let config = worker.destination.get(&format!("{path}/config"), None).await?;
+    ensure!(config.is_some(), "the repository {path} is missing");
+    Err(OtherPassphrase).with_context(|| format!("cannot open {path}"))
 }
 
 /// Whether the next backup of the entry would go into this repository.
@@ -94,13 +159,10 @@ pub(super) async fn react(
         Box::pin(worker.alert(entry, REASON, &plan::message(&error))).await;
         return Err(error);
     }
-    let current = worker.ledger.current();
-    let was_continued = current.is_some_and(|current| {
-        current.entry(&entry.volume).is_some_and(|entry| is_continued(entry, path))
-    });
+    let owner = continuing(worker, path);
     let replace = async {
-        Box::pin(give_up(worker, entry, path, &error)).await?;
-        if was_continued {
+        Box::pin(give_up(worker, owner.as_ref().unwrap_or(entry), path, &error)).await?;
+        if owner.is_some() {
             worker.scheduler.take_now().await?;
         }
         anyhow::Ok(())

@@ -189,8 +189,7 @@ async fn prune(
     // One with an earlier passphrase goes as a whole with its last catalog.
     let Some(repository) = worker.open(path).await? else { return Ok(()) };
     let mut outcome = Ok(());
-    if is_whole {
-        let _in_use = worker.repositories.lock(path).await;
+    if is_whole && let Some(_in_use) = worker.repositories.lock_or_defer_prune(path) {
         outcome = repository.prune().await;
     }
     let entry = current.catalog.claims.iter().find(|entry| check::is_continued(entry, path));

@@ -75,7 +75,8 @@ impl Ledger {
         let destination = &self.expiry.destination;
         let line = self.contents.line().await?;
         let mut previous = None;
-        if let Some(newest) = Inventory::read(destination).await?.catalog_of(&line, name) {
+        let catalogs = Inventory::read(destination).await?.catalogs_to_continue(&line);
+        if let Some(newest) = catalogs.into_iter().find(|catalog| *catalog <= name) {
             let found = catalog::read(destination, newest).await;
             let found = found.context("if a catalog is damaged, delete it")?;
             let found =

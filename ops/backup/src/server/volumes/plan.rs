@@ -81,12 +81,14 @@ pub(super) fn catalog(
         }
     }
     let mut deleted = previous.map(|previous| former_claims(backup, previous)).unwrap_or_default();
+    // One backup with a clock that is ahead must not end the time of all deleted claims.
+    let now = previous.map_or(backup.time, |(name, _)| name.time.min(backup.time));
     deleted.retain_mut(|deleted| {
         let volume = deleted.entry.volume.as_str();
         if volumes.contains_key(volume) {
             deleted.seen = backup.time;
         }
-        let age = Duration::try_from(backup.time.duration_since(deleted.seen)).unwrap_or_default();
+        let age = Duration::try_from(now.duration_since(deleted.seen)).unwrap_or_default();
         !claimed.contains(volume) && age < keep_deleted
     });
     Catalog { complete: entries.is_empty(), claims: entries, deleted, ..empty() }
@@ -216,13 +218,16 @@ mod tests {
     #[test]
     fn a_deleted_claim_is_kept_for_its_time_after_its_volume_is_gone() {
         for (case, retained_days, is_ephemeral, expected) in
-            [("deleted", 0, false, 30), ("retained", 100, false, 129), ("of a pod", 0, true, 0)]
+            [("deleted", 0, false, 31), ("retained", 100, false, 130), ("of a pod", 0, true, 0)]
         {
             let mut last = previous();
             last.1.claims[0].ephemeral = is_ephemeral;
             let mut kept_days = 0;
             for day in 1..200 {
                 let name = Name { time: TIME + SignedDuration::from_hours(24 * day), ..BACKUP };
+                // On one day the clock is a year ahead.
+                let ahead = SignedDuration::from_hours(if day == 5 { 365 * 24 } else { 0 });
+                let name = Name { time: name.time + ahead, ..name };
                 let volumes = Vec::from_iter((day <= retained_days).then(|| volume("old", "own")));
                 last = (name, catalog(name, Some(&last), &objects(&[], volumes), MONTH));
                 assert!(last.1.deleted.iter().all(|deleted| deleted.backup == BACKUP.to_string()));

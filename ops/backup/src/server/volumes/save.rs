@@ -49,6 +49,11 @@ impl Save<'_> {
         if let Some(path) = plan::reusable(entry, self.backup, size) {
             let _in_use = worker.repositories.lock(path).await;
             if let Some(repository) = worker.open(path).await? {
+                if worker.repositories.take_deferred_prune(path)
+                    && let Err(error) = repository.prune().await
+                {
+                    tracing::warn!("{error:#}");
+                }
                 match Box::pin(self.upload(node, &repository, path, size)).await {
                     // Finding that has marked the repository.
                     Err(_) if worker.repositories.is_damaged(path) => {}

@@ -178,9 +178,14 @@ impl<'a> Saves<'a> {
         let ledger = &self.worker.ledger;
         let cached = self.worker.cx.volumes.get(&ObjectKey::new("", volume));
         let node = cached.as_deref().and_then(node_of).unwrap_or_default();
-        let is_first = ledger.current()?.entry(volume)?.checked.is_none();
-        let is_bulk = (is_first && cached.as_deref().map_or(0, image_size) > BULK_BYTES)
-            || last.is_some_and(|last| last.took > BULK_TIME);
+        let size = cached.as_deref().map_or(0, image_size);
+        let is_first = {
+            let current = ledger.current()?;
+            let entry = current.entry(volume)?;
+            entry.unfinished.is_some() || plan::reusable(entry, current.name, size).is_none()
+        };
+        let is_bulk =
+            (is_first && size > BULK_BYTES) || last.is_some_and(|last| last.took > BULK_TIME);
         let work = async {
             let began = Instant::now();
             let current = ledger.current()?;

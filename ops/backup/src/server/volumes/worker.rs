@@ -57,20 +57,36 @@ impl Worker {
 #[derive(Default)]
 pub(super) struct Repositories {
     locks: parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
+    deferred_prunes: parking_lot::Mutex<BTreeSet<String>>,
     damaged: parking_lot::Mutex<BTreeSet<String>>,
 }
 
 impl Repositories {
     /// A backup and a prune of one repository must not overlap.
     pub(super) async fn lock(&self, path: &str) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.locks.lock();
-            locks.retain(|_, lock| lock.strong_count() > 0);
-            let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
-            locks.insert(path.to_owned(), Arc::downgrade(&lock));
-            lock
-        };
-        lock.lock_owned().await
+        self.lock_of(path).lock_owned().await
+    }
+
+    /// Waiting for an upload would delay the clean-ups and checks of all other repositories. So if one
+    /// is under way, the prune is left to the next backup of that volume.
+    pub(super) fn lock_or_defer_prune(&self, path: &str) -> Option<OwnedMutexGuard<()>> {
+        let guard = self.lock_of(path).try_lock_owned().ok();
+        if guard.is_none() {
+            self.deferred_prunes.lock().insert(path.to_owned());
+        }
+        guard
+    }
+
+    pub(super) fn take_deferred_prune(&self, path: &str) -> bool {
+        self.deferred_prunes.lock().remove(path)
+    }
+
+    fn lock_of(&self, path: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(path.to_owned(), Arc::downgrade(&lock));
+        lock
     }
 
     /// Those that may have files which no catalog names yet.
