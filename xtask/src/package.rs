@@ -5,6 +5,7 @@ mod copyright;
 pub(crate) mod tree;
 
 use std::{
+    fs,
     io::Write,
     path::{Path, PathBuf},
     process::Command,
@@ -78,8 +79,10 @@ pub(crate) fn build(
 ) -> Result<PathBuf> {
     let (version, architecture) = (&tree.version, tree.arch.name());
     let root = tree.copy(".", "deb")?;
+    // The script `postinst` copies the configuration, so that dpkg never deletes it.
+    fs::create_dir_all(root.join("usr/share/kontiki"))?;
+    fs::rename(root.join(CONFIG), root.join("usr/share/kontiki/config.yaml"))?;
     write(&root.join("DEBIAN/control"), &control(version, architecture, relations, size(&root)?))?;
-    write(&root.join("DEBIAN/conffiles"), &format!("/{CONFIG}\n"))?;
     for script in ["postinst", "prerm", "postrm"] {
         write_script(&root.join("DEBIAN").join(script), &packaging(environment, script)?)?;
     }

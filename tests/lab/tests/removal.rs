@@ -12,18 +12,20 @@ use crate::machine::Machine;
 /// runs the real one.
 const SETUP: &str = r#"
 cd /srv
-mkdir -p k/bin k/share/kontiki deb/DEBIAN deb/usr/bin deb/etc/kontiki
+mkdir -p k/bin k/share/kontiki deb/DEBIAN deb/usr/bin deb/usr/share/kontiki deb/etc/kontiki
 printf '#!/bin/sh\nexec /opt/kontiki "$@"\n' >k/bin/kontiki
 chmod +x k/bin/kontiki
 cp /mnt/config.yaml k/share/kontiki
 tar -czf k.tar.gz k
 sha256sum k.tar.gz >SHA256SUMS
 cp k/bin/kontiki deb/usr/bin
-cp /mnt/config.yaml deb/etc/kontiki
+cp /mnt/config.yaml deb/usr/share/kontiki
 install /mnt/postinst /mnt/prerm /mnt/postrm deb/DEBIAN
-echo /etc/kontiki/config.yaml >deb/DEBIAN/conffiles
 printf '%s\n' 'Package: kontiki' 'Version: 1' 'Architecture: all' >deb/DEBIAN/control
 dpkg-deb --build deb kontiki.deb
+cp /mnt/config.yaml deb/etc/kontiki
+echo /etc/kontiki/config.yaml >deb/DEBIAN/conffiles
+dpkg-deb --build deb with-conffile.deb
 "#;
 const INSTALL: &str = "dpkg --install /srv/kontiki.deb >/dev/null 2>&1";
 const PURGE: &str = "dpkg --purge kontiki 2>&1";
@@ -42,14 +44,18 @@ fn a_removal_has_the_guards_of_a_reset_and_deletes_nothing_of_others() -> Result
     machine.host.run(&["mount", "-o", "bind,ro", &product()?.to_string_lossy(), &binary])?;
     machine.shell(SETUP)?;
     refused_purges_keep_data_and_settings(&machine)?;
+    a_shared_configuration_outlasts_a_purge(&machine)?;
     mounts_are_found_behind_a_link(&machine)?;
     the_scripts_installation_outlasts_a_purge(&machine)
 }
 
 fn refused_purges_keep_data_and_settings(machine: &Machine) -> Result<()> {
     let volume = "mkdir -p kubelet/local-volumes; touch kubelet/local-volumes/pvc-1.img";
+    let unit = "mkdir -p /etc/systemd/system/kontiki.service.d
+        echo Environment=KONTIKI_DATA_DIR=/srv/d >/etc/systemd/system/kontiki.service.d/data.conf";
     for (before, reason) in [
         ("exec 8<lock; flock 8", "another process uses the data folder"),
+        (unit, "names a data folder of its own"),
         (volume, "the only copy of the data of local volumes"),
         ("echo 'data-dir: /srv/data' >>/etc/kontiki/config.yaml", "kept the data in /srv/data"),
     ] {
@@ -58,8 +64,27 @@ fn refused_purges_keep_data_and_settings(machine: &Machine) -> Result<()> {
         assert!(output.contains(reason) && output.contains("kept the data"), "{output}");
         machine.shell(
             "test -e /var/lib/kontiki/pki/ca.key; test ! -e /usr/lib/kontiki
-            grep ^profile /etc/kontiki/config.yaml; rm -rf /etc/kontiki /var/lib/kontiki/*",
+            grep ^profile /etc/kontiki/config.yaml; rm -rf /etc/kontiki /var/lib/kontiki/*
+            rm -rf /etc/systemd/system/kontiki.service.d",
         )?;
+    }
+    Ok(())
+}
+
+/// Packages up to 0.3.0 have owned the file, and dpkg remembers that after an upgrade.
+fn a_shared_configuration_outlasts_a_purge(machine: &Machine) -> Result<()> {
+    for (earlier, expected) in
+        [("true", "later"), ("dpkg --install /srv/with-conffile.deb", "first")]
+    {
+        machine.shell(&format!(
+            "{earlier}; {INSTALL}; test -s /etc/kontiki/config.yaml
+            mkdir -p /srv/etc; echo '# first' >/srv/etc/config.yaml; mount --bind /srv/etc /etc/kontiki
+            dpkg --remove kontiki; echo '# later' >/srv/etc/config.yaml"
+        ))?;
+        let output = machine.shell(PURGE)?;
+        let left = machine.shell("umount /etc/kontiki; rm -r /etc/kontiki; cat /srv/etc/*")?;
+        assert_eq!(left, format!("# {expected}\n"), "{output}");
+        assert_eq!(output.contains("repeat any later change"), expected == "first", "{output}");
     }
     Ok(())
 }

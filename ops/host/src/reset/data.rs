@@ -249,6 +249,8 @@ mod tests {
             ("images/photos.tar", ""),
             ("images/vm.qcow2", ""),
             ("manifests/shop.yaml", "{apiVersion: apps/v1, kind: Deployment}"),
+            ("pki/admin.ovpn", ""),
+            ("pki/store.example.com.key", ""),
             ("pki/vpn.key", ""),
             ("programs/editor", ""),
             ("store/index.html", ""),

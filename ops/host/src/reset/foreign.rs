@@ -13,18 +13,10 @@ use serde::de::IgnoredAny;
 
 use super::layout::names;
 
-/// The names in `pki`, up to their first dot.
-const KEYS: [&str; 9] = [
-    "admin",
-    "ca",
-    "front-proxy",
-    "kubelet",
-    "kubelet-client",
-    "rotated",
-    "rotation",
-    "service-account",
-    "store",
-];
+/// What `pki` has, apart from the files of identities.
+const PKI: [&str; 5] =
+    ["front-proxy", "rotated.json", "rotation.json", "service-account.key", "store"];
+const IDENTITIES: [&str; 4] = ["admin", "ca", "kubelet", "kubelet-client"];
 const STORE: [&str; 4] = ["DAMAGE", "log", "snapshots", "state"];
 const PROGRAMS: [&str; 3] = ["current", "partial", "previous"];
 /// A version of the bundled programs is named by this many hexadecimal digits.
@@ -37,7 +29,7 @@ pub(super) fn entries(data_dir: &Path, is_worker: bool, unread: &[&PathBuf]) -> 
     let is_own = |directory: &str, name: &str| match directory {
         "images" => name == ".uploads" || archives.contains_key(name),
         "manifests" => is_worker && is_static_pod(&data_dir.join(directory), name),
-        "pki" => name.split('.').next().is_some_and(|stem| KEYS.contains(&stem)),
+        "pki" => is_own_key(name.trim_end_matches(".partial")),
         "store" => STORE.contains(&name.trim_end_matches(".partial")),
         _ => PROGRAMS.contains(&name) || is_version(name),
     };
@@ -69,6 +61,13 @@ fn is_static_pod(directory: &Path, name: &str) -> bool {
     !name.starts_with('.')
         && path.is_file()
         && kontiki_files::text::read(&path).is_ok_and(|text| manifest::read(&text, "").is_ok())
+}
+
+fn is_own_key(name: &str) -> bool {
+    let is_identity = |(stem, extension)| {
+        IDENTITIES.contains(&stem) && matches!(extension, "crt" | "key" | "key.old")
+    };
+    PKI.contains(&name) || name.split_once('.').is_some_and(is_identity)
 }
 
 fn is_version(name: &str) -> bool {
