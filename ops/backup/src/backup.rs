@@ -11,7 +11,7 @@ use kontiki_command::{
     render::{age, columns, count, printable},
     session::{ConnectionArguments, Session},
 };
-use kontiki_routes::paths::BACKUP_RUNS_PATH;
+use kontiki_routes::paths::{BACKUP_RUNS_PATH, BACKUPS_PATH};
 use kontiki_volumes::progress;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +20,7 @@ use crate::runs::{ClaimStatus, Job, Order, Overview, RunResult};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long servers may be unreachable, and a run may show no progress without a note.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+const FIRST_SILENCE_MAX: Duration = Duration::from_secs(10);
 const TOO_OLD: &str = "the server is too old: run `kontiki upgrade`";
 const VOLUMES_OFF: &str = "The data of volumes is not backed up: see --backup-volumes.";
 
@@ -130,6 +131,7 @@ async fn ask(session: &Session, query: &str, order: Option<Order>) -> Result<Ove
 async fn follow(session: &Session, order: Order) -> Result<RunResult> {
     let mut overview = ask(session, "", Some(order)).await?;
     let (mut answered, mut noted) = (Instant::now(), Instant::now());
+    let mut patience = FIRST_SILENCE_MAX;
     let mut shown = BTreeSet::new();
     loop {
         let run = overview.runs.iter().find(|run| run.order == order);
@@ -143,8 +145,16 @@ async fn follow(session: &Session, order: Order) -> Result<RunResult> {
             noted = Instant::now();
         }
         shown = lines;
-        if noted.elapsed() > SILENCE_MAX {
-            session.output.note("Waiting for the leader, which needs a destination of backups.");
+        if noted.elapsed() > patience {
+            // The leader outlasts minutes of trouble at the destination, and a list tells of it.
+            match session.client.call(Method::GET, BACKUPS_PATH, None).await {
+                Err(error) => session.output.note(&printable(&format!("Still waiting: {error}"))),
+                Ok(_) if patience < SILENCE_MAX => {}
+                Ok(_) => session
+                    .output
+                    .note("Waiting for the leader, which needs a destination of backups."),
+            }
+            patience = SILENCE_MAX;
             noted = Instant::now();
         }
         sleep(POLL_INTERVAL).await;

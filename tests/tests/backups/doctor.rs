@@ -48,9 +48,11 @@ async fn a_folder_that_has_lost_its_file_system_gets_no_backup() -> Result<()> {
     ensure!(refused.contains(unmounted), "{refused}");
     reports(&server, unmounted).await?;
     assert_eq!(files(&folder)?, Vec::<String>::new());
+    fs::write(folder.join("kontiki-0000000000000001-1-20200101T000000Z-1.backup"), "stale")?;
+    ensure!(server.kontiki(&["backup", "now"])?.failure()?.contains(unmounted));
 
     // A folder that was only emptied gets backups.
-    fs::remove_dir(&folder)?;
+    fs::remove_dir_all(&folder)?;
     symlink(share.path(), &folder)?;
     for name in files(&folder)?.iter().filter(|name| name.ends_with(".backup")) {
         fs::remove_file(folder.join(name))?;

@@ -173,6 +173,7 @@ async fn a_second_line_in_the_passphrase_file_is_refused_only_for_a_new_destinat
     fs::write(folder.passphrase(), two_lines)?;
     let site = Site::start(folder.server("one", &[])?).await?;
     ensure!(site.run("backup now")?.failure()?.contains("more than one line"));
+    ensure!(site.run("doctor")?.stdout.contains("more than one line"));
     fs::write(folder.passphrase(), "# the passphrase of backups\n")?;
     site.back_up().await?;
     fs::write(folder.passphrase(), two_lines)?;

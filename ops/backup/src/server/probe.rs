@@ -67,6 +67,8 @@ struct Reply {
     missing: Option<String>,
     /// Its fingerprint, which is empty if this server has none.
     passphrase: Option<String>,
+    /// What is wrong with the file of the passphrase.
+    passphrase_mistake: Option<String>,
     error: Option<String>,
 }
 
@@ -77,6 +79,11 @@ impl Handler for Probe {
             destination: self.destination.as_ref().map(ToString::to_string),
             volumes: self.has_volumes,
             volumes_declined: self.declines_volumes,
+            passphrase_mistake: self
+                .contents
+                .check_new_passphrase()
+                .err()
+                .map(|error| format!("{error:#}")),
             ..Reply::default()
         };
         if let Err(error) = Box::pin(self.take(step, &mut reply)).await {
@@ -118,6 +125,12 @@ impl Probe {
             (Step::Read(_), Some(destination)) => {
                 reply.missing = self.test_reading(destination).await?;
                 test_writing(destination).await?;
+                reply.found = share(destination, step).await?;
+            }
+            (Step::Write(_), Some(destination @ Destination::Directory(_))) => {
+                // The file would create the folder below the mount point.
+                mount::check(&self.store, &self.server, destination, &destination.list().await?)
+                    .await?;
                 reply.found = share(destination, step).await?;
             }
             (_, Some(destination)) => reply.found = share(destination, step).await?,

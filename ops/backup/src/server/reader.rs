@@ -202,7 +202,7 @@ impl Reader {
 
     async fn read(&self, backup: &str, query: &Query) -> Result<Vec<Item>> {
         let destination = self.destination()?;
-        let inventory = Inventory::read(&destination).await?;
+        let inventory = Inventory::read(&destination.impatient()).await?;
         let own = Line::own(&self.store, &self.data_dir).await?;
         let stored = select::in_line(&inventory.backups, backup, &own)?;
         let name = stored.name;
@@ -240,7 +240,8 @@ impl Reader {
         let own = Line::own(&self.store, &self.data_dir).await?;
         let line =
             if own.is_own(&name) { own } else { Line::of_backup(destination, &name).await? };
-        volumes_of(destination, &Inventory::read(destination).await?, &line, name).await
+        volumes_of(destination, &Inventory::read(&destination.impatient()).await?, &line, name)
+            .await
     }
 
     async fn objects(
@@ -272,7 +273,7 @@ impl Reader {
         let destination = self.destination()?;
         let line = Line::own(&self.store, &self.data_dir).await?;
         let mut newest = BTreeMap::<String, Entry>::new();
-        for name in Inventory::read(&destination).await?.catalogs_to_continue(&line) {
+        for name in Inventory::read(&destination.impatient()).await?.catalogs_to_continue(&line) {
             let catalog = match catalog::read(&destination, name).await {
                 Ok(catalog) => catalog,
                 Err(error) if newest.is_empty() => {

@@ -84,7 +84,19 @@ impl Scheduler {
         tokio::select! { biased;
             () = record::follow(&self.store, |record| *self.last.lock() = record) => {}
             () = self.take_when_due(&shutdown) => {}
+            () = self.remember_mount() => {}
         }
+    }
+
+    /// A follower has to know its mount before it first leads. This never returns.
+    async fn remember_mount(&self) {
+        if matches!(*self.destination, Destination::Directory(_))
+            && let Ok(stored) = self.destination.list().await
+        {
+            // The next backup reports a failure.
+            let _ = mount::require(&self.store, &self.server, &self.destination, &stored).await;
+        }
+        std::future::pending().await
     }
 
     /// Takes a backup although none is due. Dropping the future gives it up.

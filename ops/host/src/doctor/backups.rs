@@ -122,6 +122,12 @@ fn destinations(replies: &Replies<'_>) -> Vec<Finding> {
         let places = places.iter().map(place).collect::<Vec<_>>().join("; ");
         findings.push(severity(format!("servers have different destinations: {places}"), same));
     }
+    for (mistake, servers) in servers_by(replies, "passphraseMistake") {
+        findings.push(Finding::warning(
+            format!("on {}: {mistake}", some_of(&servers)),
+            "until then a new destination gets no backups; keep the former file for existing ones",
+        ));
+    }
     for (backup, servers) in servers_by(replies, "missing") {
         findings.push(severity(
             format!(

@@ -1,7 +1,7 @@
 //! Notices that the file system of the backup folder is not mounted.
 //!
 //! Backups would go to the server's own disk then, fill it, and be hidden by the next mount. So the
-//! store remembers for each server below which mount point it has written. A folder that is merely
+//! store remembers for each server below which mount point it has found its folder. A folder that is merely
 //! new or was emptied is no error. Servers of earlier releases ignore the keys.
 
 use std::{
@@ -15,7 +15,11 @@ use kontiki_raft::{Consistency, KeyRange, Op, Put, RangeRequest, Store, Txn};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use serde::{Deserialize, Serialize};
 
-use crate::server::{destination::Destination, name::Stored};
+use crate::server::{
+    destination::Destination,
+    name::{Name, Stored},
+    record,
+};
 
 /// The name of a server follows.
 const KEY_PREFIX: &str = "/registry/kontiki/backups/mounts/";
@@ -38,7 +42,7 @@ impl Mount {
     }
 }
 
-/// Like [`check`], before a backup is written. It remembers where the folder is.
+/// Like [`check`], at a start and before a backup is written. It remembers where the folder is.
 pub(crate) async fn require(
     store: &Store,
     server: &str,
@@ -88,13 +92,25 @@ async fn compare(
     let former = reply.kvs.first().and_then(|kv| serde_json::from_slice::<Mount>(&kv.value).ok());
     match former {
         Some(former) if former == now => Ok(None),
-        Some(former) if stored.is_empty() && former.is_gone(&now) => bail!(
-            "{directory} has no backups, and is no longer on the file system that was mounted at \
-             {}; mount it again, or if the folder has moved on purpose, copy a backup into it",
+        Some(former) if former.is_gone(&now) && lacks_last_backup(store, stored).await? => bail!(
+            "{directory} lacks the last backup, and is no longer on the file system that was mounted \
+             at {}; mount it again, or if the folder has moved on purpose, copy the backups into it \
+             or give it another path",
             former.mount_point.display()
         ),
         _ => Ok(Some(now)),
     }
+}
+
+/// Older backups prove nothing: they may have been written while the mount was missing before.
+async fn lacks_last_backup(store: &Store, stored: &[Stored]) -> Result<bool> {
+    let (record, _) = record::read(store).await?;
+    Ok(match record.and_then(|record| Name::parse(&record.backup.name)) {
+        Some(last) => {
+            !stored.iter().any(|backup| backup.name == last || last.precedes(&backup.name))
+        }
+        None => stored.is_empty(),
+    })
 }
 
 /// The mount point of the file system that has the folder, or on which it would be created.

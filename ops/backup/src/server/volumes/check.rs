@@ -62,7 +62,7 @@ pub(super) async fn all(worker: &Worker, reading: Reading) -> Result<RunResult> 
     let mut repositories = BTreeMap::<String, (Entry, BTreeSet<String>)>::new();
     // The repositories that have the last backup of a claim.
     let mut newest = None;
-    let catalogs = Inventory::read(&worker.destination).await?.catalogs;
+    let catalogs = Inventory::read(&worker.destination.impatient()).await?.catalogs;
     for name in catalogs.into_iter().rev().filter(|name| line.contains(name)) {
         let Some(catalog) = catalog::read(&worker.destination, name).await? else { continue };
         let last_backups = catalog.claims.iter().flat_map(|entry| entry.saved.clone());
