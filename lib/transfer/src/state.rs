@@ -155,6 +155,8 @@ pub struct DeletedClaim {
     pub backup: String,
     /// The time of the last backup at which the claim or its retained volume existed.
     pub seen: Timestamp,
+    /// Whether that backup is kept for the sake of this claim.
+    pub keeps_backup: bool,
 }
 
 /// How far the data of a repository has been read back. A round reads it part by part.

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_json::json;
-use kontiki_tests::eventually;
+use kontiki_tests::{command::run_kontiki, eventually};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
 use super::{
@@ -241,6 +241,31 @@ async fn a_namespace_comes_from_a_file_but_not_from_the_time_of_its_deletion() -
     site.run(&format!("{line} --passphrase-file {}", text(&folder.passphrase())))?.success()?;
     ensure!(site.data("copy", "data").await? == b"saved");
     ensure!(site.server.get("/api/v1/namespaces/copy/secrets/key").await?["data"]["key"] == "dg==");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_from_an_older_disk_takes_no_backup_below_its_abandoned_ones() -> Result<()> {
+    let folder = Folder::new()?;
+    let mut site = Site::start(folder.server("one", &["--backup-retention=3"])?).await?;
+    site.claim("data", b"precious").await?;
+    site.back_up().await?;
+    site.delete_claim("data").await?;
+    site.claim("data", b"empty").await?;
+    let last = site.back_up().await?;
+    // The usual accident is noticed also if deleted claims are not kept longer than the count.
+    ensure!(site.run("restore latest -n default")?.failure()?.contains("deleted and made again"));
+
+    let (start, _) = last.rsplit_once('-').context("no revision")?;
+    let abandoned = format!("{start}-900000.backup");
+    fs::copy(folder.backups().join(&last), folder.backups().join(&abandoned))?;
+    let refusal = site.run("backup now")?.failure()?;
+    ensure!(refusal.contains(&abandoned) && refusal.contains("kontiki recover"), "{refusal}");
+    site.server.kill()?;
+    run_kontiki(&["recover", "--yes", "--data-dir", &text(&site.server.data_dir())])?.success()?;
+    site.server.start_ready().await?;
+    let own = site.back_up().await?;
+    ensure!(site.run("backup pin latest")?.success()?.contains(&own));
     Ok(())
 }
 

@@ -80,7 +80,8 @@ impl Expiry {
         }
         if let Some(catalog) = catalog::read(&self.destination, *name).await? {
             needed.insert(*name);
-            needed.extend(catalog.deleted.iter().filter_map(|claim| Name::parse(&claim.backup)));
+            let deleted = catalog.deleted.iter().filter(|claim| claim.keeps_backup);
+            needed.extend(deleted.filter_map(|claim| Name::parse(&claim.backup)));
         }
         Ok(needed)
     }

@@ -25,6 +25,12 @@ pub(super) fn recent(stored: &[Stored], new: &Name, interval: Duration) -> Optio
     stored.iter().filter(is_recent).max().copied()
 }
 
+/// A backup of the same generation with revisions that the store has not reached.
+pub(super) fn from_abandoned_history(stored: &[Stored], new: &Name) -> Option<Name> {
+    let names = stored.iter().map(|backup| backup.name);
+    names.filter(|name| name.has_origin_of(new) && name.revision > new.revision).max()
+}
+
 /// The backups of one generation that no rule of `retention` keeps. `names` are in order.
 ///
 /// As in restic, a tier counts only periods that have backups, so a cluster that was off for a month

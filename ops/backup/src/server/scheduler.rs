@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use jiff::Timestamp;
 use kontiki_base::{CancellationToken, backoff::Backoff};
 use kontiki_raft::Store;
@@ -179,6 +179,14 @@ impl Scheduler {
         self.contents.line().await?.publish(to).await?;
         let backup = self.contents.take(passphrase).await?;
         let mut new = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
+        // A backup below a later revision would never be `latest`.
+        if let Some(later) = plan::from_abandoned_history(&stored, &new.name) {
+            bail!(
+                "{later} has a later revision than the store, which was probably set back to an \
+                 older disk; stop the server and run `kontiki recover`, so that it gets a line of \
+                 backups of its own"
+            );
+        }
         if let Some(recent) =
             interval.and_then(|interval| plan::recent(&stored, &new.name, interval))
         {

@@ -34,7 +34,7 @@ pub(super) async fn run(worker: &Worker, saves: &Saves<'_>) {
         let Some(current) = worker.ledger.current() else { continue };
         let mut next_backup = new_backups.clone();
         tokio::select! { biased;
-            () = saves.settled(&current) => {}
+            _ = saves.settled(&current) => {}
             _ = next_backup.changed() => {}
         }
         if let Err(error) = Box::pin(clean_up(worker, &mut pruned)).await {

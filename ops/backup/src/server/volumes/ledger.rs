@@ -75,7 +75,8 @@ impl Ledger {
         let destination = &self.expiry.destination;
         let line = self.contents.line().await?;
         let mut previous = None;
-        let catalogs = Inventory::read(destination).await?.catalogs_to_continue(&line);
+        let inventory = Inventory::read(destination).await?;
+        let catalogs = inventory.catalogs_to_continue(&line);
         if let Some(newest) = catalogs.into_iter().find(|catalog| *catalog <= name) {
             let found = catalog::read(destination, newest).await;
             let found = found.context("if a catalog is damaged, delete it")?;
@@ -93,7 +94,8 @@ impl Ledger {
             volumes: list_at(client, "persistentvolumes", name).await?,
         };
         let keep_deleted = self.expiry.retention().deleted_claims;
-        let new = plan::catalog(name, previous.as_ref(), &objects, keep_deleted);
+        let is_kept = |backup| inventory.has_backup(backup);
+        let new = plan::catalog(name, previous.as_ref(), &objects, keep_deleted, is_kept);
         if new.claims.is_empty() && previous.is_none() {
             return Ok(None);
         }

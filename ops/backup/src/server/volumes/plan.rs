@@ -43,6 +43,7 @@ pub(super) fn catalog(
     previous: Option<&(Name, Catalog)>,
     objects: &ClusterObjects,
     keep_deleted: Duration,
+    is_kept: impl Fn(Name) -> bool,
 ) -> Catalog {
     let earlier = previous.iter().flat_map(|(_, catalog)| catalog.entries());
     let earlier: BTreeMap<&str, &Entry> = earlier.map(|entry| (&*entry.volume, entry)).collect();
@@ -89,7 +90,12 @@ pub(super) fn catalog(
             deleted.seen = backup.time;
         }
         let age = Duration::try_from(now.duration_since(deleted.seen)).unwrap_or_default();
-        !claimed.contains(volume) && age < keep_deleted
+        deleted.keeps_backup = age < keep_deleted;
+        // While its backup is there, a restore can tell the user of the claim.
+        let is_needed = deleted.keeps_backup
+            || volumes.contains_key(volume)
+            || Name::parse(&deleted.backup).is_some_and(&is_kept);
+        is_needed && !claimed.contains(volume)
     });
     Catalog { complete: entries.is_empty(), claims: entries, deleted, ..empty() }
 }
@@ -101,6 +107,7 @@ fn former_claims(backup: Name, (name, previous): &(Name, Catalog)) -> Vec<Delete
         entry: entry.clone(),
         backup: name.to_string(),
         seen: backup.time,
+        keeps_backup: true,
     });
     previous.deleted.iter().cloned().chain(just_deleted).collect()
 }
@@ -201,7 +208,7 @@ mod tests {
                 "spec": {"volumeName": volume_name},
             });
             let objects = objects(&[claim], vec![volume(present.0, present.1)]);
-            let new = catalog(BACKUP, Some(&previous()), &objects, MONTH);
+            let new = catalog(BACKUP, Some(&previous()), &objects, MONTH, |_| false);
             assert!(new.claims.iter().all(|entry| entry.error.is_some()), "{case}");
             let claims = new.claims.iter().map(|entry| {
                 format!(
@@ -229,11 +236,21 @@ mod tests {
                 let ahead = SignedDuration::from_hours(if day == 5 { 365 * 24 } else { 0 });
                 let name = Name { time: name.time + ahead, ..name };
                 let volumes = Vec::from_iter((day <= retained_days).then(|| volume("old", "own")));
-                last = (name, catalog(name, Some(&last), &objects(&[], volumes), MONTH));
+                last = (name, catalog(name, Some(&last), &objects(&[], volumes), MONTH, |_| false));
                 assert!(last.1.deleted.iter().all(|deleted| deleted.backup == BACKUP.to_string()));
                 kept_days += last.1.deleted.len();
             }
             assert_eq!(kept_days, expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_deleted_claim_stays_known_while_its_volume_or_its_backup_does() {
+        for (is_retained, is_kept) in [(false, false), (true, false), (false, true)] {
+            let objects = objects(&[], Vec::from_iter(is_retained.then(|| volume("old", "own"))));
+            let new = catalog(BACKUP, Some(&previous()), &objects, Duration::ZERO, |_| is_kept);
+            assert_eq!(new.deleted.len(), usize::from(is_retained || is_kept));
+            assert!(new.deleted.iter().all(|deleted| !deleted.keeps_backup));
         }
     }
 

@@ -23,7 +23,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 pub(super) struct Save<'a> {
     pub(super) worker: &'a Worker,
     pub(super) backup: Name,
-    /// Earlier backups that a user still waits for. This one counts for them too.
+    /// Earlier backups that a user waits for, and in which this volume had no turn yet.
     pub(super) ordered: BTreeSet<Name>,
     pub(super) entry: &'a Entry,
     pub(super) volume: &'a PersistentVolume,

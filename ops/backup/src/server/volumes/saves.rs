@@ -92,23 +92,26 @@ impl<'a> Saves<'a> {
     pub(super) async fn complete(&self, backup: Name) -> Result<(Name, BTreeMap<String, String>)> {
         let opened = Box::pin(self.worker.ledger.open(backup)).await?;
         self.ordered.send_modify(|ordered| ordered.push(opened.name));
-        self.settled(&opened).await;
+        let failures = self.settled(&opened).await;
         self.ordered.send_modify(|ordered| {
             let index = ordered.iter().position(|name| *name == opened.name);
             if let Some(index) = index {
                 ordered.remove(index);
             }
         });
-        let attempts = self.attempts.borrow();
-        let failure = |(volume, attempt): (&String, &Attempt)| {
-            Some((volume.clone(), attempt.failure.clone()?))
-        };
-        Ok((opened.name, attempts.iter().filter_map(failure).collect()))
+        Ok((opened.name, failures))
     }
 
     /// Waits until each volume of a backup was attempted for it or a later one, or needs no attempt.
-    pub(super) async fn settled(&self, backup: &Current) {
+    /// Returns why attempts have failed meanwhile, by volume.
+    pub(super) async fn settled(&self, backup: &Current) -> BTreeMap<String, String> {
+        let mut failures = BTreeMap::new();
         let is_settled = |attempts: &BTreeMap<String, Attempt>| {
+            // A success for a later backup does not help this one, so failures are kept.
+            for (volume, attempt) in attempts.iter().filter(|(_, last)| last.backup >= backup.name)
+            {
+                failures.extend(attempt.failure.clone().map(|why| (volume.clone(), why)));
+            }
             let current = self.worker.ledger.current();
             let mut unsaved = backup.catalog.claims.iter().filter(|entry| entry.error.is_some());
             unsaved.all(|entry| match attempts.get(&entry.volume) {
@@ -118,6 +121,7 @@ impl<'a> Saves<'a> {
             })
         };
         let _ = self.attempts.subscribe().wait_for(is_settled).await;
+        failures
     }
 
     fn is_ordered_after(&self, attempt: &Attempt) -> bool {
@@ -222,7 +226,9 @@ impl<'a> Saves<'a> {
     async fn upload(&self, backup: Name, entry: &Entry, volume: &PersistentVolume) -> Result<()> {
         let publisher = Publisher::new(&self.worker.cx, &entry.volume, "backup");
         let report = |progress| publisher.report(progress);
-        let ordered = self.ordered.borrow().iter().copied().filter(|name| *name < backup).collect();
+        let attempted = self.attempts.borrow().get(&entry.volume).map(|attempt| attempt.backup);
+        let has_had_no_turn = |name: &Name| *name < backup && Some(*name) > attempted;
+        let ordered = self.ordered.borrow().iter().copied().filter(has_had_no_turn).collect();
         let save =
             save::Save { worker: self.worker, backup, ordered, entry, volume, report: &report };
         let outcome = Box::pin(save.run()).await;
