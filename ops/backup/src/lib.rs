@@ -4,7 +4,6 @@
 
 pub mod backup;
 mod encrypted_keys;
-mod line;
 mod protection;
 pub mod recover;
 pub mod restore;

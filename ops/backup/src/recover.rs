@@ -9,7 +9,7 @@ use kontiki_files::DATA_DIR;
 use kontiki_membership::join::state::{DataDirectory, Origin, State};
 use kontiki_raft::{backup, backup::Survivor};
 
-use crate::line;
+use crate::server::line;
 
 #[derive(Args, Debug)]
 pub struct Arguments {

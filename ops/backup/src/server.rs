@@ -18,6 +18,7 @@ mod directory;
 mod endpoint;
 mod expiry;
 mod inventory;
+pub(crate) mod line;
 mod metrics;
 pub(crate) mod name;
 mod objects;

@@ -264,8 +264,9 @@ async fn a_server_from_an_older_disk_takes_no_backup_below_its_abandoned_ones() 
     site.server.kill()?;
     run_kontiki(&["recover", "--yes", "--data-dir", &text(&site.server.data_dir())])?.success()?;
     site.server.start_ready().await?;
-    let own = site.back_up().await?;
-    ensure!(site.run("backup pin latest")?.success()?.contains(&own));
+    site.back_up().await?;
+    let generation = site.server.get("/kontiki/v1/generation").await?;
+    ensure!(site.run("backup pin latest")?.success()?.contains(&format!("-{generation}-")));
     Ok(())
 }
 
@@ -325,9 +326,10 @@ async fn a_backup_of_an_earlier_release_is_rehearsed_without_a_write() -> Result
     site.server.kill()?;
     site.server.remove_flag("--backup-read-only");
     site.server.start_ready().await?;
-    let own = site.back_up().await?;
-    let newest = folder.server("next", &[])?;
-    ensure!(folder.restore_into(&newest, "latest")?.stderr.contains(&own));
+    site.back_up().await?;
+    let generation = site.server.get("/kontiki/v1/generation").await?;
+    let notes = folder.restore_into(&folder.server("next", &[])?, "latest")?.stderr;
+    ensure!(notes.contains(&format!("-{generation}-")), "{notes}");
     until(&site.server, "the ancestor is whole", || Ok(before.iter().all(|file| file.exists())))
         .await
 }

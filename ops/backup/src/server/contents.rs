@@ -14,9 +14,8 @@ use kontiki_raft::{
 };
 use tokio::sync::Mutex;
 
-use crate::{
-    encrypted_keys, encrypted_keys::SECRETS, line::Line, protection, protection::Protection,
-};
+use super::line::Line;
+use crate::{encrypted_keys, encrypted_keys::SECRETS, protection, protection::Protection};
 
 /// How often a checkpoint is made again because a rotation has changed the keys meanwhile.
 const ATTEMPTS_MAX: usize = 4;

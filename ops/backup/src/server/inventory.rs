@@ -8,9 +8,9 @@ use kontiki_repository::Objects;
 use super::{
     catalog,
     destination::Destination,
+    line::Line,
     name::{Name, PREFIX, Stored},
 };
-use crate::line::Line;
 
 const PIN_SUFFIX: &str = ".pin";
 

@@ -36,11 +36,11 @@ use super::{
     contents::Contents,
     destination::Destination,
     inventory::Inventory,
+    line::Line,
     name::{Name, Stored},
     select,
     volumes::DamageReports,
 };
-use crate::line::Line;
 
 /// The folder in the data directory where backups are unpacked.
 const SCRATCH: &str = "backup.reading";

@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use super::{
     destination::Destination,
     inventory::Inventory,
+    line::Line,
     name::{Name, Stored},
 };
-use crate::line::Line;
 
 /// Whether a text is `latest`, a time or a name.
 pub(crate) fn is_selector(text: &str) -> bool {

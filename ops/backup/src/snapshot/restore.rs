@@ -18,9 +18,8 @@ use super::SECRETS;
 use crate::{
     encrypted_keys,
     encrypted_keys::PassphraseArguments,
-    line,
     protection::DATA_KEYS,
-    server::{destination::Destination, name::Name, reader::fetch, select},
+    server::{destination::Destination, line, name::Name, reader::fetch, select},
 };
 
 #[derive(Args, Debug)]

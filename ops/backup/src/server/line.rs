@@ -16,7 +16,7 @@ use kontiki_raft::{
 use kontiki_repository::Objects;
 use serde::{Deserialize, Serialize};
 
-use crate::server::{
+use super::{
     destination::Destination,
     name::{Name, PREFIX, Stored},
 };
