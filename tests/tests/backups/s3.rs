@@ -141,6 +141,9 @@ async fn backups_reach_an_unreliable_s3_server_and_can_be_restored() -> Result<(
     rises(&server, LAST_SUCCESS, 0.0).await?;
     // The requests so far include those with the wrong secret.
     fs::remove_file(s3.path("requests"))?;
+    let is_logged = |log: String| log.contains(r#"["PUT", "#);
+    let has_upload = || Ok(fs::read_to_string(s3.path("requests")).is_ok_and(is_logged));
+    until(&server, "an upload in one piece", has_upload).await?;
     // Requests that succeed when they are repeated are no failures.
     let lines = problems(&server);
     ensure!(lines.iter().all(|line| line.contains("SignatureDoesNotMatch")), "{lines:#?}");
