@@ -20,8 +20,14 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let settings = kontiki_config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
+    let (settings, warnings) = kontiki_config::read_layers_with_warnings(
+        arguments.config.as_deref(),
+        &arguments.settings,
+    )?;
     start_logging(&settings.common)?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     let mut config = kontiki_config::agent(settings)?;
     let process = Process::begin(&config.data_dir, None);
     config.ingress.inherit_sockets(&config.data_dir);

@@ -23,8 +23,14 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let settings = kontiki_config::read_layers(arguments.config.as_deref(), &arguments.settings)?;
+    let (settings, warnings) = kontiki_config::read_layers_with_warnings(
+        arguments.config.as_deref(),
+        &arguments.settings,
+    )?;
     start_logging(&settings.common)?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     let mut config = kontiki_config::Server::from_settings(settings)?;
     let process = Process::begin(&config.common.data_dir, config.cluster_version);
     config.cluster_version = process.cluster_version_limit();

@@ -15,40 +15,61 @@ const DEFAULT_FILE: &str = "/etc/kontiki/config.yaml";
 ///
 /// A file of `--config` must exist; the default one need not.
 pub fn read<T: Serialize + DeserializeOwned>(file: Option<&Path>, given: &T) -> Result<T> {
+    read_with_warnings(file, given).map(|(settings, _)| settings)
+}
+
+/// Like [`read`], and also returns what a service should log once it has its log.
+pub fn read_with_warnings<T: Serialize + DeserializeOwned>(
+    file: Option<&Path>,
+    given: &T,
+) -> Result<(T, Vec<String>)> {
+    let mut warnings = Vec::new();
     let main = file.unwrap_or(Path::new(DEFAULT_FILE));
     let mut merged = Map::new();
     match read_if_exists(main)? {
-        Some(text) => overlay::<T>(&mut merged, &text, main)?,
+        Some(text) => warnings = overlay::<T>(&mut merged, &text, main)?,
         None if file.is_some() => anyhow::bail!("there is no configuration {}", main.display()),
         None => {}
     }
     for path in drop_ins(&main.with_added_extension("d"))? {
         let text = read_if_exists(&path)?.unwrap_or_default();
-        overlay::<T>(&mut merged, &text, &path)?;
+        warnings.extend(overlay::<T>(&mut merged, &text, &path)?);
     }
     let flags = kontiki_json::to_value(given).context("cannot serialize the flags")?;
     if let Value::Object(flags) = flags {
         merged.extend(flags);
     }
-    kontiki_json::from_value(Value::Object(merged)).context("cannot read the configuration")
+    let settings = kontiki_json::from_value(Value::Object(merged));
+    Ok((settings.context("cannot read the configuration")?, warnings))
 }
 
 /// Validates one file, so that errors have its name, and merges it over the earlier ones.
-fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Result<()> {
+/// Returns warnings.
+fn overlay<T: DeserializeOwned>(merged: &mut Map, text: &str, path: &Path) -> Result<Vec<String>> {
     if text.trim().is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let location = || format!("in configuration {}", path.display());
     let keys: Option<Map> = yaml::parse(text).with_context(location)?;
     let keys = keys.unwrap_or_default();
     let spelled = spelling::read(text, &keys);
+    let mut warnings = Vec::new();
     for (key, value) in keys {
         let as_text = spelled[key.as_str()].clone();
+        let former = matches!(value, Value::Number(_) | Value::Bool(_)).then(|| value.to_string());
         let value = coerce::<T>(&key, value, as_text);
         let value = value.map_err(|error| yaml::name_special_space(error, text));
-        merged.insert(key, value.with_context(location)?);
+        let value = value.with_context(location)?;
+        if value.as_str().zip(former).is_some_and(|(text, former)| text != former) {
+            warnings.push(format!(
+                "`{key}` in {} is taken as it is spelled, but releases up to 0.3.0 have read it as \
+                 a number or a boolean; write the value that you mean in quotes",
+                path.display()
+            ));
+        }
+        merged.insert(key, value);
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// The value in the form that its key has. A key takes what its flag takes: a list as one text with
@@ -120,6 +141,21 @@ mod tests {
         std::fs::write(&main, "token: hunter2\n  : [\n").unwrap();
         let error = format!("{:#}", read(Some(&main), &settings("{}")).unwrap_err());
         assert!(error.contains("line 2") && !error.contains("hunter2"), "{error}");
+    }
+
+    #[test]
+    fn a_value_that_earlier_releases_read_otherwise_gets_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected) in [
+            ("node-name: 007", 1),
+            ("node-name: '007'", 0),
+            ("node-name: 7", 0),
+            ("api-port: 0x10", 0),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let (_, warnings) = read_with_warnings(Some(file.path()), &settings("{}")).unwrap();
+            assert_eq!(warnings.len(), expected, "{text}");
+        }
     }
 
     #[test]

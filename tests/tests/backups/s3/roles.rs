@@ -144,7 +144,7 @@ async fn a_web_identity_is_exchanged_for_a_role_and_can_be_replaced() -> Result<
     fs::write(&token_file, "former.token")?;
     server.start_ready().await?;
     logs(&server, "400 Bad Request: InvalidIdentityToken [redacted] is bad").await?;
-    fs::write(&token_file, WEB_TOKEN)?;
+    fs::write(&token_file, format!("{WEB_TOKEN}\r\n"))?;
     rises(&server, LAST_SUCCESS, 0.0).await?;
     assert_eq!(issuer.count("/latest/"), 0);
     let log = server.log();

@@ -136,8 +136,12 @@ impl HttpService for Issuer {
 
 impl Issuer {
     /// Judges the response itself, because `object_store` would put all of it into its error.
-    async fn ask(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Failure> {
-        let uri = request.uri().clone();
+    async fn ask(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Failure> {
+        // The token ends the address, and is sent with the line break that its file may have.
+        let address = request.uri().to_string();
+        let address = address.trim_end_matches("%0A").trim_end_matches("%0D");
+        let uri: Uri = address.parse().context("the token makes no valid address")?;
+        *request.uri_mut() = uri.clone();
         let response = self.0.exchange(request).await?;
         if !response.status().is_success() {
             let query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
