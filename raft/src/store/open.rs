@@ -231,6 +231,7 @@ async fn start(
         ready: tokio::sync::OnceCell::new(),
         tasks: tasks.clone(),
         runtime: Mutex::new(None),
+        node: node.clone(),
         identity,
     });
     environment
@@ -254,7 +255,7 @@ async fn start(
     );
     tasks.spawn(TaskKind::vital("lease keeper"), leases::run(inner.clone(), tasks.shutdown()));
     start_maintenance(&inner, &options, &tasks);
-    membership::start(&inner, node, options.tuning, &tasks);
+    membership::start(&inner, options.tuning, &tasks);
     Ok(inner)
 }
 

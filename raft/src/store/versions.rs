@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kontiki_base::{CancellationToken, tasks::TaskKind};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 
-use super::{Inner, Store};
+use super::{Inner, Store, membership::announce};
 use crate::{command::Command, raft_types::MemberNode};
 
 impl Store {
@@ -17,6 +17,8 @@ impl Store {
     /// the cluster version had reached already.
     pub fn allow_cluster_version(&self, max: Option<u32>) {
         let tasks = &self.0.tasks;
+        let announcement = announce::run(self.0.clone(), max, tasks.shutdown());
+        tasks.spawn_infallible(TaskKind::logged("announcement"), announcement);
         let raise = run(self.0.clone(), max, tasks.shutdown());
         tasks.spawn_infallible(TaskKind::vital("cluster version"), raise);
     }

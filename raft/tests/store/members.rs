@@ -293,3 +293,28 @@ async fn rolling_upgrade_raises_the_cluster_version_at_its_end() {
     assert!(refused.contains("install the release of the other members"), "{refused}");
     stop(nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_were_held_back_can_return_to_their_earlier_release() {
+    let lab = Lab::new();
+    let mut nodes = three(&lab).await;
+    let (present, next) = (kontiki_raft::DATA_LEVEL, kontiki_raft::DATA_LEVEL + 1);
+    let is = |nodes: &[Node], level| nodes.iter().all(|node| node.store.cluster_version() == level);
+    eventually("present", async || is(&nodes, present)).await;
+    let held = || Tuning { cluster_version_max: Some(present), ..supporting(next) };
+    // The earlier release has no limit, and one of its members may lead.
+    let releases = [held(), held(), held(), supporting(present), supporting(present)];
+    for tuning in releases.into_iter().chain([supporting(present), held(), held(), held()]) {
+        let (mut options, directory) = nodes.remove(0).stop().await;
+        options.tuning = tuning;
+        nodes.push(Node::reopen((options, directory)).await);
+        nodes[2].store.ready().await.unwrap();
+        nodes[2].store.txn(put("a", "1")).await.unwrap();
+        assert!(is(&nodes, present));
+    }
+    for node in &nodes {
+        node.store.allow_cluster_version(None);
+    }
+    eventually("raised", async || is(&nodes, next)).await;
+    stop(nodes).await;
+}

@@ -11,15 +11,30 @@ use crate::{peer::MembershipRequest, raft_types::MemberNode};
 /// Pause after the leader could not be reached.
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(2);
 
-/// Updates this member's addresses in the membership when they have changed.
-pub(super) async fn run(inner: Arc<Inner>, own: MemberNode, shutdown: CancellationToken) {
+/// Whether the membership knows all that this member may tell it. Pure.
+///
+/// A member keeps a version above its `limit` to itself. If it goes back to its earlier release,
+/// that has no limit, and would raise the cluster to an announced version which it cannot read.
+fn is_announced(known: &MemberNode, own: &MemberNode, limit: Option<u32>) -> bool {
+    let is_held = limit.is_some_and(|limit| limit <= known.version && known.version < own.version);
+    let version = if is_held { known.version } else { own.version };
+    *known == MemberNode { version, ..own.clone() }
+}
+
+/// Updates this member's addresses and version in the membership when they have changed.
+pub(in crate::store) async fn run(
+    inner: Arc<Inner>,
+    limit: Option<u32>,
+    shutdown: CancellationToken,
+) {
+    let own = inner.node.clone();
     let mut server = inner.raft.server_metrics();
     loop {
         let known = server
             .borrow_and_update()
             .membership_config
             .get_node(&inner.identity.member.0)
-            .map(|known| *known == own);
+            .map(|known| is_announced(known, &own, limit));
         if known == Some(true) {
             return;
         }
