@@ -17,6 +17,7 @@ mod fencing;
 pub(crate) mod fencing_marks;
 mod graph;
 mod health;
+mod ingress_index;
 mod kept;
 mod kinds;
 mod observed;
@@ -47,6 +48,7 @@ pub use failed_pods::FailedPods;
 pub use fencing::Fencing;
 pub use graph::{Entry, Graph};
 pub use health::NodeHealth;
+pub use ingress_index::IngressIndex;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub(crate) use kept::{ROOT_CA, is_account_token, is_bootstrap_token};
@@ -133,7 +135,7 @@ impl ClusterCache {
         self.index_volumes(T::CACHED_KIND, &key, volume_index::Change::Remove, now.instant);
         let new = object.clone();
         let old = T::table_mut(self).insert(key.clone(), object);
-        self.index_pod(old.as_ref(), Some(&new));
+        self.update_indexes(old.as_ref(), Some(&new));
         self.index_volumes(T::CACHED_KIND, &key, volume_index::Change::Add, now.instant);
         if let Some(scaler) = self.horizontal_pod_autoscalers.get(&key)
             && T::CACHED_KIND == Kind::HorizontalPodAutoscaler
@@ -147,12 +149,18 @@ impl ClusterCache {
         old
     }
 
-    fn index_pod<T: Cached>(&mut self, old: Option<&Arc<T>>, new: Option<&Arc<T>>) {
+    fn update_indexes<T: Cached>(&mut self, old: Option<&Arc<T>>, new: Option<&Arc<T>>) {
         if let Some(old) = old.and_then(|old| <dyn Any>::downcast_ref(old)) {
             self.pod_index.remove(old);
         }
         if let Some(new) = new.and_then(|new| <dyn Any>::downcast_ref(new)) {
             self.pod_index.add(new);
+        }
+        if let Some(old) = old.and_then(|old| <dyn Any>::downcast_ref(&**old)) {
+            self.ingress_index.change(old, volume_index::Change::Remove);
+        }
+        if let Some(new) = new.and_then(|new| <dyn Any>::downcast_ref(&**new)) {
+            self.ingress_index.change(new, volume_index::Change::Add);
         }
     }
 
@@ -161,7 +169,7 @@ impl ClusterCache {
         self.graph.remove(T::CACHED_KIND, key);
         self.index_volumes(T::CACHED_KIND, key, volume_index::Change::Remove, now.instant);
         let old = T::table_mut(self).remove(key);
-        self.index_pod(old.as_ref(), None);
+        self.update_indexes(old.as_ref(), None);
         match T::CACHED_KIND {
             Kind::Node => {
                 self.health.node_removed(&key.name, now.instant);

@@ -44,6 +44,9 @@ impl Controller for IngressController {
                 keys.extend(delta.new.map(Key::from_object));
                 if delta.old.map(conflict_inputs) != delta.new.map(conflict_inputs) {
                     neighbors(cache, delta.old.into_iter().chain(delta.new), keys);
+                    for changed in delta.old.into_iter().chain(delta.new) {
+                        keys.extend(cache.ingress_index.rivals(changed).cloned());
+                    }
                 }
             }
             Change::IngressClass(_) => self.all(cache, keys),
@@ -153,9 +156,13 @@ fn neighbors<'a>(
     );
 }
 
-/// Returns the Ingresses that nodes serve.
-fn served(cache: &ClusterCache) -> impl Iterator<Item = &Ingress> {
-    let ours = cache.ingress_classes.iter().filter(|class| ingress::is_ours(class));
+/// Returns the Ingresses that nodes serve, from the classes that `is_wanted` accepts.
+fn served(
+    cache: &ClusterCache,
+    is_wanted: impl Fn(&IngressClass) -> bool,
+) -> impl Iterator<Item = &Ingress> {
+    let ours =
+        cache.ingress_classes.iter().filter(|class| ingress::is_ours(class) && is_wanted(class));
     let ours: BTreeSet<&str> = ours.map(|class| class.name()).collect();
     let all = cache.ingresses.iter().map(|ingress| &**ingress);
     all.filter(move |ingress| ingress::class(ingress).is_some_and(|class| ours.contains(class)))
@@ -214,7 +221,8 @@ fn report(
     let warn = |reason, message: String| EventNote::warning(ingress, reason, message);
     let note = |problem: annotations::Problem| warn(problem.reason, problem.message);
     plan.notes.extend(annotations::problems(ingress, Some(class)).into_iter().map(note));
-    let conflicts = annotations::conflicts(ingress, served(cache));
+    let mut conflicts = annotations::conflicts(ingress, served(cache, |_| true));
+    conflicts.extend(hidden_paths(cache, ingress, class));
     let mut missing: Vec<EventNote> = conflicts.into_iter().map(note).collect();
     if let Some(name) = annotations::default_backend(ingress)
         && cache.services.get(&Key::new(ingress.namespace(), name)).is_none()
@@ -240,6 +248,22 @@ fn report(
     }
     missing.dedup();
     report_missing(ingress, missing, context, plan);
+}
+
+/// Returns the paths of an Ingress that another namespace serves instead.
+fn hidden_paths(
+    cache: &ClusterCache,
+    ingress: &Ingress,
+    class: &IngressClass,
+) -> Vec<annotations::Problem> {
+    // Few Ingresses have rivals, so the index saves most scans of all Ingresses.
+    if cache.ingress_index.rivals(ingress).next().is_none() {
+        return Vec::new();
+    }
+    let binding = annotations::binding(class);
+    let competes = |other: &IngressClass| binding.overlaps(&annotations::binding(other));
+    let competitors: Vec<&Ingress> = served(cache, competes).collect();
+    annotations::hidden_paths(ingress, &competitors)
 }
 
 /// Returns an Event about ExternalName backends. It is not a warning, because servers do not know

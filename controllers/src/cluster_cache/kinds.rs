@@ -25,9 +25,10 @@ use kontiki_api::Object;
 use tokio::time::Instant;
 
 use super::{
-    CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, NodeHealth, Outages, PartialObject,
-    PodIndex, Resource, ResourceClaimIndex, RevisionsSeen, ScalingHistory, Schedules, Table,
-    Taints, Unreadable, VolumeIndex, custom_kinds, kept, partial_object::PartialKind,
+    CachedPod, CustomKinds, Delta, FailedPods, Fencing, Graph, IngressIndex, NodeHealth, Outages,
+    PartialObject, PodIndex, Resource, ResourceClaimIndex, RevisionsSeen, ScalingHistory,
+    Schedules, Table, Taints, Unreadable, VolumeIndex, custom_kinds, kept,
+    partial_object::PartialKind,
 };
 
 /// A kind whose objects are kept in a table of the cache.
@@ -187,6 +188,8 @@ pub volume_index: VolumeIndex,
 pub fencing: Fencing,
 /// Which pods use which claims of devices.
 pub resource_claim_index: ResourceClaimIndex,
+/// Which Ingresses claim the same paths.
+pub ingress_index: IngressIndex,
 /// When this process became the leader; `None` while it is not.
 pub leading_since: Option<Instant>,
 pub(super) revisions_seen: RevisionsSeen,

@@ -127,3 +127,33 @@ fn events_tell_what_annotations_lack() {
         SecretNotFound: Secret "ca" not found; the requests that need it are refused"#]],
     );
 }
+
+#[test]
+fn event_tells_of_a_path_that_another_namespace_serves_at_the_same_address() {
+    let class = |name: &str, range: &str| {
+        format!(
+            r#"IngressClass {name} {{"metadata": {{"annotations": {{"kontiki.dev/addresses": "{range}"}}}}, "spec": {{"controller": "kontiki.dev/ingress"}}}}"#
+        )
+    };
+    let ingress = |head: &str, class: &str, path: &str| {
+        format!(
+            r#"Ingress {head} {{"spec": {{"ingressClassName": "{class}", "rules": [{{"host": "h", "http": {{"paths": [{{"path": "{path}", "pathType": "Prefix", "backend": {{"service": {{"name": "web", "port": {{"number": 80}}}}}}}}]}}}}]}}}}"#
+        )
+    };
+    let objects = [
+        class("inner", "10.0.0.2/32"),
+        class("wide", "10.0.0.0/8"),
+        class("outer", "192.0.2.0/24"),
+        ingress("shop age=100", "inner", "/admin/"),
+        ingress("older namespace=a age=200", "wide", "/admin"),
+        ingress("elsewhere namespace=b age=200", "outer", "/admin"),
+        ingress("foreign namespace=c age=200", "other", "/admin"),
+        ingress("younger namespace=d age=50", "inner", "/admin"),
+    ];
+    check(
+        &objects.join("\n"),
+        &expect![[r#"
+        status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}]}}}
+        HostConflict: the older Ingress a/older gets the requests for the path "/admin/", without the restrictions of this one; remove one of the two paths"#]],
+    );
+}

@@ -71,6 +71,18 @@ impl Binding {
         self.addresses.as_ref().is_none_or(|all| all.iter().any(|range| range.contains(&address)))
     }
 
+    /// Whether two classes can be served at the same address of the same node.
+    pub fn overlaps(&self, other: &Binding) -> bool {
+        let groups = self.node_groups.as_ref().zip(other.node_groups.as_ref());
+        let shares_node = groups.is_none_or(|(own, theirs)| !own.is_disjoint(theirs));
+        let ranges = self.addresses.as_ref().zip(other.addresses.as_ref());
+        let shares_address = ranges.is_none_or(|(own, theirs)| {
+            own.iter().any(|range| other.has_address(range.network()))
+                || theirs.iter().any(|range| self.has_address(range.network()))
+        });
+        shares_node && shares_address
+    }
+
     /// Whether the class is served at only some addresses of its nodes.
     pub fn limits_addresses(&self) -> bool {
         self.addresses.is_some()

@@ -1,4 +1,4 @@
-//! Finds the paths of an Ingress whose requests go to another Ingress of the same host.
+//! Finds the paths of an Ingress whose requests may go to another Ingress of the same host.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,9 @@ use kontiki_routing::Host;
 
 use crate::{
     canary::is_canary,
-    names,
     paths::{self, PathRule},
     profile::Profile,
-    reader::{Problem, quote},
+    reader::Problem,
 };
 
 /// A rule of the examined Ingress, and a rule that another Ingress has for the same host.
@@ -25,27 +24,7 @@ struct Pair<'a> {
     has_own_regex: bool,
 }
 
-/// Returns a problem for each path that an older Ingress of another namespace serves instead.
-/// ingress-nginx serves both paths if they differ in their final slash or their type.
-pub fn hidden_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
-    report(ingress, served, |&Pair { own, other, neighbor, has_regex, .. }| {
-        let is_hidden = !has_regex
-            && neighbor.namespace() != ingress.namespace()
-            && names::seniority(neighbor) < names::seniority(ingress)
-            && own.plain() == other.plain();
-        is_hidden.then(|| {
-            format!(
-                "the older Ingress {}/{} gets the requests for {}, without the restrictions of \
-                 this one; remove one of the two paths",
-                neighbor.namespace(),
-                neighbor.name(),
-                name_of(own)
-            )
-        })
-    })
-}
-
-/// Returns a problem for each further pair of paths between which ingress-nginx may choose
+/// Returns a problem for each pair of paths between which ingress-nginx may choose
 /// differently. It treats all paths of a host as regular expressions if any is one, and tries the
 /// longest first. Here that holds only within a namespace. Expressions are compared by their
 /// literal prefixes, so a reported pair may be harmless.
@@ -54,7 +33,11 @@ pub fn ambiguous_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
         |rule: PathRule<'_>| rule.literal_start().text.trim_end_matches('/').to_ascii_lowercase();
     report(ingress, served, |&Pair { own, other, neighbor, has_regex, has_own_regex }| {
         let is_same_namespace = neighbor.namespace() == ingress.namespace();
-        let is_ambiguous = if has_regex {
+        let is_same_place = own.plain() == other.plain();
+        let is_ambiguous = if is_same_place && !is_same_namespace {
+            // `hidden_paths` reports this pair.
+            false
+        } else if has_regex {
             let own_stem = stem(own);
             let other_stem = stem(other);
             // An alternative, as in `/a|/b`, need not begin with the literal prefix.
@@ -63,28 +46,19 @@ pub fn ambiguous_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
             let is_like_nginx = is_same_namespace && has_own_regex;
             !is_like_nginx && (overlaps || has_alternatives)
         } else {
-            is_same_namespace
-                && own.plain() == other.plain()
-                && own.path_and_type() != other.path_and_type()
+            is_same_namespace && is_same_place && own.path_and_type() != other.path_and_type()
         };
         is_ambiguous.then(|| {
             let risk = if has_regex { ", with only its own restrictions" } else { "" };
             format!(
                 "{} of the Ingress {}/{} may get requests for {}{risk}; test both paths",
-                name_of(other),
+                other.description(),
                 neighbor.namespace(),
                 neighbor.name(),
-                name_of(own)
+                own.description()
             )
         })
     })
-}
-
-fn name_of(rule: PathRule<'_>) -> String {
-    match rule.kind {
-        Some(_) => format!("the path {}", quote(rule.text)),
-        None => "the default backend".to_owned(),
-    }
 }
 
 /// Whether a path may have a `|` outside of all groups.

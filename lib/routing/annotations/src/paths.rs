@@ -9,6 +9,8 @@ use std::collections::HashSet;
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressRule};
 use kontiki_routing::{Host, InvalidPattern, Path, Pattern};
 
+use crate::reader::quote;
+
 /// The characters that make a path a regular expression. A dot alone does not.
 const SPECIAL: [char; 13] = ['\\', '^', '$', '|', '?', '*', '+', '(', ')', '[', ']', '{', '}'];
 
@@ -59,10 +61,20 @@ pub(crate) fn rules_for_host<'a>(
     ingress: &'a Ingress,
     host: &Host,
 ) -> impl Iterator<Item = PathRule<'a>> {
-    let default = ingress.spec.as_ref().and_then(|spec| spec.default_backend.as_ref());
-    let default = default.filter(|_| has_host(ingress, host));
+    let default = default_rule(ingress).filter(|_| has_host(ingress, host));
     let paths = rules(ingress).filter(move |rule| is_for(rule, host)).flat_map(path_rules);
-    paths.chain(default.map(|backend| PathRule { text: "/", kind: None, backend }))
+    paths.chain(default)
+}
+
+/// Returns each path with its host, and then the default backend for each host.
+pub(crate) fn rules_with_hosts(ingress: &Ingress) -> impl Iterator<Item = (Host, PathRule<'_>)> {
+    let paths = rules(ingress).flat_map(|rule| path_rules(rule).map(|path| (host_of(rule), path)));
+    paths.chain(hosts(ingress).filter_map(|host| Some((host, default_rule(ingress)?))))
+}
+
+fn default_rule(ingress: &Ingress) -> Option<PathRule<'_>> {
+    let backend = ingress.spec.as_ref()?.default_backend.as_ref()?;
+    Some(PathRule { text: "/", kind: None, backend })
 }
 
 fn path_rules(rule: &IngressRule) -> impl Iterator<Item = PathRule<'_>> {
@@ -77,6 +89,14 @@ impl<'a> PathRule<'a> {
     /// Returns the path and path type, which must be equal in a canary's rule and its main rule.
     pub(crate) fn path_and_type(&self) -> (&'a str, Option<&'a str>) {
         (self.text, self.kind)
+    }
+
+    /// Names the rule in a message.
+    pub(crate) fn description(&self) -> String {
+        match self.kind {
+            Some(_) => format!("the path {}", quote(self.text)),
+            None => "the default backend".to_owned(),
+        }
     }
 
     pub(crate) fn is_challenge(&self) -> bool {

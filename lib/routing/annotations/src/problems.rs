@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The maximum number of reported problems. Each problem becomes an Event.
-const PROBLEMS_MAX: usize = 20;
+pub(crate) const PROBLEMS_MAX: usize = 20;
 
 /// Returns the problems of an Ingress and of the defaults that it inherits from its class.
 pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem> {

@@ -139,10 +139,21 @@ fn an_event_names_the_directive_that_closes() {
 
 #[test]
 fn a_path_that_an_older_namespace_serves_is_reported() {
-    let objects = ingresses("a/old h/admin\nb/twin h/admin/\nc/longer h/admin/x\nd/far i/admin");
-    let served: Vec<_> = objects.iter().map(|ingress| &**ingress).collect();
-    let counts = served.iter().map(|ingress| hidden_paths(ingress, &served).len());
-    assert_eq!(Vec::from_iter(counts), [0, 1, 0, 0]);
+    for (text, expected) in [
+        ("a/old h/admin\nb/twin h/admin/\nc/longer h/admin/x\nd/far i/admin", &[0, 1, 0, 0][..]),
+        ("a/old h/admin\nb/twin h/admin/\nc/third h/other use-regex=true", &[0, 1, 0]),
+        ("a/first h/other use-regex=true\nb/guard h/admin/\na/open h/admin", &[0, 1, 1]),
+        ("a/canary h/admin canary=true\nb/main h/admin", &[0, 0]),
+    ] {
+        let objects = ingresses(text);
+        let served: Vec<_> = objects.iter().map(|ingress| &**ingress).collect();
+        let counts = served.iter().map(|ingress| hidden_paths(ingress, &served).len());
+        assert_eq!(Vec::from_iter(counts), expected, "{text}");
+        assert!(
+            served.iter().all(|ingress| ambiguous_paths(ingress, &served).is_empty()),
+            "{text}"
+        );
+    }
 }
 
 #[test]
@@ -152,7 +163,6 @@ fn paths_that_nginx_may_order_differently_are_reported() {
         ("a/open h/admin\nb/guard h/admin/.* use-regex=true", &[1, 1]),
         ("a/open h/api\nb/guard h/.*/admin use-regex=true", &[1, 1]),
         ("a/open h/admin\nb/guard h/x|/admin/x use-regex=true", &[1, 1]),
-        ("a/first h/other use-regex=true\nb/guard h/admin/\na/open h/admin", &[0, 1, 1]),
         ("a/open h/app\na/guard h/app/admin\nb/far h/other use-regex=true", &[1, 1, 0]),
         ("a/open h/app\na/guard h/app/admin use-regex=true", &[0, 0]),
         ("a/open h/admin\nb/guard h/x[(]|/admin/x use-regex=true", &[1, 1]),
