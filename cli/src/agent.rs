@@ -18,7 +18,7 @@ use kontiki_base::{tasks::Tasks, tls};
 use kontiki_config::Common;
 use kontiki_host::preflight;
 use kontiki_membership::{agent::enroll, join::state::DataDirectory};
-use kontiki_netproxy::announce::reports;
+use kontiki_netproxy::announce::{departure::Departure, reports};
 use kontiki_upgrade::signals::Signals;
 
 use self::member::Member;
@@ -40,8 +40,10 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     let Member { identity, client, credentials, servers: followed } = member;
     kontiki_membership::agent::metrics::register(credentials.clone());
     preflight::check_network(&config, identity.cluster.pod_network)?;
+    let departure = Departure::default();
     let report_servers = reports::Servers {
         own: None,
+        departure: departure.clone(),
         drain_time: config.ingress.drain.time(),
         others: followed.clone(),
         tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
@@ -49,6 +51,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     let channels = node::start(&config, &identity, &client, report_servers, &tasks);
     tunnels::start(&identity, credentials, followed, channels, &tasks)?;
     let outcome = signals.stopped(&tasks).await;
+    departure.hand_over().await;
     if tokio::time::timeout(DRAIN_MAX, tasks.stop()).await.is_err() {
         let tasks = tasks.running().join(", ");
         tracing::warn!(tasks, "not everything ended within {DRAIN_MAX:?}");

@@ -42,7 +42,7 @@ use kontiki_membership::{
     server::{bootstrap, bootstrap::Prepared, rotation, tokens},
     servers,
 };
-use kontiki_netproxy::{announce, announce::reports};
+use kontiki_netproxy::announce::{self, departure::Departure, reports};
 use kontiki_pki::ServerIdentities;
 use kontiki_routes::paths::PREFIX;
 use kontiki_upgrade::signals::Signals;
@@ -115,6 +115,7 @@ struct Running {
     liveness: Liveness,
     component_tasks: Tasks,
     has_vip: bool,
+    departure: Departure,
 }
 
 /// The `host:port` addresses of the servers, with and without this server.
@@ -158,7 +159,14 @@ impl Running {
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;
         }
-        Ok(Running { base, api, liveness, component_tasks, has_vip: config.vip.is_some() })
+        Ok(Running {
+            base,
+            api,
+            liveness,
+            component_tasks,
+            has_vip: config.vip.is_some(),
+            departure: Departure::default(),
+        })
     }
 
     /// Joins the store's members, starts the components, and creates the first tokens.
@@ -247,6 +255,7 @@ impl Running {
         let servers = reports::Servers {
             own: Some(client.clone()),
             others: lists.others,
+            departure: self.departure.clone(),
             drain_time: config.common.ingress.drain.time(),
             tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
         };
@@ -259,9 +268,10 @@ impl Running {
         Client::in_process(self.api.for_component(UserInfo::new(user, groups)))
     }
 
-    /// Stops the components, then drains requests, then stops the store, which hands leadership
-    /// over.
+    /// Hands the addresses over, stops the components, drains requests, and stops the store, which
+    /// hands leadership over.
     async fn stop(self) {
+        self.departure.hand_over().await;
         if self.has_vip {
             vip::hand_over(&self.base.store).await;
         }

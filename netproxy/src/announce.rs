@@ -15,6 +15,7 @@
 //! ```
 
 pub mod announcer;
+pub mod departure;
 mod former_holders;
 mod forwarding;
 pub mod interfaces;

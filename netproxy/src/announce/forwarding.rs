@@ -135,10 +135,12 @@ async fn forget_closed_connections(addresses: Vec<IpAddr>) {
     let is_stale = move |connection: &Connection| {
         connection.is_closed && addresses.contains(&connection.original.destination.ip())
     };
-    let deletion = blocking(move || conntrack::delete(is_stale));
-    if let Ok(Err(error)) = timeout(SCAN_WAIT_MAX, deletion).await {
-        tracing::warn!("connections to a moved address may stall: {}", error_chain(&error));
-    }
+    let deletion = blocking(move || {
+        conntrack::delete(is_stale).inspect_err(|error| {
+            tracing::warn!("connections to a moved address may stall: {}", error_chain(error));
+        })
+    });
+    let _ = timeout(SCAN_WAIT_MAX, deletion).await;
 }
 
 fn remove_lost_nodes(hops: &mut Hops, prober: &mut Prober, now: Instant) {

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::{
     AnnouncementReport, AnnouncementResponse, DrainingNode, PATH, REPORT_INTERVAL,
-    announcer::Announcer, forwarding::Forwarding,
+    announcer::Announcer, departure::Departure, forwarding::Forwarding,
 };
 
 /// The timeout of one report.
@@ -29,6 +29,10 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The timeout of a stopping node's last report.
 const LAST_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How long a stopping node stays after its last report. The next holder learns of an address in
+/// the response to its next report, and writes its forwarding rules before it announces it.
+const TAKEOVER_TIME: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// The first retry delay after a failed report. Backoff is needed because servers of earlier
 /// releases reject every report.
@@ -46,6 +50,8 @@ pub struct Servers {
     pub tls: rustls::ClientConfig,
     /// How long the servers are asked to keep connections going to this node after it has stopped.
     pub drain_time: Duration,
+    /// Ends the reports before the rest of the node stops.
+    pub departure: Departure,
 }
 
 /// Sends reports while there are offered addresses, until the tasks are stopped.
@@ -59,21 +65,23 @@ pub(crate) async fn run(
     let forwarding = Arc::new(Forwarding::default());
     let mut write_rules = Box::pin(forwarding.run());
     let drain_time = servers.drain_time;
-    let is_server = servers.own.is_some();
     let start = |client: Client, closed: CancellationToken| {
         let (announcer, offered) = (announcer.clone(), offered.clone());
         let forwarding = forwarding.clone();
+        let departure = servers.departure.clone();
         tasks.spawn_infallible(TaskKind::part("announcement reports to a server"), async move {
-            closed
-                .run_until_cancelled(send(&client, &announcer, &forwarding, offered.clone()))
-                .await;
+            let _reporter = departure.register_reporter().await;
+            tokio::select! { biased;
+                () = departure.begun.cancelled() => announcer.keep_only(&BTreeSet::new()),
+                () = closed.cancelled() => {}
+                () = send(&client, &announcer, &forwarding, offered.clone()) => {}
+            }
             if !offered.borrow().is_empty() {
                 // The node stops: others take over without waiting for it.
                 let last = last_report(&announcer, &offered.borrow(), drain_time);
                 let _ = timeout(LAST_TIMEOUT, send_report(&client, &last)).await;
-                if is_server {
-                    // This process may be the only server, so it stays until the next holder has been told.
-                    tokio::time::sleep(REPORT_INTERVAL * 2).await;
+                if departure.begun.is_cancelled() {
+                    tokio::time::sleep(TAKEOVER_TIME).await;
                 }
             }
         });
@@ -170,4 +178,56 @@ async fn send_report(
     let body = serde_json::to_vec(report).unwrap_or_default();
     let reply = client.call(Method::POST, PATH, Some(("application/json", body))).await?;
     Ok(serde_json::from_slice(&reply.body).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// Lets a node report its offers to a leader that gives it all of them, and then hands them
+    /// over. Returns how long the handover waited.
+    async fn hand_over(offered: BTreeSet<IpAddr>) -> Duration {
+        let response = AnnouncementResponse {
+            term: Some(1),
+            addresses: offered.clone(),
+            ..AnnouncementResponse::default()
+        };
+        let body = serde_json::to_string(&response).unwrap();
+        let leader = tower::service_fn(move |_| {
+            std::future::ready(Ok::<_, Infallible>(http::Response::new(body.clone())))
+        });
+        let departure = Departure::default();
+        let servers = Servers {
+            own: Some(Client::in_process(leader)),
+            others: watch::channel(Vec::new()).1,
+            tls: rustls::ClientConfig::builder()
+                .with_root_certificates(rustls::RootCertStore::empty())
+                .with_no_client_auth(),
+            drain_time: Duration::from_mins(1),
+            departure: departure.clone(),
+        };
+        let announcer = Arc::new(Announcer::default());
+        let offers = watch::Sender::new(offered.clone());
+        let tasks = Tasks::new();
+        let reporting = run(servers, announcer.clone(), offers.subscribe(), tasks.clone());
+        tasks.spawn_infallible(TaskKind::logged("announcement reports"), reporting);
+        sleep(REPORT_INTERVAL * 2).await;
+        assert_eq!(announcer.addresses(), offered);
+
+        let start = Instant::now();
+        departure.hand_over().await;
+        assert_eq!(announcer.addresses(), BTreeSet::new());
+        start.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_running_node_gives_up_its_addresses_and_waits_for_the_next_holder() {
+        let offered = BTreeSet::from([IpAddr::from([10, 0, 0, 200])]);
+        assert_eq!(hand_over(offered).await, TAKEOVER_TIME);
+        assert_eq!(hand_over(BTreeSet::new()).await, Duration::ZERO);
+    }
 }
