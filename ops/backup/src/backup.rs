@@ -31,7 +31,7 @@ pub enum Verb {
     Now(Now),
     /// List the backups, and the last backup of each claim
     List(ConnectionArguments),
-    /// Verify the backups of volumes
+    /// Verify the backups
     Check(Check),
     /// Keep a backup and the data of its volumes until it is unpinned
     Pin(Pin),
@@ -52,7 +52,7 @@ pub struct Now {
 pub struct Check {
     #[command(flatten)]
     connection: ConnectionArguments,
-    /// Download and verify all data, not only the structure
+    /// Download and verify all objects and data, not only the structure of the volumes' backups
     #[arg(long)]
     read_data: bool,
 }

@@ -36,7 +36,7 @@ pub(crate) struct RunResult {
     /// The number of volumes saved or repositories checked, or `None` if volumes are not backed up.
     pub(crate) volumes: Option<usize>,
     pub(crate) failures: Vec<String>,
-    /// The repositories that a check skipped because they use a former passphrase.
+    /// The backups and repositories that a check skipped because they use a former passphrase.
     #[serde(default)]
     pub(crate) skipped: Vec<String>,
     /// The name of the backup of the state.

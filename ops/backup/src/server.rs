@@ -31,6 +31,7 @@ mod record;
 mod s3;
 mod scheduler;
 pub(crate) mod select;
+mod state_check;
 mod volumes;
 
 use std::{sync::Arc, time::Duration};

@@ -174,6 +174,19 @@ async fn the_data_that_a_volume_began_with_replaces_no_expired_backup() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_check_finds_damage_in_an_older_backup_of_the_state() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &[])?).await?;
+    let older = site.back_up().await?;
+    site.back_up().await?;
+    site.run("backup check --read-data")?.success()?;
+    flip_a_bit(&folder.backups().join(&older))?;
+    let refusal = site.run("backup check --read-data")?.failure()?;
+    ensure!(refusal.contains(&older), "{refusal}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_is_read_back_without_an_order() -> Result<()> {
     let folder = Folder::new()?;
     let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;

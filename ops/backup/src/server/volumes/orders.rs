@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use super::{BACKOFF, check, plan, saves::Saves, worker::Worker};
 use crate::{
     runs::{Job, Order, RunResult},
-    server::{catalog, inventory::Inventory, name::Name, queue, record},
+    server::{catalog, inventory::Inventory, name::Name, queue, record, state_check},
 };
 
 pub(super) async fn run(worker: &Worker, saves: &Saves<'_>) {
@@ -41,7 +41,7 @@ async fn finish(worker: &Worker, saves: &Saves<'_>, order: Order) -> Result<()> 
     let outcome = match order.job {
         Job::Backup => Box::pin(back_up(worker, saves)).await,
         Job::Check => Box::pin(check::all(worker, Reading::Nothing)).await,
-        Job::CheckData => Box::pin(check::all(worker, Reading::All)).await,
+        Job::CheckData => Box::pin(check_data(worker)).await,
     };
     let result = outcome.unwrap_or_else(|error| RunResult {
         failures: vec![plan::message(&error)],
@@ -51,6 +51,12 @@ async fn finish(worker: &Worker, saves: &Saves<'_>, order: Order) -> Result<()> 
     retry(BACKOFF, "record the result of a backup", record).await;
     // Returning could start the order again, so this waits to be cancelled.
     pending().await
+}
+
+async fn check_data(worker: &Worker) -> Result<RunResult> {
+    let mut result = check::all(worker, Reading::All).await?;
+    state_check::check_all(&worker.destination, &worker.contents, &mut result).await?;
+    Ok(result)
 }
 
 async fn back_up(worker: &Worker, saves: &Saves<'_>) -> Result<RunResult> {
