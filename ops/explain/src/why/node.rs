@@ -79,7 +79,11 @@ fn not_ready(facts: &Facts, node: &Value) -> Option<Cause> {
             };
             let message = match heartbeat {
                 Value::Null => format!("node {name} has never sent a heartbeat"),
-                time => format!("node {name} has not renewed its Lease for {}", facts.since(time)),
+                // A healthy node renews its Lease rarely, so the Lease's age is only an upper bound.
+                time => format!(
+                    "node {name} has stopped reporting within the last {}",
+                    facts.since(time)
+                ),
             };
             let remedy = format!(
                 "check that {name} runs and reaches a server (`kontiki doctor` there); if it is \

@@ -139,7 +139,10 @@ fn containers_are_explained_by_their_state_and_events() {
             &[&running, NODE, &liveness, &event("web", "Unhealthy", "Readiness probe failed: 503")],
             " | container c has run for 5m, and does not pass its readiness probe: Readiness probe failed: 503",
         ),
-        (&[&running, LOST_NODE, LEASE], " | node/a: node a has not renewed its Lease for 3m"),
+        (
+            &[&running, LOST_NODE, LEASE],
+            " | node/a: node a has stopped reporting within the last 3m",
+        ),
         (
             &[&running, UNREACHABLE_NODE],
             " | node/a: node a answers neither the servers nor other nodes",
@@ -300,7 +303,7 @@ fn services_nodes_deletions_and_other_kinds_are_explained() {
         ),
         (
             &[&format!("is: Pod/web, spec: {{nodeName: a}}, {}", deleted("")), LOST_NODE, LEASE],
-            "is being deleted | node/a: ...not renewed its Lease",
+            "is being deleted | node/a: ...stopped reporting",
         ),
         (
             &[&format!("is: Pod/web, spec: {{nodeName: a}}, {}", deleted("")), NODE],
