@@ -10,6 +10,10 @@ vip: 192.0.2.10
 # The name under which clients reach that address or load balancer.
 tls-san: [api.example.com]
 
+# Free addresses in the nodes' network for Gateways and Services of type LoadBalancer. They move when
+# a node fails. An Ingress has only the nodes' own addresses.
+#load-balancer-pool: [192.0.2.200-192.0.2.250]
+
 # Addresses of pods and Services. They must not overlap your networks, and cannot be changed later.
 cluster-cidr: [10.42.0.0/16]
 service-cidr: [10.43.0.0/16]
