@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::{
     CertificateError, ClientConfig, Error, RootCertStore,
     client::{
-        WebPkiServerVerifier,
+        VerifierBuilderError, WebPkiServerVerifier,
         danger::{ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
@@ -29,20 +29,39 @@ pub fn client_config(trusted: Vec<CertificateDer<'static>>) -> Result<ClientConf
 /// certificate, as self-signed certificates often are, if it is trusted or signed by a trusted CA.
 #[derive(Debug)]
 struct Verifier {
-    chains: Arc<WebPkiServerVerifier>,
     trusted: Vec<CertificateDer<'static>>,
+    /// The trusted certificates that may sign others. webpki ignores the validity of a root.
+    issuers: Vec<(CertificateDer<'static>, Validity)>,
 }
 
 impl Verifier {
     fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Verifier, super::Error> {
-        let mut roots = RootCertStore::empty();
-        // A system's bundle may contain certificates that cannot be parsed.
-        roots.add_parsable_certificates(trusted.iter().cloned());
         install_provider();
-        let chains = WebPkiServerVerifier::builder(Arc::new(roots)).build();
-        let chains = chains.map_err(|error| super::Error::Config(error.to_string()))?;
-        Ok(Verifier { chains, trusted })
+        chain_verifier(&trusted).map_err(|error| super::Error::Config(error.to_string()))?;
+        let issuers = trusted
+            .iter()
+            .filter(|root| authority::may_sign(root))
+            .filter_map(|root| Some((root.clone(), Validity::from_certificate(root)?)))
+            .collect();
+        Ok(Verifier { trusted, issuers })
     }
+
+    fn valid_issuers(&self, now: UnixTime) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.issuers
+            .iter()
+            .filter(move |(_, validity)| validity.contains(now))
+            .map(|(root, _)| root)
+    }
+}
+
+/// Returns webpki's verifier. It fails only if there is no usable root.
+fn chain_verifier<'a>(
+    roots: impl IntoIterator<Item = &'a CertificateDer<'static>>,
+) -> Result<Arc<WebPkiServerVerifier>, VerifierBuilderError> {
+    let mut store = RootCertStore::empty();
+    // A system's bundle may contain certificates that cannot be parsed.
+    store.add_parsable_certificates(roots.into_iter().cloned());
+    WebPkiServerVerifier::builder(Arc::new(store)).build()
 }
 
 impl CertificateVerifier for Verifier {
@@ -54,12 +73,18 @@ impl CertificateVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified =
-            self.chains.verify_server_cert(end_entity, intermediates, name, ocsp_response, now);
-        let vouches = |root: &CertificateDer<'_>| {
-            root == end_entity || authority::has_signed(root, end_entity)
+        let verified = match chain_verifier(self.valid_issuers(now)) {
+            Ok(chains) => {
+                chains.verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
+            }
+            Err(_) if self.issuers.is_empty() => Err(CertificateError::UnknownIssuer.into()),
+            Err(_) => Err(CertificateError::Expired.into()),
         };
-        if verified.is_ok() || !self.trusted.iter().any(vouches) {
+        let is_vouched_for = || {
+            self.trusted.iter().any(|root| root == end_entity)
+                || self.valid_issuers(now).any(|root| authority::has_signed(root, end_entity))
+        };
+        if verified.is_ok() || !is_vouched_for() {
             return verified;
         }
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;

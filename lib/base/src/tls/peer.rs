@@ -7,6 +7,7 @@
 //! [`ClientCertificates::Requested`]: super::ClientCertificates::Requested
 
 mod authorities;
+mod policies;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

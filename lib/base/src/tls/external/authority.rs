@@ -3,8 +3,16 @@
 
 use x509_parser::{
     oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA},
-    prelude::{FromDer, X509Certificate},
+    prelude::{FromDer, X509Certificate, X509Version},
 };
+
+/// Whether Go lets a trusted certificate sign others. One of version 1 cannot mark itself as a CA.
+pub(super) fn may_sign(trusted: &[u8]) -> bool {
+    let Ok((_, root)) = X509Certificate::from_der(trusted) else { return false };
+    let has_usage =
+        root.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+    has_usage && (root.is_ca() || root.version() == X509Version::V1)
+}
 
 /// Whether `server` is a CA certificate that allows server authentication and is signed by
 /// `trusted`. The caller checks the host name and the validity period.
@@ -80,7 +88,12 @@ mod tests {
             issuer.name_constraints =
                 Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
         };
-        let cases: [(Change, Change, bool); 6] = [
+        let expired: Change = |issuer| issuer.not_after = rcgen::date_time_ymd(2000, 1, 1);
+        let plain: Change = |server| server.is_ca = IsCa::NoCa;
+        let cases: [(Change, Change, bool); 9] = [
+            (expired, |_| {}, false),
+            (expired, plain, false),
+            (plain, plain, false),
             (|_| {}, |_| {}, true),
             (|issuer| issuer.is_ca = IsCa::ExplicitNoCa, |_| {}, false),
             (constrained, |_| {}, false),

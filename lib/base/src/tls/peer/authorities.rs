@@ -16,7 +16,7 @@ use x509_parser::{
     extensions::ParsedExtension, x509::X509Version,
 };
 
-use super::{UnverifiedClient, Validity, find_signer};
+use super::{UnverifiedClient, Validity, find_signer, policies};
 use crate::tls::{self, Roots};
 
 /// The certificates of a file of client CAs.
@@ -120,7 +120,13 @@ impl ExternalAuthorities {
         for (below, intermediate) in path.intermediate_certificates().enumerate() {
             validity = validity.and(Limits::parse(&intermediate.der())?.allow_signing(below, now)?);
         }
-        Ok(validity)
+        let mut encoded = vec![path.end_entity().der()];
+        encoded.extend(path.intermediate_certificates().map(|intermediate| intermediate.der()));
+        let mut chain = Vec::new();
+        for der in &encoded {
+            chain.push(X509Certificate::from_der(der).map_err(|_| Error::BadDer)?.1);
+        }
+        if policies::are_satisfied(&chain) { Ok(validity) } else { Err(Error::UnknownIssuer) }
     }
 
     /// Checks that `root` may sign, and returns its validity. A renewed root has the same name and
