@@ -46,6 +46,9 @@ pub enum Path {
     },
     /// Any path, if no other rule matches, not even one of a less specific host.
     Default,
+    /// Ends the search at this host, so that a less specific host gets none of its requests. The
+    /// rule itself is never chosen.
+    Boundary,
 }
 
 impl Text {
@@ -104,7 +107,7 @@ impl Path {
                 let call = path.strip_prefix('/').and_then(|call| call.split_once('/'));
                 call.is_some_and(|call| fits(service, call.0) && fits(method, call.1))
             }
-            Path::Default => true,
+            Path::Default | Path::Boundary => true,
         }
     }
 
@@ -120,7 +123,8 @@ impl Path {
             Path::Prefix(prefix) | Path::Start(prefix) => (1, prefix.len(), 0),
             Path::Only(path) => (1, path.len(), 1),
             Path::Ranked(_, length) => (1, *length, 0),
-            Path::Default => (0, 0, 0),
+            Path::Default => (0, 0, 1),
+            Path::Boundary => (0, 0, 0),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::{
 use regex::bytes::{Captures, Regex, RegexBuilder};
 use regex_syntax::{
     ParserBuilder,
+    ast::{self, Ast},
     hir::{Hir, HirKind},
 };
 
@@ -52,6 +53,16 @@ impl Pattern {
     /// ingress-nginx.
     pub fn start_ignoring_case(text: &str) -> Result<Pattern, InvalidPattern> {
         Pattern::new(text, "(?i)^", "")
+    }
+
+    /// Like [`Pattern::start_ignoring_case`], but in `/a|/b` only the first alternative is tied to
+    /// the start. That is the effect of the `^` that ingress-nginx puts before a path.
+    pub fn anchoring_first_alternative(text: &str) -> Result<Pattern, InvalidPattern> {
+        let anchored = Pattern::start_ignoring_case(text)?;
+        match ast::parse::Parser::new().parse(text) {
+            Ok(Ast::Alternation(_)) => Pattern::anywhere(&format!("(?i)^{text}")),
+            _ => Ok(anchored),
+        }
     }
 
     /// An expression that matches exactly this text.

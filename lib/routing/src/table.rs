@@ -187,10 +187,11 @@ impl<T> Table<T> {
             }
 
             let found = Found { target, path: &condition.path, listener };
-            if !matches!(found.path, Path::Default) {
-                return Ok(Some(found));
+            match found.path {
+                Path::Boundary => break,
+                Path::Default => default = default.or(Some(found)),
+                _ => return Ok(Some(found)),
             }
-            default.get_or_insert(found);
         }
         Ok(default)
     }
@@ -211,7 +212,7 @@ impl<T> Table<T> {
             let Some(listener) = entry.listeners.iter().find(|id| admits(id)) else { continue };
             let condition = entry.condition();
             // The pod behind a widened rule must not answer for an authentication service.
-            if condition.path.is_widened() {
+            if condition.path.is_widened() || condition.path == Path::Boundary {
                 continue;
             }
             if best.as_ref().is_some_and(|best| *best != condition.precedence()) {

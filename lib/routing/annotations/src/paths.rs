@@ -119,6 +119,16 @@ impl<'a> PathRule<'a> {
         }
     }
 
+    /// Returns the pattern of a rule that restricts access. It also matches the further paths that
+    /// nginx would restrict. A dot at the end of an element, as in `/v./admin`, is a wildcard.
+    pub(crate) fn restricting_pattern(&self) -> Result<Pattern, InvalidPattern> {
+        let has_wildcard = self.text.split('/').any(|element| element.ends_with('.'));
+        match has_wildcard || self.text.contains(SPECIAL) {
+            true => Pattern::anchoring_first_alternative(self.text),
+            false => self.pattern(),
+        }
+    }
+
     /// Returns this rule with only the literal prefix of its path, which is used if the regex is
     /// invalid.
     pub(crate) fn literal_start(&self) -> PathRule<'a> {

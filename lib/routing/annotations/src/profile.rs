@@ -169,6 +169,32 @@ impl<'a> Profile<'a> {
         self.use_regex || self.rewrite(rule).is_some()
     }
 
+    /// Whether the Ingress keeps some clients from its pods. Rate limits exclude no client.
+    pub(crate) fn restricts(&self) -> bool {
+        self.is_closed
+            || self.location.guards()
+            || Access { limits: Default::default(), ..self.access.clone() } != Access::default()
+    }
+
+    /// Returns the action for requests that no rule matches, if the Ingress answers all of them
+    /// itself. An Ingress with rules for the host applies only the host's server snippets to them.
+    pub(crate) fn answer_without_rule(&self, has_rules: bool) -> Option<Action> {
+        if self.closes_hosts || self.is_closed && !has_rules {
+            return Some(Action { closed: true, ..Action::default() });
+        }
+        let mut filters = self.server.filters_for(None);
+        if !has_rules {
+            filters.extend(self.filters.iter().cloned());
+            filters.extend(self.location.filters_for(None));
+        }
+        let answers_all = filters.iter().any(|filter| match filter {
+            Filter::DirectResponse(answer) => answer.path.is_none(),
+            Filter::RedirectTo { only_root, .. } => !only_root,
+            _ => false,
+        });
+        answers_all.then(|| Action { filters, ..Action::default() })
+    }
+
     pub(crate) fn redirects_to_https(&self, host_has_tls: bool) -> bool {
         self.force_ssl_redirect || self.ssl_redirect && host_has_tls
     }

@@ -74,6 +74,7 @@ pub fn site(host: &Host, sources: &Sources<'_>) -> Site {
         routes.push(route(ingress, host, Path::exact("/"), answer(filter.clone()), sources));
     }
     routes.extend(tenants.iter().filter_map(|tenant| tenant.locations(host, sources)));
+    routes.extend(tenants.iter().flat_map(|tenant| tenant.remainder(host, sources)));
     let created = all.first().and_then(|oldest| names::created(oldest));
     let tls = (handshake != IngressTls::default()).then_some(IngressTls { created, ..handshake });
     Site { routes, tls }

@@ -16,8 +16,8 @@ use kontiki_routing::Host;
 use crate::{Site, Sources};
 
 /// Parses one Ingress per line, oldest first: `NAMESPACE/NAME HOST/PATH NAME=VALUE...`. An Ingress
-/// without a path gets a default backend. The names `class`, `tls`, `type`, `service` and `port`
-/// set spec fields, and other names set annotations.
+/// without a path gets a default backend, unless `service` is empty. The names `class`, `tls`,
+/// `type`, `service` and `port` set spec fields, and other names set annotations.
 fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
     let parse_line = |(age, line): (usize, &str)| {
         let mut words = line.split_whitespace();
@@ -51,11 +51,11 @@ fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
         if !url.is_empty() {
             spec["rules"] = json!([{"host": host}]);
         }
-        if path.is_empty() {
-            spec["defaultBackend"] = backend;
-        } else {
+        if !path.is_empty() {
             let paths = json!([{"path": path, "pathType": kind, "backend": backend}]);
             spec["rules"] = json!([{"host": host, "http": {"paths": paths}}]);
+        } else if !service.is_empty() {
+            spec["defaultBackend"] = backend;
         }
         let metadata = json!({
             "namespace": namespace, "name": name, "annotations": annotations,

@@ -141,6 +141,32 @@ impl<'a> Tenant<'a> {
         Some(route)
     }
 
+    /// Builds the routes for requests that match no path of the host. Normally these go on to the
+    /// rules of a wildcard. That would bypass a restriction or redirect of the whole host.
+    pub(super) fn remainder(&self, served: &Host, sources: &Sources<'_>) -> Vec<Route> {
+        let mut answer = None;
+        let mut restricting = None;
+        for main in &self.mains {
+            let has_rules = self.rules(main).next().is_some();
+            if answer.is_none() {
+                answer = main.answer_without_rule(has_rules).map(|action| (main.ingress, action));
+            }
+            let covers_host = !has_rules || self.rules(main).any(|rule| rule.kind.is_none());
+            let restricts_host = self.asks_clients || !main.server.sources.is_empty();
+            if answer.is_some() || restricts_host || covers_host && main.restricts() {
+                restricting.get_or_insert(main.ingress);
+            }
+        }
+        let answer = answer.map(|(ingress, action)| Route {
+            // The route counts as the newest, so that a default backend wins the tie.
+            created: Some(Timestamp::MAX),
+            ..route(ingress, served, Path::Default, action, sources)
+        });
+        let boundary = restricting
+            .map(|ingress| route(ingress, served, Path::Boundary, Action::default(), sources));
+        answer.into_iter().chain(boundary).collect()
+    }
+
     pub(super) fn routes(
         &self,
         served: &Host,
@@ -202,8 +228,10 @@ impl<'a> Tenant<'a> {
         let has_tls = self.has_tls
             || tls::covers(profile.ingress, self.host)
             || tls::fitting(profile.ingress, self.host, sources).is_some();
+        let compile =
+            if profile.restricts() { PathRule::restricting_pattern } else { PathRule::pattern };
         let entry = |rule: PathRule<'a>| {
-            let compiled = (uses_regex && rule.kind.is_some()).then(|| rule.pattern());
+            let compiled = (uses_regex && rule.kind.is_some()).then(|| compile(&rule));
             let is_invalid = matches!(compiled, Some(Err(_)));
             let pattern =
                 compiled.and_then(|own| own.or_else(|_| rule.literal_start().pattern()).ok());

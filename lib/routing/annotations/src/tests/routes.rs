@@ -69,6 +69,38 @@ fn default_backend_stays_with_the_hosts_of_its_rules() {
 }
 
 #[test]
+fn a_wildcard_bypasses_no_restriction_or_redirect_of_a_whole_host() {
+    for (own, expected) in [
+        ("x.h", "wild"),
+        ("x.h limit-rps=1", "wild"),
+        ("x.h/ui denylist-source-range=::/0", "wild"),
+        ("x.h denylist-source-range=::/0", "own guarded"),
+        ("x.h service= denylist-source-range=::/0", "none"),
+        ("x.h service= permanent-redirect=https://new.example", "own redirect"),
+        (r"x.h service= server-snippet=return\n403;", "own"),
+        (r"x.h/ui server-snippet=deny\nall;", "none"),
+        ("x.h/ui server-snippet=unknown;", "own closed"),
+        ("x.h/ui auth-tls-secret=ca", "none"),
+        ("x.h/ui server-snippet=unknown; \n b/guest x.h", "guest"),
+    ] {
+        let cases = format!("x.h/api {expected}, y.h/api wild");
+        check(&format!("a/wild *.h/ \n a/own {own}"), &cases);
+    }
+}
+
+#[test]
+fn a_restricting_expression_matches_what_it_matches_in_nginx() {
+    let all = |guard: &str| {
+        format!("a/root h/ use-regex=true \n a/dot h/v./x {guard} \n a/or h/admin|/metrics {guard}")
+    };
+    check(
+        &all("denylist-source-range=::/0"),
+        "h/v1/x dot guarded, h/a/METRICS or guarded, h/admin or guarded, h/a/admin root",
+    );
+    check(&all(""), "h/v1/x root, h/a/metrics root, h/metrics or");
+}
+
+#[test]
 fn certificates_go_by_age_and_reach_other_names_only_within_the_namespace() {
     let all = "b/old h/b tls=h \n a/new h/ tls= server-alias=x from-to-www-redirect=true";
     let keys = [ObjectKey::new("b", "old"), ObjectKey::new("a", "new")];
