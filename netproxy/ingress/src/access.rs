@@ -36,7 +36,10 @@ pub(crate) use self::{
     limits::Slot,
 };
 use crate::{
-    cause::Cause, forwarded::is_alike, presented::CERTIFICATE_HEADERS, variables::Variables,
+    cause::Cause,
+    forwarded::{is_alike, is_ambiguous, remove_headers},
+    presented::CERTIFICATE_HEADERS,
+    variables::Variables,
 };
 
 /// The restrictions of a route, with the content of their Secrets and ConfigMaps.
@@ -154,14 +157,9 @@ impl Gate {
     ) -> CheckResult {
         let (wanted, external) = self.access.external.as_ref().zip(self.external.as_ref())?;
         let describe = |headers: &mut HeaderMap| {
-            // nginx drops header names with `_`, because many servers treat `_` and `-` as the same
-            // character.
-            let hidden = headers
-                .keys()
-                .filter(|name| name.as_str().contains('_') || admitted.is_about_certificate(name));
-            for name in hidden.cloned().collect::<Vec<_>>() {
-                headers.remove(name);
-            }
+            remove_headers(headers, |name| {
+                is_ambiguous(name) || admitted.is_about_certificate(name)
+            });
             headers.extend(admitted.headers.clone());
         };
         let answer = match external.ask(wanted, proxy, sent, describe).await {

@@ -2,6 +2,7 @@
 
 mod copy;
 mod spool;
+mod trailers;
 
 use std::{
     pin::Pin,
@@ -23,6 +24,7 @@ pub(crate) use self::{copy::BodyCopy, spool::Spool};
 use self::{
     copy::{Buffer, Recorder},
     spool::Spooled,
+    trailers::TrailerFilter,
 };
 use crate::{
     budget::{Owner, Upload},
@@ -56,6 +58,7 @@ struct Limited {
     deadline: Deadline,
     progress: Option<Arc<AtomicBool>>,
     recorder: Option<Recorder>,
+    trailers: TrailerFilter,
     upload: Option<Upload>,
 }
 
@@ -77,6 +80,7 @@ impl RequestBody {
                 deadline: Deadline::default(),
                 progress: None,
                 recorder: None,
+                trailers: TrailerFilter::default(),
                 upload,
             }))
         }))
@@ -91,6 +95,12 @@ impl RequestBody {
     pub(crate) fn progress(&mut self) -> Option<Arc<AtomicBool>> {
         let Source::Client(body) = self.0.as_deref_mut()? else { return None };
         Some(body.progress.get_or_insert_default().clone())
+    }
+
+    /// Returns the filter for the client's trailers, or `None` if there is no body.
+    pub(crate) fn trailer_filter(&mut self) -> Option<&mut TrailerFilter> {
+        let Source::Client(body) = self.0.as_deref_mut()? else { return None };
+        Some(&mut body.trailers)
     }
 
     /// Rejects a body without reading it if its declared length exceeds the limit.
@@ -189,8 +199,9 @@ impl Body for RequestBody {
             }
             body.allowed =
                 body.allowed.checked_sub(length as u64).ok_or(Failure::RequestTooLarge)?;
-            Ok(frame)
+            Ok(body.trailers.apply(frame))
         });
+        let frame = frame.and_then(Result::transpose);
         body.record(&frame);
         Poll::Ready(frame)
     }

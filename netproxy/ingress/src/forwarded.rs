@@ -188,10 +188,7 @@ impl<'a> Client<'a> {
         if !matches!(self.certificate, Certificate::AsSent) && is_about_certificate(name) {
             return false;
         }
-        let is_from_proxy = || {
-            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-            name.as_str().bytes().all(is_plain) && !OWN.contains(&name.as_str())
-        };
+        let is_from_proxy = || !is_ambiguous(name) && !OWN.contains(&name.as_str());
         // The `Proxy` header is dropped, because CGI turns it into the variable `HTTP_PROXY`
         // (httpoxy).
         name != "proxy" && (!is_about_client(name) || self.connection.is_trusted && is_from_proxy())
@@ -272,7 +269,7 @@ impl ConnectionOptions {
 
 /// Whether a client may send this after the body. Some servers treat trailers as headers.
 pub(crate) fn may_be_trailer(name: &HeaderName) -> bool {
-    !is_relied_on(name) && !ConnectionOptions::default().is_hop_by_hop(name)
+    name != "proxy" && !is_relied_on(name) && !ConnectionOptions::default().is_hop_by_hop(name)
 }
 
 /// Whether pods rely on a header, so that clients cannot have us remove it.
@@ -281,6 +278,19 @@ fn is_relied_on(name: &HeaderName) -> bool {
         || is_about_certificate(name)
         || [header::HOST, header::CONTENT_LENGTH, header::AUTHORIZATION, header::COOKIE]
             .contains(name)
+}
+
+/// Returns whether a name has a character that an application may read as `-`, such as `_` or `.`.
+/// nginx drops such headers.
+pub(crate) fn is_ambiguous(name: &HeaderName) -> bool {
+    name.as_str().bytes().any(|byte| !byte.is_ascii_alphanumeric() && byte != b'-')
+}
+
+pub(crate) fn remove_headers(headers: &mut HeaderMap, is_hidden: impl Fn(&HeaderName) -> bool) {
+    let hidden: Vec<HeaderName> = headers.keys().filter(|name| is_hidden(name)).cloned().collect();
+    for name in hidden {
+        headers.remove(name);
+    }
 }
 
 /// Returns whether an application may confuse the two names, as CGI does with `X-User` and

@@ -72,14 +72,21 @@ impl<'a> Variables<'a> {
 
     pub(crate) fn render_with(&self, template: &Template, groups: &Groups) -> Option<String> {
         template.render(|variable, text| {
-            let decoded = || if text.contains('?') { QUERY } else { PATH };
-            let escaped = match variable {
-                Variable::Uri => decoded(),
-                Variable::Group(_) if groups.are_decoded => decoded(),
-                Variable::EscapedRequestUri => COMPONENT,
-                _ => CONTROLS,
-            };
-            text.extend(percent_encode(&self.value(variable, groups).unwrap_or_default(), escaped));
+            let value = self.value(variable, groups).unwrap_or_default();
+            let escaped = url_escapes(variable, groups, text).unwrap_or(CONTROLS);
+            text.extend(percent_encode(&value, escaped));
+        })
+    }
+
+    /// Expands a template for a header, in which printable UTF-8 needs no encoding. Decoded paths
+    /// are still encoded again, because the receiver may decode them a second time.
+    pub(crate) fn render_header(&self, template: &Template, groups: &Groups) -> Option<String> {
+        template.render(|variable, text| {
+            let value = self.value(variable, groups).unwrap_or_default();
+            match (url_escapes(variable, groups, text), str::from_utf8(&value)) {
+                (None, Ok(value)) if !value.contains(char::is_control) => text.push_str(value),
+                (escaped, _) => text.extend(percent_encode(&value, escaped.unwrap_or(CONTROLS))),
+            }
         })
     }
 
@@ -116,6 +123,18 @@ impl<'a> Variables<'a> {
             Variable::Group(number) => return groups.values.get(*number).cloned(),
         };
         Some(text.into_owned().into_bytes())
+    }
+}
+
+/// Returns the characters to encode in a variable that follows the text `before`, or `None` if the
+/// variable is used as the client has sent it.
+fn url_escapes(variable: &Variable, groups: &Groups, before: &str) -> Option<&'static AsciiSet> {
+    let decoded = || if before.contains('?') { QUERY } else { PATH };
+    match variable {
+        Variable::Uri => Some(decoded()),
+        Variable::Group(_) if groups.are_decoded => Some(decoded()),
+        Variable::EscapedRequestUri => Some(COMPONENT),
+        _ => None,
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
     forwarded::Client,
     named,
     request::{Outgoing, PodRequest, without_port},
-    variables::{TARGET, Variables, scheme},
+    variables::{Groups, TARGET, Variables, scheme},
 };
 
 /// The maximum number of headers in the ConfigMap. Each header may expand to the size of a
@@ -137,9 +137,7 @@ impl External {
             headers.remove(name);
         }
         headers.remove(header::CONTENT_LENGTH);
-        // With gRPC's content type, an intermediate proxy would report its own errors with status
-        // 200.
-        headers.remove(header::CONTENT_TYPE);
+        hide_grpc_content_type(headers);
         for (name, value) in [
             ("x-original-url", format!("{scheme}://{}{target}", sent.host).as_str()),
             ("x-original-uri", target),
@@ -152,7 +150,7 @@ impl External {
             headers.insert(name, value.parse().ok()?);
         }
         for (name, template) in self.headers.iter().chain(&wanted.headers) {
-            let value = sent.render(template)?;
+            let value = sent.render_header(template, &Groups::default())?;
             if name == header::HOST {
                 to.set_host(&value)?;
             } else if value.is_empty() {
@@ -162,5 +160,19 @@ impl External {
             }
         }
         Some(url)
+    }
+}
+
+/// Removes gRPC's content type, with which an intermediate proxy would report its own errors with
+/// status 200.
+fn hide_grpc_content_type(headers: &mut HeaderMap) {
+    let is_grpc = |value: &HeaderValue| {
+        value.as_bytes().trim_ascii().to_ascii_lowercase().starts_with(b"application/grpc")
+    };
+    let sent = headers.get_all(header::CONTENT_TYPE).iter();
+    let shown: Vec<HeaderValue> = sent.filter(|value| !is_grpc(value)).cloned().collect();
+    headers.remove(header::CONTENT_TYPE);
+    for value in shown {
+        headers.append(header::CONTENT_TYPE, value);
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     cause::Cause,
     client_body::ClientBody,
     error_response::{ErrorResponse, NO_HEADERS, NOT_REWRITTEN, TOO_COSTLY},
-    forwarded::is_alike,
+    forwarded::{is_alike, remove_headers},
     request::{Outgoing, PodRequest},
     variables::{Groups, TARGET, Variables, is_affordable},
 };
@@ -70,8 +70,8 @@ impl<'a> Filtered<'a> {
             }
             Filter::RequestHeader(name, _) if !may_change(name) => {}
             Filter::RequestHeader(name, value) => {
-                let value: HeaderValue =
-                    self.render(value)?.try_into().map_err(|_| NOT_REWRITTEN)?;
+                let text = self.sent.render_header(value, &self.groups).ok_or(NOT_REWRITTEN)?;
+                let value = HeaderValue::try_from(text).map_err(|_| NOT_REWRITTEN)?;
                 self.remove_lookalikes(name);
                 self.follow_scheme(name, &value);
                 let headers = &mut self.outgoing.head.headers;
@@ -134,11 +134,7 @@ impl<'a> Filtered<'a> {
     /// `X-Role`.
     fn remove_lookalikes(&mut self, name: &HeaderName) {
         let headers = &mut self.outgoing.head.headers;
-        let others =
-            headers.keys().filter(|other| *other != name && is_alike(other, name.as_str()));
-        for other in others.cloned().collect::<Vec<_>>() {
-            headers.remove(other);
-        }
+        remove_headers(headers, |other| other != name && is_alike(other, name.as_str()));
     }
 
     /// If a route sets `X-Forwarded-Proto`, copies the value to `X-Forwarded-Scheme` and

@@ -41,7 +41,8 @@ fn change_header(
     if change.replaces {
         headers.remove(&change.name);
     }
-    let value = sent.render(&change.value).filter(|value| !value.is_empty());
+    let value =
+        sent.render_header(&change.value, &Groups::default()).filter(|value| !value.is_empty());
     if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
         headers.append(&change.name, value);
     }

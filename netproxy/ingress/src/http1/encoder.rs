@@ -13,7 +13,7 @@ use http_body::{Body, Frame};
 use tokio::io::AsyncWrite;
 
 use crate::{
-    body::RequestBody, connection::Stream, deadline::Deadline, failure::Failure, forwarded,
+    body::RequestBody, connection::Stream, deadline::Deadline, failure::Failure,
     request::PodRequest,
 };
 
@@ -176,10 +176,8 @@ impl Encoder {
 fn last_chunk(buffer: &mut Vec<u8>, trailers: Option<&HeaderMap>) {
     buffer.extend_from_slice(b"0\r\n");
     for (name, value) in trailers.into_iter().flatten() {
-        if forwarded::may_be_trailer(name) {
-            buffer.extend_from_slice(name.as_ref());
-            end_line(buffer, value.as_bytes());
-        }
+        buffer.extend_from_slice(name.as_ref());
+        end_line(buffer, value.as_bytes());
     }
     buffer.extend_from_slice(b"\r\n");
 }

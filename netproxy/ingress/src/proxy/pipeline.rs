@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderName, Method, Response, StatusCode, header};
 use http_body::Body;
 use kontiki_routing::{
     BackendKey, ListenerId, Reach, Request,
+    access::Access,
     action::{Balance, Destination, ErrorPages, Filter},
 };
 use tokio::time::{Instant, timeout_at};
@@ -24,6 +25,7 @@ use crate::{
     error_response::{CLOSED, ErrorResponse, MISDIRECTED, NO_POD},
     failure::Failure,
     filters::{balance, request::Filtered, response},
+    forwarded::{is_ambiguous, remove_headers},
     live_target::{LiveTarget, locate},
     named,
     request::{Outgoing, PodRequest, without_port},
@@ -126,9 +128,10 @@ impl<'a> Pipeline<'a> {
     async fn answer(&mut self, mut body: RequestBody) -> ProxyResult {
         self.displaced = self.find_displaced()?;
         let mut filtered = Filtered::new(self.sent);
-        // The password is removed before the filters run, because they may add other credentials
-        // for the pod.
-        self.hide_password(&mut filtered.outgoing);
+        // The client's headers are removed before the filters run, because filters may set the same
+        // names for the pod.
+        self.hide_client_headers(&mut filtered.outgoing);
+        self.hide_trailers(&mut body);
         for filters in self.filters {
             if let Some(response) = filtered.apply(filters)? {
                 return Ok(response);
@@ -211,12 +214,37 @@ impl<'a> Pipeline<'a> {
         Ok(None)
     }
 
-    fn hide_password(&self, request: &mut Outgoing) {
-        let asks = |rule: &LiveTarget| {
-            rule.action.access.as_ref().is_some_and(|access| access.basic.is_some())
-        };
-        if asks(self.live) || self.displaced.as_deref().is_some_and(asks) {
-            request.head.headers.remove(header::AUTHORIZATION);
+    /// Returns the restrictions of the rule and of the displaced rule.
+    fn restrictions(&self) -> impl Iterator<Item = &Access> {
+        let rules = [Some(self.live), self.displaced.as_deref()];
+        rules.into_iter().flatten().filter_map(|rule| rule.action.access.as_deref())
+    }
+
+    /// Removes the password, and the ambiguous names that an authentication service is not shown.
+    fn hide_client_headers(&self, request: &mut Outgoing) {
+        for access in self.restrictions() {
+            if access.basic.is_some() {
+                request.head.headers.remove(header::AUTHORIZATION);
+            }
+            if access.external.is_some() {
+                remove_headers(&mut request.head.headers, is_ambiguous);
+            }
+        }
+    }
+
+    /// Withholds the trailers that would bypass an authentication service or a header filter.
+    fn hide_trailers(&self, body: &mut RequestBody) {
+        let Some(trailers) = body.trailer_filter() else { return };
+        trailers.hides_all = self.restrictions().any(|access| access.external.is_some());
+        for filter in self.filters.into_iter().flatten() {
+            match filter {
+                Filter::RequestHeader(name, _) => trailers.hidden.push(name.clone()),
+                Filter::RequestHeaders(changes) => {
+                    let written = changes.set.iter().chain(&changes.add).map(|(name, _)| name);
+                    trailers.hidden.extend(written.chain(&changes.remove).cloned());
+                }
+                _ => {}
+            }
         }
     }
 
@@ -287,10 +315,7 @@ impl<'a> Pipeline<'a> {
     /// Removes the headers that only access checks may set.
     fn hide(&self, headers: &mut HeaderMap) {
         let hides = |name: &HeaderName| self.admitted.iter().any(|admitted| admitted.hides(name));
-        let hidden: Vec<HeaderName> = headers.keys().filter(|name| hides(name)).cloned().collect();
-        for name in hidden {
-            headers.remove(name);
-        }
+        remove_headers(headers, hides);
     }
 
     fn take_slot(&mut self) -> Option<Slot> {
@@ -323,7 +348,7 @@ impl<'a> Pipeline<'a> {
         let mut request = Outgoing::new(&PodRequest::new(head, host, client));
         request.set_target("/")?;
         request.upgrade = None;
-        self.hide_password(&mut request);
+        self.hide_client_headers(&mut request);
         request.head.headers.remove(header::CONTENT_LENGTH);
         if self.live.gate.is_some() && self.admitted.is_empty() {
             // A rejected client may have sent headers that backends treat as verified.

@@ -9,6 +9,7 @@ mod paths;
 mod routes;
 pub(super) mod snippets;
 pub(super) mod sources;
+mod trailers;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use kontiki_json::{Value, json};

@@ -179,3 +179,20 @@ async fn the_site_of_a_wildcard_does_not_stand_in_for_a_missing_service() {
     world.apply(ingress("login", "shop.example", "/oauth2", "web")).await;
     assert_eq!(ask(&world, "/app", &[]).await.0, 200);
 }
+
+#[tokio::test]
+async fn the_pod_gets_no_header_that_is_hidden_from_the_service() {
+    let world = shop(&[]).await;
+    let seen = service(&world).await;
+    let sent = [("x_tenant", "forged"), ("x.tenant", "forged"), ("content-type", "text/xml")];
+    assert_lines(&ask(&world, "/", &sent).await.2, &["x_tenant: forged", "x.tenant: forged"]);
+
+    annotate(&world, &[URL, ("configuration-snippet", "proxy_set_header X_Own 1;")]).await;
+    let (_, _, of_pod) = ask(&world, "/", &sent).await;
+    assert_lines(&of_pod, &["x_own: 1"]);
+    let of_service = seen.lock().pop().unwrap();
+    for echoed in [of_pod, of_service] {
+        assert_lines(&echoed, &["content-type: text/xml"]);
+        assert!(!echoed.contains("forged"), "{echoed}");
+    }
+}

@@ -165,3 +165,15 @@ async fn hiding_a_header_spares_the_value_that_a_snippet_sets() {
     let headers = ask(&world, "/", &[ALICE]).await.1;
     assert_eq!(headers.get_all("a").iter().collect::<Vec<_>>(), ["own"]);
 }
+
+#[tokio::test]
+async fn variables_in_headers_keep_text_and_encode_paths_and_line_breaks() {
+    let snippet = "proxy_set_header A $http_x_name; proxy_set_header B $uri; \
+        proxy_set_header C $remote_user; add_header D $http_x_name;";
+    let world = shop(&[("configuration-snippet", snippet)]).await;
+    let credentials = format!("Basic {}", BASE64_STANDARD.encode("a\r\nb:secret"));
+    let sent = [("x-name", "é"), ("authorization", credentials.as_str())];
+    let (_, headers, seen) = ask(&world, "/a%20b", &sent).await;
+    assert_lines(&seen, &["a: é", "b: /a%20b", "c: a%0D%0Ab"]);
+    assert_eq!(headers["d"], "é");
+}

@@ -197,8 +197,7 @@ fn compare_seen(request: &Generated, ours: &Seen, theirs: &Seen) -> Option<Vec<&
             "x-real-ip" | "x-forwarded-for" if client == there.as_deref() => CHAIN,
             "cookie" if here == there => TIDIED,
             "remote-user" if here.is_none() && ours.pod != "sso" && is_hop_by_hop(name) => TIDIED,
-            "x_other" => UNDERSCORES,
-            "remote_user" if ours.pod != "sso" => UNDERSCORES,
+            "x_other" | "remote_user" if ours.pod != "sso" => UNDERSCORES,
             _ => return None,
         });
     }

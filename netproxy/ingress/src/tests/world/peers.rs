@@ -91,7 +91,7 @@ pub(crate) async fn echo(request: Request<Incoming>) -> Response<Full<Bytes>> {
     let mut lines: Vec<String> = head
         .headers
         .iter()
-        .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
+        .map(|(name, value)| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes())))
         .collect();
     lines.sort();
     lines.insert(0, format!("{} {} {:?}", head.method, head.uri, head.version));
