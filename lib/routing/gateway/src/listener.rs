@@ -28,6 +28,9 @@ pub(crate) struct Listener {
     /// The reason why no client can use the listener. The listener keeps its host, so that its
     /// clients do not reach another listener.
     pub(crate) unusable: Option<Problem>,
+    /// A restriction on the listener's class, Gateway or ListenerSet. The listener keeps its host
+    /// and its routes, which refuse all clients.
+    pub(crate) misplaced_guard: Option<Problem>,
     /// The first reference that is not valid.
     pub(crate) unresolved: Option<Problem>,
     pub(crate) lacks_certificate: bool,
@@ -39,6 +42,7 @@ pub(crate) struct Listener {
 pub(crate) struct Context<'a> {
     pub(crate) gateway: &'a Gateway,
     pub(crate) set: Option<&'a ObjectKey>,
+    pub(crate) misplaced_guard: Option<Problem>,
     pub(crate) grants: &'a Grants,
     pub(crate) cluster: &'a dyn Cluster,
 }
@@ -67,6 +71,7 @@ impl Listener {
             protocol: Ok(Protocol::Http),
             socket: None,
             unusable: None,
+            misplaced_guard: context.misplaced_guard.clone(),
             unresolved: None,
             lacks_certificate: false,
             overlaps: false,
@@ -184,7 +189,7 @@ impl Listener {
 
     /// Returns the reason why the listener is not accepted.
     pub(crate) fn refusal(&self) -> Option<&Problem> {
-        self.protocol.as_ref().err().or(self.unusable.as_ref())
+        self.protocol.as_ref().err().or(self.misplaced_guard.as_ref()).or(self.unusable.as_ref())
     }
 
     /// Whether the listener works once its Gateway has an address.

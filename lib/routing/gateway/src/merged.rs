@@ -9,6 +9,7 @@ use kontiki_routing::listener::Port;
 use crate::{
     cluster::{self, Addresses, Cluster, Transport},
     conflicts::{self, GatewayPorts, SharedPorts},
+    guards,
     listener::{self, Context, Listener},
     permissions::{Allowed, Grants, Referrer},
     problem::{Problem, Reason},
@@ -41,8 +42,12 @@ impl Merged {
     ) -> Merged {
         let refusal = refusal(gateway, class);
         let mut ports = GatewayPorts::default();
-        let mut read = |specs: &[types::Listener], set: Option<&ObjectKey>| {
-            let context = Context { gateway, set, grants, cluster };
+        let inherited_guard =
+            guards::misplaced(class).or_else(|| guards::misplaced_on_gateway(gateway));
+        let mut read = |specs: &[types::Listener], set: Option<&ListenerSet>| {
+            let misplaced_guard = inherited_guard.clone().or_else(|| guards::misplaced(set?));
+            let key = set.map(ObjectKey::from_object);
+            let context = Context { gateway, set: key.as_ref(), misplaced_guard, grants, cluster };
             let mut all: Vec<_> = specs.iter().map(|spec| Listener::new(spec, &context)).collect();
             ports.claim(&mut all);
             all
@@ -56,7 +61,7 @@ impl Merged {
             } else if refusal.is_some() {
                 Err(Reason::ParentNotAccepted.with("the Gateway is not accepted"))
             } else {
-                Ok(read(&set.spec.listeners, Some(&key)))
+                Ok(read(&set.spec.listeners, Some(set)))
             };
             (key, listeners)
         });

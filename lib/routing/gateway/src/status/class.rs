@@ -7,6 +7,7 @@ use kontiki_json::{Value, json};
 
 use super::conditions::{Condition, Writer, changed};
 use crate::{
+    guards,
     problem::Reason,
     types::{CONTROLLER, GatewayClass},
 };
@@ -131,7 +132,7 @@ pub fn class_status(
         ))
     });
     let conditions = [
-        Condition::true_unless("Accepted", refusal),
+        Condition::true_unless("Accepted", refusal.or_else(|| guards::misplaced(class))),
         Condition::true_unless("SupportedVersion", unsupported),
     ];
     let old = class.status.value();

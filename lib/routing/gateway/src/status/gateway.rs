@@ -166,7 +166,8 @@ fn addresses(merged: &Merged) -> Result<Vec<IpAddr>, Problem> {
 }
 
 fn invalid_listeners(listeners: &[Listener]) -> Option<Problem> {
-    summary(Reason::ListenersNotValid, listeners, |listener| !listener.is_valid())
+    let guard = listeners.iter().find_map(|listener| listener.misplaced_guard.clone());
+    guard.or_else(|| summary(Reason::ListenersNotValid, listeners, |listener| !listener.is_valid()))
 }
 
 fn summary(reason: Reason, all: &[Listener], is_bad: fn(&Listener) -> bool) -> Option<Problem> {

@@ -59,6 +59,8 @@ impl Gateways {
             let refusal = parent.attachments.as_ref().err();
             let refusal = refusal.or(invalid.as_ref().filter(|_| is_all_invalid));
             let attached = parent.attachments.iter().flatten().map(|(listener, _)| listener);
+            let guard = attached.clone().find_map(|listener| listener.misplaced_guard.as_ref());
+            let refusal = refusal.or(guard);
             let origination =
                 attached.clone().map(|listener| Origination::new(parent.merged, listener)).max();
             let origination = origination.unwrap_or(Origination::Anonymous);

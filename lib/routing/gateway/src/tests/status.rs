@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use kontiki_api::Object;
 use kontiki_json::{Value, json};
 
-use super::world::{World, key, read, unusual, yaml};
+use super::world::{World, key, listeners, read, unusual, yaml};
 use crate::{
     Definitions, Readable, Usage, class_status, service_key,
     types::{Gateway, HttpRoute, Route},
@@ -163,4 +163,38 @@ fn services_of_gateways_have_valid_and_distinct_names() {
     assert_ne!(name("a.b"), name("a-b"));
     let long = name(&"1.".repeat(120));
     assert!(long.len() == 63 && !long.contains('.'), "{long}");
+}
+
+#[test]
+fn misplaced_guard_closes_the_listeners_below_it_and_is_named() {
+    const GUARD: &str = "kontiki.dev/allowlist-source-range";
+    for (owner, expected_open) in [("/kontiki", 0), ("edge", 0), ("set", 1)] {
+        let mut world = World::with("HTTP 80");
+        world.object("edge")["spec"]["allowedListeners"] = yaml("namespaces: {from: Same}");
+        let set = format!("parentRef: {{name: edge}}, {}", listeners("HTTP 8443, TCP 53"));
+        world.add("ListenerSet", "set", &set);
+        let route = "parentRefs: [{kind: ListenerSet, name: set}, {name: edge}], \
+            rules: [{backendRefs: [{name: web, port: 80}]}]";
+        world.add("HTTPRoute", "http", route);
+        world.add("TCPRoute", "tcp", route);
+        world.object(owner)["metadata"]["annotations"] = yaml(&format!("{GUARD}: 192.0.2.1"));
+
+        let routes = world.translate("http").routes;
+        let open = routes.iter().filter(|route| !route.rules[0].action.closed);
+        assert_eq!(open.count(), expected_open, "{owner}");
+        assert_eq!(routes.len(), expected_open + 1, "{owner}");
+        assert!(world.translate("tcp").streams[0].backends.is_empty(), "{owner}");
+        let of_owner = match owner {
+            "/kontiki" => {
+                let class = read(world.object(owner));
+                class_status(&class, &Definitions::default(), world.now).unwrap()
+            }
+            _ => world.status(owner),
+        };
+        for status in [of_owner, world.status("set")] {
+            assert!(unusual(&status).contains("!Accepted:UnsupportedValue"), "{status}");
+            assert!(status["conditions"].to_string().contains(GUARD), "{status}");
+        }
+        assert!(world.status("http").to_string().contains(GUARD), "{owner}");
+    }
 }
