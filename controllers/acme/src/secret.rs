@@ -10,6 +10,7 @@ use kontiki_base::{
     tls::{self, Identity},
 };
 use kontiki_client::{Client, client::segment};
+use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use crate::{
@@ -27,6 +28,12 @@ const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 const TYPE: &str = "kubernetes.io/tls";
 const CHAIN: &str = "tls.crt";
 const KEY: &str = "tls.key";
+/// cert-manager's optional copy of the private key followed by the chain.
+const COMBINED: &str = "tls-combined.pem";
+/// cert-manager's optional copy of the private key in DER.
+const KEY_DER: &str = "key.der";
+/// cert-manager's optional copies that we cannot write, because we do not know their password.
+const KEYSTORES: [&str; 2] = ["keystore.jks", "keystore.p12"];
 
 pub(crate) struct Lifetime {
     /// The authority's identifier for the certificate.
@@ -111,6 +118,10 @@ pub(crate) async fn check_writable(
         is_vacant(secret) || is_covered(secret, request) == Some(true),
         "cert-manager's certificate in it is also for other names; {REMEDY}"
     );
+    let mut keys = secret.data.iter().flatten().map(|(key, _)| key.as_str());
+    if let Some(keystore) = keys.find(|key| KEYSTORES.contains(key)) {
+        bail!("Kontiki cannot renew its {keystore}; remove that key, or name another Secret");
+    }
     let namespace = segment(&request.secret.namespace);
     let name = segment(certificate);
     let uri = format!("/apis/cert-manager.io/v1/namespaces/{namespace}/certificates/{name}");
@@ -122,6 +133,22 @@ pub(crate) async fn check_writable(
              run `kubectl delete certificate {name} -n {namespace} --cascade=orphan`"
         ),
     }
+}
+
+/// Sets the certificate and its private key, also in the other formats that the Secret has.
+fn set_identity(secret: &mut Secret, identity: &Identity) -> Result<()> {
+    let Identity { chain_pem, key_pem } = identity;
+    let data = secret.data.get_or_insert_default();
+    data.insert(CHAIN.to_owned(), ByteString(chain_pem.clone().into_bytes()));
+    data.insert(KEY.to_owned(), ByteString(key_pem.clone().into_bytes()));
+    if let Some(combined) = data.get_mut(COMBINED) {
+        combined.0 = format!("{key_pem}\n{chain_pem}").into_bytes();
+    }
+    if let Some(key_der) = data.get_mut(KEY_DER) {
+        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes());
+        key_der.0 = key.context("cannot read the new private key")?.secret_der().to_vec();
+    }
+    Ok(())
 }
 
 /// Writes the certificate to its Secret. Keeps other keys, labels and annotations.
@@ -149,9 +176,7 @@ pub(crate) async fn store(
         (DIGEST.to_owned(), sha256_hex(&identity.chain_pem)),
         (DIRECTORY.to_owned(), directory.to_owned()),
     ]);
-    let data = [(CHAIN, &identity.chain_pem), (KEY, &identity.key_pem)];
-    let data = data.map(|(name, pem)| (name.to_owned(), ByteString(pem.clone().into_bytes())));
-    secret.data.get_or_insert_default().extend(data);
+    set_identity(&mut secret, identity)?;
     // Both requests fail if another client has written since the check.
     let written = if exists { client.update(&secret).await } else { client.create(&secret).await };
     Ok(written.map(drop)?)
