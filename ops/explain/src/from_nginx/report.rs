@@ -167,7 +167,8 @@ mod tests {
         let workload = yaml(
             "{metadata: {namespace: edge, name: nginx}, spec: {template: {spec: {containers: [{args: [\
              /nginx-ingress-controller, '--configmap=$(POD_NAMESPACE)/nginx', \
-             --tcp-services-configmap, edge/tcp, --watch-ingress-without-class=false]}]}}}}",
+             --disable-catch-all, --tcp-services-configmap, edge/tcp, \
+             --watch-ingress-without-class=false]}]}}}}",
         );
         let controller = Controller::read(&workload).unwrap();
         assert_eq!(controller.flag("configmap"), Some("edge/nginx"));
@@ -178,6 +179,7 @@ mod tests {
             ("limit-req-status-code", "429"),
             ("location-snippet", "more_set_headers \"A: b\";\n"),
             ("use-gzip", "true"),
+            ("use-http2", "false"),
             ("whitelist-source-range", "10.0.0.0/8"),
         ];
         let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -199,10 +201,12 @@ mod tests {
             #
             # Settings that the classes below do not cover:
             #   - allow-snippet-annotations: is not on, but snippets that are understood will act
+            #   - --disable-catch-all=true: A defaultBackend OR A RULE WITHOUT A HOST WILL BE SERVED; refuse them with a ValidatingAdmissionPolicy
             #   - --tcp-services-configmap=edge/tcp: use a Service of type LoadBalancer, or a TCPRoute
             #   - block-cidrs: ENDS, AND MAY HAVE RESTRICTED ACCESS; use denylist-source-range on the class
             #   - limit-req-status-code: has no effect here
             #   - use-gzip: has no effect here
+            #   - use-http2: HTTP/2 is always offered
             #
             # Ingress shop/scripted:
             #   - annotation nginx.ingress.kubernetes.io/configuration-snippet: the directive "rewrite" is not supported here, so all requests get 503

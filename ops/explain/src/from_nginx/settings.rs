@@ -14,11 +14,27 @@ const FLAGS: &[(&str, &str)] = &[
     ("annotations-prefix", "ANNOTATIONS WITH ANOTHER PREFIX ARE IGNORED, GUARDS TOO; use kontiki.dev/"),
     ("default-backend-service", "create an Ingress with only a defaultBackend"),
     ("default-ssl-certificate", "create an Ingress with a rule and a tls entry that both name no host"),
+    ("disable-catch-all", "A defaultBackend OR A RULE WITHOUT A HOST WILL BE SERVED; refuse them with a ValidatingAdmissionPolicy"),
     ("tcp-services-configmap", "use a Service of type LoadBalancer, or a TCPRoute"),
     ("udp-services-configmap", "use a Service of type LoadBalancer, or a UDPRoute"),
     ("watch-ingress-without-class", "give each Ingress an ingressClassName"),
     ("watch-namespace", "THE CLASS WILL BE SERVED FOR ALL NAMESPACES"),
     ("watch-namespace-selector", "THE CLASS WILL BE SERVED FOR ALL NAMESPACES"),
+];
+
+/// The settings that are on by default in ingress-nginx and that a class cannot turn off.
+const ON_BY_DEFAULT: &[&str] = &[
+    "enable-aio-write",
+    "enable-multi-accept",
+    "generate-request-id",
+    "ignore-invalid-headers",
+    "opentelemetry-trust-incoming-span",
+    "otel-sampler-parent-based",
+    "proxy-stream-next-upstream",
+    "reuse-port",
+    "ssl-session-cache",
+    "strict-validate-path-type",
+    "use-http2",
 ];
 
 #[derive(Default)]
@@ -54,7 +70,7 @@ pub(super) fn translate(controller: &Controller, config: &BTreeMap<String, Strin
             key.strip_prefix("global-").filter(|name| name.starts_with("auth-")).unwrap_or(key);
         if kontiki_annotations::is_default(name) {
             translation.defaults.insert(format!("kontiki.dev/{name}"), value.clone());
-        } else if value != "false" {
+        } else if value != "false" || ON_BY_DEFAULT.contains(&name) {
             translation.remarks.push(format!("{key}: {}", remedy(key)));
         }
     }
@@ -100,6 +116,7 @@ fn remedy(key: &str) -> String {
         }
         "forwarded-for-header" => "the client's address is read only from X-Forwarded-For",
         "no-auth-locations" => "give these paths an Ingress with enable-global-auth: \"false\"",
+        "use-http2" => "HTTP/2 is always offered",
         "use-proxy-protocol" => "name the load balancers in --ingress-proxy-protocol-from",
         _ if key.starts_with("log-format") => "use --ingress-access-log-format json",
         _ => "has no effect here",

@@ -41,6 +41,7 @@ pub(super) const LEASES: Kind = Kind("/apis/coordination.k8s.io/v1", "leases");
 pub(super) const NODES: Kind = Kind("/api/v1", "nodes");
 pub(super) const PODS: Kind = Kind("/api/v1", "pods");
 pub(super) const REPLICA_SETS: Kind = Kind("/apis/apps/v1", "replicasets");
+pub(super) const SECRETS: Kind = Kind("/api/v1", "secrets");
 pub(super) const SERVICES: Kind = Kind("/api/v1", "services");
 pub(super) const SLICES: Kind = Kind("/apis/discovery.k8s.io/v1", "endpointslices");
 pub(super) const VOLUMES: Kind = Kind("/api/v1", "persistentvolumes");

@@ -2,12 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use kontiki_api::{Object, ingress, k8s_openapi::api::networking::v1::Ingress, meta};
+use kontiki_annotations as annotations;
+use kontiki_api::{
+    Object, ingress,
+    k8s_openapi::api::{
+        core::v1::Service,
+        networking::v1::{Ingress, IngressClass},
+    },
+    meta,
+};
 use kontiki_command::object::{items, text};
 use kontiki_json::Value;
 
 use super::{
-    facts::{Facts, INGRESS_CLASSES, Lookup, SERVICES},
+    facts::{Facts, INGRESS_CLASSES, Lookup, SECRETS, SERVICES},
     report::{Cause, Explanation, name, through},
     service,
 };
@@ -28,9 +36,7 @@ pub(super) fn explain(facts: &Facts, object: &Value) -> Explanation {
             Lookup::Unknown => {}
         }
     }
-    let mut messages = BTreeSet::new();
-    let mut events = facts.events(object);
-    events.retain(|event| event["type"] == "Warning" && messages.insert(text(&event["message"])));
+    let events = current_warnings(facts, object, &typed);
     let lines = events.iter().map(|event| {
         let reason = text(&event["reason"]);
         let message = text(&event["message"]);
@@ -58,4 +64,63 @@ fn class_cause(facts: &Facts, typed: &Ingress) -> Option<Cause> {
     };
     let is_missing = matches!(facts.get(INGRESS_CLASSES, "", class), Lookup::Missing);
     is_missing.then(|| Cause::new(format!("its class {class} does not exist"), remedy))
+}
+
+/// Returns the latest Warning event of each message. Events outlive their causes, so those whose
+/// cause is known to be gone are left out.
+fn current_warnings<'a>(facts: &'a Facts, object: &Value, typed: &Ingress) -> Vec<&'a Value> {
+    let mut messages = BTreeSet::new();
+    let mut issued_later = BTreeSet::new();
+    let mut events = facts.events(object);
+    events.retain(|event| {
+        let reason = text(&event["reason"]);
+        let message = text(&event["message"]);
+        // An Event names the object that it is about only in its message, in the first quotes.
+        let subject = message.split('"').nth(1);
+        if reason == "CertificateIssued" {
+            issued_later.extend(subject);
+        }
+        let is_resolved = || match (reason, subject) {
+            ("ClassNotFound", Some(class)) => {
+                ingress::class(typed) != Some(class) || find_class(facts, typed).is_some()
+            }
+            ("BackendNotFound", Some(service)) => is_backend_resolved(facts, typed, service),
+            ("SecretNotFound", Some(secret)) => {
+                annotations::secrets(typed).all(|named| named != secret)
+                    || matches!(facts.get(SECRETS, typed.namespace(), secret), Lookup::Found(_))
+            }
+            (
+                "HostInUse" | "OrderDelayed" | "OrderFailed" | "SecretInUse" | "SecretNotWritten",
+                Some(secret),
+            ) => issued_later.contains(secret),
+            ("InvalidAnnotation" | "InvalidPath" | "UnsupportedAnnotation", _) => {
+                let class = find_class(facts, typed).filter(ingress::is_ours);
+                class.is_some_and(|class| annotations::problems(typed, Some(&class)).is_empty())
+            }
+            _ => false,
+        };
+        event["type"] == "Warning" && messages.insert(message) && !is_resolved()
+    });
+    events
+}
+
+fn find_class(facts: &Facts, typed: &Ingress) -> Option<IngressClass> {
+    match facts.get(INGRESS_CLASSES, "", ingress::class(typed)?) {
+        Lookup::Found(class) => IngressClass::read(class).ok(),
+        Lookup::Missing | Lookup::Unknown => None,
+    }
+}
+
+/// Returns whether a Service exists with all ports that the Ingress uses, or is no longer used.
+fn is_backend_resolved(facts: &Facts, typed: &Ingress, name: &str) -> bool {
+    let backends = ingress::backends(typed).filter_map(|backend| backend.service.as_ref());
+    let uses: Vec<_> = backends.filter(|backend| backend.name == name).collect();
+    if uses.is_empty() && annotations::default_backend(typed) != Some(name) {
+        return true;
+    }
+    let Lookup::Found(object) = facts.get(SERVICES, typed.namespace(), name) else { return false };
+    let service = Service::read(object).unwrap_or_default();
+    let mut ports = uses.iter().filter_map(|backend| backend.port.as_ref());
+    object["spec"]["type"] == "ExternalName"
+        || ports.all(|port| ingress::service_port(&service, port).is_some())
 }

@@ -13,7 +13,7 @@ fn explained(objects: &[&str], forbidden: &[&str]) -> String {
         object["apiVersion"] = match kind.as_str() {
             "Deployment" | "DaemonSet" | "ReplicaSet" | "StatefulSet" => "apps/v1",
             "Job" | "CronJob" => "batch/v1",
-            "Ingress" => "networking.k8s.io/v1",
+            "Ingress" | "IngressClass" => "networking.k8s.io/v1",
             _ => "v1",
         }
         .into();
@@ -343,4 +343,25 @@ fn ingresses_are_explained_by_their_class_their_services_and_the_causes_that_nod
         (&[&served, class, "is: Service/web"], " | service/web: it has no selector"),
         (&[&served, class, service, &refused], " | it has Warning...ConnectionRefused: status 502"),
     ]);
+}
+
+#[test]
+fn events_of_an_ingress_count_only_while_their_cause_may_last() {
+    let ingress = "is: Ingress/shop, spec: {ingressClassName: c, tls: [{secretName: tls}], \
+        defaultBackend: {service: {name: web, port: {number: 80}}}}";
+    let class = "is: IngressClass/c, spec: {controller: kontiki.dev/ingress}";
+    let issued = r#"is: Event/i, of: shop, reason: CertificateIssued, message: 'Secret "tls" has'"#;
+    let service = "is: Service/web, spec: {ports: [{port: 80}]}";
+    let other_port = "is: Service/web, spec: {ports: [{port: 81}]}";
+    for (reason, message, remedy) in [
+        ("ClassNotFound", r#"IngressClass "c" not found"#, class),
+        ("BackendNotFound", r#"Service "web" has no port 80"#, service),
+        ("SecretNotFound", r#"Secret "tls" not found"#, "is: Secret/tls"),
+        ("OrderFailed", r#"no new certificate for Secret "tls""#, issued),
+        ("InvalidAnnotation", "annotation kontiki.dev/hsts", class),
+    ] {
+        let warning = event("shop", reason, message);
+        assert!(explained(&[ingress, other_port, &warning], &[]).contains(reason), "{reason}");
+        assert!(!explained(&[ingress, remedy, &warning], &[]).contains(reason), "{reason}");
+    }
 }
