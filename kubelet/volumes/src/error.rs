@@ -39,7 +39,7 @@ pub enum Error {
     )]
     DataMissing { name: String, file: String },
     #[error(
-        "local volume {name:?} is at {path:?}, but this node keeps it at {wanted:?}: move the data directory back, or delete the volume"
+        "local volume {name:?} is at {path:?}, but this node keeps it at {wanted:?}: give the data folder its former path and keep the newest image in it, or delete the volume"
     )]
     Moved { name: String, path: String, wanted: String },
     #[error("volume {name:?} has no valid capacity")]

@@ -18,6 +18,7 @@ mod copy;
 mod disk;
 pub(crate) mod freeze;
 pub(crate) mod image;
+mod location;
 mod mounted;
 pub(crate) mod plan;
 mod session;

@@ -29,6 +29,7 @@ use super::{
         guard::{PAUSE_MAX, Writers},
     },
     image::{Image, TEMPORARY},
+    location,
     mounted::Mounted,
     plan, space, sync,
 };
@@ -103,7 +104,9 @@ impl Prepared {
         let only_copy = manager.local_volumes.copies.lock(volume).await;
         let image = find_image(manager, volume).await?;
         let file = image.file.clone();
-        let (files, temporary, has_reflinks) = in_background(move || open(&file)).await?;
+        let directory = manager.options.paths.local_volumes().join(TEMPORARY);
+        let (files, temporary, has_reflinks) =
+            in_background(move || open(&file, directory)).await?;
         let files = Arc::new(files);
         let mut prepared = Prepared {
             manager: manager.clone(),
@@ -261,20 +264,24 @@ async fn find_image(manager: &VolumeManager, name: &str) -> io::Result<Image> {
             "local volume {name:?} is not on this node, or waits for its data"
         ))
     })?;
-    plan::check_path(&found, &manager.options.paths.local_volumes()).map_err(io::Error::other)?;
+    if !location::has_own_image(&found).await? {
+        plan::check_path(&found, &manager.options.paths.local_volumes())
+            .map_err(io::Error::other)?;
+    }
     Ok(sync::image_of(&found))
 }
 
 /// Opens the image and a temporary file for its copy. The flag says whether the node's file system
 /// supports reflinks.
-fn open(path: &Path) -> io::Result<(Files, Temporary, bool)> {
+fn open(path: &Path, directory: PathBuf) -> io::Result<(Files, Temporary, bool)> {
     let image = File::open(path).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
     })?;
-    let directory = path.with_file_name(TEMPORARY);
     let (temporary, copy) = Temporary::create(&directory)?;
     let (_probe, empty) = Temporary::create(&directory)?;
-    let has_reflinks = ioctl_ficlone(&copy, &empty).is_ok();
+    // An image in a former data directory may be on another file system.
+    let has_reflinks =
+        image.metadata()?.dev() == copy.metadata()?.dev() && ioctl_ficlone(&copy, &empty).is_ok();
     let size = allocated(&image)?;
     // A reflink only needs room for what is overwritten while it exists.
     space::check(&directory, if has_reflinks { size.min(REFLINK_BYTES_MAX) } else { size })?;

@@ -103,6 +103,10 @@ impl LocalVolumes {
             let cached = self.store.get().and_then(|store| store.get(&ObjectKey::new("", name)));
             let cached = cached.filter(|cached| revision(cached) >= revision(volume));
             let latest = cached.as_deref().unwrap_or(volume);
+            // A recovery may have changed the path, and an image at the former one is not backed up.
+            if plan::path(latest) != plan::path(volume) {
+                return Err(Error::NotReady { name: name.to_owned() });
+            }
             let is_held = plan::is_held(latest) || image.is_sealed().await?;
             if plan::is_ready(latest) && !is_held {
                 return Ok(());

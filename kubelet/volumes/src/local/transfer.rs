@@ -14,6 +14,7 @@ use self::outgoing::Outgoing;
 use super::{
     copy::Prepared,
     image::{self, Image},
+    location,
     mounted::Mounted,
     sync,
 };
@@ -68,6 +69,9 @@ async fn move_out(
     file: PathBuf,
     link: &mut Link,
 ) -> io::Result<u64> {
+    if let Some(found) = sync::fetch(manager, volume).await? {
+        location::refuse_elsewhere(&found, &manager.options.paths.local_volumes()).await?;
+    }
     let moved = file.with_extension("moved");
     let is_sealed = try_exists(&moved).await?;
     if is_sealed && try_exists(&file).await? {

@@ -48,7 +48,12 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let directory = DataDirectory::open(&arguments.data_dir)?;
     let at = directory.path.display();
     if directory.state()?.is_some() {
-        bail!("{at} is the data folder of an existing server; restore into a new one");
+        bail!(
+            "{at} is the data folder of an existing server. To replace that server, disable its \
+             service, reboot to end its pods, rename the folder, and restore to {at} again. Before \
+             the start, move kubelet/local-volumes back from the renamed folder: it has the newest \
+             data of the volumes"
+        );
     }
     let downloaded = download(arguments, &directory.path).await?;
     let passphrase = || arguments.passphrase.read();
