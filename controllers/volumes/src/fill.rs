@@ -16,7 +16,7 @@ use kontiki_client::{EventRecorder, EventType, Informer, ListOptions, Regarding,
 use kontiki_json::json;
 use kontiki_transfer::{
     File, Report, Task,
-    state::{ACCEPT_DAMAGE, LOST_BYTES, PROGRESS, SOURCE, Source},
+    state::{ACCEPT_DAMAGE, LOST_BYTES, PROGRESS, RECOVERING_FROM, SOURCE, Source},
 };
 use tokio::sync::{Notify, Semaphore};
 
@@ -164,6 +164,7 @@ impl Filler {
         let Some(volume) = self.current(planned).await? else { return Ok(()) };
         let patch = json!({"metadata": {"annotations": {
             SOURCE: null, PROGRESS: null, ACCEPT_DAMAGE: null, LOST_BYTES: lost,
+            RECOVERING_FROM: null,
         }}});
         if Write::patch(&volume, patch).send(&self.cx.client).await? {
             let message = format!("The volume {} has its data", volume.name());

@@ -12,6 +12,9 @@ use crate::message::Progress;
 
 /// PersistentVolume annotation: the [`Source`] from which a restore has created the volume.
 pub const RESTORED_FROM: &str = "kontiki.dev/restored-from";
+/// PersistentVolume annotation: the nodes, separated by commas, for which an unfinished recovery
+/// was requested. It counts only together with [`SOURCE`].
+pub const RECOVERING_FROM: &str = "kontiki.dev/recovering-from";
 /// PersistentVolume annotation: an [`Activity`].
 pub const PROGRESS: &str = "kontiki.dev/volume-progress";
 /// PersistentVolume annotation: the last backup, as a [`Saved`].

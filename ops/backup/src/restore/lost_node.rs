@@ -1,6 +1,9 @@
 //! `kontiki volume recover`: fills the volumes of a lost node or disk from their last backups.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -19,7 +22,8 @@ use kontiki_command::{
 use kontiki_json::json;
 use kontiki_routes::paths::VOLUME_FILES_PATH;
 use kontiki_transfer::state::{
-    Entry, LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RESTORED_FROM, SOURCE, Saved, Source,
+    Entry, LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved,
+    Source,
 };
 use kontiki_volumes::objects::{annotation, place};
 
@@ -67,7 +71,8 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
     let mut recovery =
         Recovery { session, arguments, storage, entries, is_gone, filling: Vec::new(), failed: 0 };
     let lost = Box::pin(recovery.lost_volumes()).await?;
-    if lost.is_empty() {
+    let has_unfinished = recovery.resume_unfinished();
+    if lost.is_empty() && !has_unfinished {
         let node = &recovery.arguments.node;
         ensure!(
             recovery.storage.node(node).is_some(),
@@ -139,29 +144,75 @@ fn is_retained(volume: &PersistentVolume) -> bool {
     !volume.is_deleting() && volume.to_value()["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
 }
 
+/// Returns the nodes for which the volume's unfinished recovery was requested.
+fn former_nodes(volume: &PersistentVolume) -> BTreeSet<&str> {
+    let nodes = annotation(volume, SOURCE).and(annotation(volume, RECOVERING_FROM));
+    nodes.unwrap_or_default().split_terminator(',').collect()
+}
+
 impl Recovery {
     fn fail(&mut self, what: &str, error: &anyhow::Error) {
         Output.note(&format!("{what} failed: {error:#}"));
         self.failed += 1;
     }
 
+    fn is_wanted(&self, volume: &PersistentVolume) -> bool {
+        let (namespace, _) = volumes::claim_of(volume).unwrap_or_default();
+        (is_bound(volume) || is_retained(volume))
+            && (!self.session.namespace_given || self.session.namespace == namespace)
+    }
+
+    /// Includes the volumes that an earlier run has placed on other nodes, and that still lack
+    /// their data. Returns whether there are any.
+    fn resume_unfinished(&mut self) -> bool {
+        let former = self.arguments.node.as_str();
+        let unfinished = self.storage.volumes.iter().filter(|volume| {
+            volumes::node_of(volume) != former
+                && former_nodes(volume).contains(former)
+                && self.is_wanted(volume)
+        });
+        let unfinished: Vec<PersistentVolume> = unfinished.cloned().collect();
+        for volume in &unfinished {
+            if let Err(error) = self.resume(volume) {
+                self.fail(&label(volume), &error);
+            }
+        }
+        !unfinished.is_empty()
+    }
+
+    fn resume(&mut self, volume: &PersistentVolume) -> Result<()> {
+        let node = volumes::node_of(volume);
+        let saved = last_backup(volume, &self.entries, self.arguments.backup.is_some())?;
+        let is_same_request = volumes::source(volume, SOURCE).as_ref() == Some(&saved)
+            && self.arguments.to.as_deref().is_none_or(|target| target == node);
+        ensure!(
+            is_same_request && !is_gone(self.storage.node(node))?,
+            "it belongs to {node} now, and has no data yet; run `kontiki volume recover {node}` \
+             with the same flags"
+        );
+        if !self.arguments.dry_run {
+            self.filling.push(volume.name().to_owned());
+        }
+        let outcome = volumes::describe(node, &saved);
+        Output.line(&format!("{} is still being restored {outcome}", label(volume)))
+    }
+
     /// Returns the lost volumes by the namespace of their claims. Volumes without a claim have an
     /// empty key.
     async fn lost_volumes(&self) -> Result<BTreeMap<String, Vec<PersistentVolume>>> {
-        let session = &self.session;
         let node = self.arguments.node.as_str();
         let mut lost = BTreeMap::<String, Vec<PersistentVolume>>::new();
         for volume in self.storage.volumes.iter().filter(|volume| volumes::node_of(volume) == node)
         {
             let (namespace, _) = volumes::claim_of(volume).unwrap_or_default();
-            let is_wanted = (is_bound(volume) || is_retained(volume))
-                && (!session.namespace_given || session.namespace == namespace);
             // On a running node, a missing image is not lost if the volume is being moved, or is
             // being filled from a source other than a backup.
             let is_busy = annotation(volume, MOVE).is_some()
                 || annotation(volume, SOURCE).is_some()
                     && volumes::source(volume, SOURCE).is_none();
-            if is_wanted && (self.is_gone || !is_busy && !self.has_image(node, volume).await?) {
+            if self.is_wanted(volume)
+                && (self.is_gone || !is_busy && !self.has_image(node, volume).await?)
+            {
                 lost.entry(namespace.to_owned()).or_default().push(volume.clone());
             }
         }
@@ -254,10 +305,14 @@ impl Recovery {
                     && annotation(&current, MOVE) == annotation(volume, MOVE),
                 "its volume has just changed; run this again"
             );
+            let mut former = former_nodes(&current);
+            former.insert(&self.arguments.node);
+            let former = Vec::from_iter(former).join(",");
             let mut volume = current;
             place(&mut volume, node)?;
             let annotations = volume.metadata.annotations.get_or_insert_default();
             annotations.retain(|key, _| key != MOVE && key != PROGRESS);
+            annotations.insert(RECOVERING_FROM.to_owned(), former);
             annotations.insert(SOURCE.to_owned(), serde_json::to_string(&Source::Backup(saved))?);
             self.session.client.update(&volume).await?;
         }
