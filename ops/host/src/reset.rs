@@ -12,6 +12,7 @@ mod iptables;
 mod layout;
 mod name;
 mod network;
+mod own_names;
 mod processes;
 mod units;
 

@@ -1,6 +1,6 @@
 //! Unmounts volumes, and deletes logs and the data directory.
 //!
-//! Nothing is deleted below a mount point, unless it is one of the directories in `DISKS`. Symbolic
+//! Nothing is deleted below a mount point, except Kontiki's own entries on the `DISKS`. Symbolic
 //! links are not followed.
 
 use std::{
@@ -16,11 +16,12 @@ use kontiki_netproxy::command;
 use super::{
     foreign,
     layout::{Layout, is_ours},
+    own_names,
 };
 use crate::listing::names;
 
-/// Directories on which an administrator may have mounted a disk. The disk is emptied and stays
-/// mounted.
+/// Directories on which an administrator may have mounted a disk. The disk stays mounted, and keeps
+/// the files of others.
 const DISKS: [&str; 10] = [
     "kubelet",
     "kubelet/containerd",
@@ -50,9 +51,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     // The mount table lists canonical paths.
     let Ok(directory) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };
     for inner in MOUNTED_IN {
-        if let Ok(inner) = fs::canonicalize(layout.kubelet().join(inner)) {
-            unmount_below(&inner)?;
-        }
+        unmount(|| own_mounts(&directory, inner, mounts))?;
     }
     for image in layout.local_volumes() {
         detach(&image).await.with_context(|| format!("cannot detach {}", image.display()))?;
@@ -91,14 +90,36 @@ fn mounts(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(mounts.into_iter().map(|mount| mount.path).filter(|path| path != directory).collect())
 }
 
-fn unmount_below(directory: &Path) -> Result<()> {
+/// Returns the mounts of volumes and containers in one of the directories in `MOUNTED_IN`.
+fn own_mounts(
+    data_dir: &Path,
+    inner: &str,
+    mounts: impl Fn(&Path) -> Result<Vec<PathBuf>>,
+) -> Result<Vec<PathBuf>> {
+    let entry = format!("kubelet/{inner}");
+    let path = data_dir.join(&entry);
+    let Ok(real) = fs::canonicalize(&path) else { return Ok(Vec::new()) };
+    let all = mounts(data_dir)?;
+    let is_shared = real != path || all.iter().any(|mount| path.starts_with(mount));
+    let is_own: fn(&str) -> bool = match inner {
+        "local-volumes" => own_names::is_image,
+        "plugins" if path.is_symlink() || all.contains(&path) => |name| name == "kubernetes.io",
+        _ => own_names::rule(&entry, is_shared).unwrap_or(|_| true),
+    };
+    let depth = real.iter().count();
+    let mut own = mounts(&real)?;
+    own.retain(|mount| mount.iter().nth(depth).is_some_and(|name| is_own(&name.to_string_lossy())));
+    Ok(own)
+}
+
+fn unmount(list: impl Fn() -> Result<Vec<PathBuf>>) -> Result<()> {
     let mut problem = None;
-    for mount in mounts(directory)?.iter().rev() {
+    for mount in list()?.iter().rev() {
         // This call also fails if the unmounted directory is not empty, so its error is reported
         // only if a mount remains.
         problem = unmount_and_remove_empty(mount).err().or(problem);
     }
-    let left = mounts(directory)?;
+    let left = list()?;
     let problem = problem.map(|error| format!(": {error}")).unwrap_or_default();
     ensure!(left.is_empty(), "cannot unmount {}{problem}", left[0].display());
     Ok(())
@@ -106,7 +127,7 @@ fn unmount_below(directory: &Path) -> Result<()> {
 
 fn remove_runtime_state(directory: &Path) -> Result<()> {
     let Ok(real) = fs::canonicalize(directory) else { return Ok(()) };
-    unmount_below(&real)?;
+    unmount(|| mounts(&real))?;
     delete(&real, &[])?;
     for parent in directory.ancestors().skip(1).take_while(|parent| *parent != Path::new("/run")) {
         let _ = fs::remove_dir(parent);
@@ -155,24 +176,31 @@ fn empty_data_directory(
 ) -> Result<Vec<String>> {
     let is_disk = |mount: &&PathBuf| DISKS.iter().any(|disk| directory.join(disk) == **mount);
     let (disks, other_mounts): (Vec<&PathBuf>, Vec<&PathBuf>) = mounts.iter().partition(is_disk);
-    let foreign = foreign::entries(directory, is_worker, &other_mounts);
-    let kept = [mounts, &foreign].concat();
+    let mut search = foreign::Search {
+        data_dir: directory,
+        disks: &disks,
+        unread: &other_mounts,
+        foreign: foreign::entries(directory, is_worker, &other_mounts),
+        links: Vec::new(),
+    };
     let (mut ours, others): (Vec<String>, Vec<String>) =
         names(directory).into_iter().partition(|name| is_ours(name));
+    for name in &ours {
+        search.visit(name);
+    }
+    let foreign::Search { foreign, links, .. } = search;
+    let kept = [mounts, &foreign].concat();
     let mut notes = Vec::new();
+    for link in links {
+        let target = fs::read_link(&link).unwrap_or_default();
+        notes.push(format!("Kept {}, to which {} was a link.", target.display(), link.display()));
+    }
     // These two files are deleted last, because a second run recognizes the directory by them.
     ours.sort_by_key(|name| (name == "lock", name == "cluster.json"));
     if kept.iter().any(|path| ours.iter().any(|name| path.starts_with(directory.join(name)))) {
         ours.retain(|name| name != "lock");
     }
     for path in ours.iter().map(|name| directory.join(name)) {
-        if let Ok(target) = fs::read_link(&path) {
-            notes.push(format!(
-                "Kept {}, to which {} was a link.",
-                target.display(),
-                path.display()
-            ));
-        }
         for disk in disks.iter().filter(|disk| disk.starts_with(&path)) {
             let entries = names(disk).into_iter().filter(|name| name != "lost+found");
             entries.map(|name| disk.join(name)).try_for_each(|entry| delete(&entry, &kept))?;
@@ -235,6 +263,64 @@ mod tests {
         assert_eq!(files.map(|(file, _)| (file, root.path().join(file).exists())), files);
         assert_eq!(names(&data), ["backup.tar", "kubelet", "lock", "store"]);
         assert_eq!(notes.len(), 3, "{notes:?}");
+    }
+
+    #[test]
+    fn shared_disks_keep_the_files_of_others_at_any_depth() {
+        let own = [
+            "kubelet/containerd/config.toml.next",
+            "kubelet/containerd/root/io.containerd.metadata.v1.bolt/meta.db",
+            "kubelet/format-2",
+            "kubelet/local-volumes/pvc-1.img",
+            "kubelet/local-volumes/snapshots/snapcontent-1.img",
+            "kubelet/local-volumes/tmp/copy-0",
+            "kubelet/pods/0123456789abcdef0123456789abcdef/etc-hosts",
+            "store/log/LOG.old.17",
+            "store/snapshots/000002.tmp/000012.sst",
+            "store/state/000001/OPTIONS-000007",
+            "store/state/CURRENT",
+        ];
+        let foreign = [
+            "kubelet/backups/monday",
+            "kubelet/containerd/root/notes",
+            "kubelet/local-volumes/pvc-2.img.bak",
+            "kubelet/local-volumes/pvc-3/table",
+            "kubelet/local-volumes/saved/pvc-1.img",
+            "kubelet/local-volumes/snapshots/vm.img",
+            "kubelet/pods/2026/a.mp3",
+            "store/log/pg_wal/1",
+            "store/snapshots/202601/1.jpg",
+        ];
+        for disks in [&DISKS[..], &["kubelet"]] {
+            let root = tempfile::tempdir().unwrap();
+            let path = |file: &&str| root.path().join(file);
+            for file in own.iter().chain(&foreign).map(path) {
+                fs::create_dir_all(file.parent().unwrap()).unwrap();
+                fs::write(file, "").unwrap();
+            }
+            let mounts = Vec::from_iter(disks.iter().map(path));
+            let notes = empty_data_directory(root.path(), true, &mounts).unwrap();
+            let left = own.into_iter().chain(foreign).filter(|file| path(file).exists());
+            assert_eq!(Vec::from_iter(left), foreign);
+            assert_eq!(notes.len(), foreign.len(), "{notes:?}");
+        }
+    }
+
+    #[test]
+    fn only_volumes_are_unmounted_behind_a_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        let data = root.join("data");
+        fs::create_dir_all(data.join("kubelet")).unwrap();
+        fs::create_dir(root.join("disk")).unwrap();
+        std::os::unix::fs::symlink("../../disk", data.join("kubelet/local-volumes")).unwrap();
+        let table = ["disk/pvc-1", "disk/nas", "disk/tmp"].map(|mount| root.join(mount));
+        let below = |path: &Path| {
+            Ok(table.iter().filter(|mount| mount.starts_with(path)).cloned().collect())
+        };
+        assert_eq!(own_mounts(&data, "local-volumes", below).unwrap(), table[..1]);
+        let notes = empty_data_directory(&data, true, &[]).unwrap();
+        assert!(notes[0].starts_with("Kept ../../disk, to which"), "{notes:?}");
     }
 
     #[test]

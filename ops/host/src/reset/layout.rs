@@ -11,6 +11,7 @@ use kontiki_files::DATA_DIR;
 use kontiki_membership::join::state::State;
 use serde::{Deserialize, Serialize};
 
+use super::own_names;
 use crate::{linked_settings, listing::names, node_record::NodeRecord};
 
 /// The keys of a server's or agent's configuration that matter here.
@@ -108,6 +109,9 @@ impl Layout {
             .into_iter()
             .flat_map(|folder| names(&folder).into_iter().map(move |name| folder.join(name)))
             .filter(|file| file.extension().is_some_and(|end| end == "img" || end == "moved"))
+            .filter(|file| {
+                own_names::is_image(&file.file_name().unwrap_or_default().to_string_lossy())
+            })
             .collect()
     }
 }

@@ -1,0 +1,102 @@
+//! The names that any release gives to the entries below `kubelet` and `store`.
+
+const KUBELET: &[&str] = &[
+    "cni",
+    "containerd",
+    "device-plugins",
+    "graceful_node_shutdown_state",
+    "image-archives.json",
+    "image-pulls.json",
+    "local-volumes",
+    "pinning.json",
+    "plugins",
+    "plugins_registry",
+    "pod-logs",
+    "pod-resources",
+    "pods",
+    "reserved-space",
+    "resource-claims.json",
+];
+const CONTAINERD: &[&str] = &[
+    "certs.d",
+    "config.toml",
+    "containerd.log",
+    "containerd.log.1",
+    "containerd.pid",
+    "containerd.program",
+    "containerd.sock",
+    "containerd.sock.ttrpc",
+    "drop-ins.json",
+    "nri.sock",
+    "opt",
+    "root",
+    "runsc.toml",
+    "state",
+];
+const STORE: &[&str] = &["DAMAGE", "log", "snapshots", "state"];
+/// The entries without a number that RocksDB and the store create in a database's directory.
+const DATABASE: &[&str] =
+    &["CURRENT", "CURRENT.new", "IDENTITY", "LOCK", "LOG", "SYNCED", "examined"];
+/// The length of a static pod's uid. Other uids are longer.
+const UID_LENGTH_MIN: usize = 32;
+
+/// Returns the test for Kontiki's entries in `directory`, which is relative to the data directory.
+/// Returns `None` if all its entries are Kontiki's. `is_shared` means that a mount or a link below
+/// the data directory leads there.
+pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool> {
+    Some(match Vec::from_iter(directory.split('/'))[..] {
+        ["kubelet"] => |name| KUBELET.contains(&finished(name)) || is_numbered(name, "format-"),
+        ["kubelet", "containerd"] => |name| CONTAINERD.contains(&finished(name)),
+        ["kubelet", "containerd", "root" | "state"] => {
+            |name| name.starts_with("io.containerd.") || name == "tmpmounts"
+        }
+        ["kubelet", "local-volumes"] => {
+            |name| matches!(name, "snapshots" | "tmp") || is_of_volume(name, "pvc-")
+        }
+        ["kubelet", "local-volumes", "snapshots"] => |name| is_of_volume(name, "snapcontent-"),
+        ["kubelet", "local-volumes", "tmp"] => |name| is_numbered(name, "copy-"),
+        // The mount point of a volume is empty.
+        ["kubelet", "local-volumes", name] if !name.contains('.') => |_| false,
+        ["kubelet", "pods"] if is_shared => |name| name.len() >= UID_LENGTH_MIN && is_uid(name),
+        ["store"] => |name| STORE.contains(&finished(name)),
+        ["store", "snapshots" | "state"] => {
+            |name| is_numbered(name, "") || DATABASE.contains(&finished(name))
+        }
+        ["store", "log"] => is_of_database,
+        ["store", "snapshots" | "state", name] if is_numbered(name, "") => is_of_database,
+        _ => return None,
+    })
+}
+
+/// Returns whether a name is that of a volume's or snapshot's image, or of its mount point.
+pub(super) fn is_image(name: &str) -> bool {
+    is_of_volume(name, "pvc-") || is_of_volume(name, "snapcontent-")
+}
+
+/// Returns the name that a file gets once it is completely written.
+fn finished(name: &str) -> &str {
+    let endings = [".dbtmp", ".next", ".partial", ".tmp", ".trash"];
+    endings.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)
+}
+
+fn is_numbered(name: &str, prefix: &str) -> bool {
+    let number = finished(name).strip_prefix(prefix).unwrap_or_default();
+    !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn is_uid(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+}
+
+fn is_of_volume(name: &str, prefix: &str) -> bool {
+    let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
+    stem.strip_prefix(prefix).is_some_and(is_uid)
+        && matches!(extension, "" | "img" | "incoming" | "moved" | "next")
+}
+
+fn is_of_database(name: &str) -> bool {
+    let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
+    DATABASE.contains(&finished(name))
+        || ["LOG.old.", "MANIFEST-", "OPTIONS-"].iter().any(|prefix| is_numbered(name, prefix))
+        || is_numbered(stem, "") && matches!(finished(extension), "blob" | "dbtmp" | "log" | "sst")
+}
