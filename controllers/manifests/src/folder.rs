@@ -33,7 +33,7 @@ enum Entry {
         bytes: u64,
         changed: (i64, i64),
     },
-    /// A dangling link, or a folder with only hidden and vacant entries. The cause may be a missing
+    /// A dangling link, or a folder with no manifest or marker below it. The cause may be a missing
     /// mount, or a clone or copy that has only just begun.
     Vacant,
     Unreadable(String),
@@ -193,8 +193,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Adds a path to the listing, following links. Returns `false` if the path is vacant. Fails
-    /// only if a limit is exceeded.
+    /// Adds a path to the listing, following links. Returns `false` if the path is vacant or an
+    /// ignored file. Fails only if a limit is exceeded.
     fn visit(&mut self, path: &Path) -> Result<bool> {
         let full = self.root.join(path);
         let depth = path.components().count();
@@ -210,7 +210,8 @@ impl Walk<'_> {
                 Ok(_) => Entry::Vacant,
                 Err(error) => unreadable(error),
             },
-            Ok(_) if !is_manifest => return Ok(true),
+            // A clone or copy may write other files, such as a README, before the first manifest.
+            Ok(_) if !is_manifest => return Ok(false),
             Ok(metadata) if metadata.is_file() => {
                 self.bytes = self.bytes.saturating_add(metadata.len());
                 ensure!(

@@ -37,7 +37,7 @@ pub(crate) struct Claim {
     /// The file's last object. If a later version still contains this object, the file was not
     /// truncated before that point.
     last: Option<Id>,
-    /// Whether the folder of the file is empty or gone.
+    /// Whether the folder of the file is gone or has no manifests.
     pub(crate) missing: bool,
     /// The reason why the file cannot be read.
     pub(crate) error: Option<String>,

@@ -73,7 +73,7 @@ pub(crate) fn file_statuses(ledger: &Ledger) -> BTreeMap<&str, Status<'_>> {
             notes.insert((State::Invalid, format!("on {server}: {error}")));
         } else if !claim.held.is_empty() {
             let reason = if claim.missing {
-                "its folder is empty or gone; to delete its objects, put a file .keep there"
+                "its folder has no manifests; to delete its objects, put a file .keep there"
             } else {
                 "its end is missing; to delete the objects that were there, end it with a line `...`"
             };

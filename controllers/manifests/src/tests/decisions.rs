@@ -48,7 +48,7 @@ fn after(steps: &str) -> Ledger {
             let (name, words) = file.split_once(' ').unwrap_or((file, ""));
             if name.ends_with('/') {
                 std::fs::create_dir_all(root.path().join(name)).unwrap();
-            } else if name.ends_with(".keep") {
+            } else if name.ends_with(".keep") || name.ends_with("README") {
                 write(root.path(), name, "");
             } else {
                 write(root.path(), &format!("{name}.yaml"), yaml(words));
@@ -119,6 +119,9 @@ fn only_what_was_created_and_then_removed_on_purpose_is_deleted() {
         ("one f a=1; one; one .keep",                      "a",   "Pruning"),
         ("one d/e/f a=1; one d/",                          "",    "Incomplete"),
         ("one f a=1; one .git/, .f",                       "",    "Incomplete"),
+        ("one f a=1; one .git/, README, d/README",         "",    "Incomplete"),
+        ("one d/f a=1; one .keep, d/README",               "",    "Incomplete"),
+        ("one f a=1; one README, .keep",                   "a",   "Pruning"),
         ("one f a=1; one d/e/",                            "",    "Incomplete"),
         ("one d/f a=1; one .keep, d/.git/",                "",    "Incomplete"),
         ("one d/f a=1; one d/.keep",                       "a",   "Pruning"),
