@@ -31,6 +31,12 @@ static DERIVATIONS: Semaphore = Semaphore::const_new(1);
 #[derive(Debug)]
 pub struct Damaged(String);
 
+impl Damaged {
+    pub fn new(path: &str, damage: &str) -> Damaged {
+        Damaged(format!("the repository {path} is damaged: {damage}"))
+    }
+}
+
 impl fmt::Display for Damaged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -170,7 +176,7 @@ impl Repository {
         if find_damage().await?.is_some()
             && let Some(damage) = find_damage().await?
         {
-            return Err(Damaged(format!("the repository {path} is damaged: {damage}")).into());
+            return Err(Damaged::new(path, &damage).into());
         }
         Ok(())
     }

@@ -142,14 +142,15 @@ async fn restore(
     let writer = Writer::open(session, catalogue, options, own, namespace).await?;
     let mut claims = Claims::new(&writer, contents);
     let mut failed = 0;
-    let mut lacks_data = false;
+    let mut obstacle = None;
     for object in &plan.objects {
         let name = qualified_name(object);
         let stage = Stage::for_object(object);
-        // Workloads are skipped, because their controllers would replace the missing data with
-        // empty claims and new passwords.
-        if lacks_data && stage >= Stage::Workloads && !options.dry_run {
-            Output.line(&format!("{name} skipped: data that it may need is missing"))?;
+        if let Some(why) = obstacle
+            && stage >= Stage::Workloads
+            && !options.dry_run
+        {
+            Output.line(&format!("{name} skipped: {why}"))?;
             continue;
         }
         let outcome = match plan::kind(object) {
@@ -161,7 +162,7 @@ async fn restore(
             Err(error) => {
                 Output.note(&format!("{name} failed: {error:#}"));
                 failed += 1;
-                lacks_data |= stage == Stage::Data;
+                obstacle = obstacle.or(why_workloads_wait(object));
             }
         }
     }
@@ -173,6 +174,18 @@ async fn restore(
     }
     ensure!(failed == 0, "{} failed; remove the cause and run this again", count(failed, "object"));
     Ok(if options.dry_run { Restored::default() } else { claims.restored })
+}
+
+/// Returns the reason why no workload may start without this object, if there is one.
+fn why_workloads_wait(failed: &Value) -> Option<&'static str> {
+    match (Stage::for_object(failed), plan::kind(failed)) {
+        // Controllers would replace the missing data with empty claims and new passwords.
+        (Stage::Data, _) => Some("data that it may need is missing"),
+        (Stage::Settings, "LimitRange" | "NetworkPolicy") => {
+            Some("a policy that may restrict it is missing")
+        }
+        _ => None,
+    }
 }
 
 /// Checks for signs that the backup was taken after the data loss, as the newest one often is: a

@@ -10,6 +10,7 @@
 //!
 //! [`plan`] decides when a backup is due and which backups are deleted.
 
+mod abandoned;
 mod catalog;
 mod claims;
 mod contents;

@@ -11,7 +11,7 @@ use kontiki_tests::{command::run_kontiki, eventually};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
 use super::{
-    doctor,
+    create, doctor,
     node::Fault,
     problems,
     site::{Folder, Site, tree},
@@ -212,6 +212,70 @@ async fn data_is_read_back_without_an_order() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()> {
+    let folder = Folder::new()?;
+    let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    let volume = site.claim("data", b"earlier").await?;
+    site.back_up().await?;
+    fs::write(site.node.image(&volume), "later")?;
+    let backup = site.back_up().await?;
+    site.delete_claim("data").await?;
+    site.server.kill()?;
+    let catalog = folder.backups().join(format!("{backup}.volumes"));
+    fs::rename(&catalog, folder.path("away"))?;
+    site.server.start_ready().await?;
+    site.back_up().await?;
+    let restore = format!("restore {backup} -n default --only pvc/data");
+    for line in ["backup check", &restore] {
+        let refusal = site.run(line)?.failure()?;
+        ensure!(refusal.contains(&format!("{backup}.volumes is lost")), "{refusal}");
+    }
+    ensure!(site.run("backup list")?.success()?.contains(" lost "));
+    fs::rename(folder.path("away"), &catalog)?;
+    site.run(&restore)?.success()?;
+    ensure!(site.data("default", "data").await? == b"later");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lost_key_of_a_deleted_claim_is_found() -> Result<()> {
+    let folder = Folder::new()?;
+    let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    let volume = site.claim("data", b"last").await?;
+    site.back_up().await?;
+    let keys = repository(&folder, &site, &volume).await?.join("keys");
+    site.delete_claim("data").await?;
+    site.back_up().await?;
+    site.server.kill()?;
+    fs::remove_dir_all(keys)?;
+    site.server.remove_flag(NO_TURNS);
+    site.server.start_ready().await?;
+    let damage = "is damaged: it has lost its key";
+    until(&site.server, "a turn", || Ok(site.server.log().contains(damage))).await?;
+    ensure!(site.run("backup check")?.failure()?.contains(damage));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_an_earlier_backup_and_a_retained_volume() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    let volume = site.claim("data", b"earlier").await?;
+    let earlier = site.back_up().await?;
+    let notes = || anyhow::Ok(site.run("restore latest -n default --to copy --dry-run")?.stderr);
+    ensure!(!notes()?.contains("Warning"));
+    site.node.set_fault(&volume, Some(Fault::Fails));
+    site.run("backup now")?.failure()?;
+    ensure!(notes()?.contains(&format!("its data is that of {earlier}")));
+
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    site.patch(&format!("/api/v1/persistentvolumes/{volume}"), &retain).await?;
+    site.run("delete pvc data")?.success()?;
+    let warning = format!("retained volume {volume}");
+    until(&site.server, &warning, || Ok(notes()?.contains(&warning))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn claims_that_hang_delay_no_other() -> Result<()> {
     let folder = Folder::new()?;
     let site = Site::start(folder.server("one", &["--backup-interval=3s", NO_TURNS])?).await?;
@@ -329,7 +393,9 @@ async fn a_namespace_comes_from_a_file_but_not_from_the_time_of_its_deletion() -
 
     let line = format!("restore {file} -n default --to copy");
     ensure!(site.run(&line)?.failure()?.contains("--passphrase-file"));
-    site.run(&format!("{line} --passphrase-file {}", text(&folder.passphrase())))?.success()?;
+    let restored = site.run(&format!("{line} --passphrase-file {}", text(&folder.passphrase())))?;
+    ensure!(restored.stderr.contains(&format!("earlier backup {before}")), "{}", restored.stderr);
+    restored.success()?;
     ensure!(site.data("copy", "data").await? == b"saved");
     ensure!(site.server.get("/api/v1/namespaces/copy/secrets/key").await?["data"]["key"] == "dg==");
     Ok(())
@@ -349,8 +415,18 @@ async fn a_server_from_an_older_disk_takes_no_backup_below_its_abandoned_ones() 
     ensure!(site.run("restore latest -n default")?.failure()?.contains("deleted and made again"));
 
     let (start, _) = last.rsplit_once('-').context("no revision")?;
-    let abandoned = format!("{start}-900000.backup");
+    let list = site.server.get("/api/v1/namespaces").await?;
+    let revision = list["metadata"]["resourceVersion"].as_str().context("no revision")?;
+    let lost_writes = 100;
+    let abandoned = format!("{start}-{}.backup", revision.parse::<u64>()? + lost_writes);
     fs::copy(folder.backups().join(&last), folder.backups().join(&abandoned))?;
+    site.run("backup now")?.failure()?;
+    // The finding stays after the store has passed that revision.
+    for number in 0..lost_writes {
+        create(&site.server, &format!("later-{number}"), 4).await?;
+    }
+    let notes = site.run("restore latest -n default --dry-run")?.stderr;
+    ensure!(notes.contains(&format!("{abandoned} is from a history")), "{notes}");
     let refusal = site.run("backup now")?.failure()?;
     ensure!(refusal.contains(&abandoned) && refusal.contains("kontiki recover"), "{refusal}");
     let found = doctor::report(&site.server)?;

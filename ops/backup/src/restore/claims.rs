@@ -12,6 +12,7 @@ use kontiki_api::{
 use kontiki_client::{DeleteOptions, ListOptions, ObjectKey, Patch};
 use kontiki_command::{
     object::{items, text},
+    output::Output,
     session::Accept,
 };
 use kontiki_json::{Value, json};
@@ -61,6 +62,7 @@ impl<'a> Claims<'a> {
         }
         writer.check(&claim).await?;
         let storage = Storage::read(writer.session).await?;
+        warn_of_retained_volume(&storage, saved);
         let node = self.choose_node(&storage, saved)?;
         let outcome = format!("{done} {}", volumes::describe(node.name(), data));
         if writer.options.dry_run {
@@ -278,6 +280,24 @@ impl<'a> Claims<'a> {
         outcome.context(
             "the existing claim is still being deleted; `kontiki why` says what holds it",
         )?
+    }
+}
+
+/// Names the claim's former volume if it has outlived the claim, because it has the writes since
+/// the backup.
+fn warn_of_retained_volume(storage: &Storage, saved: &Value) {
+    let name = text(&saved["spec"]["volumeName"]);
+    let Some(volume) = storage.volumes.iter().find(|volume| volume.name() == name) else { return };
+    let volume = volume.to_value();
+    if volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+        && volume["status"]["phase"] != "Bound"
+        && !meta::is_deleting(&volume)
+    {
+        Output.note(&format!(
+            "Warning: the claim {} gets the backup's data, but its retained volume {name} may have \
+             newer data. To use that volume, remove its claimRef and name it in a claim's volumeName.",
+            meta::name(saved)
+        ));
     }
 }
 

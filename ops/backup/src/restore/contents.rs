@@ -2,7 +2,11 @@
 
 use anyhow::{Result, bail};
 use kontiki_api::meta;
-use kontiki_command::session::{Accept, Session};
+use kontiki_command::{
+    output::Output,
+    render::printable,
+    session::{Accept, Session},
+};
 use kontiki_json::Value;
 use kontiki_routes::paths::BACKUP_CONTENTS_PATH;
 use kontiki_transfer::state::{Entry, RESTORED_FROM, Saved, Source};
@@ -21,10 +25,13 @@ pub(super) struct BackupContents {
 }
 
 impl BackupContents {
-    /// Fetches the contents from a server. An empty query asks for the newest backup of each
-    /// volume.
+    /// Fetches the contents from a server, and prints its warnings. An empty query asks for the
+    /// newest backup of each volume.
     pub(super) async fn read(session: &Session, query: &[(&str, &str)]) -> Result<BackupContents> {
-        let query = Serializer::new(String::new()).extend_pairs(query).finish();
+        let query = Serializer::new(String::new())
+            .extend_pairs(query)
+            .append_pair("warnings", "true")
+            .finish();
         let uri = format!("{BACKUP_CONTENTS_PATH}?{query}");
         let mut lines = match session.lines(&uri, Accept::Json).await {
             Err(error) if error.is_not_found() => {
@@ -38,6 +45,7 @@ impl BackupContents {
                 Item::Name(name) => contents.name = name,
                 Item::Claim(entry) => contents.claims.push(*entry),
                 Item::Object(object) => contents.objects.push(object),
+                Item::Warning(text) => Output.note(&printable(&format!("Warning: {text}."))),
                 Item::Failed(why) => bail!("{why}"),
                 Item::End => return Ok(contents),
             }

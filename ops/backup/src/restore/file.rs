@@ -43,7 +43,8 @@ pub(super) async fn read(
         "{namespace} was being deleted when {file} was saved, so parts are missing; restore an \
          earlier backup"
     );
-    let volumes = BackupContents::read(session, &[("backup", &name), ("file", "true")]).await;
+    let query = [("backup", name.as_str()), ("namespace", namespace), ("file", "true")];
+    let volumes = BackupContents::read(session, &query).await;
     let claims = volumes
         .context("cannot look for the volumes, which needs servers of 0.4.0 or later")?
         .claims;

@@ -101,6 +101,19 @@ async fn an_interrupted_restore_starts_no_workload_and_is_completed_by_the_next(
 }
 
 #[tokio::test]
+async fn no_workload_starts_without_its_policies() {
+    for (kind, workloads) in [("NetworkPolicy", 0), ("LimitRange", 0), ("Service", 1)] {
+        let (api, session) = cluster();
+        let mut contents = backup();
+        // The object fails because this API does not serve its kind.
+        contents.objects.push(object(kind, "refused", &json!({})));
+        restore(&session, &contents, &Options::default()).await.unwrap_err();
+        assert_eq!(api.list("persistentvolumeclaims").len(), 1, "{kind}");
+        assert_eq!(api.list("replicationcontrollers").len(), workloads, "{kind}");
+    }
+}
+
+#[tokio::test]
 async fn a_claim_loses_its_data_only_on_request() {
     for (annotation, allow_empty, restored) in
         [("true", false, 0), ("true", true, 1), ("false", false, 1)]

@@ -32,6 +32,23 @@ impl fmt::Display for Invalid {
     }
 }
 
+/// The error for a backup whose catalog was written, and is gone.
+#[derive(Debug)]
+pub(super) struct Lost(pub(super) Name);
+
+impl fmt::Display for Lost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the catalog {} is lost, so the volumes of that backup cannot be restored. Put the file \
+             back, or read their data with restic before the backup expires",
+            key(self.0)
+        )
+    }
+}
+
+impl std::error::Error for Lost {}
+
 pub(crate) async fn write(
     destination: &Destination,
     backup: Name,

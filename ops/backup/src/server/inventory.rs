@@ -14,6 +14,7 @@ use super::{
 
 const PIN_SUFFIX: &str = ".pin";
 const EXTRA_SUFFIX: &str = ".extra";
+const CATALOGED_SUFFIX: &str = ".cataloged";
 
 /// The files of all clusters at a destination.
 #[derive(Default)]
@@ -21,6 +22,8 @@ pub(crate) struct Inventory {
     /// The backups, sorted by name.
     pub(crate) backups: Vec<Stored>,
     pub(crate) catalogs: BTreeSet<Name>,
+    /// The backups for which a catalog was written, whether or not it is still there.
+    pub(crate) cataloged: BTreeSet<Name>,
     pub(crate) pins: BTreeSet<Name>,
     /// The backups that were taken because a repository was damaged.
     pub(crate) extras: BTreeSet<Name>,
@@ -33,6 +36,7 @@ impl Inventory {
             let name_before = |suffix: &str| Name::parse(key.strip_suffix(suffix)?);
             inventory.backups.extend(Name::parse(&key).map(|name| Stored { name, bytes }));
             inventory.catalogs.extend(name_before(catalog::SUFFIX));
+            inventory.cataloged.extend(name_before(CATALOGED_SUFFIX));
             inventory.pins.extend(name_before(PIN_SUFFIX));
             inventory.extras.extend(name_before(EXTRA_SUFFIX));
         }
@@ -42,6 +46,17 @@ impl Inventory {
 
     pub(crate) fn has_backup(&self, name: Name) -> bool {
         self.backups.binary_search_by_key(&name, |stored| stored.name).is_ok()
+    }
+
+    pub(crate) fn has_lost_catalog(&self, backup: Name) -> bool {
+        self.cataloged.contains(&backup)
+            && !self.catalogs.contains(&backup)
+            && self.has_backup(backup)
+    }
+
+    /// Returns the backups that have lost their catalogs, newest first.
+    pub(crate) fn lost_catalogs(&self) -> impl Iterator<Item = Name> {
+        self.cataloged.iter().rev().copied().filter(|backup| self.has_lost_catalog(*backup))
     }
 
     /// Returns the catalogs in which to look for each volume's last backup, newest first.
@@ -62,6 +77,11 @@ impl Inventory {
 /// retention of regular backups.
 pub(crate) fn extra_key(backup: Name) -> String {
     format!("{backup}{EXTRA_SUFFIX}")
+}
+
+/// Returns the key of the marker file that tells a lost catalog from one that was never written.
+pub(crate) fn cataloged_key(backup: Name) -> String {
+    format!("{backup}{CATALOGED_SUFFIX}")
 }
 
 /// Returns the key of the marker file that pins a backup.

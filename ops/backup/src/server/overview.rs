@@ -137,6 +137,8 @@ impl Runs {
             let has_catalog = inventory.catalogs.contains(&name);
             let read = if has_catalog { catalog::read(destination, name).await } else { Ok(None) };
             let error = read.as_ref().err().map(|error| format!("{error:#}"));
+            let error =
+                error.or_else(|| inventory.has_lost_catalog(name).then(|| "lost".to_owned()));
             let mut entries = Vec::new();
             if let Ok(Some(catalog)) = read {
                 entries = catalog.claims;

@@ -31,13 +31,6 @@ pub(super) fn is_missing(last: &Name, stored: &[Stored]) -> bool {
     !stored.iter().any(|backup| backup.name == *last || last.precedes(&backup.name))
 }
 
-/// Returns the newest stored backup with the same generation as `new` but a higher revision, which
-/// indicates that the store was rolled back.
-pub(super) fn from_abandoned_history(stored: &[Stored], new: &Name) -> Option<Name> {
-    let names = stored.iter().map(|backup| backup.name);
-    names.filter(|name| name.has_origin_of(new) && name.revision > new.revision).max()
-}
-
 /// Returns the backups that no rule of `retention` keeps. `names` must be sorted and belong to one
 /// generation.
 ///

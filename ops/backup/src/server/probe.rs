@@ -10,7 +10,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::Request;
-use jiff::Timestamp;
 use kontiki_api::{cluster_version::Feature, user::UserInfo};
 use kontiki_config::Server;
 use kontiki_raft::Store;
@@ -20,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use self::fingerprint::Fingerprints;
 use super::{
-    contents::BackupSource, destination::Destination, directory::mount, name::Name, plan, record,
+    abandoned, contents::BackupSource, destination::Destination, directory::mount, name::Name,
+    plan, record,
 };
 
 /// The contents of a probe object. All bytes differ, so a read at the wrong offset is detected.
@@ -68,7 +68,7 @@ struct Reply {
     found: Option<bool>,
     /// The cluster's last backup, if the destination lacks it.
     missing: Option<String>,
-    /// A backup of this generation with a revision that the store has not reached.
+    /// A backup of this generation from a history that the store has lost.
     abandoned: Option<String>,
     /// The fingerprint of the passphrase, which is empty if this server has no passphrase.
     passphrase: Option<String>,
@@ -168,14 +168,8 @@ impl Probe {
             return Ok(());
         }
         // Other checks report a store without a quorum.
-        if let Ok(revision) = self.store.read_index().await {
-            let next = Name {
-                cluster: self.store.cluster_id(),
-                generation: self.store.generation(),
-                revision: revision.0,
-                time: Timestamp::now(),
-            };
-            let abandoned = plan::from_abandoned_history(&stored, &next);
+        if self.store.read_index().await.is_ok() {
+            let abandoned = abandoned::newest_own(&self.store, &stored).await?;
             reply.abandoned = abandoned.map(|name| name.to_string());
             reply.exposes_secrets = self.contents.exposes_secrets().await?;
         }

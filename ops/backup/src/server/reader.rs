@@ -2,6 +2,7 @@
 
 pub(crate) mod fetch;
 pub(crate) mod namespace;
+mod volumes;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -31,8 +32,9 @@ use kontiki_volumes::{Backups, Context, Nodes, objects::annotation, progress::Pe
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use self::volumes::volumes_of;
 use super::{
-    catalog,
+    abandoned, catalog,
     contents::BackupSource,
     destination::Destination,
     inventory::Inventory,
@@ -54,6 +56,8 @@ pub(crate) enum Item {
     Name(String),
     Claim(Box<Entry>),
     Object(Value),
+    /// Sent only with `?warnings=true`, because clients of 0.3.0 cannot read it.
+    Warning(String),
     Failed(String),
     End,
 }
@@ -194,12 +198,13 @@ impl Reader {
 
     async fn lines(self, query: Query) -> Vec<Item> {
         let items = match query.get("backup") {
-            Some(backup) if query.flag("file") => self.volumes_of_file(backup).await,
+            Some(backup) if query.flag("file") => self.volumes_of_file(backup, &query).await,
             Some(backup) => Box::pin(self.read(backup, &query)).await,
             None => self.newest_entries().await,
         };
+        let is_readable = |item: &Item| query.flag("warnings") || !matches!(item, Item::Warning(_));
         match items {
-            Ok(items) => items.into_iter().chain([Item::End]).collect(),
+            Ok(items) => items.into_iter().filter(is_readable).chain([Item::End]).collect(),
             Err(error) => vec![Item::Failed(format!("{error:#}"))],
         }
     }
@@ -216,8 +221,10 @@ impl Reader {
             Line::read_for_backup(&destination, &name).await?
         };
         let mut items = vec![Item::Name(name.to_string())];
-        items.extend(volumes_of(&destination, &inventory, &line, name).await?);
-        let Some(namespace) = query.non_empty("namespace") else { return Ok(items) };
+        items.extend(self.warn_if_abandoned(&inventory, name).await?);
+        let namespace = query.non_empty("namespace");
+        items.extend(volumes_of(&destination, &inventory, &line, name, namespace).await?);
+        let Some(namespace) = namespace else { return Ok(items) };
         let objects = self.objects(&destination, stored, namespace.to_owned()).await?;
         let Some(saved_namespace) = objects.first() else {
             bail!(
@@ -243,14 +250,24 @@ impl Reader {
 
     /// Returns the volume backups that belong to a local backup file. `name` is the name that the
     /// file would have as a scheduled backup.
-    async fn volumes_of_file(&self, name: &str) -> Result<Vec<Item>> {
+    async fn volumes_of_file(&self, name: &str, query: &Query) -> Result<Vec<Item>> {
         let name = Name::parse(name).with_context(|| format!("{name:?} is no name of a backup"))?;
         let Some(destination) = &self.destination else { return Ok(Vec::new()) };
         let own = Line::own(&self.store, &self.data_dir).await?;
         let line =
             if own.is_own(&name) { own } else { Line::read_for_backup(destination, &name).await? };
-        volumes_of(destination, &Inventory::read(&destination.impatient()).await?, &line, name)
-            .await
+        let inventory = Inventory::read(&destination.impatient()).await?;
+        volumes_of(destination, &inventory, &line, name, query.non_empty("namespace")).await
+    }
+
+    async fn warn_if_abandoned(&self, inventory: &Inventory, backup: Name) -> Result<Option<Item>> {
+        let abandoned = abandoned::find(&self.store, &inventory.backups).await?;
+        Ok(abandoned.contains(&backup).then(|| {
+            Item::Warning(format!(
+                "{backup} is from a history that this cluster abandoned when its store was set \
+                 back to an older disk"
+            ))
+        }))
     }
 
     async fn objects(
@@ -297,6 +314,15 @@ impl Reader {
                  backup list` with --backup"
             );
         }
+        let mut items = Vec::new();
+        let newest_catalog = catalogs.first().copied();
+        if let Some(name) = newest_catalog {
+            items.extend(self.warn_if_abandoned(&inventory, name).await?);
+        }
+        let lost = inventory.lost_catalogs().find(|name| line.contains(name));
+        if let Some(name) = lost.filter(|name| Some(*name) > newest_catalog) {
+            items.push(Item::Warning(catalog::Lost(name).to_string()));
+        }
         for name in catalogs {
             let catalog = match catalog::read(&destination, name).await {
                 Ok(catalog) => catalog,
@@ -312,18 +338,7 @@ impl Reader {
                 }
             }
         }
-        Ok(newest.into_values().map(Box::new).map(Item::Claim).collect())
+        items.extend(newest.into_values().map(Box::new).map(Item::Claim));
+        Ok(items)
     }
-}
-
-async fn volumes_of(
-    destination: &Destination,
-    inventory: &Inventory,
-    line: &Line,
-    backup: Name,
-) -> Result<Vec<Item>> {
-    let Some(name) = inventory.catalog_of(line, backup) else { return Ok(Vec::new()) };
-    let catalog = catalog::read(destination, name).await?;
-    let catalog = catalog.with_context(|| format!("{name} has just expired"))?;
-    Ok(catalog.entries().cloned().map(Box::new).map(Item::Claim).collect())
 }

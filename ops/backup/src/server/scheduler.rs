@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    abandoned,
     contents::BackupSource,
     destination::{Destination, Upload},
     directory::mount,
@@ -153,6 +154,7 @@ impl Scheduler {
     ) {
         let interval = self.interval;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX.min(interval));
+        term_over.run_until_cancelled(Box::pin(self.record_abandoned())).await;
         while term_over.run_until_cancelled(self.until_due()).await.is_some() {
             let Err(error) = self.take_while_leading(&term_over, &shutdown).await else {
                 backoff.reset();
@@ -163,6 +165,16 @@ impl Scheduler {
             let to = &self.destination;
             tracing::error!("backup to {to} failed, next attempt in {pause:?}: {error:#}");
             term_over.run_until_cancelled(sleep(pause)).await;
+        }
+    }
+
+    /// Looks for abandoned backups at once, because the store may pass their revisions before the
+    /// next backup is due.
+    async fn record_abandoned(&self) {
+        let has_backups = self.last.lock().is_some();
+        if has_backups && let Ok(stored) = self.destination.impatient().list().await {
+            // The next backup reports both a finding and a failure.
+            let _ = abandoned::find(&self.store, &stored).await;
         }
     }
 
@@ -223,6 +235,13 @@ impl Scheduler {
         let stored = to.list().await?;
         self.store.read_index().await.context("the store has no quorum")?;
         mount::require(&self.store, &self.server, to, &stored).await?;
+        if let Some(later) = abandoned::newest_own(&self.store, &stored).await? {
+            bail!(
+                "{later} had a later revision than the store, which was probably set back to an \
+                 older disk; stop the server and run `kontiki recover`, so that it gets a line of \
+                 backups of its own"
+            );
+        }
         if self.is_new_destination(&stored) {
             self.contents.check_new_passphrase()?;
         }
@@ -231,15 +250,6 @@ impl Scheduler {
         let backup = self.contents.take(passphrase.clone()).await?;
         let upload = Upload::new(backup, passphrase.clone().filter(|_| encrypts_state)).await?;
         let new = upload.file;
-        // The new backup could never be selected as `latest` while a backup with a higher revision
-        // exists.
-        if let Some(later) = plan::from_abandoned_history(&stored, &new.name) {
-            bail!(
-                "{later} has a later revision than the store, which was probably set back to an \
-                 older disk; stop the server and run `kontiki recover`, so that it gets a line of \
-                 backups of its own"
-            );
-        }
         if occasion == Occasion::Damage {
             kontiki_repository::Objects::put(&**to, &extra_key(new.name), Bytes::new()).await?;
         }

@@ -122,7 +122,11 @@ async fn follow_once(worker: &Worker, began: Timestamp) -> Result<()> {
         {
             name = worker.scheduler.take_now().await?.name;
         }
-        Box::pin(worker.ledger.open(name)).await?;
+        match Box::pin(worker.ledger.open(name)).await {
+            // The new backup changes the record, so the next round opens it.
+            Err(error) if error.is::<catalog::Lost>() => drop(worker.scheduler.take_now().await?),
+            opened => drop(opened?),
+        }
     }
     record::changed(&worker.store, record::KEY, revision).await
 }

@@ -164,7 +164,7 @@ fn hindrances(replies: &Replies<'_>) -> Vec<Finding> {
     }
     for backup in servers_by(replies, "abandoned").keys() {
         findings.push(Finding::error(
-            format!("no backups are taken, since {backup} has a later revision than the store"),
+            format!("no backups are taken, since {backup} had a later revision than the store"),
             "the store was probably set back to an older disk; stop the server and run `kontiki \
              recover`, so that it gets a line of backups of its own",
         ));

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::{plan, worker::Worker};
 use crate::{
     runs::RunResult,
-    server::{catalog, inventory::Inventory},
+    server::{catalog, directory::PARTIAL, inventory::Inventory},
 };
 
 const REASON: &str = "BackupCheckFailed";
@@ -63,8 +63,8 @@ pub(super) async fn all(worker: &Worker, reading: Reading) -> Result<RunResult> 
     let mut repositories = BTreeMap::<String, (Entry, BTreeSet<String>)>::new();
     // The repositories that have the last backup of a claim.
     let mut newest = None;
-    let catalogs = Inventory::read(&worker.destination.impatient()).await?.catalogs;
-    for name in catalogs.into_iter().rev().filter(|name| line.contains(name)) {
+    let inventory = Inventory::read(&worker.destination.impatient()).await?;
+    for name in inventory.catalogs.iter().copied().rev().filter(|name| line.contains(name)) {
         let Some(catalog) = catalog::read(&worker.destination, name).await? else { continue };
         let last_backups = catalog.claims.iter().flat_map(|entry| entry.saved.clone());
         newest
@@ -77,6 +77,9 @@ pub(super) async fn all(worker: &Worker, reading: Reading) -> Result<RunResult> 
         }
     }
     let mut result = RunResult::default();
+    for name in inventory.lost_catalogs().filter(|name| line.contains(name)) {
+        result.failures.push(catalog::Lost(name).to_string());
+    }
     let mut sound = 0;
     for (path, (entry, snapshots)) in repositories {
         let entry = continuing(worker, &path).unwrap_or(entry);
@@ -123,11 +126,11 @@ async fn check_repository(
 }
 
 #[derive(Debug)]
-struct OtherPassphrase;
+pub(super) struct OtherPassphrase;
 
 impl fmt::Display for OtherPassphrase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it has another passphrase, or has lost its key")
+        f.write_str("it has another passphrase, or its key is damaged")
     }
 }
 
@@ -139,6 +142,9 @@ pub(super) async fn open(worker: &Worker, path: &str) -> Result<Repository> {
     }
     let config = worker.destination.get(&format!("{path}/config"), None).await?;
     ensure!(config.is_some(), "the repository {path} is missing");
+    let files = Objects::list(&*worker.destination, &format!("{path}/keys/")).await?;
+    let has_key = files.iter().any(|(file, bytes)| *bytes > 0 && !file.ends_with(PARTIAL));
+    ensure!(has_key, Damaged::new(path, "it has lost its key"));
     Err(OtherPassphrase).with_context(|| format!("cannot open {path}"))
 }
 

@@ -15,7 +15,11 @@ use tokio::time::Instant;
 
 use super::{check, ledger::Current, saves::Saves, worker::Worker};
 use crate::server::{
-    catalog, claims, destination::Destination, directory::PARTIAL, inventory::Inventory, metrics,
+    catalog, claims,
+    destination::Destination,
+    directory::PARTIAL,
+    inventory::{Inventory, cataloged_key},
+    metrics,
     name::Name,
 };
 
@@ -83,7 +87,7 @@ async fn clean_up(worker: &Worker, pruned: &mut BTreeMap<String, Instant>) -> Re
 
 /// Deletes expired catalogs and unreferenced files in the generation of `current`, and returns the
 /// remaining restic snapshots. Deletes nothing if an unexpired catalog of that generation is
-/// unreadable.
+/// unreadable. While a backup has lost its catalog, all data that may be its own stays.
 async fn delete_unused(
     destination: &Destination,
     current: &Current,
@@ -100,6 +104,7 @@ async fn delete_unused(
         needed.entry(unfinished).or_default();
     }
     let mut expired = Vec::new();
+    let lost = inventory.lost_catalogs().find(|name| name.has_origin_of(&newest));
     // Later generations are included, because a restored cluster uses this cluster's restic
     // snapshots until it has its own.
     for &name in inventory.catalogs.iter().filter(|name| name.cluster == newest.cluster) {
@@ -108,6 +113,14 @@ async fn delete_unused(
         }
         let is_expired = name.precedes(&newest) && !describes_a_backup(&inventory, name);
         match catalog::read(destination, name).await {
+            Ok(Some(catalog)) if is_expired && lost.is_some() => {
+                // Catalogs inherit entries, so the lost one may have named any snapshot except those
+                // that were saved for a later backup.
+                if Some(name) > lost {
+                    let fresh = catalog.claims.iter().filter(|entry| entry.error.is_none());
+                    add(&mut outdated, fresh.filter_map(|entry| entry.saved.as_ref()));
+                }
+            }
             Ok(Some(catalog)) if is_expired => add(&mut outdated, saved_in(&catalog)),
             Ok(Some(catalog)) => add(&mut needed, saved_in(&catalog)),
             Ok(None) => {}
@@ -126,6 +139,11 @@ async fn delete_unused(
     let own = catalog::repositories(newest);
     needed.retain(|path, _| path.starts_with(&own));
 
+    for &name in &inventory.cataloged {
+        if name.precedes(&newest) && !inventory.has_backup(name) {
+            destination.remove(&cataloged_key(name)).await?;
+        }
+    }
     for name in expired {
         // The leftovers of interrupted writes of the catalog are deleted too.
         let key = catalog::key(name);
@@ -135,7 +153,9 @@ async fn delete_unused(
             }
         }
     }
-    for key in files.iter().filter(|key| is_unused(key, &needed, &outdated, in_use)) {
+    let may_have_unnamed_data = |repository: &str| lost.is_some() || in_use.contains(repository);
+    for key in files.iter().filter(|key| is_unused(key, &needed, &outdated, may_have_unnamed_data))
+    {
         destination.remove(key).await?;
     }
     Ok(needed)
@@ -165,7 +185,7 @@ fn is_unused(
     key: &str,
     needed: &Snapshots,
     outdated: &Snapshots,
-    in_use: &BTreeSet<String>,
+    may_have_unnamed_data: impl Fn(&str) -> bool,
 ) -> bool {
     // Some tools make empty objects that stand for folders.
     let Some((repository, file)) = catalog::split(key).filter(|_| !key.ends_with('/')) else {
@@ -175,7 +195,7 @@ fn is_unused(
     let is_in = |snapshots: &Snapshots| {
         snapshots.get(repository).zip(snapshot).is_some_and(|(ids, id)| ids.contains(id))
     };
-    if in_use.contains(repository) {
+    if may_have_unnamed_data(repository) {
         return is_in(outdated) && !is_in(needed);
     }
     !needed.contains_key(repository)
@@ -233,6 +253,32 @@ mod tests {
             |claim| Entry { saved: Some(saved(claim, backup.revision)), ..Entry::default() };
         let new = Entry { unfinished: Some(repository("new")), ..Entry::default() };
         Catalog { claims: vec![entry("idle"), entry("busy"), new], ..plan::empty() }
+    }
+
+    #[tokio::test]
+    async fn the_data_of_a_lost_catalog_stays_as_long_as_its_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let destination = Destination::new(&Location::Directory(directory.path().into())).unwrap();
+        let [lost, expired, newest] = [1, 2, 3].map(|revision| name(1, revision));
+        let snapshots = [("deleted", 1), ("idle", 1), ("idle", 2), ("idle", 3)]
+            .map(|(claim, number)| format!("{}/snapshots/{number:064}", repository(claim)));
+        for key in snapshots.iter().chain(&[lost.to_string(), cataloged_key(lost)]) {
+            destination.put(key, "x".into()).await.unwrap();
+        }
+        for backup in [expired, newest] {
+            catalog::write(&destination, backup, &catalog_of(backup)).await.unwrap();
+        }
+        let current = Current { name: newest, catalog: catalog_of(newest) };
+        let exists = |key: &String| directory.path().join(key).exists();
+        let clean_up = async || {
+            let listed = snapshots.iter().filter(|key| exists(key)).cloned().collect();
+            delete_unused(&destination, &current, &listed, &BTreeSet::new(), &[]).await.unwrap();
+            snapshots.each_ref().map(exists)
+        };
+        assert_eq!(clean_up().await, [true, true, false, true]);
+        destination.delete(lost).await.unwrap();
+        assert_eq!(clean_up().await, [false, false, false, true]);
+        assert!(!exists(&cataloged_key(lost)));
     }
 
     #[tokio::test]

@@ -2,19 +2,25 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
 use http::Method;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::Object;
 use kontiki_client::{Client, ObjectKey, Patch};
 use kontiki_json::{Value, json};
+use kontiki_repository::Objects;
 use kontiki_transfer::state::{Catalog, Entry, LAST_BACKUP, LAST_VERIFIED};
 use kontiki_volumes::{Context, objects::annotation};
 use tokio::sync::{Mutex, watch};
 
 use super::plan::{self, ClusterObjects};
 use crate::server::{
-    catalog, contents::BackupSource, expiry::Expiry, inventory::Inventory, name::Name,
+    catalog,
+    contents::BackupSource,
+    expiry::Expiry,
+    inventory::{Inventory, cataloged_key},
+    name::Name,
 };
 
 pub(super) struct Current {
@@ -80,10 +86,18 @@ impl Ledger {
         let line = self.contents.line().await?;
         let mut previous = None;
         let inventory = Inventory::read(destination).await?;
+        // A second catalog would hide the loss, and the data of the first would look unused.
+        ensure!(!inventory.has_lost_catalog(name), catalog::Lost(name));
+        // A marker is missing if the catalog is of 0.3.0, or its leader was interrupted.
+        for &unmarked in inventory.catalogs.difference(&inventory.cataloged) {
+            if line.is_own(&unmarked) && inventory.has_backup(unmarked) {
+                destination.put(&cataloged_key(unmarked), Bytes::new()).await?;
+            }
+        }
         let catalogs = inventory.catalogs_to_continue(&line);
         if let Some(newest) = catalogs.into_iter().find(|catalog| *catalog <= name) {
             let found = catalog::read(destination, newest).await;
-            let found = found.context("if a catalog is damaged, delete it")?;
+            let found = found.context("if a catalog is damaged, move it away")?;
             let found =
                 found.with_context(|| format!("the catalog of {newest} has disappeared"))?;
             if newest == name {
@@ -106,10 +120,13 @@ impl Ledger {
             // data.
             new.claims.iter_mut().for_each(|entry| entry.saved = None);
         }
-        if new.claims.is_empty() && previous.is_none() {
+        let had_catalog =
+            previous.is_some() || inventory.cataloged.iter().any(|earlier| line.is_own(earlier));
+        if new.claims.is_empty() && !had_catalog {
             return Ok(None);
         }
         catalog::write(destination, name, &new).await?;
+        destination.put(&cataloged_key(name), Bytes::new()).await?;
         Ok(Some(new))
     }
 

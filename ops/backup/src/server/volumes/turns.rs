@@ -12,7 +12,10 @@ use kontiki_repository::Reading;
 use kontiki_transfer::state::{Entry, Verification};
 use tokio::time::{sleep, timeout};
 
-use super::{check, worker::Worker};
+use super::{
+    check::{self, OtherPassphrase},
+    worker::Worker,
+};
 
 const PART_BYTES: u64 = 256 << 20;
 /// The minimum number of bytes charged for a turn, which covers the index and the file list.
@@ -32,12 +35,16 @@ pub(super) async fn run(worker: &Worker, bytes_a_day: u64) {
     let mut new_backups = worker.ledger.new_backups();
     // After a failure, a volume is skipped until all other volumes have had their turn.
     let mut failed = Vec::new();
+    // Deleted claims are never saved again, so they keep a former passphrase.
+    let mut locked = Vec::new();
     loop {
         let current = worker.ledger.current();
-        let claims = current.as_ref().map_or(&[][..], |current| &current.catalog.claims);
+        let entries = current.iter().flat_map(|current| current.catalog.entries());
+        let mut claims: Vec<Entry> = entries.cloned().collect();
+        claims.retain(|entry| !locked.contains(&entry.saved));
         let now = Timestamp::now();
-        let wait = spent_until(claims, now, bytes_a_day).unwrap_or_default();
-        let Some(entry) = next(claims, &failed, now).filter(|_| wait.is_zero()) else {
+        let wait = spent_until(&claims, now, bytes_a_day).unwrap_or_default();
+        let Some(entry) = next(&claims, &failed, now).filter(|_| wait.is_zero()) else {
             if wait.is_zero() {
                 failed.clear();
             }
@@ -45,21 +52,31 @@ pub(super) async fn run(worker: &Worker, bytes_a_day: u64) {
             let _ = timeout(wait, new_backups.changed()).await;
             continue;
         };
-        if let Err(error) = Box::pin(turn(worker, &entry.volume, bytes_a_day)).await {
-            tracing::debug!("cannot verify the backup of {}: {error:#}", entry.volume);
-            failed.push(entry.volume.clone());
-            sleep(AFTER_FAILURE).await;
+        match Box::pin(turn(worker, &entry.volume, bytes_a_day)).await {
+            Ok(Turn::Done) => {}
+            Ok(Turn::FormerPassphrase) => locked.push(entry.saved.clone()),
+            Err(error) => {
+                tracing::debug!("cannot verify the backup of {}: {error:#}", entry.volume);
+                failed.push(entry.volume.clone());
+                sleep(AFTER_FAILURE).await;
+            }
         }
     }
 }
 
-async fn turn(worker: &Worker, volume: &str, bytes_a_day: u64) -> Result<()> {
+enum Turn {
+    Done,
+    FormerPassphrase,
+}
+
+async fn turn(worker: &Worker, volume: &str, bytes_a_day: u64) -> Result<Turn> {
     let _turn = worker.maintenance.lock().await;
     // The catalog is read again, because a clean-up may have deleted the restic snapshot before the
     // lock was acquired.
     let current = worker.ledger.current().context("no backup is current")?;
-    let Some(entry) = current.entry(volume) else { return Ok(()) };
-    let Some(saved) = &entry.saved else { return Ok(()) };
+    let entry = current.catalog.entries().find(|entry| entry.volume == volume);
+    let Some(entry) = entry else { return Ok(Turn::Done) };
+    let Some(saved) = &entry.saved else { return Ok(Turn::Done) };
     let path = &saved.repository;
     let mut round = entry.verification;
     let read = async {
@@ -75,13 +92,18 @@ async fn turn(worker: &Worker, volume: &str, bytes_a_day: u64) -> Result<()> {
         anyhow::Ok(())
     };
     let outcome = Box::pin(read).await;
+    let is_deleted = current.entry(volume).is_none();
+    if is_deleted && outcome.as_ref().is_err_and(|error| error.is::<OtherPassphrase>()) {
+        return Ok(Turn::FormerPassphrase);
+    }
     Box::pin(check::react(worker, entry, path, outcome)).await?;
     let note = |entry: &mut Entry| {
         if check::is_continued(entry, path) {
             entry.verification = round;
         }
     };
-    worker.ledger.update(volume, note).await
+    worker.ledger.update(volume, note).await?;
+    Ok(Turn::Done)
 }
 
 /// Returns how long to wait after a turn that has read `bytes`, to stay within the daily budget.
