@@ -5,6 +5,7 @@ mod doctor;
 mod encryption;
 mod histories;
 mod node;
+mod recovery;
 mod s3;
 mod site;
 mod volumes;
