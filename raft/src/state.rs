@@ -10,6 +10,7 @@ mod cached_view;
 pub(crate) mod current;
 mod db;
 mod disk;
+mod leftovers;
 mod machine;
 mod prefetch;
 mod read_times;
@@ -159,10 +160,8 @@ pub(crate) fn from_db(
     db: StateDb,
 ) -> io::Result<(Arc<AppliedState>, Applier, AppliedEntry)> {
     let snapshots = directory.join("snapshots");
-    if snapshots.exists() {
-        std::fs::remove_dir_all(&snapshots)?;
-    }
     std::fs::create_dir_all(&snapshots)?;
+    leftovers::remove(&snapshots, None)?;
     let (machine, entry, removed) = {
         let view = db.read();
         (Applier::load(&view)?, AppliedEntry::load(&view)?, RemovedMembers::load(&view)?)

@@ -52,12 +52,7 @@ impl RocksState {
                 current::FIRST.to_owned()
             }
         };
-        for entry in fs::read_dir(root)? {
-            let entry = entry?;
-            if entry.file_type()?.is_dir() && entry.file_name() != name.as_str() {
-                fs::remove_dir_all(entry.path())?;
-            }
-        }
+        super::leftovers::remove(root, Some(&name))?;
         let state = root.join(name);
         directory::create(&state)?;
         RocksState::open(&state, CorruptionSignal::default())
