@@ -55,14 +55,11 @@ impl Pattern {
         Pattern::new(text, "(?i)^", "")
     }
 
-    /// Like [`Pattern::start_ignoring_case`], but in `/a|/b` only the first alternative is tied to
-    /// the start. That is the effect of the `^` that ingress-nginx puts before a path.
-    pub fn anchoring_first_alternative(text: &str) -> Result<Pattern, InvalidPattern> {
-        let anchored = Pattern::start_ignoring_case(text)?;
-        match ast::parse::Parser::new().parse(text) {
-            Ok(Ast::Alternation(_)) => Pattern::anywhere(&format!("(?i)^{text}")),
-            _ => Ok(anchored),
-        }
+    /// Whether an expression has a `|` outside of all groups.
+    pub fn has_outer_alternative(text: &str) -> bool {
+        text.contains('|')
+            && text.len() <= TEXT_MAX
+            && matches!(ast::parse::Parser::new().parse(text), Ok(Ast::Alternation(_)))
     }
 
     /// An expression that matches exactly this text.

@@ -243,6 +243,14 @@ impl ConnectionOptions {
     /// name.
     const NAMED_MAX: usize = 32;
 
+    pub(crate) fn read(headers: &HeaderMap) -> ConnectionOptions {
+        let mut options = ConnectionOptions::default();
+        for value in headers.get_all(header::CONNECTION) {
+            options.add(value.as_bytes());
+        }
+        options
+    }
+
     /// Reads the value of a header.
     pub(crate) fn add(&mut self, value: &[u8]) {
         for option in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
@@ -264,6 +272,16 @@ impl ConnectionOptions {
             name.as_str(),
             "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade"
         ) || self.named.contains(name)
+    }
+}
+
+/// Removes the headers that `Connection` names. An authentication service does not get them, so no
+/// route or variable may depend on them. `Transfer-Encoding` stays, because it describes the body.
+pub(crate) fn remove_connection_headers(headers: &mut HeaderMap) {
+    for name in ConnectionOptions::read(headers).named {
+        if name != header::TRANSFER_ENCODING && name != header::CONNECTION {
+            headers.remove(name);
+        }
     }
 }
 

@@ -34,7 +34,7 @@ use crate::{
         NO_ROUTE, NO_TRACE, NO_TUNNEL, Origin, TWO_CREDENTIALS, UNKNOWN_CODING,
     },
     filters::redirect,
-    forwarded::{Certificate, Client, Connection},
+    forwarded::{Certificate, Client, Connection, remove_connection_headers},
     listeners::Listeners,
     live_target::LiveTarget,
     named::Names,
@@ -87,7 +87,8 @@ impl Proxy {
         reach: Reach,
     ) -> Result<Response<ClientBody>, Infallible> {
         let mut record = Record::begin(connection);
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        remove_connection_headers(&mut head.headers);
         let mut response = match self.answer(&head, body, reach, &mut record).await {
             Ok(response) => response,
             Err(refusal) => refusal.response().map(ClientBody::text),

@@ -60,10 +60,7 @@ pub(crate) struct PodRequest<'a> {
 
 impl<'a> PodRequest<'a> {
     pub(crate) fn new(head: &'a Parts, host: &'a str, client: &'a Client<'a>) -> PodRequest<'a> {
-        let mut options = ConnectionOptions::default();
-        for value in head.headers.get_all(header::CONNECTION) {
-            options.add(value.as_bytes());
-        }
+        let options = ConnectionOptions::read(&head.headers);
         let switches = options.upgrade && head.version == Version::HTTP_11;
         let upgrade = switches.then(|| head.headers.get(header::UPGRADE)).flatten();
         // A pod that agreed to HTTP/2 would get requests that no rule has matched.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::networking::v1::Ingress;
 use kontiki_api::Object;
-use kontiki_routing::Host;
+use kontiki_routing::{Host, Pattern};
 
 use crate::{
     canary::is_canary,
@@ -41,7 +41,8 @@ pub fn ambiguous_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
             let own_stem = stem(own);
             let other_stem = stem(other);
             // An alternative, as in `/a|/b`, need not begin with the literal prefix.
-            let has_alternatives = has_outer_alternative(own) || has_outer_alternative(other);
+            let has_alternatives =
+                [own.text, other.text].into_iter().any(Pattern::has_outer_alternative);
             let overlaps = own_stem.starts_with(&other_stem) || other_stem.starts_with(&own_stem);
             let is_like_nginx = is_same_namespace && has_own_regex;
             !is_like_nginx && (overlaps || has_alternatives)
@@ -58,23 +59,6 @@ pub fn ambiguous_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
                 own.description()
             )
         })
-    })
-}
-
-/// Whether a path may have a `|` outside of all groups.
-fn has_outer_alternative(rule: PathRule<'_>) -> bool {
-    // After an escape or in a class, a parenthesis may be an ordinary character.
-    if rule.text.contains(['\\', '[']) {
-        return rule.text.contains('|');
-    }
-    let mut depth = 0_usize;
-    rule.text.chars().any(|character| {
-        match character {
-            '(' => depth += 1,
-            ')' => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        character == '|' && depth == 0
     })
 }
 

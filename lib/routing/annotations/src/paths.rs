@@ -119,13 +119,18 @@ impl<'a> PathRule<'a> {
         }
     }
 
-    /// Returns the pattern of a rule that restricts access. It also matches the further paths that
-    /// nginx would restrict. A dot at the end of an element, as in `/v./admin`, is a wildcard.
-    pub(crate) fn restricting_pattern(&self) -> Result<Pattern, InvalidPattern> {
-        let has_wildcard = self.text.split('/').any(|element| element.ends_with('.'));
-        match has_wildcard || self.text.contains(SPECIAL) {
-            true => Pattern::anchoring_first_alternative(self.text),
-            false => self.pattern(),
+    /// Returns the difference and its remedy, if this expression matches more paths in nginx.
+    /// Matching those here would take them from other rules, which may have stricter guards.
+    pub(crate) fn narrower_than_in_nginx(&self) -> Option<&'static str> {
+        let has_final_dot = self.text.split('/').any(|element| element.ends_with('.'));
+        if Pattern::has_outer_alternative(self.text) {
+            Some(
+                "each alternative matches only at the start; write /(a|b), or /(a|.*b) to match anywhere",
+            )
+        } else if has_final_dot && !self.text.contains(SPECIAL) {
+            Some("its dots are ordinary characters; write [^/] for any character")
+        } else {
+            None
         }
     }
 

@@ -28,7 +28,16 @@ pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem>
         let message = format!("path {path} is invalid, so requests for {start} get 503: {error}");
         Some(Problem { reason: "InvalidPath", message })
     });
-    let all: BTreeSet<Problem> = profile.problems.iter().cloned().chain(invalid).collect();
+    // Another Ingress of the host may turn these paths into expressions, so all are examined.
+    let restricts = profile.restricts();
+    let narrower = paths::all(ingress).filter(|_| restricts).filter_map(|rule| {
+        let difference = rule.narrower_than_in_nginx()?;
+        let path = quote(rule.text);
+        let message = format!("the expression {path} guards less than in nginx: {difference}");
+        Some(Problem { reason: "InvalidPath", message })
+    });
+    let all: BTreeSet<Problem> =
+        profile.problems.iter().cloned().chain(invalid).chain(narrower).collect();
     all.into_iter().take(PROBLEMS_MAX).collect()
 }
 

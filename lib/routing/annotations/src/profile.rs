@@ -187,12 +187,12 @@ impl<'a> Profile<'a> {
             filters.extend(self.filters.iter().cloned());
             filters.extend(self.location.filters_for(None));
         }
-        let answers_all = filters.iter().any(|filter| match filter {
-            Filter::DirectResponse(answer) => answer.path.is_none(),
-            Filter::RedirectTo { only_root, .. } => !only_root,
-            _ => false,
-        });
-        answers_all.then(|| Action { filters, ..Action::default() })
+        filters.iter().any(answers_all).then(|| Action { filters, ..Action::default() })
+    }
+
+    /// Whether the Ingress redirects all its requests to another address.
+    pub(crate) fn redirects(&self) -> bool {
+        self.filters.iter().any(answers_all)
     }
 
     pub(crate) fn redirects_to_https(&self, host_has_tls: bool) -> bool {
@@ -274,6 +274,14 @@ impl<'a> Profile<'a> {
             intercept: self.intercepts_errors,
             headers: headers.into_iter().filter_map(header).collect(),
         }))
+    }
+}
+
+fn answers_all(filter: &Filter) -> bool {
+    match filter {
+        Filter::DirectResponse(answer) => answer.path.is_none(),
+        Filter::RedirectTo { only_root, .. } => !only_root,
+        _ => false,
     }
 }
 

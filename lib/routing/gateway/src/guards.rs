@@ -41,7 +41,9 @@ fn misplaced_among<T: Object>(
     annotations: &BTreeMap<String, String>,
     owner: &T,
 ) -> Option<Problem> {
-    let key = annotations.keys().find(|key| guards::is_guard(key))?;
+    let is_set = |value: &str| !matches!(value.trim(), "" | "false");
+    let (key, _) =
+        annotations.iter().find(|(key, value)| guards::is_guard(key) && is_set(value))?;
     Some(Reason::UnsupportedValue.with(format!(
         "annotation {key} of {} {} cannot be enforced, so all clients are refused; \
          remove it, and restrict access on the HTTPRoutes and GRPCRoutes",

@@ -114,6 +114,7 @@ fn remedy(key: &str) -> String {
         "enable-real-ip" | "proxy-real-ip-cidr" | "use-forwarded-headers" => {
             "name the load balancers in --ingress-trusted-proxies"
         }
+        "enable-underscores-in-headers" => "such headers pass, except on routes with auth-url",
         "forwarded-for-header" => "the client's address is read only from X-Forwarded-For",
         "no-auth-locations" => "give these paths an Ingress with enable-global-auth: \"false\"",
         "use-http2" => "HTTP/2 is always offered",

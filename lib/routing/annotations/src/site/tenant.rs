@@ -153,7 +153,10 @@ impl<'a> Tenant<'a> {
             }
             let covers_host = !has_rules || self.rules(main).any(|rule| rule.kind.is_none());
             let restricts_host = self.asks_clients || !main.server.sources.is_empty();
-            if answer.is_some() || restricts_host || covers_host && main.restricts() {
+            if answer.is_some()
+                || restricts_host
+                || covers_host && (main.restricts() || main.redirects())
+            {
                 restricting.get_or_insert(main.ingress);
             }
         }
@@ -228,10 +231,8 @@ impl<'a> Tenant<'a> {
         let has_tls = self.has_tls
             || tls::covers(profile.ingress, self.host)
             || tls::fitting(profile.ingress, self.host, sources).is_some();
-        let compile =
-            if profile.restricts() { PathRule::restricting_pattern } else { PathRule::pattern };
         let entry = |rule: PathRule<'a>| {
-            let compiled = (uses_regex && rule.kind.is_some()).then(|| compile(&rule));
+            let compiled = (uses_regex && rule.kind.is_some()).then(|| rule.pattern());
             let is_invalid = matches!(compiled, Some(Err(_)));
             let pattern =
                 compiled.and_then(|own| own.or_else(|_| rule.literal_start().pattern()).ok());

@@ -76,6 +76,7 @@ fn a_wildcard_bypasses_no_restriction_or_redirect_of_a_whole_host() {
         ("x.h/ui denylist-source-range=::/0", "wild"),
         ("x.h denylist-source-range=::/0", "own guarded"),
         ("x.h service= denylist-source-range=::/0", "none"),
+        ("x.h permanent-redirect=https://new.example", "own redirect"),
         ("x.h service= permanent-redirect=https://new.example", "own redirect"),
         (r"x.h service= server-snippet=return\n403;", "own"),
         (r"x.h/ui server-snippet=deny\nall;", "none"),
@@ -89,15 +90,15 @@ fn a_wildcard_bypasses_no_restriction_or_redirect_of_a_whole_host() {
 }
 
 #[test]
-fn a_restricting_expression_matches_what_it_matches_in_nginx() {
-    let all = |guard: &str| {
-        format!("a/root h/ use-regex=true \n a/dot h/v./x {guard} \n a/or h/admin|/metrics {guard}")
-    };
-    check(
-        &all("denylist-source-range=::/0"),
-        "h/v1/x dot guarded, h/a/METRICS or guarded, h/admin or guarded, h/a/admin root",
-    );
-    check(&all(""), "h/v1/x root, h/a/metrics root, h/metrics or");
+fn a_guarded_expression_that_matches_more_in_nginx_is_reported_and_takes_no_other_path() {
+    for (path, expected) in [("/v./x", 1), ("/admin|/ping", 1), ("/(admin|ping)", 0), ("/a.php", 0)]
+    {
+        let open = format!("a/own h{path} use-regex=true");
+        let guarded = format!("{open} denylist-source-range=::/0");
+        assert_eq!(crate::problems(&ingresses(&open)[0], None).len(), 0, "{path}");
+        assert_eq!(crate::problems(&ingresses(&guarded)[0], None).len(), expected, "{path}");
+        check(&format!("a/root h/ \n {guarded}"), "h/v1/x root, h/users/ping root");
+    }
 }
 
 #[test]
