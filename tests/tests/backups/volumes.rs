@@ -216,6 +216,7 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
     let folder = Folder::new()?;
     let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
     let volume = site.claim("data", b"earlier").await?;
+    site.claim("kept", b"kept").await?;
     site.back_up().await?;
     fs::write(site.node.image(&volume), "later")?;
     let backup = site.back_up().await?;
@@ -226,14 +227,38 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
     site.server.start_ready().await?;
     site.back_up().await?;
     let restore = format!("restore {backup} -n default --only pvc/data");
-    for line in ["backup check", &restore] {
+    let overwrite = format!("restore {backup} -n default --only pvc/kept --overwrite");
+    for line in ["backup check", &restore, &overwrite] {
         let refusal = site.run(line)?.failure()?;
         ensure!(refusal.contains(&format!("{backup}.volumes is lost")), "{refusal}");
     }
     ensure!(site.run("backup list")?.success()?.contains(" lost "));
+    ensure!(doctor::report(&site.server)?.contains(&format!("{backup}.volumes is lost")));
     fs::rename(folder.path("away"), &catalog)?;
     site.run(&restore)?.success()?;
     ensure!(site.data("default", "data").await? == b"later");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_from_before_a_lost_catalog_is_recovered_only_by_its_name() -> Result<()> {
+    let folder = Folder::new()?;
+    let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    let volume = site.claim("data", b"earlier").await?;
+    let earlier = site.back_up().await?;
+    let lost = site.back_up().await?;
+    site.server.kill()?;
+    fs::remove_file(folder.backups().join(format!("{lost}.volumes")))?;
+    let server = folder.server("standby", &[NO_TURNS])?;
+    folder.restore_into(&server, &lost)?.success()?;
+    let standby = Site::start(server).await?;
+    standby.run("delete node one")?.success()?;
+    // This backup cannot save the volume, so its catalog inherits the earlier data.
+    standby.run("backup now")?.failure()?;
+    let refusal = standby.run("volume recover one")?.failure()?;
+    ensure!(refusal.contains(&format!("{lost}.volumes is lost")), "{refusal}");
+    standby.run(&format!("volume recover one --backup {earlier}"))?.success()?;
+    ensure!(fs::read(standby.node.image(&volume))? == b"earlier");
     Ok(())
 }
 
@@ -247,11 +272,18 @@ async fn the_lost_key_of_a_deleted_claim_is_found() -> Result<()> {
     site.delete_claim("data").await?;
     site.back_up().await?;
     site.server.kill()?;
-    fs::remove_dir_all(keys)?;
+    for key in fs::read_dir(&keys)? {
+        let path = key?.path();
+        let mut key = kontiki_json::Value::parse(&fs::read(&path)?)?;
+        key["salt"] = "AAAA".into();
+        fs::write(path, key.to_string())?;
+    }
     site.server.remove_flag(NO_TURNS);
     site.server.start_ready().await?;
     let damage = "is damaged: it has lost its key";
     until(&site.server, "a turn", || Ok(site.server.log().contains(damage))).await?;
+    ensure!(site.run("backup check")?.failure()?.contains(damage));
+    fs::remove_dir_all(keys)?;
     ensure!(site.run("backup check")?.failure()?.contains(damage));
     Ok(())
 }

@@ -137,6 +137,15 @@ impl<'a> Claims<'a> {
     }
 
     fn keep_without_data(&mut self, saved: &Value, live: &Value) -> Result<String> {
+        let node =
+            self.contents.volume_of(saved).and_then(|volume| meta::label(volume, NODE_LABEL));
+        if self.writer.options.overwrite && self.contents.has_lost_catalog && node.is_some() {
+            ensure!(
+                self.may_be_empty(saved),
+                "its data cannot be replaced, because the backup has lost its catalog; name another \
+                 backup, or give --allow-empty to keep the present data"
+            );
+        }
         ensure!(
             is_same_claim(saved, live) || self.may_be_empty(saved),
             "it is another claim than the one in the backup, which has no data for it. Delete it to \

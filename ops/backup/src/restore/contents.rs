@@ -20,6 +20,7 @@ pub(super) struct BackupContents {
     pub(super) name: String,
     /// Whether the user has asked for `latest`, and so has not chosen this backup.
     pub(super) is_latest: bool,
+    pub(super) has_lost_catalog: bool,
     pub(super) claims: Vec<Entry>,
     pub(super) objects: Vec<Value>,
 }
@@ -41,11 +42,15 @@ impl BackupContents {
         };
         let mut contents = BackupContents::default();
         while let Some(line) = lines.next().await? {
-            match serde_json::from_slice(&line)? {
+            let item = serde_json::from_slice(&line)?;
+            contents.has_lost_catalog |= matches!(item, Item::LostCatalog(_));
+            match item {
                 Item::Name(name) => contents.name = name,
                 Item::Claim(entry) => contents.claims.push(*entry),
                 Item::Object(object) => contents.objects.push(object),
-                Item::Warning(text) => Output.note(&printable(&format!("Warning: {text}."))),
+                Item::Warning(text) | Item::LostCatalog(text) => {
+                    Output.note(&printable(&format!("Warning: {text}.")));
+                }
                 Item::Failed(why) => bail!("{why}"),
                 Item::End => return Ok(contents),
             }

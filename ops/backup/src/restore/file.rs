@@ -45,8 +45,7 @@ pub(super) async fn read(
     );
     let query = [("backup", name.as_str()), ("namespace", namespace), ("file", "true")];
     let volumes = BackupContents::read(session, &query).await;
-    let claims = volumes
-        .context("cannot look for the volumes, which needs servers of 0.4.0 or later")?
-        .claims;
-    Ok(BackupContents { name: file.to_string(), is_latest: false, claims, objects })
+    let volumes =
+        volumes.context("cannot look for the volumes, which needs servers of 0.4.0 or later")?;
+    Ok(BackupContents { name: file.to_string(), objects, ..volumes })
 }

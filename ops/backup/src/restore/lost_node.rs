@@ -125,8 +125,9 @@ fn last_backup(volume: &PersistentVolume, entries: &[Entry], is_chosen: bool) ->
     volumes::source(volume, SOURCE)
         .or(saved)
         .or_else(|| volumes::source(volume, RESTORED_FROM).filter(|_| is_new))
-        .context("it has no backup, or the one that this cluster was restored from has expired. Name one \
-             of `kontiki backup list` with --backup, or delete the claim to start with an empty volume")
+        .context("it has no backup, a catalog is lost, or the backup that this cluster was restored from \
+             has expired. Name one of `kontiki backup list` with --backup, or delete the claim to \
+             start with an empty volume")
 }
 
 /// Returns the name to show for a volume: the name of its claim, if it has a claim.

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use self::fingerprint::Fingerprints;
 use super::{
-    abandoned, contents::BackupSource, destination::Destination, directory::mount, name::Name,
-    plan, record,
+    abandoned, catalog, contents::BackupSource, destination::Destination, directory::mount,
+    inventory::Inventory, name::Name, plan, record,
 };
 
 /// The contents of a probe object. All bytes differ, so a read at the wrong offset is detected.
@@ -70,6 +70,8 @@ struct Reply {
     missing: Option<String>,
     /// A backup of this generation from a history that the store has lost.
     abandoned: Option<String>,
+    /// The newest lost catalog of this cluster's line.
+    lost_catalog: Option<String>,
     /// The fingerprint of the passphrase, which is empty if this server has no passphrase.
     passphrase: Option<String>,
     /// The problem with the passphrase file.
@@ -171,6 +173,10 @@ impl Probe {
         if self.store.read_index().await.is_ok() {
             let abandoned = abandoned::newest_own(&self.store, &stored).await?;
             reply.abandoned = abandoned.map(|name| name.to_string());
+            let line = self.contents.line().await?;
+            let inventory = Inventory::read(destination).await?;
+            reply.lost_catalog =
+                inventory.lost_catalogs().find(|name| line.contains(name)).map(catalog::key);
             reply.exposes_secrets = self.contents.exposes_secrets().await?;
         }
         let last = record

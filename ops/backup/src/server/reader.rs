@@ -58,6 +58,8 @@ pub(crate) enum Item {
     Object(Value),
     /// Sent only with `?warnings=true`, because clients of 0.3.0 cannot read it.
     Warning(String),
+    /// The warning that the backup has lost its catalog. It is sent only with `?warnings=true` too.
+    LostCatalog(String),
     Failed(String),
     End,
 }
@@ -202,7 +204,9 @@ impl Reader {
             Some(backup) => Box::pin(self.read(backup, &query)).await,
             None => self.newest_entries().await,
         };
-        let is_readable = |item: &Item| query.flag("warnings") || !matches!(item, Item::Warning(_));
+        let is_readable = |item: &Item| {
+            query.flag("warnings") || !matches!(item, Item::Warning(_) | Item::LostCatalog(_))
+        };
         match items {
             Ok(items) => items.into_iter().filter(is_readable).chain([Item::End]).collect(),
             Err(error) => vec![Item::Failed(format!("{error:#}"))],
@@ -261,7 +265,7 @@ impl Reader {
     }
 
     async fn warn_if_abandoned(&self, inventory: &Inventory, backup: Name) -> Result<Option<Item>> {
-        let abandoned = abandoned::find(&self.store, &inventory.backups).await?;
+        let abandoned = abandoned::find(&self.store, &inventory.backups, None).await?;
         Ok(abandoned.contains(&backup).then(|| {
             Item::Warning(format!(
                 "{backup} is from a history that this cluster abandoned when its store was set \
@@ -319,10 +323,6 @@ impl Reader {
         if let Some(name) = newest_catalog {
             items.extend(self.warn_if_abandoned(&inventory, name).await?);
         }
-        let lost = inventory.lost_catalogs().find(|name| line.contains(name));
-        if let Some(name) = lost.filter(|name| Some(*name) > newest_catalog) {
-            items.push(Item::Warning(catalog::Lost(name).to_string()));
-        }
         for name in catalogs {
             let catalog = match catalog::read(&destination, name).await {
                 Ok(catalog) => catalog,
@@ -337,6 +337,19 @@ impl Reader {
                     newest.insert(entry.volume.clone(), entry.clone());
                 }
             }
+        }
+        if let Some(lost) = inventory.lost_catalogs().find(|name| line.contains(name)) {
+            // Later catalogs inherit from the one before the lost one, which may have named newer
+            // data. Without data in its entry, a volume is recovered only with `--backup`.
+            let may_be_outdated =
+                |saved: &mut Saved| saved.time.as_second() <= lost.time.as_second();
+            for entry in newest.values_mut() {
+                entry.saved.take_if(may_be_outdated);
+            }
+            items.push(Item::Warning(format!(
+                "{}. A volume that was not saved since then needs --backup",
+                catalog::Lost(lost)
+            )));
         }
         items.extend(newest.into_values().map(Box::new).map(Item::Claim));
         Ok(items)

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    abandoned,
+    abandoned::{self, Baseline},
     contents::BackupSource,
     destination::{Destination, Upload},
     directory::mount,
@@ -51,6 +51,8 @@ pub(super) struct Scheduler {
     destination: Arc<Destination>,
     /// The store's record, or this server's last success if that could not be recorded.
     last: Arc<Mutex<Option<Record>>>,
+    /// The revision at the start of this term, until the destination has been compared with it.
+    baseline: Mutex<Option<Baseline>>,
     /// Serializes writes, because each write removes the partial files of other writes.
     writing: tokio::sync::Mutex<()>,
 }
@@ -85,6 +87,7 @@ impl Scheduler {
             contents,
             expiry,
             last: Arc::default(),
+            baseline: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
         }
     }
@@ -154,7 +157,7 @@ impl Scheduler {
     ) {
         let interval = self.interval;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX.min(interval));
-        term_over.run_until_cancelled(Box::pin(self.record_abandoned())).await;
+        term_over.run_until_cancelled(Box::pin(self.read_baseline())).await;
         while term_over.run_until_cancelled(self.until_due()).await.is_some() {
             let Err(error) = self.take_while_leading(&term_over, &shutdown).await else {
                 backoff.reset();
@@ -166,20 +169,39 @@ impl Scheduler {
             tracing::error!("backup to {to} failed, next attempt in {pause:?}: {error:#}");
             term_over.run_until_cancelled(sleep(pause)).await;
         }
+        *self.baseline.lock() = None;
     }
 
-    /// Looks for abandoned backups at once, because the store may pass their revisions before the
-    /// next backup is due.
-    async fn record_abandoned(&self) {
-        let has_backups = self.last.lock().is_some();
-        if has_backups && let Ok(stored) = self.destination.impatient().list().await {
-            // The next backup reports both a finding and a failure.
-            let _ = abandoned::find(&self.store, &stored).await;
+    /// Notes the store's revision, because the store may pass the revisions of abandoned backups
+    /// before the destination answers.
+    async fn read_baseline(&self) {
+        let _writing = self.writing.lock().await;
+        if self.last.lock().is_some() {
+            let baseline = Baseline::read(&self.store).await.ok();
+            *self.baseline.lock() = baseline;
         }
     }
 
+    /// Records the backups that were ahead of the store at the start of this term.
+    async fn record_abandoned(&self, stored: &[Stored]) -> Result<()> {
+        let baseline = *self.baseline.lock();
+        // A folder is empty until its file system is mounted.
+        if baseline.is_some() && !stored.is_empty() {
+            abandoned::find(&self.store, stored, baseline).await?;
+            *self.baseline.lock() = None;
+        }
+        Ok(())
+    }
+
+    /// Waits until a backup is due. Meanwhile it looks for abandoned backups until that succeeds.
     async fn until_due(&self) {
         loop {
+            let has_baseline = self.baseline.lock().is_some();
+            if has_baseline && let Ok(stored) = Box::pin(self.destination.impatient().list()).await
+            {
+                // The next backup reports both a finding and a failure.
+                let _ = Box::pin(self.record_abandoned(&stored)).await;
+            }
             // The record is read from the store, because a new leader's cached copy may lag behind.
             let recorded = record::read(&self.store).await.ok().and_then(|(record, _)| record);
             let known = self.last.lock().clone();
@@ -235,11 +257,15 @@ impl Scheduler {
         let stored = to.list().await?;
         self.store.read_index().await.context("the store has no quorum")?;
         mount::require(&self.store, &self.server, to, &stored).await?;
+        self.record_abandoned(&stored).await?;
+        // The new backup would look abandoned if the clock has been set back during this term.
+        *self.baseline.lock() = None;
         if let Some(later) = abandoned::newest_own(&self.store, &stored).await? {
             bail!(
                 "{later} had a later revision than the store, which was probably set back to an \
                  older disk; stop the server and run `kontiki recover`, so that it gets a line of \
-                 backups of its own"
+                 backups of its own. If a copy of this cluster wrote that file, stop the copy and \
+                 move its backups away instead"
             );
         }
         if self.is_new_destination(&stored) {

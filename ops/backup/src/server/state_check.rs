@@ -25,7 +25,9 @@ pub(super) async fn check_all(
             continue;
         };
         if error.is::<Locked>() && Some(name) != newest {
-            result.skipped.push(format!("{name} has another passphrase"));
+            result
+                .skipped
+                .push(format!("{name} has another passphrase, or its first bytes are damaged"));
             continue;
         }
         let has_expired = destination.list().await?.iter().all(|stored| stored.name != name);

@@ -132,6 +132,15 @@ fn destinations(replies: &Replies<'_>) -> Vec<Finding> {
         ));
     }
     findings.extend(hindrances(replies));
+    for catalog in servers_by(replies, "lostCatalog").keys() {
+        findings.push(Finding::warning(
+            format!(
+                "the catalog {catalog} is lost, so the volumes of that backup cannot be restored"
+            ),
+            "put the file back, or delete that backup once every claim has a later one; until then \
+             expired data of volumes stays",
+        ));
+    }
     for (backup, servers) in servers_by(replies, "missing") {
         findings.push(severity(
             format!(
@@ -166,7 +175,8 @@ fn hindrances(replies: &Replies<'_>) -> Vec<Finding> {
         findings.push(Finding::error(
             format!("no backups are taken, since {backup} had a later revision than the store"),
             "the store was probably set back to an older disk; stop the server and run `kontiki \
-             recover`, so that it gets a line of backups of its own",
+             recover`, so that it gets a line of backups of its own. If a copy of this cluster wrote \
+             that file, stop the copy and move its backups away instead",
         ));
     }
     findings

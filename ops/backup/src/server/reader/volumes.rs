@@ -19,7 +19,7 @@ pub(super) async fn volumes_of(
 ) -> Result<Vec<Item>> {
     // The objects can still be restored, but an earlier catalog would give the claims wrong data.
     if inventory.has_lost_catalog(backup) {
-        return Ok(vec![Item::Warning(catalog::Lost(backup).to_string())]);
+        return Ok(vec![Item::LostCatalog(catalog::Lost(backup).to_string())]);
     }
     let Some(name) = inventory.catalog_of(line, backup) else { return Ok(Vec::new()) };
     let catalog = catalog::read(destination, name).await?;

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
+use kontiki_base::digest::sha256_hex;
 use kontiki_repository::{Damaged, Objects, Reading, Repository};
 use kontiki_transfer::state::Entry;
 use kontiki_volumes::progress::Publisher;
@@ -17,10 +18,12 @@ use tokio::sync::Notify;
 use super::{plan, worker::Worker};
 use crate::{
     runs::RunResult,
-    server::{catalog, directory::PARTIAL, inventory::Inventory},
+    server::{catalog, inventory::Inventory},
 };
 
 const REASON: &str = "BackupCheckFailed";
+/// A larger file is no key, and is not read. A key has about 500 bytes.
+const KEY_BYTES_MAX: u64 = 64 << 10;
 
 /// Damage that restores have found and the leader has not handled yet, by repository.
 #[derive(Default)]
@@ -130,7 +133,7 @@ pub(super) struct OtherPassphrase;
 
 impl fmt::Display for OtherPassphrase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it has another passphrase, or its key is damaged")
+        f.write_str("it has another passphrase")
     }
 }
 
@@ -143,8 +146,13 @@ pub(super) async fn open(worker: &Worker, path: &str) -> Result<Repository> {
     let config = worker.destination.get(&format!("{path}/config"), None).await?;
     ensure!(config.is_some(), "the repository {path} is missing");
     let files = Objects::list(&*worker.destination, &format!("{path}/keys/")).await?;
-    let has_key = files.iter().any(|(file, bytes)| *bytes > 0 && !file.ends_with(PARTIAL));
-    ensure!(has_key, Damaged::new(path, "it has lost its key"));
+    // A key's name is its SHA-256 digest, which tells damage from another passphrase.
+    let mut has_intact_key = false;
+    for (file, _) in files.iter().filter(|(_, bytes)| (1..=KEY_BYTES_MAX).contains(bytes)) {
+        let key = worker.destination.get(file, None).await?;
+        has_intact_key |= key.is_some_and(|key| file.ends_with(&sha256_hex(key)));
+    }
+    ensure!(has_intact_key, Damaged::new(path, "it has lost its key"));
     Err(OtherPassphrase).with_context(|| format!("cannot open {path}"))
 }
 

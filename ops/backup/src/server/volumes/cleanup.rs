@@ -87,7 +87,7 @@ async fn clean_up(worker: &Worker, pruned: &mut BTreeMap<String, Instant>) -> Re
 
 /// Deletes expired catalogs and unreferenced files in the generation of `current`, and returns the
 /// remaining restic snapshots. Deletes nothing if an unexpired catalog of that generation is
-/// unreadable. While a backup has lost its catalog, all data that may be its own stays.
+/// unreadable. While a backup has lost its catalog, all data stays.
 async fn delete_unused(
     destination: &Destination,
     current: &Current,
@@ -104,7 +104,7 @@ async fn delete_unused(
         needed.entry(unfinished).or_default();
     }
     let mut expired = Vec::new();
-    let lost = inventory.lost_catalogs().find(|name| name.has_origin_of(&newest));
+    let has_lost_catalog = inventory.lost_catalogs().any(|name| name.has_origin_of(&newest));
     // Later generations are included, because a restored cluster uses this cluster's restic
     // snapshots until it has its own.
     for &name in inventory.catalogs.iter().filter(|name| name.cluster == newest.cluster) {
@@ -113,14 +113,6 @@ async fn delete_unused(
         }
         let is_expired = name.precedes(&newest) && !describes_a_backup(&inventory, name);
         match catalog::read(destination, name).await {
-            Ok(Some(catalog)) if is_expired && lost.is_some() => {
-                // Catalogs inherit entries, so the lost one may have named any snapshot except those
-                // that were saved for a later backup.
-                if Some(name) > lost {
-                    let fresh = catalog.claims.iter().filter(|entry| entry.error.is_none());
-                    add(&mut outdated, fresh.filter_map(|entry| entry.saved.as_ref()));
-                }
-            }
             Ok(Some(catalog)) if is_expired => add(&mut outdated, saved_in(&catalog)),
             Ok(Some(catalog)) => add(&mut needed, saved_in(&catalog)),
             Ok(None) => {}
@@ -153,9 +145,12 @@ async fn delete_unused(
             }
         }
     }
-    let may_have_unnamed_data = |repository: &str| lost.is_some() || in_use.contains(repository);
-    for key in files.iter().filter(|key| is_unused(key, &needed, &outdated, may_have_unnamed_data))
-    {
+    // A lost catalog may have named any snapshot: catalogs inherit earlier ones, and overlapping
+    // backups share a later one.
+    if has_lost_catalog {
+        return Ok(needed);
+    }
+    for key in files.iter().filter(|key| is_unused(key, &needed, &outdated, in_use)) {
         destination.remove(key).await?;
     }
     Ok(needed)
@@ -185,7 +180,7 @@ fn is_unused(
     key: &str,
     needed: &Snapshots,
     outdated: &Snapshots,
-    may_have_unnamed_data: impl Fn(&str) -> bool,
+    in_use: &BTreeSet<String>,
 ) -> bool {
     // Some tools make empty objects that stand for folders.
     let Some((repository, file)) = catalog::split(key).filter(|_| !key.ends_with('/')) else {
@@ -195,7 +190,7 @@ fn is_unused(
     let is_in = |snapshots: &Snapshots| {
         snapshots.get(repository).zip(snapshot).is_some_and(|(ids, id)| ids.contains(id))
     };
-    if may_have_unnamed_data(repository) {
+    if in_use.contains(repository) {
         return is_in(outdated) && !is_in(needed);
     }
     !needed.contains_key(repository)
@@ -275,7 +270,7 @@ mod tests {
             delete_unused(&destination, &current, &listed, &BTreeSet::new(), &[]).await.unwrap();
             snapshots.each_ref().map(exists)
         };
-        assert_eq!(clean_up().await, [true, true, false, true]);
+        assert_eq!(clean_up().await, [true; 4]);
         destination.delete(lost).await.unwrap();
         assert_eq!(clean_up().await, [false, false, false, true]);
         assert!(!exists(&cataloged_key(lost)));
