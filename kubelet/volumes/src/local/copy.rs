@@ -28,7 +28,7 @@ use super::{
         self,
         guard::{PAUSE_MAX, Writers},
     },
-    image::{Image, TEMPORARY},
+    image::{COPY_PREFIX, Image, TEMPORARY},
     location,
     mounted::Mounted,
     plan, space, sync,
@@ -46,7 +46,7 @@ impl Temporary {
     pub(super) fn create(directory: &Path) -> io::Result<(Temporary, File)> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        let path = directory.join(format!("copy-{}", COUNT.fetch_add(1, Relaxed)));
+        let path = directory.join(format!("{COPY_PREFIX}{}", COUNT.fetch_add(1, Relaxed)));
         let file =
             File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         Ok((Temporary(path), file))
@@ -199,6 +199,7 @@ impl Prepared {
     /// the lock and the image's device, if any.
     async fn lock_and_flush(&self) -> io::Result<(OwnedMutexGuard<()>, Option<PathBuf>)> {
         let lock = self.manager.local_volumes.lock(&self.volume).lock_owned().await;
+        location::refuse_replaced(&self.manager, &self.volume, &self.image.file).await?;
         let device = self.image.device().await.map_err(io::Error::other)?;
         let image = self.image.clone();
         let files = self.files.clone();

@@ -41,7 +41,7 @@ impl VolumeManager {
     }
 }
 
-fn device_users(manager: &VolumeManager) -> impl Iterator<Item = Use> {
+pub(super) fn device_users(manager: &VolumeManager) -> impl Iterator<Item = Use> {
     manager.storage.list().into_iter().filter(move |volume_use| {
         let volume = &volume_use.record.volume;
         let node = &manager.node.name;

@@ -27,6 +27,8 @@ const LIMIT: Duration = Duration::from_secs(100);
 pub(crate) const PROGRAMS: [&str; 5] = ["e2fsck", "losetup", "mkfs.ext4", "mount", "resize2fs"];
 /// The folder for temporary files, which are not needed after a kubelet restart.
 pub(crate) const TEMPORARY: &str = "tmp";
+/// The name of a temporary file is this prefix and a number.
+pub(super) const COPY_PREFIX: &str = "copy-";
 /// The most that a fully grown ext4 can be smaller than its device. ext4 leaves the end unused if
 /// it is too small for a block group.
 const UNUSED_MAX: u64 = 16 << 20;
@@ -274,11 +276,18 @@ pub(super) fn clean_up(directory: &Path) {
     }
     // If a volume is named `tmp`, this folder is its mount point and must be kept.
     let temporary = directory.join(TEMPORARY);
-    if temporary.exists()
-        && !temporary.with_extension("img").exists()
-        && let Err(error) = fs::remove_dir_all(&temporary)
-    {
-        tracing::warn!("cannot remove {}: {error}", temporary.display());
+    if temporary.with_extension("img").exists() {
+        return;
+    }
+    // On a shared disk, the folder may also hold the files of others.
+    for entry in fs::read_dir(temporary).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let number = name.to_str().and_then(|name| name.strip_prefix(COPY_PREFIX));
+        if number.is_some_and(|number| number.parse::<u64>().is_ok())
+            && let Err(error) = fs::remove_file(entry.path())
+        {
+            tracing::warn!("cannot remove {}: {error}", entry.path().display());
+        }
     }
 }
 
@@ -371,14 +380,17 @@ mod tests {
     #[test]
     fn published_files_replace_nothing_and_outlast_a_start() {
         let root = tempfile::tempdir().unwrap();
-        let from = root.path().join("tmp/copy");
+        let from = root.path().join("tmp/copy-0");
+        let foreign = root.path().join("tmp/copy-of-notes");
         let to = root.path().join("a.img");
         fs::create_dir(root.path().join(TEMPORARY)).unwrap();
         fs::write(&from, "first").unwrap();
         publish(&from, &to).unwrap();
         fs::write(&from, "second").unwrap();
         assert_eq!(publish(&from, &to).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        fs::write(&foreign, "").unwrap();
         clean_up(root.path());
+        assert!(foreign.exists());
         assert!(!from.exists());
         assert_eq!(fs::read_to_string(to).unwrap(), "first");
     }

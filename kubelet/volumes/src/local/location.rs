@@ -11,8 +11,9 @@ use std::{
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::Object;
+use rustix::fs::{major, makedev, minor};
 
-use super::{image::Image, plan, sync};
+use super::{freeze, mounted::Mounted, plan, sync};
 use crate::{VolumeManager, filesystem, in_background};
 
 /// Returns whether an image exists at the volume's own path, in this or a former data directory.
@@ -22,43 +23,74 @@ pub(super) async fn has_own_image(volume: &PersistentVolume) -> io::Result<bool>
         && tokio::fs::try_exists(sync::image_of(volume).file).await?)
 }
 
-/// Returns the image that pods use, or else `usual`, its path in the node's directory. Fails if the
-/// image is gone but still attached, because pods would not see a restored one.
+/// Returns the image that pods use, or else `usual`, its path in the node's directory. Fails if
+/// another file is attached in its place.
 pub(super) async fn find(
     manager: &VolumeManager,
     name: &str,
     usual: PathBuf,
 ) -> io::Result<PathBuf> {
     let Some(volume) = sync::fetch(manager, name).await? else { return Ok(usual) };
-    let image = sync::image_of(&volume);
-    if has_own_image(&volume).await? {
-        return Ok(image.file);
-    }
-    let is_used = manager.storage.uses_persistent_volume(name);
-    in_background(move || {
-        if is_used && is_attached(&image)? && !image.file.try_exists()? {
-            return Err(io::Error::other(format!(
-                "{} is gone, but pods still use its data; copy what you need out of them, and \
-                 then delete them",
-                image.file.display()
-            )));
-        }
-        Ok(usual)
-    })
-    .await
+    let file = if has_own_image(&volume).await? { sync::image_of(&volume).file } else { usual };
+    refuse_replaced(manager, name, &file).await?;
+    Ok(file)
 }
 
-/// Returns whether an image without a file is attached. `losetup` finds a device only by its file.
-fn is_attached(image: &Image) -> io::Result<bool> {
-    if let Some(mount_point) = &image.mount_point {
-        return filesystem::is_mount_point(mount_point);
+/// Fails if the volume is attached from another file than `image`, which is then stale or missing.
+/// Only this node's mounts and its pods' devices count, because other nodes on the same kernel may
+/// have attached images of the same name.
+pub(super) async fn refuse_replaced(
+    manager: &VolumeManager,
+    name: &str,
+    image: &Path,
+) -> io::Result<()> {
+    let pod_devices: Vec<PathBuf> = freeze::device_users(manager)
+        .map(|volume_use| volume_use.record)
+        .filter(|record| record.volume.spec_name() == name)
+        .filter(|record| record.boot_id == manager.options.boot_id)
+        .filter_map(|record| Some(record.ready?.path))
+        .collect();
+    let name = name.to_owned();
+    let image = image.to_owned();
+    in_background(move || check_attachments(&name, &image, pod_devices)).await
+}
+
+fn check_attachments(name: &str, image: &Path, pod_devices: Vec<PathBuf>) -> io::Result<()> {
+    // The whole table is searched, because mounts move with a directory that is renamed.
+    let mounts = filesystem::mounts_below(Path::new("/"))?.into_iter();
+    let mounts = mounts.filter(|mount| mount.path.ends_with(name)).filter_map(|mount| {
+        let (major, minor) = mount.device.split_once(':')?;
+        Some((mount.path, makedev(major.parse().ok()?, minor.parse().ok()?)))
+    });
+    let devices = pod_devices.into_iter().filter_map(|path| {
+        let device = fs::metadata(&path).ok()?.rdev();
+        // A recorded device may have been detached and given to another volume.
+        backing_path(device)?.contains(name).then_some((path, device))
+    });
+    let identity = fs::metadata(image).ok().map(|found| (found.dev(), found.ino()));
+    for (path, device) in mounts.chain(devices) {
+        let Some(attached) = backing_path(device) else { continue };
+        let problem = match (identity, Mounted::backing_file(device)) {
+            (None, _) => "is gone",
+            (Some(identity), Ok(Some(backing))) if backing != identity => "was replaced",
+            _ => continue,
+        };
+        return Err(io::Error::other(format!(
+            "{} {problem}, but pods still use its data, or {} still holds it (from {}); put the \
+             original file or disk back, or else copy what you need, delete the pods, and \
+             unmount what is left",
+            image.display(),
+            path.display(),
+            attached.trim_end()
+        )));
     }
-    let ending = format!("/{} (deleted)\n", image.file.file_name().unwrap_or_default().display());
-    let mut devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-    Ok(devices.any(|device| {
-        fs::read_to_string(device.path().join("loop/backing_file"))
-            .is_ok_and(|file| file.ends_with(&ending))
-    }))
+    Ok(())
+}
+
+/// Returns the kernel's name for the file behind a device, if that is an attached loop device.
+fn backing_path(device: u64) -> Option<String> {
+    let entry = format!("/sys/dev/block/{}:{}/loop/backing_file", major(device), minor(device));
+    fs::read_to_string(entry).ok()
 }
 
 /// Fails if pods use an image outside of the node's `directory`. Links to that directory are fine.
@@ -81,6 +113,40 @@ mod tests {
     use kontiki_json::json;
 
     use super::*;
+    use crate::local::{image::Image, is_supported};
+
+    #[tokio::test]
+    async fn a_copy_does_not_pass_for_the_attached_image() {
+        if !is_supported() || fs::File::open("/dev/loop-control").is_err() {
+            return;
+        }
+        let name = format!("pvc-replaced-{}", std::process::id());
+        for is_block in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let path = root.path().join(&name);
+            let file = path.with_extension("img");
+            let original = path.with_extension("old");
+            let mount_point = (!is_block).then_some(path);
+            let image = Image { file: file.clone(), mount_point, options: Vec::new() };
+            image.create(16 << 20).await.unwrap();
+            let device = image.attach().await.unwrap();
+            let pod_devices = Vec::from_iter(is_block.then_some(device));
+            let intact = check_attachments(&name, &file, pod_devices.clone());
+            fs::rename(&file, &original).unwrap();
+            let gone = check_attachments(&name, &file, pod_devices.clone());
+            fs::write(&file, "").unwrap();
+            let replaced = check_attachments(&name, &file, pod_devices);
+            let without_pods = check_attachments(&name, &file, Vec::new());
+            fs::rename(&original, &file).unwrap();
+            image.detach().await.unwrap();
+
+            intact.unwrap();
+            assert!(gone.unwrap_err().to_string().contains("is gone"));
+            assert!(replaced.unwrap_err().to_string().contains("was replaced"));
+            // A device that is neither mounted nor used here may be another node's.
+            assert_eq!(without_pods.is_ok(), is_block);
+        }
+    }
 
     #[tokio::test]
     async fn an_image_in_a_former_directory_counts_and_its_copy_does_not() {

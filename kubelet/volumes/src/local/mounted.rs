@@ -54,7 +54,7 @@ impl Mounted {
 
     /// Returns the device and inode of the file behind a loop device, or `None` if its entry in
     /// `/dev` is another device.
-    fn backing_file(device: u64) -> io::Result<Option<(u64, u64)>> {
+    pub(super) fn backing_file(device: u64) -> io::Result<Option<(u64, u64)>> {
         let entry = fs::read_link(format!("/sys/dev/block/{LOOP_MAJOR}:{}", minor(device)))?;
         let node = File::open(Path::new("/dev").join(entry.file_name().unwrap_or_default()))?;
         if node.metadata()?.rdev() != device {

@@ -37,6 +37,8 @@ pub(crate) enum Step {
     Remove,
     /// Detach the image, and leave it to the administrator (reclaim policy `Retain`).
     Release,
+    /// Leave an image outside of the node's directory untouched, since another cluster may use it.
+    Forget,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +60,6 @@ pub(crate) fn plan(
     if volume.is_deleting() && !has(FINALIZER) {
         return Ok(&[]);
     }
-    check_path(volume, directory)?;
     let is_bound = volume.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
     if volume.is_deleting() && !has(VOLUME_PROTECTION) && !is_bound {
         let spec = volume.spec.as_ref();
@@ -67,10 +68,12 @@ pub(crate) fn plan(
             _ if observed.is_used => &[],
             // The leader must roll the move back first, or files would be left on the other node.
             _ if annotation(volume, MOVE).is_some() => &[],
+            _ if check_path(volume, directory).is_err() => &[Step::Forget],
             Some("Delete") => &[Step::Remove],
             _ => &[Step::Release],
         });
     }
+    check_path(volume, directory)?;
     if is_held(volume) || observed.is_sealed {
         return Ok(&[]);
     }
@@ -205,7 +208,7 @@ mod tests {
             (deleted(retained), true, false, "[Release]"),
             (deleted(finished), true, false, "[]"),
             (json!({"/spec/local/path": "/etc/pvc-1"}), false, false, "keeps it at"),
-            (deleted(json!({"/spec/local/path": "/etc/pvc-1"})), true, false, "keeps it at"),
+            (deleted(json!({"/spec/local/path": "/etc/pvc-1"})), true, false, "[Forget]"),
         ] {
             let observed = Observed { has_image: image, is_used: used, is_sealed: false };
             let outcome = plan(&volume(&changes), Path::new("/data/"), observed);

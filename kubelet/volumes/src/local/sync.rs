@@ -26,6 +26,7 @@ use tokio::{
 
 use super::{
     image::{self, Image},
+    location,
     plan::{self, Observed, Step},
 };
 use crate::{
@@ -170,11 +171,16 @@ pub(crate) async fn attach(
         plan::plan(volume, &manager.options.paths.local_volumes(), observed)?;
         return Err(Error::NotReady { name: volume.name().to_owned() });
     }
-    fit_and_attach(volume, &image).await
+    fit_and_attach(manager, volume, &image).await
 }
 
 /// Attaches an image. An image that was filled from a smaller source is grown before a pod uses it.
-async fn fit_and_attach(volume: &PersistentVolume, image: &Image) -> Result<PathBuf, Error> {
+async fn fit_and_attach(
+    manager: &VolumeManager,
+    volume: &PersistentVolume,
+    image: &Image,
+) -> Result<PathBuf, Error> {
+    location::refuse_replaced(manager, volume.name(), &image.file).await?;
     let size = plan::image_size(volume)?;
     if image.is_smaller_than(size).await? && image.device().await?.is_none() {
         // The pod can start even if growing fails. `Step::Grow` retries, and reports the failure.
@@ -336,7 +342,7 @@ async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
     for step in plan::plan(volume, &manager.options.paths.local_volumes(), observed)? {
         match step {
             Step::Create => image.create(plan::image_size(volume)?).await?,
-            Step::Attach => drop(fit_and_attach(volume, &image).await?),
+            Step::Attach => drop(fit_and_attach(manager, volume, &image).await?),
             Step::Grow => grow(manager, volume, &image).await?,
             Step::Detach => image.detach().await?,
             Step::Announce => {
@@ -346,6 +352,13 @@ async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
             Step::Remove => {
                 image.detach().await?;
                 image.remove().await?;
+                remove_finalizer(manager, volume).await?;
+            }
+            Step::Forget => {
+                let file = image.file.display();
+                tracing::warn!(
+                    "{file} is outside of the data folder, so it is not deleted with its volume"
+                );
                 remove_finalizer(manager, volume).await?;
             }
             Step::Release => {

@@ -71,6 +71,7 @@ async fn move_out(
 ) -> io::Result<u64> {
     if let Some(found) = sync::fetch(manager, volume).await? {
         location::refuse_elsewhere(&found, &manager.options.paths.local_volumes()).await?;
+        location::refuse_replaced(manager, volume, &file).await?;
     }
     let moved = file.with_extension("moved");
     let is_sealed = try_exists(&moved).await?;
