@@ -64,11 +64,19 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
         kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
     }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
-    let notes = empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?;
+    let mut notes = empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?;
+    notes.extend(mounts(Path::new("/"))?.iter().filter(|mount| is_local_volume(mount)).map(
+        |mount| format!("Kept the mount {}, a volume in another data folder.", mount.display()),
+    ));
     // The directory is kept if it has other files or is a mount point. A link's target is kept too,
     // because a dangling link would look like a missing disk.
     let _ = fs::remove_dir(&layout.data_dir);
     Ok(notes)
+}
+
+fn is_local_volume(mount: &Path) -> bool {
+    mount.with_file_name("").ends_with("kubelet/local-volumes")
+        && own_names::is_image(&mount.file_name().unwrap_or_default().to_string_lossy())
 }
 
 /// Restores logind's own limit for shutdown delays.
@@ -103,7 +111,6 @@ fn own_mounts(
     let is_shared = real != path || all.iter().any(|mount| path.starts_with(mount));
     let is_own: fn(&str) -> bool = match inner {
         "local-volumes" => own_names::is_image,
-        "plugins" if path.is_symlink() || all.contains(&path) => |name| name == "kubernetes.io",
         _ => own_names::rule(&entry, is_shared).unwrap_or(|_| true),
     };
     let depth = real.iter().count();
@@ -268,12 +275,15 @@ mod tests {
     #[test]
     fn shared_disks_keep_the_files_of_others_at_any_depth() {
         let own = [
+            "kubelet/cni/net.d/10.conflist",
             "kubelet/containerd/config.toml.next",
             "kubelet/containerd/root/io.containerd.metadata.v1.bolt/meta.db",
             "kubelet/format-2",
             "kubelet/local-volumes/pvc-1.img",
             "kubelet/local-volumes/snapshots/snapcontent-1.img",
             "kubelet/local-volumes/tmp/copy-0",
+            "kubelet/plugins/kubernetes.io/csi/data",
+            "kubelet/pod-logs/default_web_0123456789abcdef0123456789abcdef/0.log",
             "kubelet/pods/0123456789abcdef0123456789abcdef/etc-hosts",
             "store/log/LOG.old.17",
             "store/snapshots/000002.tmp/000012.sst",
@@ -282,12 +292,18 @@ mod tests {
         ];
         let foreign = [
             "kubelet/backups/monday",
+            "kubelet/cni/notes",
+            "kubelet/containerd/opt/bin/editor",
+            "kubelet/containerd/opt/shop/data",
             "kubelet/containerd/root/notes",
             "kubelet/local-volumes/pvc-2.img.bak",
             "kubelet/local-volumes/pvc-3/table",
             "kubelet/local-volumes/saved/pvc-1.img",
             "kubelet/local-volumes/snapshots/vm.img",
+            "kubelet/plugins/shop.jar",
+            "kubelet/pod-logs/saved_2026",
             "kubelet/pods/2026/a.mp3",
+            "store/log/20260101.log",
             "store/log/pg_wal/1",
             "store/snapshots/202601/1.jpg",
         ];

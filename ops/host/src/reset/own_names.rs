@@ -39,6 +39,8 @@ const DATABASE: &[&str] =
     &["CURRENT", "CURRENT.new", "IDENTITY", "LOCK", "LOG", "SYNCED", "examined"];
 /// The length of a static pod's uid. Other uids are longer.
 const UID_LENGTH_MIN: usize = 32;
+/// A log file with this many digits is named after a date. RocksDB's numbers stay far lower.
+const DATE_DIGITS: usize = 8;
 
 /// Returns the test for Kontiki's entries in `directory`, which is relative to the data directory.
 /// Returns `None` if all its entries are Kontiki's. `is_shared` means that a mount or a link below
@@ -46,7 +48,11 @@ const UID_LENGTH_MIN: usize = 32;
 pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool> {
     Some(match Vec::from_iter(directory.split('/'))[..] {
         ["kubelet"] => |name| KUBELET.contains(&finished(name)) || is_numbered(name, "format-"),
+        ["kubelet", "cni"] if is_shared => |name| matches!(name, "bin" | "data" | "net.d"),
         ["kubelet", "containerd"] => |name| CONTAINERD.contains(&finished(name)),
+        ["kubelet", "containerd", "opt"] if is_shared => |name| matches!(name, "bin" | "lib"),
+        // containerd creates these two directories and leaves them empty.
+        ["kubelet", "containerd", "opt", _] => |_| false,
         ["kubelet", "containerd", "root" | "state"] => {
             |name| name.starts_with("io.containerd.") || name == "tmpmounts"
         }
@@ -57,7 +63,11 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
         ["kubelet", "local-volumes", "tmp"] => |name| is_numbered(name, "copy-"),
         // The mount point of a volume is empty.
         ["kubelet", "local-volumes", name] if !name.contains('.') => |_| false,
-        ["kubelet", "pods"] if is_shared => |name| name.len() >= UID_LENGTH_MIN && is_uid(name),
+        ["kubelet", "plugins"] if is_shared => |name| name == "kubernetes.io",
+        ["kubelet", "pod-logs"] if is_shared => {
+            |name| name.rsplit_once('_').is_some_and(|(_, uid)| is_pod_uid(uid))
+        }
+        ["kubelet", "pods"] if is_shared => is_pod_uid,
         ["store"] => |name| STORE.contains(&finished(name)),
         ["store", "snapshots" | "state"] => {
             |name| is_numbered(name, "") || DATABASE.contains(&finished(name))
@@ -88,6 +98,10 @@ fn is_uid(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
 }
 
+fn is_pod_uid(text: &str) -> bool {
+    text.len() >= UID_LENGTH_MIN && is_uid(text)
+}
+
 fn is_of_volume(name: &str, prefix: &str) -> bool {
     let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
     stem.strip_prefix(prefix).is_some_and(is_uid)
@@ -96,6 +110,9 @@ fn is_of_volume(name: &str, prefix: &str) -> bool {
 
 fn is_of_database(name: &str) -> bool {
     let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
+    if extension == "log" && stem.len() >= DATE_DIGITS {
+        return false;
+    }
     DATABASE.contains(&finished(name))
         || ["LOG.old.", "MANIFEST-", "OPTIONS-"].iter().any(|prefix| is_numbered(name, prefix))
         || is_numbered(stem, "") && matches!(finished(extension), "blob" | "dbtmp" | "log" | "sst")
