@@ -51,8 +51,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
         bail!(
             "{at} is the data folder of an existing server. To replace that server, disable its \
              service, reboot to end its pods, rename the folder, and restore to {at} again. Before \
-             the start, move kubelet/local-volumes back from the renamed folder: it has the newest \
-             data of the volumes"
+             the start, move kubelet/local-volumes back from the renamed folder, since it has the \
+             newest data of the volumes, and also `images` and `manifests`"
         );
     }
     let downloaded = download(arguments, &directory.path).await?;
@@ -66,6 +66,10 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let own = secrets.clone().or(pki.load()?);
     // The keys are decrypted first, so that a wrong passphrase leaves no store behind.
     let former = if arguments.new_keys { sealed_secrets(arguments, &inspection)? } else { None };
+    // Without this folder, `mv OLD/kubelet/local-volumes NEW/kubelet/` would rename the volumes'
+    // folder to `kubelet`, and their data would count as lost.
+    std::fs::create_dir_all(directory.path.join("kubelet"))
+        .with_context(|| format!("cannot create {at}/kubelet"))?;
     restored_tokens::mark(&directory.path)?;
     let (inspection, restored) = backup::restore(path, &directory.path.join("store"), &node_name)?;
     let file_name = arguments.path.file_name().unwrap_or_default().to_string_lossy();
