@@ -14,6 +14,8 @@ use kontiki_json::Value;
 use kontiki_membership::join::state::{Origin, State};
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::listing::names;
+
 const CONFIG_FILE: &str = "/etc/kontiki/config.yaml";
 
 /// What a host runs.
@@ -67,7 +69,7 @@ impl Installation {
         let process = Process::find(&data_dir);
         let former = state.as_ref().map(|state| match state.origin {
             Origin::Agent => Role::Agent,
-            _ if process.is_some() || data_dir.join("kubelet").exists() => Role::Server,
+            _ if process.is_some() || !names(&data_dir.join("kubelet")).is_empty() => Role::Server,
             _ => Role::NoAgent,
         });
         let running = process
