@@ -241,6 +241,30 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_with_a_lost_catalog_stays_until_its_claims_are_saved_again() -> Result<()> {
+    let folder = Folder::new()?;
+    let mut site = Site::start(folder.server("one", &[NO_TURNS, "--backup-retention=2"])?).await?;
+    let volume = site.claim("data", b"newest").await?;
+    let lost = site.back_up().await?;
+    site.server.kill()?;
+    fs::remove_file(folder.backups().join(format!("{lost}.volumes")))?;
+    fs::remove_file(site.node.image(&volume))?;
+    site.server.start_ready().await?;
+    for _ in 0..3 {
+        site.run("backup now")?.failure()?;
+    }
+    ensure!(folder.backups().join(&lost).exists());
+    let refusal = site.run("restore latest -n default --only pvc/data --overwrite")?.failure()?;
+    ensure!(refusal.contains("its data cannot be replaced"), "{refusal}");
+
+    fs::write(site.node.image(&volume), "again")?;
+    site.back_up().await?;
+    site.back_up().await?;
+    ensure!(!folder.backups().join(&lost).exists());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_from_before_a_lost_catalog_is_recovered_only_by_its_name() -> Result<()> {
     let folder = Folder::new()?;
     let mut site = Site::start(folder.server("one", &[NO_TURNS])?).await?;

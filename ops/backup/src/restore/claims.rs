@@ -16,7 +16,7 @@ use kontiki_command::{
     session::Accept,
 };
 use kontiki_json::{Value, json};
-use kontiki_transfer::state::{OPT_OUT, RESTORED_FROM, SOURCE, Saved, Source};
+use kontiki_transfer::state::{Entry, OPT_OUT, RESTORED_FROM, SOURCE, Saved, Source};
 use kontiki_volumes::objects::{annotation, new_volume};
 
 use super::{
@@ -139,11 +139,15 @@ impl<'a> Claims<'a> {
     fn keep_without_data(&mut self, saved: &Value, live: &Value) -> Result<String> {
         let node =
             self.contents.volume_of(saved).and_then(|volume| meta::label(volume, NODE_LABEL));
-        if self.writer.options.overwrite && self.contents.has_lost_catalog && node.is_some() {
+        let is_own = |entry: &Entry| saved["spec"]["volumeName"] == entry.volume.as_str();
+        // A claim that is excluded from backups has no entry, and is not expected to have data.
+        let should_have_data = self.contents.claims.iter().any(is_own)
+            || self.contents.has_lost_catalog && node.is_some();
+        if self.writer.options.overwrite && should_have_data {
             ensure!(
                 self.may_be_empty(saved),
-                "its data cannot be replaced, because the backup has lost its catalog; name another \
-                 backup, or give --allow-empty to keep the present data"
+                "its data cannot be replaced, because it was not saved or the backup has lost its \
+                 catalog; name another backup, or give --allow-empty to keep the present data"
             );
         }
         ensure!(
