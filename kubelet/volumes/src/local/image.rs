@@ -234,7 +234,8 @@ impl Image {
 
     /// Removes a detached image, and any leftover files from creating, receiving or moving it.
     pub(crate) async fn remove(&self) -> Result<(), Error> {
-        let files = ["next", "incoming", "moved", "img"].map(|end| self.file.with_extension(end));
+        let files = ["next", "incoming", "moved", super::location::REPLACED, "img"]
+            .map(|end| self.file.with_extension(end));
         Ok(in_background(move || remove_files(&files)).await?)
     }
 }

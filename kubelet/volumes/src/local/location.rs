@@ -16,6 +16,9 @@ use rustix::fs::{major, makedev, minor};
 use super::{freeze, mounted::Mounted, plan, sync};
 use crate::{VolumeManager, filesystem, in_background};
 
+/// The extension of the file that marks an image as a copy that may be outdated.
+pub(super) const REPLACED: &str = "replaced";
+
 /// Returns whether an image exists at the volume's own path, in this or a former data directory.
 pub(super) async fn has_own_image(volume: &PersistentVolume) -> io::Result<bool> {
     let ending = Path::new("local-volumes").join(volume.name());
@@ -68,11 +71,21 @@ fn check_attachments(name: &str, image: &Path, pod_devices: Vec<PathBuf>) -> io:
         backing_path(device)?.contains(name).then_some((path, device))
     });
     let identity = fs::metadata(image).ok().map(|found| (found.dev(), found.ino()));
+    // The marker keeps the copy refused after the last pod has let go of the original.
+    let marker = image.with_extension(REPLACED);
+    let mut is_original_attached = false;
     for (path, device) in mounts.chain(devices) {
         let Some(attached) = backing_path(device) else { continue };
         let problem = match (identity, Mounted::backing_file(device)) {
             (None, _) => "is gone",
-            (Some(identity), Ok(Some(backing))) if backing != identity => "was replaced",
+            (Some(identity), Ok(Some(backing))) if backing != identity => {
+                kontiki_base::fs::write_atomic(&marker, &attached, 0o600)?;
+                "was replaced"
+            }
+            (Some(_), Ok(Some(_))) => {
+                is_original_attached = true;
+                continue;
+            }
             _ => continue,
         };
         return Err(io::Error::other(format!(
@@ -84,7 +97,18 @@ fn check_attachments(name: &str, image: &Path, pod_devices: Vec<PathBuf>) -> io:
             attached.trim_end()
         )));
     }
-    Ok(())
+    if !marker.try_exists()? {
+        return Ok(());
+    }
+    if is_original_attached || identity.is_none() {
+        return fs::remove_file(marker);
+    }
+    Err(io::Error::other(format!(
+        "{} was replaced while pods used the original, so it may be outdated; put the newest \
+         image there, and then delete {}",
+        image.display(),
+        marker.display()
+    )))
 }
 
 /// Returns the kernel's name for the file behind a device, if that is an attached loop device.
@@ -135,16 +159,18 @@ mod tests {
             fs::rename(&file, &original).unwrap();
             let gone = check_attachments(&name, &file, pod_devices.clone());
             fs::write(&file, "").unwrap();
-            let replaced = check_attachments(&name, &file, pod_devices);
+            let replaced = check_attachments(&name, &file, pod_devices.clone());
             let without_pods = check_attachments(&name, &file, Vec::new());
             fs::rename(&original, &file).unwrap();
+            let put_back = check_attachments(&name, &file, pod_devices);
             image.detach().await.unwrap();
 
             intact.unwrap();
             assert!(gone.unwrap_err().to_string().contains("is gone"));
             assert!(replaced.unwrap_err().to_string().contains("was replaced"));
-            // A device that is neither mounted nor used here may be another node's.
-            assert_eq!(without_pods.is_ok(), is_block);
+            assert!(without_pods.unwrap_err().to_string().contains("was replaced"));
+            put_back.unwrap();
+            check_attachments(&name, &file, Vec::new()).unwrap();
         }
     }
 

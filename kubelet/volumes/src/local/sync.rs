@@ -198,6 +198,8 @@ pub(crate) async fn detach(
 ) -> Result<(), Error> {
     let lock = manager.local_volumes.lock(volume.name());
     let _lock = lock.lock().await;
+    // This is the last chance to mark a replaced image. The next attachment reports it.
+    let _ = location::refuse_replaced(manager, volume.name(), &image_of(volume).file).await;
     // A new pod may have attached the volume during the wait for the lock.
     if !manager.storage.is_used_by_others(last)
         && let Err(problem) = image_of(volume).detach().await

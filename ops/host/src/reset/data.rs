@@ -217,7 +217,13 @@ fn empty_data_directory(
     notes.extend(other_mounts.iter().map(|mount| format!("Kept the mount {}.", mount.display())));
     let others = others.iter().map(|name| directory.join(name)).chain(foreign);
     let others = others.filter(|path| !path.ends_with("lost+found"));
-    notes.extend(others.map(|path| format!("Kept {}.", path.display())));
+    let databases = ["store/log", "store/state"].map(|database| directory.join(database));
+    notes.extend(others.map(|path| {
+        // A new store takes some unknown entries for the remains of a damaged one.
+        let is_in_the_way = databases.iter().any(|database| path.starts_with(database));
+        let advice = if is_in_the_way { " Move it away before a server starts here." } else { "" };
+        format!("Kept {}.{advice}", path.display())
+    }));
     Ok(notes)
 }
 
@@ -319,6 +325,7 @@ mod tests {
             let left = own.into_iter().chain(foreign).filter(|file| path(file).exists());
             assert_eq!(Vec::from_iter(left), foreign);
             assert_eq!(notes.len(), foreign.len(), "{notes:?}");
+            assert_eq!(notes.concat().matches("Move it away").count(), 2, "{notes:?}");
         }
     }
 

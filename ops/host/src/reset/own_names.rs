@@ -105,7 +105,7 @@ fn is_pod_uid(text: &str) -> bool {
 fn is_of_volume(name: &str, prefix: &str) -> bool {
     let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
     stem.strip_prefix(prefix).is_some_and(is_uid)
-        && matches!(extension, "" | "img" | "incoming" | "moved" | "next")
+        && matches!(extension, "" | "img" | "incoming" | "moved" | "next" | "replaced")
 }
 
 fn is_of_database(name: &str) -> bool {
