@@ -29,6 +29,8 @@ pub(crate) struct Variables<'a> {
     pub(crate) head: &'a Parts,
     pub(crate) host: &'a str,
     pub(crate) client: &'a Client<'a>,
+    /// Whether `$http_NAME` is empty for the headers that only trusted proxies may send.
+    pub(crate) hides_untrusted: bool,
 }
 
 /// The capture groups of a regular expression.
@@ -61,7 +63,7 @@ impl Groups {
 
 impl<'a> Variables<'a> {
     pub(crate) fn new(head: &'a Parts, host: &'a str, client: &'a Client<'a>) -> Variables<'a> {
-        Variables { head, host, client }
+        Variables { head, host, client, hides_untrusted: false }
     }
 
     /// Expands a template, or returns `None` if the result is too long. Values contain no control
@@ -113,6 +115,9 @@ impl<'a> Variables<'a> {
             }
             Variable::RemoteAddress => Cow::Borrowed(&self.client.address),
             Variable::RequestId => Cow::Borrowed(&self.client.request_id),
+            Variable::Header(name) if self.hides_untrusted && !self.client.may_send(name) => {
+                return None;
+            }
             Variable::Header(name) => {
                 let values: Vec<&[u8]> =
                     headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();

@@ -127,7 +127,10 @@ impl<'a> Pipeline<'a> {
 
     async fn answer(&mut self, mut body: RequestBody) -> ProxyResult {
         self.displaced = self.find_displaced()?;
-        let mut filtered = Filtered::new(self.sent);
+        // Filters must not give the pod a header that was hidden from an authentication service.
+        let hides_untrusted = !self.sent.client.connection.is_trusted
+            && self.restrictions().any(|access| access.external.is_some());
+        let mut filtered = Filtered::new(Variables { hides_untrusted, ..self.sent });
         // The client's headers are removed before the filters run, because filters may set the same
         // names for the pod.
         self.hide_client_headers(&mut filtered.outgoing);
@@ -344,7 +347,7 @@ impl<'a> Pipeline<'a> {
         status: StatusCode,
         pages: &ErrorPages,
     ) -> Option<Response<ClientBody>> {
-        let Variables { head, host, client } = self.sent;
+        let Variables { head, host, client, .. } = self.sent;
         let mut request = Outgoing::new(&PodRequest::new(head, host, client));
         request.set_target("/")?;
         request.upgrade = None;

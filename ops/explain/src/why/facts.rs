@@ -35,6 +35,7 @@ pub(super) struct Kind(&'static str, &'static str);
 
 pub(super) const CLAIMS: Kind = Kind("/api/v1", "persistentvolumeclaims");
 pub(super) const CLASSES: Kind = Kind("/apis/storage.k8s.io/v1", "storageclasses");
+pub(super) const INGRESSES: Kind = Kind("/apis/networking.k8s.io/v1", "ingresses");
 pub(super) const INGRESS_CLASSES: Kind = Kind("/apis/networking.k8s.io/v1", "ingressclasses");
 pub(super) const JOBS: Kind = Kind("/apis/batch/v1", "jobs");
 pub(super) const LEASES: Kind = Kind("/apis/coordination.k8s.io/v1", "leases");

@@ -15,7 +15,7 @@ use kontiki_command::object::{items, text};
 use kontiki_json::Value;
 
 use super::{
-    facts::{Facts, INGRESS_CLASSES, Lookup, SECRETS, SERVICES},
+    facts::{Facts, INGRESS_CLASSES, INGRESSES, Lookup, SECRETS, SERVICES},
     report::{Cause, Explanation, name, through},
     service,
 };
@@ -97,11 +97,24 @@ fn current_warnings<'a>(facts: &'a Facts, object: &Value, typed: &Ingress) -> Ve
                 let class = find_class(facts, typed).filter(ingress::is_ours);
                 class.is_some_and(|class| annotations::problems(typed, Some(&class)).is_empty())
             }
+            ("HostConflict", _) => is_free_of_conflicts(facts, typed),
             _ => false,
         };
         event["type"] == "Warning" && messages.insert(message) && !is_resolved()
     });
     events
+}
+
+/// Returns whether an Ingress is known to conflict with no other Ingress that nodes serve.
+fn is_free_of_conflicts(facts: &Facts, typed: &Ingress) -> bool {
+    let Some(listed) = facts.list(INGRESSES, "", "") else { return false };
+    let all: Vec<Ingress> = listed.iter().filter_map(|object| Ingress::read(object).ok()).collect();
+    let is_served =
+        |other: &Ingress| find_class(facts, other).is_some_and(|class| ingress::is_ours(&class));
+    let served: Vec<&Ingress> = all.iter().filter(|other| is_served(other)).collect();
+    is_served(typed)
+        && annotations::conflicts(typed, served.iter().copied()).is_empty()
+        && annotations::hidden_paths(typed, &served).is_empty()
 }
 
 fn find_class(facts: &Facts, typed: &Ingress) -> Option<IngressClass> {

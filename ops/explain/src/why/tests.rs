@@ -358,6 +358,7 @@ fn events_of_an_ingress_count_only_while_their_cause_may_last() {
         ("BackendNotFound", r#"Service "web" has no port 80"#, service),
         ("SecretNotFound", r#"Secret "tls" not found"#, "is: Secret/tls"),
         ("OrderFailed", r#"no new certificate for Secret "tls""#, issued),
+        ("HostConflict", "the older Ingress a/gone gets the requests", class),
         ("InvalidAnnotation", "annotation kontiki.dev/hsts", class),
     ] {
         let warning = event("shop", reason, message);

@@ -196,10 +196,23 @@ async fn the_pod_gets_no_header_that_is_hidden_from_the_service() {
         assert!(!echoed.contains("forged"), "{echoed}");
     }
 
-    annotate(&world, &[URL, ("configuration-snippet", "proxy_set_header X-Copy a$http_x_tenant;")])
-        .await;
-    let (_, _, of_pod) =
-        ask(&world, "/", &[("x-tenant", "forged"), ("connection", "x-tenant")]).await;
+    annotate(
+        &world,
+        &[
+            URL,
+            (
+                "configuration-snippet",
+                "proxy_set_header X-Copy a$http_x_tenant$http_x_forwarded_tenant;",
+            ),
+        ],
+    )
+    .await;
+    let (_, _, of_pod) = ask(
+        &world,
+        "/",
+        &[("x-tenant", "forged"), ("connection", "x-tenant"), ("x-forwarded-tenant", "forged")],
+    )
+    .await;
     assert_lines(&of_pod, &["x-copy: a"]);
     assert!(!of_pod.contains("forged"), "{of_pod}");
 }
