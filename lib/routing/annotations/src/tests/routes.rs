@@ -261,7 +261,9 @@ fn annotations_for_a_host_stay_within_the_binding_of_their_class() {
         ["use-regex=true", "server-snippet=x", "server-alias=x", "ssl-passthrough=true"]
     {
         let all = format!("a/inner h/in class=internal {annotation} \n a/hook h/hook type=Exact");
-        check(&all, "h/hook hook, h/hooks none, x/hook none");
+        // `check` sees the routes of all addresses, and an invalid snippet closes the rest of its host.
+        let rest = if annotation == "server-snippet=x" { "inner closed" } else { "none" };
+        check(&all, &format!("h/hook hook, h/hooks {rest}, x/hook none"));
     }
     check("a/outer h/ server-snippet=x \n a/inner h/in class=internal", "h/in inner");
     assert_eq!(handshake("a/inner h/ class=internal ssl-passthrough=true", "h").passthrough, None);
