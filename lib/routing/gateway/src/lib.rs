@@ -13,6 +13,7 @@ mod guards;
 mod listener;
 mod matches;
 mod merged;
+mod misplaced_guards;
 mod permissions;
 mod policies;
 mod problem;

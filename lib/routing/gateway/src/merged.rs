@@ -9,8 +9,8 @@ use kontiki_routing::listener::Port;
 use crate::{
     cluster::{self, Addresses, Cluster, Transport},
     conflicts::{self, GatewayPorts, SharedPorts},
-    guards,
     listener::{self, Context, Listener},
+    misplaced_guards,
     permissions::{Allowed, Grants, Referrer},
     problem::{Problem, Reason},
     types::{self, Gateway, GatewayClass, ListenerSet},
@@ -43,9 +43,9 @@ impl Merged {
         let refusal = refusal(gateway, class);
         let mut ports = GatewayPorts::default();
         let inherited_guard =
-            guards::misplaced(class).or_else(|| guards::misplaced_on_gateway(gateway));
+            misplaced_guards::on(class).or_else(|| misplaced_guards::on_gateway(gateway));
         let mut read = |specs: &[types::Listener], set: Option<&ListenerSet>| {
-            let misplaced_guard = inherited_guard.clone().or_else(|| guards::misplaced(set?));
+            let misplaced_guard = inherited_guard.clone().or_else(|| misplaced_guards::on(set?));
             let key = set.map(ObjectKey::from_object);
             let context = Context { gateway, set: key.as_ref(), misplaced_guard, grants, cluster };
             let mut all: Vec<_> = specs.iter().map(|spec| Listener::new(spec, &context)).collect();

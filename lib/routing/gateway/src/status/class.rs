@@ -7,7 +7,7 @@ use kontiki_json::{Value, json};
 
 use super::conditions::{Condition, Writer, changed};
 use crate::{
-    guards,
+    misplaced_guards,
     problem::Reason,
     types::{CONTROLLER, GatewayClass},
 };
@@ -132,7 +132,7 @@ pub fn class_status(
         ))
     });
     let conditions = [
-        Condition::true_unless("Accepted", refusal.or_else(|| guards::misplaced(class))),
+        Condition::true_unless("Accepted", refusal.or_else(|| misplaced_guards::on(class))),
         Condition::true_unless("SupportedVersion", unsupported),
     ];
     let old = class.status.value();
