@@ -195,24 +195,19 @@ async fn the_pod_gets_no_header_that_is_hidden_from_the_service() {
         assert_lines(&echoed, &["content-type: text/xml"]);
         assert!(!echoed.contains("forged"), "{echoed}");
     }
+}
 
-    annotate(
-        &world,
-        &[
-            URL,
-            (
-                "configuration-snippet",
-                "proxy_set_header X-Copy a$http_x_tenant$http_x_forwarded_tenant;",
-            ),
-        ],
-    )
-    .await;
-    let (_, _, of_pod) = ask(
-        &world,
-        "/",
-        &[("x-tenant", "forged"), ("connection", "x-tenant"), ("x-forwarded-tenant", "forged")],
-    )
-    .await;
+#[tokio::test]
+async fn no_variable_gives_the_pod_a_header_that_is_hidden_from_the_service() {
+    // Unlike `shop`, this world does not trust the client as a proxy.
+    let world = World::new().await;
+    world.service("web", &[pod(echo).await]).await;
+    service(&world).await;
+    let snippet = "proxy_set_header X-Copy a$http_x_tenant$http_x_forwarded_tenant;";
+    annotate(&world, &[URL, ("configuration-snippet", snippet)]).await;
+    let sent =
+        [("x-tenant", "forged"), ("connection", "x-tenant"), ("x-forwarded-tenant", "forged")];
+    let (_, _, of_pod) = ask(&world, "/", &sent).await;
     assert_lines(&of_pod, &["x-copy: a"]);
     assert!(!of_pod.contains("forged"), "{of_pod}");
 }
