@@ -244,7 +244,9 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
 async fn a_backup_with_a_lost_catalog_stays_until_its_claims_are_saved_again() -> Result<()> {
     let folder = Folder::new()?;
     let mut site = Site::start(folder.server("one", &[NO_TURNS, "--backup-retention=2"])?).await?;
-    let volume = site.claim("data", b"newest").await?;
+    let volume = site.claim("data", b"earlier").await?;
+    site.back_up().await?;
+    fs::write(site.node.image(&volume), "newest")?;
     let lost = site.back_up().await?;
     site.server.kill()?;
     fs::remove_file(folder.backups().join(format!("{lost}.volumes")))?;
@@ -254,13 +256,25 @@ async fn a_backup_with_a_lost_catalog_stays_until_its_claims_are_saved_again() -
         site.run("backup now")?.failure()?;
     }
     ensure!(folder.backups().join(&lost).exists());
-    let refusal = site.run("restore latest -n default --only pvc/data --overwrite")?.failure()?;
-    ensure!(refusal.contains("its data cannot be replaced"), "{refusal}");
 
     fs::write(site.node.image(&volume), "again")?;
     site.back_up().await?;
     site.back_up().await?;
     ensure!(!folder.backups().join(&lost).exists());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_that_was_never_saved_is_not_reported_as_overwritten() -> Result<()> {
+    let folder = Folder::new()?;
+    let site = Site::start(folder.server("one", &[NO_TURNS])?).await?;
+    // The first scheduled backup must be over before the claim exists.
+    site.back_up().await?;
+    let volume = site.claim("data", b"unsaved").await?;
+    fs::remove_file(site.node.image(&volume))?;
+    site.run("backup now")?.failure()?;
+    let refusal = site.run("restore latest -n default --only pvc/data --overwrite")?.failure()?;
+    ensure!(refusal.contains("its data cannot be replaced"), "{refusal}");
     Ok(())
 }
 
