@@ -15,7 +15,7 @@ use kontiki_kubelet_core::{grpc, labels};
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    metrics,
+    cni_results, metrics,
     requests::{CALL_TIMEOUT, unlimited_request},
 };
 
@@ -175,6 +175,15 @@ impl Runtime {
 
     /// Stops a sandbox and releases its address.
     pub async fn stop_pod_sandbox(&self, id: &str) -> Result<(), Error> {
+        let Err(failure) = self.request_stop_of_sandbox(id).await else { return Ok(()) };
+        match cni_results::remove_damaged(Path::new(cni_results::DIRECTORY), id).await {
+            Ok(true) => self.request_stop_of_sandbox(id).await,
+            // The runtime's error says more than a folder that cannot be read.
+            Ok(false) | Err(_) => Err(failure),
+        }
+    }
+
+    async fn request_stop_of_sandbox(&self, id: &str) -> Result<(), Error> {
         let request = cri::StopPodSandboxRequest { pod_sandbox_id: id.to_owned() };
         let mut service = self.runtime.clone();
         let call = service.stop_pod_sandbox(request);

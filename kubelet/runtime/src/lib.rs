@@ -8,6 +8,7 @@ pub mod client;
 pub mod cni_list;
 pub mod cni_options;
 pub mod cni_plugins;
+pub mod cni_results;
 pub mod config;
 pub mod containerd;
 pub mod ctr;

@@ -4,6 +4,7 @@ use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result};
 use ipnet::IpNet;
+use kontiki_kubelet::runtime::cni_results;
 use kontiki_netlink::{address, link, route};
 use kontiki_netproxy::{
     command,
@@ -17,7 +18,6 @@ use crate::listing::names;
 
 /// The CNI network name.
 const NETWORK: &str = "kontiki";
-const CNI_RESULTS: &str = "/var/lib/cni/results";
 
 pub(super) async fn remove(layout: &Layout) -> Result<()> {
     iptables::remove_rules(layout.is_worker())
@@ -83,7 +83,7 @@ fn remove_dns_addresses(layout: &Layout) -> Result<()> {
 
 /// Removes cached CNI results, which remain if containerd has not removed the pods.
 fn remove_cni_results() -> Result<()> {
-    let directory = Path::new(CNI_RESULTS);
+    let directory = Path::new(cni_results::DIRECTORY);
     for name in names(directory) {
         let sandbox = name.strip_prefix(NETWORK).and_then(|rest| rest.strip_suffix("-eth0"));
         let sandbox = sandbox.and_then(|id| id.strip_prefix('-'));
