@@ -8,6 +8,7 @@ pub(crate) mod damage;
 pub(crate) mod database;
 pub(crate) mod directory;
 pub(crate) mod latency;
+pub(crate) mod own_files;
 pub(crate) mod space;
 mod table;
 pub(crate) mod wal;

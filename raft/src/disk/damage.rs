@@ -120,12 +120,14 @@ pub(crate) fn end_of_log(directory: &Path) -> String {
     )
 }
 
-/// The files of a database with an extension, oldest first.
+/// The files of a database with an extension, oldest first. RocksDB ignores names without a number.
 pub(crate) fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let is_number = |stem: &str| stem.parse::<u64>().is_ok();
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|own| own == extension))
+        .filter(|path| path.file_stem().and_then(|stem| stem.to_str()).is_some_and(is_number))
         .collect();
     files.sort();
     files

@@ -19,7 +19,7 @@ use super::{
     sync_mark::SyncMark,
 };
 use crate::{
-    disk::{damage, database, directory, io_error},
+    disk::{damage, database, directory, io_error, own_files},
     memory,
     mutations::Mutation,
 };
@@ -45,6 +45,7 @@ impl RocksLog {
     /// Opens or creates it in `path`.
     pub(super) fn open(path: &Path) -> io::Result<RocksLog> {
         directory::create(path)?;
+        own_files::check_no_foreign_log(path)?;
         damage::check_current_exists(path)?;
         let (mark, synced) = SyncMark::open(path)?;
         let db = open(path, synced)?;

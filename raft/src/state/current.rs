@@ -4,7 +4,7 @@
 use std::{fs, io, path::Path};
 
 use crate::{
-    disk::damage,
+    disk::{damage, own_files},
     failpoints::{Step, pass},
 };
 
@@ -20,7 +20,9 @@ pub(crate) fn read(root: &Path) -> io::Result<Option<String>> {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let used = fs::read_dir(root).into_iter().flatten().flatten();
-            return match used.map(|entry| entry.path()).find(|path| path.is_dir()) {
+            // A numbered directory that cannot be read may be the state.
+            let is_state = |path: &Path| own_files::is_database(path).unwrap_or(true);
+            return match used.map(|entry| entry.path()).find(|path| is_state(path)) {
                 None => Ok(None),
                 Some(state) => Err(damage::corrupt(format!(
                     "{} is missing, next to {}",
@@ -60,6 +62,9 @@ mod tests {
     #[test]
     fn invalid_current_file_is_refused() {
         let root = tempfile::tempdir().unwrap();
+        for foreign in ["photos", "202601", "000001/photos"] {
+            fs::create_dir_all(root.path().join(foreign)).unwrap();
+        }
         assert_eq!(read(root.path()).unwrap(), None);
         write(root.path(), "000007").unwrap();
         assert_eq!(read(root.path()).unwrap().as_deref(), Some("000007"));

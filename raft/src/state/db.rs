@@ -28,7 +28,7 @@ use super::{
     tables,
 };
 use crate::{
-    disk::{CorruptionSignal, damage, database, directory},
+    disk::{CorruptionSignal, damage, database, directory, own_files},
     failpoints::{Step, pass},
     mvcc::{Space, View, view::Visit},
 };
@@ -63,6 +63,7 @@ impl RocksState {
     }
 
     fn open(path: &Path, alarm: CorruptionSignal) -> io::Result<RocksState> {
+        own_files::check_no_foreign_log(path)?;
         damage::check_current_exists(path)?;
         let cache = tables::cache();
         let columns = Space::ALL
@@ -183,10 +184,7 @@ impl StateDisk for RocksState {
         let number: u64 = self.name().parse().map_err(|_| {
             io::Error::other(format!("the state's folder {} is not a number", self.name()))
         })?;
-        let path = root.join(format!("{:06}", number + 1));
-        if path.exists() {
-            fs::remove_dir_all(&path)?;
-        }
+        let path = super::leftovers::free_path_after(root, number)?;
         fs::rename(from, &path)?;
         pass(Step::SnapshotMoved)?;
         Ok(Box::new(RocksState::open(&path, self.alarm.clone())?))
@@ -209,7 +207,7 @@ impl Drop for RocksState {
     fn drop(&mut self) {
         drop(self.db.take());
         if self.obsolete.load(Ordering::Acquire)
-            && let Err(error) = fs::remove_dir_all(&self.path)
+            && let Err(error) = own_files::remove_database(&self.path)
         {
             tracing::warn!(path = %self.path.display(), "failed to remove a replaced state: {error}");
         }

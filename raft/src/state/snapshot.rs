@@ -15,6 +15,7 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{AppliedEntry, AppliedState};
 use crate::{
+    disk::own_files::DIRECTORY_NUMBERS,
     failpoints::{Step, pass},
     raft_types::{SnapshotMeta, TypeConfig},
     runtime::blocking,
@@ -55,8 +56,14 @@ impl SnapshotFiles {
     pub(crate) fn reserve(directory: &Path) -> io::Result<SnapshotFiles> {
         static LAST: AtomicU64 = AtomicU64::new(0);
         fs::create_dir_all(directory)?;
-        let number = LAST.fetch_add(1, Ordering::Relaxed);
-        Ok(SnapshotFiles { path: directory.join(format!("{number:06}")), transfer: None })
+        loop {
+            let number = LAST.fetch_add(1, Ordering::Relaxed) % DIRECTORY_NUMBERS;
+            let path = directory.join(format!("{number:06}"));
+            // An existing directory may be an administrator's. RocksDB would empty the second one.
+            if !path.exists() && !path.with_extension("tmp").exists() {
+                return Ok(SnapshotFiles { path, transfer: None });
+            }
+        }
     }
 
     /// Where the files are.
