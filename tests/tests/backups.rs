@@ -1,5 +1,6 @@
 //! Scheduled backups, to a directory and to an S3 server.
 
+mod coverage;
 mod directory;
 mod doctor;
 mod encryption;
@@ -7,6 +8,7 @@ mod histories;
 mod node;
 mod recovery;
 mod s3;
+mod set_back;
 mod site;
 mod volumes;
 

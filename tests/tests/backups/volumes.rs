@@ -11,9 +11,9 @@ use kontiki_tests::{command::run_kontiki, eventually};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
 use super::{
-    create, doctor,
+    create, doctor, metric,
     node::Fault,
-    problems,
+    problems, rises,
     site::{Folder, Site, tree},
     text, until,
 };
@@ -234,10 +234,17 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
     }
     ensure!(site.run("backup list")?.success()?.contains(" lost "));
     ensure!(doctor::report(&site.server)?.contains(&format!("{backup}.volumes is lost")));
+    let gauge = "kontiki_volume_backup_lost_catalogs";
+    assert_eq!(rises(&site.server, gauge, 0.0).await?, 1.0);
     fs::rename(folder.path("away"), &catalog)?;
     site.run(&restore)?.success()?;
     ensure!(site.data("default", "data").await? == b"later");
-    Ok(())
+    site.back_up().await?;
+    eventually(gauge, || async {
+        ensure!(metric(&site.server, gauge).await? == 0.0);
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,6 +53,19 @@ impl Claims {
         all
     }
 
+    /// Counts the bound claims that have no local volume and do not opt out.
+    pub(super) fn count_uncovered(&self) -> usize {
+        let is_local = |name: &str| {
+            let volume = self.volumes.get(&ObjectKey::new("", name));
+            volume.is_some_and(|volume| node_of(&volume).is_some())
+        };
+        let is_uncovered = |claim: &PersistentVolumeClaim| {
+            let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
+            phase == Some("Bound") && wanted_volume(claim).is_some_and(|name| !is_local(name))
+        };
+        self.claims.list().iter().filter(|claim| is_uncovered(claim)).count()
+    }
+
     fn status(&self, claim: &PersistentVolumeClaim) -> Option<ClaimStatus> {
         let volume = self.volumes.get(&ObjectKey::new("", wanted_volume(claim)?))?;
         has_data_of(&volume, claim).then(|| ClaimStatus {

@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use prometheus::{
-    IntCounter, IntGaugeVec, Opts, PullingGauge,
+    IntCounter, IntGauge, IntGaugeVec, Opts, PullingGauge,
     core::{Collector, Desc},
     proto::MetricFamily,
 };
@@ -26,6 +26,12 @@ pub(super) static FAILURES: LazyLock<IntCounter> = LazyLock::new(|| {
 pub(super) static VOLUME_FAILURES: LazyLock<IntCounter> = LazyLock::new(|| {
     let help = "Backups of volumes, their hooks, checks and deletions that failed on this server.";
     prometheus::register_int_counter!("kontiki_volume_backup_failures_total", help)
+        .expect("the name is free")
+});
+
+pub(super) static LOST_CATALOGS: LazyLock<IntGauge> = LazyLock::new(|| {
+    let help = "Backups that have lost their catalog of volumes; 0 unless this server leads.";
+    prometheus::register_int_gauge!("kontiki_volume_backup_lost_catalogs", help)
         .expect("the name is free")
 });
 
@@ -79,6 +85,13 @@ pub(super) fn register_volumes(claims: &Claims) {
         let collector = ClaimTimes { claims: claims.clone(), row, described: gauges_of(row) };
         prometheus::register(Box::new(collector)).expect("the name is free");
     }
+    let claims = claims.clone();
+    let help = "Bound claims on storage that Kontiki cannot back up, unless they opt out.";
+    let count = Box::new(move || claims.count_uncovered() as f64);
+    let uncovered = PullingGauge::new("kontiki_volume_backup_uncovered_claims", help, count)
+        .expect("the name is valid");
+    prometheus::register(Box::new(uncovered)).expect("the name is free");
+    LazyLock::force(&LOST_CATALOGS);
     LazyLock::force(&VOLUME_FAILURES);
 }
 

@@ -14,7 +14,7 @@ use kontiki_repository::Objects;
 use kontiki_routes::{Handler, HandlerResult, Route, decode, json};
 
 use super::{
-    catalog,
+    abandoned, catalog,
     claims::Claims,
     contents::BackupSource,
     destination::Destination,
@@ -109,6 +109,15 @@ impl Runs {
             return Err(Status::bad_request(format!(
                 "{name} is of another generation, whose backups this cluster never deletes"
             )));
+        }
+        if Name::parse(wanted).is_none() {
+            let abandoned = abandoned::find(&self.store, &inventory.backups).await;
+            if abandoned.map_err(unavailable)?.contains(&name) {
+                return Err(Status::bad_request(format!(
+                    "{name} is from a history that this cluster abandoned when its store was set \
+                     back to an older disk; give the full name of the backup that you mean"
+                )));
+            }
         }
         if !is_pinned {
             if !inventory.pins.contains(&name) {

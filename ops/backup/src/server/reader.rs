@@ -265,7 +265,7 @@ impl Reader {
     }
 
     async fn warn_if_abandoned(&self, inventory: &Inventory, backup: Name) -> Result<Option<Item>> {
-        let abandoned = abandoned::find(&self.store, &inventory.backups, None).await?;
+        let abandoned = abandoned::find(&self.store, &inventory.backups).await?;
         Ok(abandoned.contains(&backup).then(|| {
             Item::Warning(format!(
                 "{backup} is from a history that this cluster abandoned when its store was set \

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use kontiki_base::{
     CancellationToken,
-    backoff::Backoff,
+    backoff::{Backoff, retry},
     tasks::{TaskKind, Tasks},
 };
 use kontiki_raft::Store;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    abandoned::{self, Baseline},
+    abandoned,
     contents::BackupSource,
     destination::{Destination, Upload},
     directory::mount,
@@ -51,8 +51,6 @@ pub(super) struct Scheduler {
     destination: Arc<Destination>,
     /// The store's record, or this server's last success if that could not be recorded.
     last: Arc<Mutex<Option<Record>>>,
-    /// The revision at the start of this term, until the destination has been compared with it.
-    baseline: Mutex<Option<Baseline>>,
     /// Serializes writes, because each write removes the partial files of other writes.
     writing: tokio::sync::Mutex<()>,
 }
@@ -87,7 +85,6 @@ impl Scheduler {
             contents,
             expiry,
             last: Arc::default(),
-            baseline: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
         }
     }
@@ -113,7 +110,7 @@ impl Scheduler {
         let lead = |_, term: Tasks| {
             // The schedule runs as a task, which is awaited at the end of the term, so that a
             // cancelled backup can clean up.
-            let schedule = self.clone().take_when_due(term.shutdown(), shutdown.clone());
+            let schedule = self.clone().take_when_due(term.clone(), shutdown.clone());
             term.spawn_infallible(TaskKind::part("backup schedule"), schedule);
             std::future::pending()
         };
@@ -150,14 +147,11 @@ impl Scheduler {
         taken.with_context(|| format!("the backup did not end within {BACKUP_MAX:?}"))?
     }
 
-    async fn take_when_due(
-        self: Arc<Self>,
-        term_over: CancellationToken,
-        shutdown: CancellationToken,
-    ) {
+    async fn take_when_due(self: Arc<Self>, term: Tasks, shutdown: CancellationToken) {
+        let term_over = term.shutdown();
         let interval = self.interval;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX.min(interval));
-        term_over.run_until_cancelled(Box::pin(self.read_baseline())).await;
+        term_over.run_until_cancelled(Box::pin(self.look_for_set_back(&term))).await;
         while term_over.run_until_cancelled(self.until_due()).await.is_some() {
             let Err(error) = self.take_while_leading(&term_over, &shutdown).await else {
                 backoff.reset();
@@ -169,39 +163,32 @@ impl Scheduler {
             tracing::error!("backup to {to} failed, next attempt in {pause:?}: {error:#}");
             term_over.run_until_cancelled(sleep(pause)).await;
         }
-        *self.baseline.lock() = None;
     }
 
-    /// Notes the store's revision, because the store may pass the revisions of abandoned backups
-    /// before the destination answers.
-    async fn read_baseline(&self) {
-        let _writing = self.writing.lock().await;
-        if self.last.lock().is_some() {
-            let baseline = Baseline::read(&self.store).await.ok();
-            *self.baseline.lock() = baseline;
+    /// Writes this term's baseline, and records the abandoned backups if the destination answers.
+    async fn look_for_set_back(&self, term: &Tasks) {
+        if abandoned::add_baseline(&self.store).await.is_err() {
+            // Backups do not wait for the retries, because a store that accepts no writes needs them.
+            let store = self.store.clone();
+            let term_over = term.shutdown();
+            term.spawn_infallible(TaskKind::logged("baseline of backups"), async move {
+                let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+                let add = retry(backoff, "record the store's revision", || {
+                    abandoned::add_baseline(&store)
+                });
+                term_over.run_until_cancelled(Box::pin(add)).await;
+            });
+        }
+        let has_backups = self.last.lock().is_some();
+        if has_backups && let Ok(stored) = self.destination.impatient().list().await {
+            // The next backup reports both a finding and a failure.
+            let _ = abandoned::find(&self.store, &stored).await;
         }
     }
 
-    /// Records the backups that were ahead of the store at the start of this term.
-    async fn record_abandoned(&self, stored: &[Stored]) -> Result<()> {
-        let baseline = *self.baseline.lock();
-        // A folder is empty until its file system is mounted.
-        if baseline.is_some() && !stored.is_empty() {
-            abandoned::find(&self.store, stored, baseline).await?;
-            *self.baseline.lock() = None;
-        }
-        Ok(())
-    }
-
-    /// Waits until a backup is due. Meanwhile it looks for abandoned backups until that succeeds.
+    /// Waits until a backup is due.
     async fn until_due(&self) {
         loop {
-            let has_baseline = self.baseline.lock().is_some();
-            if has_baseline && let Ok(stored) = Box::pin(self.destination.impatient().list()).await
-            {
-                // The next backup reports both a finding and a failure.
-                let _ = Box::pin(self.record_abandoned(&stored)).await;
-            }
             // The record is read from the store, because a new leader's cached copy may lag behind.
             let recorded = record::read(&self.store).await.ok().and_then(|(record, _)| record);
             let known = self.last.lock().clone();
@@ -257,9 +244,7 @@ impl Scheduler {
         let stored = to.list().await?;
         self.store.read_index().await.context("the store has no quorum")?;
         mount::require(&self.store, &self.server, to, &stored).await?;
-        self.record_abandoned(&stored).await?;
-        // The new backup would look abandoned if the clock has been set back during this term.
-        *self.baseline.lock() = None;
+        abandoned::settle(&self.store, &stored).await?;
         if let Some(later) = abandoned::newest_own(&self.store, &stored).await? {
             bail!(
                 "{later} had a later revision than the store, which was probably set back to an \
@@ -288,6 +273,7 @@ impl Scheduler {
             drop(upload);
             adopted
         } else {
+            abandoned::admit(&self.store, new.name).await?;
             to.write(upload, cancel).await?;
             tracing::info!(bytes = new.bytes, "backup {} written to {to}", new.name);
             (new, self.verify_own(new, passphrase).await?)

@@ -30,8 +30,18 @@ const PRUNE_INTERVAL: Duration = Duration::from_hours(6);
 /// The ids of restic snapshots, by repository.
 type Snapshots = BTreeMap<String, BTreeSet<String>>;
 
+/// Clears the gauge of lost catalogs at the end of a term, because only the leader keeps it current.
+struct ClearOnDrop;
+
+impl Drop for ClearOnDrop {
+    fn drop(&mut self) {
+        metrics::LOST_CATALOGS.set(0);
+    }
+}
+
 /// Runs one clean-up per backup, as soon as its volumes are saved or the next backup is taken.
 pub(super) async fn run(worker: &Worker, saves: &Saves<'_>) {
+    let _clear = ClearOnDrop;
     let mut new_backups = worker.ledger.new_backups();
     let mut pruned = BTreeMap::new();
     new_backups.mark_changed();
@@ -104,7 +114,9 @@ async fn delete_unused(
         needed.entry(unfinished).or_default();
     }
     let mut expired = Vec::new();
-    let has_lost_catalog = inventory.lost_catalogs().any(|name| name.has_origin_of(&newest));
+    let lost_catalogs =
+        inventory.lost_catalogs().filter(|name| name.has_origin_of(&newest)).count();
+    metrics::LOST_CATALOGS.set(i64::try_from(lost_catalogs)?);
     // Later generations are included, because a restored cluster uses this cluster's restic
     // snapshots until it has its own.
     for &name in inventory.catalogs.iter().filter(|name| name.cluster == newest.cluster) {
@@ -147,7 +159,7 @@ async fn delete_unused(
     }
     // A lost catalog may have named any snapshot: catalogs inherit earlier ones, and overlapping
     // backups share a later one.
-    if has_lost_catalog {
+    if lost_catalogs > 0 {
         return Ok(needed);
     }
     for key in files.iter().filter(|key| is_unused(key, &needed, &outdated, in_use)) {
