@@ -33,7 +33,8 @@ const REQUIREMENTS: &[(Requirement, &str, &str)] = &[
     (
         Requirement::Root,
         "root",
-        "binary(/^(faults|lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration)",
+        "binary(/^(faults|lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration) \
+         | test(a_copy_does_not_pass_for_the_attached_image)",
     ),
 ];
 

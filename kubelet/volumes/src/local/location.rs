@@ -141,9 +141,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_does_not_pass_for_the_attached_image() {
-        if !is_supported() || fs::File::open("/dev/loop-control").is_err() {
-            return;
-        }
+        assert!(
+            is_supported() && fs::File::open("/dev/loop-control").is_ok(),
+            "this test needs root, loop devices, e2fsprogs and util-linux; `cargo xtask test --skip \
+             root` leaves it out"
+        );
         let name = format!("pvc-replaced-{}", std::process::id());
         for is_block in [false, true] {
             let root = tempfile::tempdir().unwrap();
