@@ -31,7 +31,7 @@ use kontiki_announcements::{pool::Announcements, vip};
 use kontiki_api::user::UserInfo;
 use kontiki_apiserver::ApiServer;
 use kontiki_base::{tasks::Tasks, tls};
-use kontiki_client::Client;
+use kontiki_client::{Client, Fallback, ServerList};
 use kontiki_config::Server;
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_heartbeat_server::Liveness;
@@ -122,6 +122,8 @@ struct Running {
 struct ServerLists {
     all: watch::Receiver<Vec<String>>,
     others: watch::Receiver<Vec<String>>,
+    /// The same servers as `others`, in the form that a client takes.
+    fallback: ServerList,
 }
 
 impl Running {
@@ -229,15 +231,18 @@ impl Running {
             own.clone()
         };
         let (all, all_followed) = watch::channel(vec![local.clone()]);
+        let fallback = ServerList::new(Vec::new());
+        let lists = ServerLists { all: all_followed, others: followed, fallback: fallback.clone() };
         servers::follow(client, &self.component_tasks, move |found| {
             others.send_replace(found.iter().filter(|server| **server != own).cloned().collect());
             all.send_replace(others.borrow().iter().chain([&local]).cloned().collect());
+            fallback.update(others.borrow().clone());
             server_list.update(found)
         });
-        ServerLists { all: all_followed, others: followed }
+        lists
     }
 
-    /// Starts the worker, which uses the API of this process.
+    /// Starts the worker, which uses the API of this process while that has a quorum.
     fn start_node(&self, config: &Server, prepared: &Prepared, lists: ServerLists) -> Result<()> {
         let name = prepared.state.node_name.clone();
         let identity = node::NodeIdentity {
@@ -247,17 +252,23 @@ impl Running {
             name,
             heartbeats: Heartbeats::new(self.base.node_addresses[0], true),
             addresses: self.base.node_addresses.clone(),
-            size: Default::default(),
+            size: lists.fallback.size.clone(),
             store_dir: Some(config.common.data_dir.join("store")),
         };
-        let client = self.client(&format!("system:node:{}", identity.name), &["system:nodes"]);
+        let own = self.client(&format!("system:node:{}", identity.name), &["system:nodes"]);
         let credentials = self.base.identities.node.clone();
+        let tls = tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?;
+        let client = own.with_fallback(Fallback {
+            client: Client::remote_with(lists.fallback.clone(), tls.clone()),
+            servers: lists.fallback,
+            is_isolated: self.base.store.isolation(),
+        });
         let servers = reports::Servers {
-            own: Some(client.clone()),
+            own: Some(own),
             others: lists.others,
             departure: self.departure.clone(),
             drain_time: config.common.ingress.drain.time(),
-            tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
+            tls,
         };
         let channels =
             node::start(&config.common, &identity, &client, servers, &self.component_tasks);

@@ -12,6 +12,7 @@ pub mod discovery;
 pub mod error;
 pub mod events;
 mod failures;
+mod fallback;
 pub mod informer;
 mod interner;
 pub mod leadership;
@@ -28,6 +29,7 @@ pub use client::{Client, DeleteOptions, List, ListOptions, Patch, Propagation, W
 pub use cluster_size::{ClusterSize, Pacer};
 pub use error::{Cause, Details, Error};
 pub use events::{EventRecorder, EventType, Regarding};
+pub use fallback::Fallback;
 pub use informer::Informer;
 pub use interner::Interner;
 pub use leadership::{FenceReceiver, Leadership, Term};
