@@ -124,7 +124,7 @@ fn start_kubelet(
         pod_network: confirmations::connect(network, feed, is_free, &mut channels),
         lease_renewals: renewals::start(
             config,
-            identity.heartbeats.answered(),
+            identity.heartbeats.replaces_lease(),
             is_suspected,
             client,
             tasks,

@@ -81,7 +81,7 @@ pub(crate) fn start(
         pod_mtu: Some(proxy.pod_mtu()),
         lease_renewals: renewals::start(
             config,
-            identity.heartbeats.answered(),
+            identity.heartbeats.replaces_lease(),
             proxy.is_suspected(),
             client,
             tasks,

@@ -15,10 +15,10 @@ use tokio::sync::watch;
 
 const CLUSTER_VERSION: TaskKind = TaskKind::logged("cluster version");
 
-/// Slows down Lease renewals while heartbeats are answered and no peer watches the Lease.
+/// Slows down Lease renewals while heartbeats replace them and no peer watches the Lease.
 pub(super) fn start(
     config: &Common,
-    is_answered: watch::Receiver<bool>,
+    is_replaced: watch::Receiver<bool>,
     is_suspected: watch::Receiver<bool>,
     client: &Client,
     tasks: &Tasks,
@@ -46,6 +46,6 @@ pub(super) fn start(
         shutdown.run_until_cancelled(Box::pin(wait)).await;
     });
     Renewals::rare_while(move || {
-        *is_allowed.borrow() && *is_answered.borrow() && !*is_suspected.borrow()
+        *is_allowed.borrow() && *is_replaced.borrow() && !*is_suspected.borrow()
     })
 }

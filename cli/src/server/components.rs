@@ -57,13 +57,16 @@ pub(super) fn start(
     let gateways =
         kontiki_gateway_controller::Service::new(options, manager.clone(), fence.clone());
     tasks.spawn_infallible(GATEWAYS, gateways.run(tasks.clone()));
-    if !config.disabled.contains(&Component::Controllers) {
+    let has_controllers = !config.disabled.contains(&Component::Controllers);
+    let options = controller_options(config, prepared);
+    liveness.set_judges_nodes(has_controllers && options.enables("node-lifecycle-controller"));
+    if has_controllers {
         let service = kontiki_controllers::Service::new(
             kontiki_controllers::Options {
                 keys,
                 verdicts: liveness.verdicts(),
                 renewals: renewals(store),
-                ..controller_options(config, prepared)
+                ..options
             },
             manager,
             fence,

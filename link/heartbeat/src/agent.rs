@@ -35,7 +35,7 @@ pub struct Heartbeats {
     answers: Arc<Mutex<LatestResponses>>,
     promises: Collector,
     progress: Progress,
-    answered: watch::Sender<bool>,
+    replaces_lease: watch::Sender<bool>,
     recipients: watch::Sender<Vec<String>>,
 }
 
@@ -47,14 +47,15 @@ impl Heartbeats {
             answers: Arc::default(),
             promises: Collector::default(),
             progress: Progress::default(),
-            answered: watch::Sender::new(false),
+            replaces_lease: watch::Sender::new(false),
             recipients: watch::Sender::default(),
         }
     }
 
-    /// Returns whether a majority of the voters answers the heartbeats.
-    pub fn answered(&self) -> watch::Receiver<bool> {
-        self.answered.subscribe()
+    /// Returns whether heartbeats can replace renewals of the Lease: a majority of the voters
+    /// answers them, and the controller that judges nodes knows of them.
+    pub fn replaces_lease(&self) -> watch::Receiver<bool> {
+        self.replaces_lease.subscribe()
     }
 
     /// Returns the deadline until which the servers' promises let the node run fenced pods.
@@ -101,7 +102,7 @@ impl Heartbeats {
         let now = Instant::now();
         let echoes = prober.round(&answers.targets(), now);
         self.latest.send_modify(|heartbeat| heartbeat.echoes = echoes);
-        publish(&self.answered, answers.have_majority(now));
+        publish(&self.replaces_lease, answers.have_majority(now) && answers.servers_judge_nodes());
         let recipients = servers.borrow().iter().cloned().chain(answers.witnesses()).collect();
         publish(&self.recipients, recipients);
         answers.interval()

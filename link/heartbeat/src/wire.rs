@@ -41,4 +41,8 @@ pub struct HeartbeatResponse {
     pub witnesses: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promise: Option<Promise>,
+    /// Whether the server runs Kontiki's node lifecycle controller. Witnesses, servers that are
+    /// starting and servers of release 0.3.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub judges_nodes: Option<bool>,
 }

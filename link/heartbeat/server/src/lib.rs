@@ -55,6 +55,12 @@ impl Liveness {
         spawn(tasks, "names of nodes", self.observation.clone().follow_nodes(list));
     }
 
+    /// Tells agents whether this server runs the node lifecycle controller. Kubernetes' controller
+    /// knows no heartbeats, so it needs frequent renewals of Leases. Only the first call counts.
+    pub fn set_judges_nodes(&self, judges_nodes: bool) {
+        self.observation.judges_nodes.get_or_init(|| judges_nodes);
+    }
+
     /// Returns the missing nodes. The map is empty unless this server leads.
     pub fn verdicts(&self) -> watch::Receiver<MissingNodes> {
         self.verdicts.subscribe()

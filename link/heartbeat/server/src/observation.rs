@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -29,12 +29,14 @@ pub(crate) struct Observation {
     store: Store,
     fencing: Arc<Fencing>,
     observer: Mutex<Observer>,
+    pub(crate) judges_nodes: OnceLock<bool>,
 }
 
 impl Observation {
     pub(crate) fn new(store: Store) -> Observation {
         let fencing = Fencing::start(&store);
-        Observation { store, fencing, observer: Mutex::new(Observer::new(Instant::now())) }
+        let observer = Mutex::new(Observer::new(Instant::now()));
+        Observation { store, fencing, observer, judges_nodes: OnceLock::new() }
     }
 
     /// Answers a node until its channel ends or it sends something invalid.
@@ -79,6 +81,7 @@ impl Observation {
                 .map(str::to_owned)
                 .collect(),
             promise: self.fencing.promise(node),
+            judges_nodes: self.judges_nodes.get().copied(),
         }
     }
 

@@ -45,6 +45,13 @@ impl LatestResponses {
         self.all().flat_map(|answer| &answer.witnesses).cloned().collect()
     }
 
+    /// Returns whether Kontiki's own controller judges nodes. Any server may become the leader, so a
+    /// single one without that controller decides.
+    pub(super) fn servers_judge_nodes(&self) -> bool {
+        let is_stated = |value| self.all().any(|answer| answer.judges_nodes == Some(value));
+        is_stated(true) && !is_stated(false)
+    }
+
     /// Returns whether a majority of voters responds, according to the voter list of every
     /// responding server.
     pub(super) fn have_majority(&self, now: Instant) -> bool {
@@ -96,6 +103,24 @@ mod tests {
                 expected,
                 "{seen:?}"
             );
+        }
+    }
+
+    #[test]
+    fn servers_judge_nodes_if_one_says_so_and_none_denies_it() {
+        for (statements, expected) in [
+            ([None, None], false),
+            ([Some(true), None], true),
+            ([Some(true), Some(true)], true),
+            ([Some(true), Some(false)], false),
+            ([None, Some(false)], false),
+        ] {
+            let mut answers = LatestResponses::default();
+            for (member, judges_nodes) in (1..).zip(statements) {
+                let answer = HeartbeatResponse { member, judges_nodes, ..Default::default() };
+                answers.record(answer, Instant::now());
+            }
+            assert_eq!(answers.servers_judge_nodes(), expected, "{statements:?}");
         }
     }
 

@@ -85,6 +85,7 @@ impl Server {
         let store = Box::pin(Store::open(options, &tasks)).await.unwrap();
         let agents = Agents::new(&tasks);
         let liveness = Liveness::start(&store, &agents, &tasks);
+        liveness.set_judges_nodes(true);
         let options = https::Options::new(Limits::new(TASK, 16));
         let port = https::Service::new(options, Arc::new(Port(agents)));
         tasks.spawn_infallible(TASK, port.run(listener, tls, tasks.clone()));

@@ -29,7 +29,7 @@ use tokio::{
 use self::cluster::{Cluster, LOCAL, Server, TASK, WAIT_MAX};
 
 async fn until_answered(heartbeats: &Heartbeats, expected: bool) {
-    let mut answered = heartbeats.answered();
+    let mut answered = heartbeats.replaces_lease();
     timeout(WAIT_MAX, answered.wait_for(|now| *now == expected)).await.unwrap().unwrap();
 }
 
