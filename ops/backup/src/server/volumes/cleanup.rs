@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_base::tasks::OnDrop;
 use kontiki_repository::{Objects, Reading};
 use kontiki_transfer::state::{Catalog, SOURCE, Saved, Source};
 use kontiki_volumes::objects::stored;
@@ -30,18 +31,10 @@ const PRUNE_INTERVAL: Duration = Duration::from_hours(6);
 /// The ids of restic snapshots, by repository.
 type Snapshots = BTreeMap<String, BTreeSet<String>>;
 
-/// Clears the gauge of lost catalogs at the end of a term, because only the leader keeps it current.
-struct ClearOnDrop;
-
-impl Drop for ClearOnDrop {
-    fn drop(&mut self) {
-        metrics::LOST_CATALOGS.set(0);
-    }
-}
-
 /// Runs one clean-up per backup, as soon as its volumes are saved or the next backup is taken.
 pub(super) async fn run(worker: &Worker, saves: &Saves<'_>) {
-    let _clear = ClearOnDrop;
+    // Only the leader keeps the gauge current.
+    let _clear = OnDrop(|| metrics::LOST_CATALOGS.set(0));
     let mut new_backups = worker.ledger.new_backups();
     let mut pruned = BTreeMap::new();
     new_backups.mark_changed();
