@@ -21,7 +21,7 @@ pub use self::{
     },
     path::PathChange,
 };
-use crate::access::Access;
+use crate::access::{Access, Sources};
 pub use crate::{
     backend::{BackendKey, Protocol},
     template::{Template, UnknownVariable, Variable},
@@ -51,6 +51,16 @@ impl Action {
     pub fn forward(to: Destination) -> Action {
         let backends = vec![WeightedBackend { to, weight: 1, filters: Vec::new() }];
         Action { backends, ..Action::default() }
+    }
+
+    /// Returns the checks that decide which clients are admitted, for comparison. Rate limits
+    /// exclude no client, so they are left out.
+    pub fn checks(&self) -> Option<impl PartialEq> {
+        let Access { certificate, sources, basic, external, satisfy_any, limits: _, is_widened: _ } =
+            self.access.as_deref()?;
+        let authenticates = certificate.is_some() || basic.is_some() || external.is_some();
+        let checks = (certificate, sources, basic, external, satisfy_any);
+        (authenticates || *sources != Sources::default()).then_some(checks)
     }
 
     /// Returns all backends that may get a request, possibly with duplicates.

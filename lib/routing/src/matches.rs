@@ -1,10 +1,14 @@
 //! Which requests a rule is for, and which of two matches is tried first.
 
-use std::cmp::Reverse;
+use std::{
+    cmp::{Ordering, Reverse},
+    sync::Arc,
+};
 
 use http::{HeaderName, Method};
 
 use crate::{
+    locations::Locations,
     pattern::Pattern,
     request::{Request, normal_path},
 };
@@ -49,6 +53,8 @@ pub enum Path {
     /// Ends the search at this host, so that a less specific host gets none of its requests. The
     /// rule itself is never chosen.
     Boundary,
+    /// Adds guards to the rule that is found. The rule itself is never chosen.
+    Locations(Arc<Locations>),
 }
 
 impl Text {
@@ -78,10 +84,10 @@ impl Path {
         Path::Prefix(normal_path(text).trim_end_matches('/').to_owned())
     }
 
-    /// Whether this match gives a restricted rule requests that belong to another rule by
+    /// Whether this match extends a restriction to requests that belong to another rule by
     /// Kubernetes' definition.
     pub(crate) fn is_widened(&self) -> bool {
-        matches!(self, Path::Start(_) | Path::Only(_))
+        matches!(self, Path::Start(_) | Path::Only(_) | Path::Locations(_))
     }
 
     /// Returns the rest of a normalized path after this prefix. The rest is empty or starts with a
@@ -108,13 +114,20 @@ impl Path {
                 call.is_some_and(|call| fits(service, call.0) && fits(method, call.1))
             }
             Path::Default | Path::Boundary => true,
+            Path::Locations(locations) => !locations.agrees_on_utf8 || request.is_lossy(),
         }
+    }
+
+    /// Compares the specificity of this path with that of a prefix of this length.
+    pub(crate) fn cmp_to_prefix(&self, length: usize) -> Ordering {
+        self.specificity().cmp(&(1, length, 0))
     }
 
     /// Returns a sort key that is greater for more specific paths.
     fn specificity(&self) -> (u8, usize, usize) {
         let length = |text: &Option<Text>| text.as_ref().map_or(0, Text::len);
         match self {
+            Path::Locations(_) => (5, 0, 0),
             Path::Exact(_) => (4, 0, 0),
             Path::Grpc { service: None, method: None } => (1, 0, 0),
             Path::Grpc { service, method } => (3, length(service), length(method)),

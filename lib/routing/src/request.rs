@@ -69,6 +69,19 @@ impl<'a> Request<'a> {
         &self.path
     }
 
+    /// Whether decoding may have replaced bytes of the path that are not UTF-8.
+    pub(crate) fn is_lossy(&self) -> bool {
+        matches!(&self.path, Cow::Owned(path) if path.contains(char::REPLACEMENT_CHARACTER))
+    }
+
+    /// Returns the normalized path with its original bytes.
+    pub(crate) fn path_bytes(&self) -> Cow<'_, [u8]> {
+        match self.is_lossy() {
+            true => normal_bytes(self.head.uri.path()).into(),
+            false => self.path.as_bytes().into(),
+        }
+    }
+
     /// Returns the values of a header, joined by commas, or by semicolons for cookies. Returns
     /// `None` if the header is missing, or if joining exceeds the request's budget of steps.
     pub(crate) fn header(&self, name: &HeaderName) -> Option<Cow<'_, [u8]>> {
@@ -161,17 +174,27 @@ pub fn normal_path(path: &str) -> Cow<'_, str> {
     if !is_odd || !path.starts_with('/') {
         return path.into();
     }
-    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    String::from_utf8(normal_bytes(path))
+        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
+        .into()
+}
+
+/// Like [`normal_path`], but keeps the bytes that are not UTF-8.
+pub fn normal_bytes(path: &str) -> Vec<u8> {
+    let decoded = Cow::from(percent_decode_str(path));
+    let segments = || decoded.split(|byte| *byte == b'/');
     let mut kept = Vec::new();
-    for segment in decoded.split('/') {
+    for segment in segments() {
         match segment {
-            "" | "." => {}
-            ".." => drop(kept.pop()),
+            b"" | b"." => {}
+            b".." => drop(kept.pop()),
             _ => kept.push(segment),
         }
     }
-    if matches!(decoded.rsplit('/').next(), Some("" | "." | "..")) {
-        kept.push("");
+    if matches!(segments().next_back(), Some(b"" | b"." | b"..")) {
+        kept.push(b"");
     }
-    format!("/{}", kept.join("/")).into()
+    let mut normal = vec![b'/'];
+    normal.extend(kept.join(&b'/'));
+    normal
 }

@@ -11,6 +11,7 @@ use std::{
 
 use crate::{
     hosts::{Host, HostMap},
+    locations::{LocationPath, Locations},
     matches::{Match, Path},
     request::{Request, Unroutable},
     route::{Kind, ListenerId, Route},
@@ -57,6 +58,8 @@ pub struct Found<'a, T> {
     /// The path of the match that the request satisfies.
     pub path: &'a Path,
     pub listener: &'a ListenerId,
+    /// The guards that nginx would apply. They may be the same as those of the target.
+    pub guards: Vec<&'a Arc<T>>,
 }
 
 impl<T> Entry<T> {
@@ -80,6 +83,29 @@ impl<T> Entry<T> {
         let source = &self.route.source;
         let separator = if source.kind == Kind::Ingress { 0 } else { b'/' };
         source.key.namespace.bytes().chain([separator]).chain(source.key.name.bytes())
+    }
+
+    /// Returns the guard that this entry's `locations` add to the `chosen` entry. On its own host,
+    /// a location guards another tenant's request only if its literal prefix could have taken it.
+    fn guard(
+        &self,
+        locations: &Locations,
+        chosen: &Entry<T>,
+        is_same_host: bool,
+        request: &Request<'_>,
+    ) -> Option<&Arc<T>> {
+        let is_rival = is_same_host && !locations.ingresses.contains(&chosen.route.source.key);
+        let created = |entry: &Entry<T>| entry.route.created.map(|time| time.as_second());
+        let outranks = |location: &LocationPath, path: &[u8]| {
+            let Some(rank) = location.rank(path) else { return false };
+            let wins_tie =
+                matches!(location, LocationPath::Pattern(_)) && created(self) < created(chosen);
+            let order = chosen.condition().path.cmp_to_prefix(rank);
+            order.is_lt() || order.is_eq() && wins_tie
+        };
+        let index =
+            locations.guard(request, |location, path| !is_rival || outranks(location, path))?;
+        Some(&self.route.rules[index].action)
     }
 
     /// Compares entries independently of insertion order, so that all nodes agree.
@@ -163,37 +189,56 @@ impl<T> Table<T> {
         if reach != Reach::AllHosts {
             return self.find_service(request, reach, admits, is_visible);
         }
-        let mut default = None;
+        let mut best = None;
+        let mut guarding = Vec::new();
         // The last admitted listener is remembered to save calls of `admits`, because most rules of
         // a host have the same listener.
         let mut admitted = None;
         let path = request.path().as_bytes();
-        for (needed, entry) in
-            self.hosts.matching(request.host()).flat_map(|entries| entries.iter())
-        {
-            if needed.is_some_and(|(at, byte)| path.get(usize::from(at)) != Some(&byte)) {
-                continue;
-            }
-            // The listener is checked first, so that other Gateways' expressions cost this request
-            // nothing.
-            let listener = entry.listeners.iter().find(|id| admitted == Some(*id) || admits(id));
-            let Some(listener) = listener else { continue };
-            admitted = Some(listener);
-            let condition = entry.condition();
-            let target = entry.target();
-            if !is_visible(target) || !condition.matches(request) {
-                request.check_searches()?;
-                continue;
-            }
+        'hosts: for (level, entries) in self.hosts.matching(request.host()).enumerate() {
+            for (needed, entry) in entries.iter() {
+                if needed.is_some_and(|(at, byte)| path.get(usize::from(at)) != Some(&byte)) {
+                    continue;
+                }
+                // The listener is checked first, so that other Gateways' expressions cost this request
+                // nothing.
+                let listener =
+                    entry.listeners.iter().find(|id| admitted == Some(*id) || admits(id));
+                let Some(listener) = listener else { continue };
+                admitted = Some(listener);
+                let condition = entry.condition();
+                let target = entry.target();
+                if !is_visible(target) || !condition.matches(request) {
+                    request.check_searches()?;
+                    continue;
+                }
 
-            let found = Found { target, path: &condition.path, listener };
-            match found.path {
-                Path::Boundary => break,
-                Path::Default => default = default.or(Some(found)),
-                _ => return Ok(Some(found)),
+                match &condition.path {
+                    Path::Boundary => break 'hosts,
+                    Path::Locations(locations) => guarding.push((level, entry, locations)),
+                    Path::Default => best = best.or(Some((level, entry, listener))),
+                    _ => {
+                        best = Some((level, entry, listener));
+                        break 'hosts;
+                    }
+                }
             }
         }
-        Ok(default)
+        let Some((chosen_level, chosen, listener)) = best else { return Ok(None) };
+        let mut guards = Vec::new();
+        for (level, entry, locations) in guarding {
+            // A wildcard has no say over the default backend of a more specific host.
+            if level <= chosen_level && *listener == ListenerId::Ingress {
+                guards.extend(entry.guard(locations, chosen, level == chosen_level, request));
+                request.check_searches()?;
+            }
+        }
+        Ok(Some(Found {
+            target: chosen.target(),
+            path: &chosen.condition().path,
+            listener,
+            guards,
+        }))
     }
 
     fn find_service(
@@ -228,6 +273,7 @@ impl<T> Table<T> {
                     target: entry.target(),
                     path: &condition.path,
                     listener,
+                    guards: Vec::new(),
                 });
             } else if reach == Reach::NamedHost {
                 return Ok(None);

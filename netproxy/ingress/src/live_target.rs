@@ -100,6 +100,12 @@ impl LiveTarget {
         self.backends.get(place)
     }
 
+    /// Whether this guard may refuse a request that `rule` admits.
+    pub(crate) fn adds_to(&self, rule: &LiveTarget) -> bool {
+        let guard = &self.action;
+        guard.closed || !guard.filters.is_empty() || guard.checks() != rule.action.checks()
+    }
+
     pub(crate) fn has_pods(&self, key: &BackendKey) -> bool {
         key.external.is_some() || self.backend(key).is_some_and(|backend| !backend.is_empty())
     }

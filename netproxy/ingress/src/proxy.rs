@@ -64,7 +64,12 @@ pub(crate) struct Proxy {
 
 /// The result of looking up a request in the routing table.
 enum Rule {
-    Found(Arc<LiveTarget>, Certificate),
+    Found {
+        live: Arc<LiveTarget>,
+        certificate: Certificate,
+        /// The guards that the request has to pass besides those of its rule.
+        guards: Vec<Arc<LiveTarget>>,
+    },
     /// A rule exists only for the same path with a trailing slash.
     NeedsSlash,
 }
@@ -140,7 +145,8 @@ impl Proxy {
         {
             return Ok(response.map(ClientBody::text));
         }
-        let Rule::Found(live, certificate) = self.find(head, host, reach, &record.connection)?
+        let Rule::Found { live, certificate, guards } =
+            self.find(head, host, reach, &record.connection)?
         else {
             return Ok(redirect::with_slash(&head.uri));
         };
@@ -165,11 +171,12 @@ impl Proxy {
         let share = pipeline::share(live, &head.headers);
         record.share = share.unwrap_or(0);
         let body = RequestBody::new(body, head.version, settings, upload);
-        if !live.is_plain {
+        if !live.is_plain || !guards.is_empty() {
             // The pipeline's future is boxed, so that plain requests do not pay for its size.
             let sent = Variables::new(head, host, &client);
-            let running =
-                Box::pin(Pipeline::new(self, live, share, sent, record.places.as_ref()).run(body));
+            let running = Box::pin(
+                Pipeline::new(self, live, guards, share, sent, record.places.as_ref()).run(body),
+            );
             let (response, slot) = running.await;
             record.slot = slot;
             return Ok(response);
@@ -203,7 +210,10 @@ impl Proxy {
         if let Some(found) = found {
             let certificate =
                 self.listeners.certificate(connection, found.listener, request.host());
-            return Ok(Rule::Found(found.target.clone(), certificate));
+            let live = found.target.clone();
+            let guards =
+                found.guards.into_iter().filter(|guard| guard.adds_to(&live)).cloned().collect();
+            return Ok(Rule::Found { live, certificate, guards });
         }
         let near = search(&request.with_slash())?;
         let is_near = near.is_some_and(|near| {

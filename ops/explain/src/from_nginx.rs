@@ -2,7 +2,6 @@
 //! installed ingress-nginx. The command is read-only and works on any Kubernetes cluster.
 
 mod controller;
-mod paths;
 mod report;
 mod settings;
 

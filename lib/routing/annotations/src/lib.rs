@@ -22,6 +22,7 @@ pub mod guards;
 mod names;
 mod overlaps;
 mod paths;
+mod pcre;
 mod places;
 mod problems;
 mod profile;

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressRule};
 use kontiki_routing::{Host, InvalidPattern, Path, Pattern};
 
-use crate::reader::quote;
+use crate::{pcre, reader::quote};
 
 /// The characters that make a path a regular expression. A dot alone does not.
 const SPECIAL: [char; 13] = ['\\', '^', '$', '|', '?', '*', '+', '(', ')', '[', ']', '{', '}'];
@@ -119,30 +119,37 @@ impl<'a> PathRule<'a> {
         }
     }
 
-    /// Returns the difference and its remedy, if this expression matches more paths in nginx.
-    /// Matching those here would take them from other rules, which may have stricter guards.
-    pub(crate) fn narrower_than_in_nginx(&self) -> Option<&'static str> {
-        let has_final_dot = self.text.split('/').any(|element| element.ends_with('.'));
-        if Pattern::has_outer_alternative(self.text) {
-            Some(
-                "each alternative matches only at the start; write /(a|b), or /(a|.*b) to match anywhere",
-            )
-        } else if has_final_dot && !self.text.contains(SPECIAL) {
-            Some("its dots are ordinary characters; write [^/] for any character")
-        } else {
-            None
+    /// Describes how this expression affects the requests of other rules if it is guarded.
+    pub(crate) fn guard_warning(&self) -> Option<String> {
+        let alternatives = pcre::alternatives(self.text);
+        if pcre::join(&alternatives).is_none() {
+            return Some(format!(
+                "gives 503 for the paths that begin like it: {}",
+                pcre::UNREADABLE
+            ));
         }
+        let is_unanchored = alternatives.iter().skip(1).any(|part| !part.text.starts_with('^'));
+        is_unanchored.then(|| {
+            "serves only the paths that begin with an alternative, but as in nginx also guards \
+             those that contain a later one; write /(a|b) to guard only what it serves"
+                .to_owned()
+        })
     }
 
     /// Returns this rule with only the literal prefix of its path, which is used if the regex is
     /// invalid.
     pub(crate) fn literal_start(&self) -> PathRule<'a> {
-        const LENGTH_MAX: usize = 256;
-        let is_end = |c: char| c == '.' || SPECIAL.contains(&c) || !c.is_ascii();
-        let end = self.text.find(is_end).unwrap_or(self.text.len()).min(LENGTH_MAX);
-        let last_is_optional = self.text[end..].starts_with(['?', '*', '{']);
-        PathRule { text: &self.text[..end.saturating_sub(last_is_optional.into())], ..*self }
+        PathRule { text: literal_start(self.text), ..*self }
     }
+}
+
+/// Returns the literal prefix of an expression, which need not be valid.
+pub(crate) fn literal_start(text: &str) -> &str {
+    const LENGTH_MAX: usize = 256;
+    let is_end = |c: char| c == '.' || SPECIAL.contains(&c) || !c.is_ascii();
+    let end = text.find(is_end).unwrap_or(text.len()).min(LENGTH_MAX);
+    let last_is_optional = text[end..].starts_with(['?', '*', '{']);
+    &text[..end.saturating_sub(last_is_optional.into())]
 }
 
 /// Ranks the regexes of one namespace and host. They must be passed in the order in which

@@ -30,14 +30,14 @@ pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem>
     });
     // Another Ingress of the host may turn these paths into expressions, so all are examined.
     let restricts = profile.restricts();
-    let narrower = paths::all(ingress).filter(|_| restricts).filter_map(|rule| {
-        let difference = rule.narrower_than_in_nginx()?;
+    let warnings = paths::all(ingress).filter(|_| restricts).filter_map(|rule| {
+        let warning = rule.guard_warning()?;
         let path = quote(rule.text);
-        let message = format!("the expression {path} guards less than in nginx: {difference}");
+        let message = format!("the expression {path} {warning}");
         Some(Problem { reason: "InvalidPath", message })
     });
     let all: BTreeSet<Problem> =
-        profile.problems.iter().cloned().chain(invalid).chain(narrower).collect();
+        profile.problems.iter().cloned().chain(invalid).chain(warnings).collect();
     all.into_iter().take(PROBLEMS_MAX).collect()
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Profile<'a> {
     forwarded_prefix: Option<Template>,
     vhost: Option<&'a str>,
     ssl_redirect: bool,
-    force_ssl_redirect: bool,
+    pub(crate) force_ssl_redirect: bool,
     default_backend: Option<ObjectKey>,
     error_statuses: Vec<u16>,
     intercepts_errors: bool,

@@ -1,5 +1,6 @@
 //! Builds the routes and certificates of one host.
 
+mod locations;
 mod tenant;
 mod widening;
 

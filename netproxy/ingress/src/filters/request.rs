@@ -3,7 +3,7 @@
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use kontiki_routing::{
     action::{self, Filter, Mirror, Template, may_change},
-    normal_path,
+    normal_bytes, normal_path,
 };
 use percent_encoding::utf8_percent_encode;
 
@@ -150,11 +150,17 @@ impl<'a> Filtered<'a> {
     fn answer(&mut self, answer: &action::DirectResponse) -> FilterResult {
         if let Some(pattern) = &answer.path {
             let path = self.sent.head.uri.path();
-            if !is_affordable(pattern, normal_path(path).as_bytes()) {
+            let normal = normal_path(path);
+            if !is_affordable(pattern, normal.as_bytes()) {
                 return Err(TOO_COSTLY);
             }
-            let Some(groups) = Groups::in_path(pattern, path) else { return Ok(None) };
-            self.groups = groups;
+            let is_lossy = normal.contains(char::REPLACEMENT_CHARACTER);
+            self.groups = match Groups::in_path(pattern, path) {
+                Some(groups) => groups,
+                // nginx matches the original bytes, also those that are not UTF-8.
+                None if is_lossy && pattern.is_match(&normal_bytes(path)) => Groups::default(),
+                None => return Ok(None),
+            };
         }
         let text = self.render(&answer.text)?;
         if answer.status.is_redirection() {

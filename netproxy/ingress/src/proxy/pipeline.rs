@@ -4,7 +4,7 @@
 //! rule's filters -> backend's filters -> access -> mirrors -> pod -> error page -> response filters
 //! ```
 
-use std::{slice, sync::Arc};
+use std::{iter, slice, sync::Arc};
 
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode, header};
 use http_body::Body;
@@ -60,11 +60,11 @@ pub(super) struct Pipeline<'a> {
     /// The rule's filters and the backend's filters.
     filters: [&'a [Filter]; 2],
     end: Option<Instant>,
-    /// The rule that would have matched if a restricted rule had not been widened to cover the
-    /// request.
-    displaced: Option<Arc<LiveTarget>>,
-    /// The data that the gates of both rules have added. Empty unless every gate has admitted the
-    /// request.
+    /// The other rules whose guards apply: those that nginx would choose, and the one that a
+    /// widened rule has displaced.
+    others: Vec<Arc<LiveTarget>>,
+    /// The data that the gates have added, beginning with the rule's own gate if it has one. Empty
+    /// unless every gate has admitted the request.
     admitted: Vec<Admitted>,
 }
 
@@ -72,6 +72,7 @@ impl<'a> Pipeline<'a> {
     pub(super) fn new(
         proxy: &'a Arc<Proxy>,
         live: &'a LiveTarget,
+        others: Vec<Arc<LiveTarget>>,
         share: Option<usize>,
         sent: Variables<'a>,
         places: Option<&'a Arc<Places>>,
@@ -95,7 +96,7 @@ impl<'a> Pipeline<'a> {
             balance,
             filters,
             end,
-            displaced: None,
+            others,
             admitted: Vec::new(),
         }
     }
@@ -116,7 +117,7 @@ impl<'a> Pipeline<'a> {
         {
             response = Box::pin(self.replace(response, pages)).await;
         }
-        if let Some(admitted) = self.admitted.first_mut() {
+        if let Some(admitted) = self.own_admission() {
             admitted.finish(response.status(), response.headers_mut());
         }
         for filter in self.filters.into_iter().flatten() {
@@ -126,7 +127,7 @@ impl<'a> Pipeline<'a> {
     }
 
     async fn answer(&mut self, mut body: RequestBody) -> ProxyResult {
-        self.displaced = self.find_displaced()?;
+        self.others.extend(self.find_displaced()?);
         // Filters must not give the pod a header that was hidden from an authentication service.
         let hides_untrusted = !self.sent.client.connection.is_trusted
             && self.restrictions().any(|access| access.external.is_some());
@@ -141,7 +142,7 @@ impl<'a> Pipeline<'a> {
             }
         }
         body.check_size()?;
-        if self.live.gate.is_some()
+        if self.is_guarded()
             && let Some(refusal) = Box::pin(self.admit()).await?
         {
             return Ok(refusal);
@@ -183,44 +184,51 @@ impl<'a> Pipeline<'a> {
         Ok((!std::ptr::eq(&**found.target, self.live)).then(|| found.target.clone()))
     }
 
-    /// Checks access for the rule and for the displaced rule. Returns a response if the request is
+    /// Checks access for the rule and for the other rules. Returns a response if the request is
     /// rejected.
     async fn admit(&mut self) -> Result<Option<Response<ClientBody>>, ErrorResponse> {
-        let mut other_gate = None;
-        if let Some(displaced) = &self.displaced {
-            if displaced.action.closed {
+        for other in &self.others {
+            if other.action.closed {
                 return Err(CLOSED);
             }
-            for filter in &displaced.action.filters {
+            for filter in &other.action.filters {
                 if matches!(filter, Filter::DirectResponse(_))
                     && let Some(answer) = Filtered::new(self.sent).apply(slice::from_ref(filter))?
                 {
                     return Ok(Some(answer));
                 }
             }
-            other_gate = displaced.gate.as_ref();
         }
         let mut admitted = Vec::new();
-        for gate in [self.live.gate.as_ref(), other_gate] {
-            let Some(gate) = gate else { continue };
+        for rule in self.rules() {
+            let Some(gate) = &rule.gate else { continue };
             match gate.admit(self.proxy, &self.sent).await {
+                // A rule in another namespace must not even decide which headers are withheld from
+                // this pod.
+                Ok(_) if rule.namespace() != self.live.namespace() => {}
                 Ok(additions) => admitted.push(additions),
                 Err(refusal) => return Ok(Some(refusal.map(ClientBody::text))),
             }
-        }
-        if self.displaced.as_ref().is_some_and(|other| other.namespace() != self.live.namespace()) {
-            // A rule in another namespace must not even decide which headers are withheld from this
-            // pod.
-            admitted.truncate(1);
         }
         self.admitted = admitted;
         Ok(None)
     }
 
-    /// Returns the restrictions of the rule and of the displaced rule.
+    fn is_guarded(&self) -> bool {
+        self.live.gate.is_some() || !self.others.is_empty()
+    }
+
+    fn own_admission(&mut self) -> Option<&mut Admitted> {
+        self.admitted.first_mut().filter(|_| self.live.gate.is_some())
+    }
+
+    fn rules(&self) -> impl Iterator<Item = &LiveTarget> + Send {
+        iter::once(self.live).chain(self.others.iter().map(Arc::as_ref))
+    }
+
+    /// Returns the restrictions of the rule and of the other rules.
     fn restrictions(&self) -> impl Iterator<Item = &Access> {
-        let rules = [Some(self.live), self.displaced.as_deref()];
-        rules.into_iter().flatten().filter_map(|rule| rule.action.access.as_deref())
+        self.rules().filter_map(|rule| rule.action.access.as_deref())
     }
 
     /// Removes the password, and the ambiguous names that an authentication service is not shown.
@@ -304,9 +312,9 @@ impl<'a> Pipeline<'a> {
     ) -> Result<Arc<Backend>, ErrorResponse> {
         let headers = &mut request.head.headers;
         self.hide(headers);
-        // Only the headers from this rule's own gate are added. The displaced rule may refuse a
+        // Only the headers from this rule's own gate are added. Another rule may refuse a
         // request, but must not tell this pod who has sent it.
-        if let Some(admitted) = self.admitted.first() {
+        if let Some(admitted) = self.admitted.first().filter(|_| self.live.gate.is_some()) {
             headers.extend(admitted.headers.clone());
         }
         if key.external.is_some() {
@@ -322,7 +330,7 @@ impl<'a> Pipeline<'a> {
     }
 
     fn take_slot(&mut self) -> Option<Slot> {
-        self.admitted.first_mut()?.slot.take()
+        self.own_admission()?.slot.take()
     }
 
     /// Replaces a response with an error page. The page's backend decides the status, as in
@@ -353,7 +361,7 @@ impl<'a> Pipeline<'a> {
         request.upgrade = None;
         self.hide_client_headers(&mut request);
         request.head.headers.remove(header::CONTENT_LENGTH);
-        if self.live.gate.is_some() && self.admitted.is_empty() {
+        if self.is_guarded() && self.admitted.is_empty() {
             // A rejected client may have sent headers that backends treat as verified.
             let headers = &mut request.head.headers;
             let kept = ["accept", "accept-language", "x-forwarded-for", "x-request-id"];

@@ -18,7 +18,7 @@ use kontiki_routing::{
     listener::IngressTls,
 };
 
-use super::widening;
+use super::{locations, widening};
 use crate::{
     access,
     backends::Sources,
@@ -40,15 +40,15 @@ pub(super) struct Tenant<'a> {
 }
 
 /// A rule that is being translated into a route.
-struct Entry<'a> {
-    profile: &'a Profile<'a>,
-    rule: PathRule<'a>,
-    pattern: Option<Pattern>,
+pub(super) struct Entry<'a> {
+    pub(super) profile: &'a Profile<'a>,
+    pub(super) rule: PathRule<'a>,
+    pub(super) pattern: Option<Pattern>,
     /// The length that orders regular expressions. The longest expression is tried first.
     length: usize,
     /// The additional paths that the rule matches because it restricts access.
     widened: Vec<Path>,
-    action: Action,
+    pub(super) action: Action,
 }
 
 impl<'a> Tenant<'a> {
@@ -151,10 +151,12 @@ impl<'a> Tenant<'a> {
             if answer.is_none() {
                 answer = main.answer_without_rule(has_rules).map(|action| (main.ingress, action));
             }
-            let covers_host = !has_rules || self.rules(main).any(|rule| rule.kind.is_none());
+            let has_default = self.rules(main).any(|rule| rule.kind.is_none());
+            let covers_host = !has_rules || has_default;
             let restricts_host = self.asks_clients || !main.server.sources.is_empty();
             if answer.is_some()
                 || restricts_host
+                || has_default && main.force_ssl_redirect
                 || covers_host && (main.restricts() || main.redirects())
             {
                 restricting.get_or_insert(main.ingress);
@@ -186,6 +188,7 @@ impl<'a> Tenant<'a> {
         } else {
             widen(&mut entries, is_shared);
         }
+        let guards = self.guards_of_nginx(&entries, served, sources);
         let since = self.mains.first().and_then(|oldest| names::created(oldest.ingress));
         let app_root = self.app_root();
         let mut ranking = Ranking::default();
@@ -213,7 +216,24 @@ impl<'a> Tenant<'a> {
             }
             is_same
         });
+        routes.extend(guards);
         routes
+    }
+
+    /// Builds the route that adds the guards of the rule that nginx would choose for a request.
+    fn guards_of_nginx(
+        &self,
+        entries: &[Entry<'_>],
+        served: &Host,
+        sources: &Sources<'_>,
+    ) -> Option<Route> {
+        let oldest = self.mains.first()?;
+        let (locations, guards) = locations::build(entries, oldest)?;
+        let mut guards = guards.into_iter();
+        let path = Path::Locations(Arc::new(locations));
+        let mut route = route(oldest.ingress, served, path, guards.next()?, sources);
+        route.rules.extend(guards.map(|action| Rule { matches: Vec::new(), action }));
+        Some(route)
     }
 
     fn rules(&self, profile: &Profile<'a>) -> impl Iterator<Item = PathRule<'a>> {

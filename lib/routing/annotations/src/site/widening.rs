@@ -8,7 +8,6 @@ use std::collections::HashMap;
 
 use kontiki_routing::{
     Path,
-    access::{Access, BasicAuth, ClientCertificate, ExternalAuth, Sources},
     action::{Action, Filter},
 };
 
@@ -18,17 +17,6 @@ use crate::paths::PathRule;
 const DEPTH_MAX: usize = 32;
 
 type Rule<'a> = (PathRule<'a>, &'a Action);
-
-/// The checks that decide which clients a rule admits. Rate limits exclude no client, so they are
-/// left out.
-#[derive(PartialEq)]
-struct Checks<'a> {
-    certificate: &'a Option<ClientCertificate>,
-    sources: &'a Sources,
-    basic: &'a Option<BasicAuth>,
-    external: &'a Option<ExternalAuth>,
-    satisfy_any: &'a bool,
-}
 
 /// Returns the additional paths of each rule. `rules` is sorted oldest first. On a shared host,
 /// another tenant's rule may be served in place of the rule that encloses a path.
@@ -49,12 +37,12 @@ fn widened_paths(
 ) -> Vec<Path> {
     let mut paths = Vec::new();
     let Path::Prefix(prefix) = rule.plain() else { return paths };
-    if prefix.is_empty() || !refuses_all(action) && checks(action).is_none() {
+    if prefix.is_empty() || !refuses_all(action) && action.checks().is_none() {
         return paths;
     }
     // A rule with the same checks keeps its requests, since taking them would protect nothing.
     let differs = |other: &Action| {
-        !refuses_all(other) && (refuses_all(action) || checks(action) != checks(other))
+        !refuses_all(other) && (refuses_all(action) || action.checks() != other.checks())
     };
     let has_slash = rule.text.ends_with('/');
     let matches_characters = rule.kind == Some("ImplementationSpecific") && !has_slash;
@@ -82,21 +70,11 @@ fn widened_paths(
     paths
 }
 
-fn refuses_all(action: &Action) -> bool {
-    let answers =
-        |filter: &Filter| matches!(filter, Filter::DirectResponse(answer) if answer.path.is_none());
-    action.closed || action.filters.iter().any(answers)
+pub(super) fn refuses_all(action: &Action) -> bool {
+    action.closed || action.filters.iter().any(is_return)
 }
 
-fn checks(action: &Action) -> Option<Checks<'_>> {
-    let Access { certificate, sources, basic, external, satisfy_any, limits: _, is_widened: _ } =
-        action.access.as_deref()?;
-    let authenticates = certificate.is_some() || basic.is_some() || external.is_some();
-    (authenticates || *sources != Sources::default()).then_some(Checks {
-        certificate,
-        sources,
-        basic,
-        external,
-        satisfy_any,
-    })
+/// Whether a filter answers all requests, as a snippet's `return` does.
+pub(super) fn is_return(filter: &Filter) -> bool {
+    matches!(filter, Filter::DirectResponse(answer) if answer.path.is_none())
 }

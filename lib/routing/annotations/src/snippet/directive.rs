@@ -10,7 +10,7 @@ use kontiki_routing::{
 };
 
 use super::syntax::Directive;
-use crate::{reader::quote, values};
+use crate::{pcre, reader::quote, values};
 
 /// Directives without effect: they tune a feature that this proxy lacks, or ask for its normal
 /// behaviour.
@@ -262,6 +262,8 @@ fn location(
         }
         _ => return Err(refusal("is not supported")),
     };
+    let expression = pcre::join(&pcre::alternatives(&expression))
+        .ok_or_else(|| refusal(&format!("is invalid: {}", pcre::UNREADABLE)))?;
     let pattern = Pattern::anywhere(&expression);
     answer.path = Some(pattern.map_err(|error| refusal(&format!("is invalid: {error}")))?);
     Ok(Effect::DirectResponse(answer, selector))

@@ -34,13 +34,25 @@ fn check(lines: &str, cases: &str) {
     let mut table = Table::default();
     let hosts: BTreeSet<Host> = all.iter().flat_map(|ingress| crate::hosts(ingress)).collect();
     for route in hosts.iter().flat_map(|host| site(&all, host, false).routes) {
-        table.insert(route.map(|source, action| Arc::new(describe(&source.key.name, &action))));
+        table.insert(
+            route.map(|source, action| Arc::new((describe(&source.key.name, &action), action))),
+        );
     }
     for (url, expected) in cases.split(',').map(|case| case.trim().split_once(' ').unwrap()) {
         let (host, path) = url.split_at(url.find('/').unwrap());
         let (head, ()) = http::Request::get(path).body(()).unwrap().into_parts();
         let found = table.find(&Request::new(host, &head), |_| true).unwrap();
-        assert_eq!(found.map_or("none", |found| found.target.as_str()), expected, "{url}");
+        let mut seen = found.as_ref().map_or("none", |found| &found.target.0).to_owned();
+        if let Some(found) = found.filter(|found| !found.target.1.closed) {
+            for (_, guard) in found.guards.iter().map(|guard| &***guard) {
+                if guard.closed {
+                    seen += " +closed";
+                } else if guard.checks() != found.target.1.checks() {
+                    seen += " +guard";
+                }
+            }
+        }
+        assert_eq!(seen, expected, "{url} in {lines}");
     }
 }
 
@@ -73,6 +85,10 @@ fn a_wildcard_bypasses_no_restriction_or_redirect_of_a_whole_host() {
     for (own, expected) in [
         ("x.h", "wild"),
         ("x.h limit-rps=1", "wild"),
+        ("x.h force-ssl-redirect=true", "own https"),
+        ("x.h service= force-ssl-redirect=true", "wild"),
+        ("x.h service= denylist-source-range=::/0 \n a/new x.h", "new +guard"),
+        ("x.h service= denylist-source-range=::/0 \n b/guest x.h", "guest"),
         ("x.h/ui denylist-source-range=::/0", "wild"),
         ("x.h denylist-source-range=::/0", "own guarded"),
         ("x.h service= denylist-source-range=::/0", "none"),
@@ -90,14 +106,60 @@ fn a_wildcard_bypasses_no_restriction_or_redirect_of_a_whole_host() {
 }
 
 #[test]
-fn a_guarded_expression_that_matches_more_in_nginx_is_reported_and_takes_no_other_path() {
-    for (path, expected) in [("/v./x", 1), ("/admin|/ping", 1), ("/(admin|ping)", 0), ("/a.php", 0)]
-    {
-        let open = format!("a/own h{path} use-regex=true");
-        let guarded = format!("{open} denylist-source-range=::/0");
-        assert_eq!(crate::problems(&ingresses(&open)[0], None).len(), 0, "{path}");
-        assert_eq!(crate::problems(&ingresses(&guarded)[0], None).len(), expected, "{path}");
-        check(&format!("a/root h/ \n {guarded}"), "h/v1/x root, h/users/ping root");
+fn an_expression_guards_what_it_matches_in_nginx_and_takes_no_other_path() {
+    for (path, events, cases) in [
+        ("/admin|/ping", 1, "h/x/PING root +guard, h/x/admin root, h/ping own guarded"),
+        ("/(admin|ping)", 0, "h/x/ping root"),
+        ("/a[]|]b", 0, "h/x/%5Db root"),
+        ("/v./x", 0, "h/v1/x root +guard, h/v%0A/x root, h/v10/x root"),
+        ("/robots.txt", 0, "h/robots.txt own guarded, h/robots root"),
+        ("/q[a&&b]", 0, "h/qa root +guard, h/q& root +guard, h/qc root"),
+        ("/q[[:digit:]a~~a]", 0, "h/q1 own guarded, h/qa root +guard, h/qd root"),
+        ("/q[a[b]]", 0, "h/q%5B%5D root +guard"),
+        (r"/k\<", 0, "h/k%3c root +guard, h/k root"),
+        ("/x.y$", 0, "h/x%ffy root +guard, h/a/..//x%ffy root +guard, h/x%ef%bf%bdy root"),
+        (r"/s\v", 1, "h/s%0c root +closed, h/x root"),
+        ("/a(?!x)|/b", 2, "h/a own closed guarded, h/x/b root +closed, h/x root"),
+    ] {
+        let guarded = format!("a/own h{path} use-regex=true denylist-source-range=::/0");
+        assert_eq!(crate::problems(&ingresses(&guarded)[0], None).len(), events, "{path}");
+        check(&format!("a/root h/ \n {guarded}"), cases);
+    }
+}
+
+#[test]
+fn an_open_rule_lifts_no_guard_from_paths_that_it_misses_in_nginx() {
+    for (path, cases) in [
+        ("/a%2fb", "h/a/b open +guard, h/pub public, h/pub/x public"),
+        ("/x//y", "h/x/y open +guard"),
+        ("/z/../s", "h/s open +guard"),
+        ("/.well-known/", "h/.well-known/x open"),
+        (r"/k\> use-regex=true", "h/k open +guard"),
+        ("/x...$ use-regex=true", "h/x%ff open +guard, h/xabc open"),
+    ] {
+        for root in ["h/", "h"] {
+            let guarded = format!("a/root {root} denylist-source-range=::/0");
+            check(&format!("{guarded} \n a/public h/pub/ \n a/open h{path}"), cases);
+        }
+    }
+}
+
+#[test]
+fn guards_reach_no_further_into_another_namespace_than_a_prefix_would() {
+    let guard = "use-regex=true denylist-source-range=::/0";
+    check(&format!("a/root h/ \n b/odd h/a|/ {guard}"), "h/x root");
+    check(&format!("a/root h/ \n b/odd h/v./x {guard}"), "h/v1/x root +guard");
+    check(&format!("a/own x.h \n b/odd *.h/a|/b {guard}"), "x.h/x/b own");
+    check(&format!("a/wild *.h/ \n b/odd x.h/a|/b {guard}"), "x.h/x/b wild +guard, y.h/x/b wild");
+    let older = format!("b/odd h/a|/b {guard} \n a/root h/ \n a/docs h/docs");
+    check(&older, "h/x/b root +guard, h/docs/b docs");
+}
+
+#[test]
+fn ordinary_rules_need_no_locations() {
+    for rule in ["/robots.txt", "/.well-known/", "/admin(/|$) use-regex=true"] {
+        let all = ingresses(&format!("a/own h{rule} denylist-source-range=::/0"));
+        assert_eq!(site(&all, &Host::parse("h"), false).routes.len(), 1, "{rule}");
     }
 }
 

@@ -121,3 +121,28 @@ async fn a_restriction_takes_no_path_from_another_namespace() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_guard_that_nginx_would_choose_adds_to_that_of_the_rule() {
+    let regex = ("use-regex", "true");
+    let world = shop(&[]).await;
+    world.apply(secret("users", &[("auth", "alice:{PLAIN}secret")])).await;
+    world.apply(rule("odd", UNTYPED, "/admin|/ping", &[regex, OFFICE[0]])).await;
+    assert_eq!(statuses(&world, "/users/ping").await, [403, 200, 403, 200]);
+    annotate(&world, &PASSWORD).await;
+    assert_eq!(statuses(&world, "/users/ping").await, [401, 401, 403, 200]);
+    assert_eq!(statuses(&world, "/ping").await, [403, 200, 403, 200]);
+    for (snippet, expected) in [("return 410;", 410), ("unknown;", 503)] {
+        let annotations = [regex, ("configuration-snippet", snippet)];
+        world.apply(rule("odd", UNTYPED, "/admin|/ping", &annotations)).await;
+        assert_eq!(statuses(&world, "/users/ping").await, [expected; 4]);
+    }
+}
+
+#[tokio::test]
+async fn the_location_of_a_snippet_matches_as_in_nginx() {
+    let world = shop(&[("server-snippet", "location ~ ^/(q[a&&b]|x.y)$ { deny all; }")]).await;
+    for (path, expected) in [("/qa", 403), ("/x%ffy", 403), ("/qc", 200), ("/x%ff", 200)] {
+        assert_eq!(ask(&world, path, &[]).await.0, expected, "{path}");
+    }
+}

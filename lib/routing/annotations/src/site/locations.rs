@@ -1,0 +1,167 @@
+//! Builds the [`Locations`] of a tenant whose guards may cover more requests in nginx.
+
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+
+use kontiki_api::Object;
+use kontiki_routing::{
+    ObjectKey, Pattern,
+    action::Action,
+    locations::{Location, LocationPath, Locations},
+    normal_path,
+};
+
+use super::{tenant::Entry, widening};
+use crate::{
+    paths::{PathRule, literal_start},
+    pcre::{self, Alternative},
+    profile::Profile,
+};
+
+/// The index of the guard that answers 503.
+const CLOSED: usize = 0;
+
+/// Returns the locations and the guards that they refer to, or `None` if the tenant needs none.
+/// Expressions must be sorted longest first.
+pub(super) fn build(
+    entries: &[Entry<'_>],
+    oldest: &Profile<'_>,
+) -> Option<(Locations, Vec<Action>)> {
+    let is_of_oldest = |entry: &&Entry<'_>| entry.profile.ingress.name() == oldest.ingress.name();
+    let defaults = || entries.iter().filter(|entry| entry.rule.kind.is_none());
+    // ingress-nginx gives the rest of a host the annotations of its oldest Ingress. That is
+    // followed only if the Ingress is meant for the whole host, and not just for some paths.
+    let is_pathless = !entries.iter().any(|entry| is_of_oldest(&entry));
+    let host_guard = match is_pathless {
+        true => guard_without_rule(oldest),
+        false => defaults().find(is_of_oldest).and_then(|entry| guard_of(&entry.action)),
+    };
+    let uses_regex = entries.iter().any(|entry| entry.pattern.is_some());
+    let mut differs = is_pathless && host_guard.is_some() && defaults().next().is_some()
+        || !uses_regex
+            && entries.iter().any(|entry| normal_path(entry.rule.text) != entry.rule.text);
+    let has_guards = || host_guard.is_some() || entries.iter().any(|entry| guard(entry).is_some());
+    if !(differs || uses_regex) || !has_guards() {
+        return None;
+    }
+
+    let mut guards = vec![Action { closed: true, ..Action::default() }];
+    let mut add_guard = |action| {
+        guards.push(action);
+        guards.len() - 1
+    };
+    let mut indices = HashMap::new();
+    let mut ordered = Vec::new();
+    let mut redirects = Vec::new();
+    for entry in entries.iter().filter(|entry| entry.rule.kind.is_some()) {
+        // The rules of an Ingress share one guard, except for challenges and invalid paths.
+        let access = entry.action.access.as_ref().map(Arc::as_ptr);
+        let key = (entry.profile.ingress.name(), access, entry.action.closed);
+        let index = *indices.entry(key).or_insert_with(|| guard(entry).map(&mut add_guard));
+        if let Some(pattern) = &entry.pattern {
+            differs |= add_expression(&entry.rule, pattern, index, &mut ordered);
+        } else {
+            let paths = plain_paths(&entry.rule).into_iter();
+            ordered.extend(paths.map(|path| Location { path, guard: index }));
+            redirects.extend(entry.rule.text.strip_suffix('/'));
+        }
+    }
+    if !uses_regex {
+        sort_plain(&mut ordered, &redirects);
+    }
+    ordered.push(Location { path: LocationPath::Default, guard: host_guard.map(add_guard) });
+    // Only a dot, a class or an escape can match a byte that is not UTF-8.
+    let matches_bytes = |entry: &Entry<'_>| entry.rule.text.contains(['.', '[', '\\', '\u{fffd}']);
+    let ingresses = entries.iter().map(|entry| ObjectKey::from_object(entry.profile.ingress));
+    let locations = Locations { ordered, ingresses: ingresses.collect(), agrees_on_utf8: !differs };
+    (differs || entries.iter().any(matches_bytes)).then_some((locations, guards))
+}
+
+fn guard(entry: &Entry<'_>) -> Option<Action> {
+    // An invalid path is closed here, but is no guard in nginx unless its Ingress has one.
+    guard_of(&entry.action).filter(|_| !entry.action.closed || entry.profile.restricts())
+}
+
+fn guard_without_rule(profile: &Profile<'_>) -> Option<Action> {
+    let answer = profile.answer_without_rule(false).unwrap_or_default();
+    guard_of(&Action { access: Some(Arc::new(profile.access.clone())), ..answer })
+}
+
+/// Returns the parts of an action that refuse requests, if it has any.
+fn guard_of(action: &Action) -> Option<Action> {
+    (widening::refuses_all(action) || action.checks().is_some()).then(|| Action {
+        closed: action.closed,
+        access: action.access.clone(),
+        filters: action
+            .filters
+            .iter()
+            .filter(|filter| widening::is_return(filter))
+            .cloned()
+            .collect(),
+        ..Action::default()
+    })
+}
+
+/// Returns the locations of a rule that is no expression. nginx does not normalize their text.
+fn plain_paths(rule: &PathRule<'_>) -> Vec<LocationPath> {
+    let text = rule.text.to_owned();
+    match rule.kind {
+        Some("Exact") => vec![LocationPath::Exact(text)],
+        Some("Prefix") if !text.ends_with('/') => {
+            vec![LocationPath::Start(format!("{text}/")), LocationPath::Exact(text)]
+        }
+        _ => vec![LocationPath::Start(text)],
+    }
+}
+
+/// Sorts locations longest first. nginx redirects each of `redirects` to the same path with a
+/// slash, without any guard, unless that path has a location of its own.
+fn sort_plain(locations: &mut Vec<Location>, redirects: &[&str]) {
+    locations.sort_by_key(|location| !matches!(location.path, LocationPath::Exact(_)));
+    let paths = redirects.iter().map(|text| LocationPath::Exact((*text).to_owned()));
+    locations.extend(paths.map(|path| Location { path, guard: None }));
+    locations.sort_by_key(|location| match &location.path {
+        LocationPath::Exact(text) | LocationPath::Start(text) => Reverse(text.len()),
+        LocationPath::Pattern(_) | LocationPath::Default => Reverse(0),
+    });
+}
+
+/// Adds the locations of an expression that is served as `own`. Returns whether the difference
+/// between the two may let a request miss a guard.
+fn add_expression(
+    rule: &PathRule<'_>,
+    own: &Pattern,
+    guard: Option<usize>,
+    locations: &mut Vec<Location>,
+) -> bool {
+    let alternatives = pcre::alternatives(rule.text);
+    let is_rewritten = pcre::join(&alternatives).as_deref() != Some(rule.text);
+    // ingress-nginx writes `^` before the path, which anchors only the first alternative.
+    let (first, others) = alternatives.split_at(1);
+    if !is_rewritten && others.is_empty() && own.as_str() == rule.text {
+        locations.push(Location { path: LocationPath::Pattern(own.clone()), guard });
+        return false;
+    }
+    locations.extend(expression(first, guard, |text| Pattern::start_ignoring_case(text).ok()));
+    if !others.is_empty() {
+        let anywhere = |text: &str| Pattern::anywhere(&format!("(?i){text}")).ok();
+        locations.extend(expression(others, guard, anywhere));
+    }
+    is_rewritten || guard.is_some()
+}
+
+/// Compiles alternatives into a location. If that fails, a guarded rule closes all paths that begin
+/// like them, and an open rule is left out, so that it hides no guard.
+fn expression(
+    alternatives: &[Alternative],
+    guard: Option<usize>,
+    compile: impl Fn(&str) -> Option<Pattern>,
+) -> Option<Location> {
+    if let Some(pattern) = pcre::join(alternatives).and_then(|text| compile(&text)) {
+        return Some(Location { path: LocationPath::Pattern(pattern), guard });
+    }
+    guard?;
+    let texts = alternatives.iter().map(|part| part.text.trim_start_matches('^'));
+    let starts: Vec<&str> = texts.map(literal_start).collect();
+    let path = compile(&starts.join("|")).map_or(LocationPath::Default, LocationPath::Pattern);
+    Some(Location { path, guard: Some(CLOSED) })
+}
