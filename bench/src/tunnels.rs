@@ -98,8 +98,12 @@ pub async fn run(target: &Target, args: &TunnelArgs, run: &str, tasks: &Tasks) -
 /// Sends heartbeats at the server's interval. They carry the loopback address, so that the server's
 /// probes stay on the server's machine.
 async fn beat(mut channel: Channel) -> Result<(), ChannelError> {
-    let heartbeat =
-        Heartbeat { address: [127, 0, 0, 1].into(), is_server: false, echoes: Vec::new() };
+    let heartbeat = Heartbeat {
+        address: [127, 0, 0, 1].into(),
+        is_server: false,
+        echoes: Vec::new(),
+        work: None,
+    };
     loop {
         channel.sender.send(&heartbeat).await?;
         let answer: HeartbeatResponse = channel.receiver.receive().await?;

@@ -9,13 +9,15 @@
 //! the leadership, the end of a stall of this process, or the end of a loss of all nodes.
 //!
 //! A machine that the servers and its peers cannot reach gets the NoSchedule taint at once
-//! ([`reachability`]), and may lose its pods [`early`].
+//! ([`reachability`]), and may lose its pods [`early`]. A node that does not do its [`work`] gets
+//! no new pods.
 
 mod conditions;
 mod early;
 mod eviction;
 mod reachability;
 mod taints;
+mod work;
 mod zone;
 
 use std::time::Duration;
@@ -175,8 +177,9 @@ pub(crate) fn plan(
         mark_pods_not_ready(options, cache, node, context, &mut plan);
     }
     let is_lost = reachability::is_lost(cache, node, context.instant, &mut plan);
+    let fault = work::fault(cache, node, context.instant, &mut plan);
     let eviction = || eviction_time(options, cache, node, context);
-    let taints = taints::plan(node, is_lost, eviction, zone::zone_key(node), context, &mut plan);
+    let taints = taints::plan(node, is_lost, fault, eviction, context, &mut plan);
     plan.then(taints);
     plan
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use kontiki_base::pki::LEAF_LIFETIME;
-use kontiki_heartbeat::MissingNodes;
+use kontiki_heartbeat::{ImpairedNodes, MissingNodes};
 use tokio::sync::watch;
 
 pub use self::{address_range::AddressRange, autoscaler::AutoscalerOptions, keys::ClusterKeys};
@@ -27,6 +27,8 @@ pub struct Options {
     pub node_startup_grace_period: Duration,
     /// The nodes whose heartbeats are missing, while this member leads.
     pub verdicts: watch::Receiver<MissingNodes>,
+    /// The nodes that do not do all their work, while this member leads.
+    pub impaired: watch::Receiver<ImpairedNodes>,
     /// The settings for early eviction, or `None` if pods stay on an unreachable machine until
     /// their tolerations expire.
     pub early_eviction: Option<EarlyEviction>,
@@ -85,6 +87,7 @@ impl Default for Options {
             node_monitor_grace_period: Duration::from_secs(50),
             node_startup_grace_period: Duration::from_secs(60),
             verdicts: watch::channel(MissingNodes::default()).1,
+            impaired: watch::channel(ImpairedNodes::default()).1,
             early_eviction: Some(EarlyEviction::default()),
             node_eviction_rate: 0.1,
             secondary_node_eviction_rate: 0.01,

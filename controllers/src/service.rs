@@ -131,7 +131,7 @@ impl Service {
         }));
         shared.cache.write().leading_since = Some(Instant::now());
         let mut receiver = self.options.verdicts.clone();
-        verdicts::observe(&mut receiver, &shared.cache);
+        verdicts::observe(&mut receiver, &self.options.impaired, &shared.cache);
         {
             let cache = shared.cache.read();
             loops.iter().for_each(|controller| controller.restart(&cache));
@@ -154,7 +154,7 @@ impl Service {
             }
         }
         tokio::join!(
-            verdicts::follow(receiver, loops, &shared.cache),
+            verdicts::follow(receiver, &self.options.impaired, loops, &shared.cache),
             findings::follow(self.examine.as_ref(), loops, shared),
             term.over.cancelled(),
         );

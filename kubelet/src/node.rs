@@ -27,3 +27,4 @@ pub mod runtime_startup;
 pub mod shutdown;
 pub mod state;
 pub mod status;
+pub(crate) mod work;

@@ -4,12 +4,14 @@ use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service, Taint};
 use kontiki_base::tls::{Credentials, Roots};
 use kontiki_client::Store;
+use kontiki_heartbeat::WorkTracker;
 use kontiki_kubelet_core::paths::Paths;
 use tokio::sync::watch;
 
@@ -74,6 +76,8 @@ pub struct Options {
     /// The deadlines until which the servers let fenced pods run, or `None` on a node without
     /// heartbeats.
     pub fencing_deadlines: Option<crate::fencing::Deadlines>,
+    /// Tells the node's heartbeats whether the runtime answers and the pods are reported.
+    pub work: Arc<WorkTracker>,
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     /// Parent of all pods' cgroups, absolute from the root of the hierarchy.
@@ -184,6 +188,7 @@ impl Options {
             pod_network: PodNetwork::default(),
             pod_mtu: None,
             fencing_deadlines: None,
+            work: Arc::default(),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),
             cgroup_root: crate::resources::hierarchy::DEFAULT_ROOT.to_owned(),

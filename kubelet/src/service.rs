@@ -12,7 +12,7 @@ use tokio::{sync::Notify, time::timeout};
 use crate::{
     node::{
         context::Context, eviction, host_ports, housekeeping, lease, log_rotation, oom_watcher,
-        pinning, registration, runtime_startup, shutdown,
+        pinning, registration, runtime_startup, shutdown, work,
     },
     options::Options,
     pod::{
@@ -117,7 +117,7 @@ fn start_node_status(context: &Arc<Context>, tasks: &Tasks) {
 /// containerd is up.
 async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     let run = |name, start: StartLoop| spawn_permanent(context, tasks, name, start);
-    // These loops return at once if their feature is off.
+    // These loops return when they are done, or at once if their feature is off.
     let run_if_enabled = |name, start: StartLoop| {
         let context = context.clone();
         let attempts = tasks.run_until_finished(name, move || start(context.clone()));
@@ -136,6 +136,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
         TaskKind::vital("plugin registration"),
         register_plugins(context.clone(), csi_node_exists),
     );
+    context.options.work.runtime.begin();
     let mut startup = Box::pin(runtime_startup::start_runtime(context, tasks));
     let is_ready = timeout(RUNTIME_START_TIMEOUT, &mut startup).await.is_ok();
     if is_ready {
@@ -157,6 +158,8 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
             files.lock().await.sync_periodically().await;
         });
     }
+    run("runtime checks", |context| Box::pin(work::check_runtime_periodically(context)));
+    run_if_enabled("first pod reports", |context| Box::pin(work::confirm_pod_reports(context)));
     run("runtime events", |context| Box::pin(housekeeping::dispatch_runtime_events(context)));
     run_if_enabled("host ports", |context| Box::pin(host_ports::follow(context)));
     run("out of memory", |context| Box::pin(oom_watcher::follow(context)));

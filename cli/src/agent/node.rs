@@ -79,6 +79,7 @@ pub(crate) fn start(
     let options = kontiki_kubelet::Options {
         pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),
+        work: identity.heartbeats.report_work(),
         lease_renewals: renewals::start(
             config,
             identity.heartbeats.replaces_lease(),

@@ -65,6 +65,7 @@ pub(super) fn start(
             kontiki_controllers::Options {
                 keys,
                 verdicts: liveness.verdicts(),
+                impaired: liveness.impaired(),
                 renewals: renewals(store),
                 ..options
             },

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, taints};
-use kontiki_heartbeat::{MissingNodes, NodeReachability};
+use kontiki_heartbeat::{ImpairedNodes, Impairment, MissingNodes, NodeReachability};
 use tokio::time::Instant;
 
 use super::ClusterCache;
@@ -30,6 +30,7 @@ const LATE_LEASES_MIN: usize = 10;
 #[derive(Default)]
 pub struct Outages {
     verdicts: MissingNodes,
+    impaired: ImpairedNodes,
     /// When the last verdict on each node was withdrawn.
     withdrawn: BTreeMap<String, Instant>,
     /// The latest outage of each node.
@@ -63,6 +64,18 @@ struct SilentNode {
 impl Outages {
     pub fn verdict(&self, node: &str) -> Option<NodeReachability> {
         self.verdicts.get(node).copied()
+    }
+
+    pub fn has_impairment(&self, node: &str, impairment: Impairment) -> bool {
+        self.impaired.get(node).is_some_and(|impairments| impairments.contains(&impairment))
+    }
+
+    /// Stores the impaired nodes, and returns the nodes whose impairments changed.
+    pub fn set_impaired(&mut self, impaired: ImpairedNodes) -> Vec<String> {
+        let before = std::mem::replace(&mut self.impaired, impaired);
+        let added = self.impaired.keys().filter(|name| !before.contains_key(*name));
+        let changed = before.keys().filter(|name| before.get(*name) != self.impaired.get(*name));
+        added.chain(changed).cloned().collect()
     }
 
     /// Returns the time at which the last verdict on a node was withdrawn.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, taints};
+use kontiki_heartbeat::Impairment;
 use tokio::time::Instant;
 
 use crate::{
@@ -17,9 +18,9 @@ use crate::{
 };
 
 /// How long the taint stays after a node seems to have returned. This gives a new leader or a
-/// restarted server time to notice missing heartbeats, and gives a rebooted kubelet time to report
-/// its dead pods.
-const SETTLING: Duration = Duration::from_secs(3);
+/// restarted server time to notice missing heartbeats, and gives a rebooted kubelet of release
+/// 0.3.0 time to report its dead pods.
+pub(super) const SETTLING: Duration = Duration::from_secs(3);
 
 /// Returns whether a node's machine is unreachable, or was unreachable and its agent has not
 /// returned yet. Schedules a recheck during the settling time.
@@ -32,6 +33,11 @@ pub(super) fn is_lost(cache: &ClusterCache, node: &Node, now: Instant, plan: &mu
         return true;
     }
     let Some(tainted) = cache.tainted_at(node, now) else { return false };
+    // Unreported pods only prolong the taint. If they caused it, every restart of an agent would
+    // take its running pods out of their Services.
+    if cache.outages.has_impairment(name, Impairment::UnreportedPods) {
+        return true;
+    }
     let has_reported = cache.health.last_seen(name) >= cache.leading_since.max(Some(tainted));
     if !has_reported && cache.outages.verdict(name).is_some() {
         return true;

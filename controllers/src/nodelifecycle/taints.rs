@@ -8,8 +8,9 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::Time,
 };
 use kontiki_api::taints::{NOT_READY, UNREACHABLE, is_unreachable};
+use kontiki_heartbeat::Fault;
 
-use super::{conditions, reachability};
+use super::{conditions, reachability, work, zone};
 use crate::action::{Action, Context, Count, Plan};
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
@@ -48,18 +49,22 @@ pub(super) enum Eviction {
     Disabled,
 }
 
-/// Returns the write that makes a node's taints match its conditions and `is_lost`, if they differ.
+/// Returns the write that makes a node's taints match its conditions, `is_lost` and `fault`, if
+/// they differ.
 pub(super) fn plan(
     node: &Node,
     is_lost: bool,
+    fault: Option<Fault>,
     eviction: impl FnOnce() -> Eviction,
-    zone: String,
     context: Context<'_>,
     plan: &mut Plan,
 ) -> Option<Action> {
     let mut desired: Vec<(&str, &str)> = no_schedule(node);
     if is_lost && !desired.contains(&(UNREACHABLE, NO_SCHEDULE)) {
         desired.push((UNREACHABLE, NO_SCHEDULE));
+    }
+    if fault.is_some() {
+        desired.push((NOT_READY, NO_SCHEDULE));
     }
     if let Some(key) = no_execute(node) {
         match eviction() {
@@ -76,12 +81,23 @@ pub(super) fn plan(
             Eviction::Halted => plan.because("too many nodes are unhealthy to evict pods"),
         }
     }
-    let taints = merge(taints_of(node), &desired, context.now)?;
+    let mut taints = merge(taints_of(node), &desired, context.now);
+    let is_not_ready = |taint: &&mut Taint| taint.key == NOT_READY && taint.effect == NO_SCHEDULE;
+    if let Some(taint) = taints.iter_mut().find(is_not_ready)
+        && fault != Fault::from_node(node)
+    {
+        taint.value = fault.map(|fault| fault.value().to_owned());
+    }
+    if taints == taints_of(node) {
+        return None;
+    }
     let mut updated = node.clone();
     updated.spec.get_or_insert_default().taints = Some(taints).filter(|all| !all.is_empty());
     let begins = evicting(node).next().is_none() && evicting(&updated).next().is_some();
-    let on_success = reachability::event(node, is_lost, is_unreachable(&updated));
+    let on_success = reachability::event(node, is_lost, is_unreachable(&updated))
+        .or_else(|| work::event(node, fault));
     let action = Action { on_success, ..Action::update(node, &updated)? };
+    let zone = zone::zone_key(node);
     Some(if begins { action.counted(Count::NodeEviction { zone }) } else { action })
 }
 
@@ -125,8 +141,8 @@ fn is_managed(taint: &Taint) -> bool {
     }
 }
 
-/// The taints with those of this controller replaced; `None` if nothing changes.
-fn merge(present: &[Taint], desired: &[(&str, &str)], now: Timestamp) -> Option<Vec<Taint>> {
+/// The taints with those of this controller replaced.
+fn merge(present: &[Taint], desired: &[(&str, &str)], now: Timestamp) -> Vec<Taint> {
     let is_desired = |taint: &Taint| desired.contains(&(taint.key.as_str(), taint.effect.as_str()));
     let mut merged: Vec<Taint> =
         present.iter().filter(|taint| !is_managed(taint) || is_desired(taint)).cloned().collect();
@@ -141,5 +157,5 @@ fn merge(present: &[Taint], desired: &[(&str, &str)], now: Timestamp) -> Option<
             });
         }
     }
-    (merged.as_slice() != present).then_some(merged)
+    merged
 }

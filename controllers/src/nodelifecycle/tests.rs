@@ -2,6 +2,7 @@
 
 mod timeline;
 mod verdicts;
+mod work;
 
 use std::time::Duration;
 

@@ -1,7 +1,13 @@
 //! The updates that a pod's worker receives. They are merged, which bounds them: a newer pod
 //! replaces an older one, and any number of wakes counts once.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_base::CancellationToken;
@@ -22,6 +28,7 @@ pub struct Inbox {
     allocation: Mutex<Allocation>,
     stage: Mutex<Stage>,
     removal: CancellationToken,
+    is_reported: AtomicBool,
 }
 
 /// Whether a pod holds resources of the node. It only ever advances.
@@ -84,6 +91,15 @@ impl Inbox {
     pub fn advance(&self, next: Stage) {
         let mut stage = self.stage.lock();
         *stage = next.max(*stage);
+    }
+
+    /// Returns whether the API has ever agreed with this kubelet's status of the pod.
+    pub fn is_reported(&self) -> bool {
+        self.is_reported.load(Ordering::SeqCst)
+    }
+
+    pub fn set_reported(&self) {
+        self.is_reported.store(true, Ordering::SeqCst);
     }
 
     /// Delivers a new version of the pod.

@@ -83,6 +83,11 @@ impl StatusReporter {
         self.desired.as_ref().unwrap_or(&self.api_status)
     }
 
+    /// Returns whether the API was found to have the status that the worker has observed.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled
+    }
+
     /// Takes the status of a newer version of the pod.
     pub fn update_api_status(&mut self, pod: &Pod) {
         // The watched revision decreases only after a backup is restored, which undoes later

@@ -126,6 +126,9 @@ impl Worker {
                 NextSync::At(time) => time,
             };
             metrics::pods::observe_worker("sync", started.elapsed());
+            if self.reporter.is_settled() {
+                self.inbox.set_reported();
+            }
             let ended = tokio::select! { biased;
                 () = shutdown.cancelled() => return,
                 Some(ended) = self.operations.next() => ended,

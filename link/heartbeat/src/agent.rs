@@ -6,7 +6,7 @@ mod progress;
 use std::{
     collections::VecDeque,
     net::IpAddr,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -16,6 +16,7 @@ use tokio::{sync::watch, time::sleep};
 
 use self::{answers::LatestResponses, progress::Progress};
 use crate::{
+    WorkTracker,
     fencing::{BootTime, Collector, Deadlines},
     probe::Prober,
     wire::{CHANNEL, Heartbeat, HeartbeatResponse},
@@ -35,6 +36,7 @@ pub struct Heartbeats {
     answers: Arc<Mutex<LatestResponses>>,
     promises: Collector,
     progress: Progress,
+    work: Arc<OnceLock<Arc<WorkTracker>>>,
     replaces_lease: watch::Sender<bool>,
     recipients: watch::Sender<Vec<String>>,
 }
@@ -43,10 +45,16 @@ impl Heartbeats {
     /// Creates the heartbeats of a node whose machine is probed at `address`.
     pub fn new(address: IpAddr, is_server: bool) -> Heartbeats {
         Heartbeats {
-            latest: watch::Sender::new(Heartbeat { address, is_server, echoes: Vec::new() }),
+            latest: watch::Sender::new(Heartbeat {
+                address,
+                is_server,
+                echoes: Vec::new(),
+                work: None,
+            }),
             answers: Arc::default(),
             promises: Collector::default(),
             progress: Progress::default(),
+            work: Arc::default(),
             replaces_lease: watch::Sender::new(false),
             recipients: watch::Sender::default(),
         }
@@ -56,6 +64,11 @@ impl Heartbeats {
     /// answers them, and the controller that judges nodes knows of them.
     pub fn replaces_lease(&self) -> watch::Receiver<bool> {
         self.replaces_lease.subscribe()
+    }
+
+    /// Makes the heartbeats report the node's work, and returns the tracker that they read.
+    pub fn report_work(&self) -> Arc<WorkTracker> {
+        self.work.get_or_init(Arc::default).clone()
     }
 
     /// Returns the deadline until which the servers' promises let the node run fenced pods.
@@ -101,7 +114,10 @@ impl Heartbeats {
         let answers = self.answers.lock();
         let now = Instant::now();
         let echoes = prober.round(&answers.targets(), now);
-        self.latest.send_modify(|heartbeat| heartbeat.echoes = echoes);
+        self.latest.send_modify(|heartbeat| {
+            heartbeat.echoes = echoes;
+            heartbeat.work = self.work.get().map(|work| work.status());
+        });
         publish(&self.replaces_lease, answers.have_majority(now) && answers.servers_judge_nodes());
         let recipients = servers.borrow().iter().cloned().chain(answers.witnesses()).collect();
         publish(&self.recipients, recipients);

@@ -6,16 +6,21 @@
 mod judge;
 mod observer;
 mod peers;
+mod work;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    judge::{Received, judge},
+    judge::{Received, judge, judge_work},
     observer::{HeartbeatContent, Observer},
     peers::TARGETS_MAX,
 };
+use crate::Impairment;
 
 /// How often a server probes. It is also the shortest interval at which the leader collects
 /// reports.
@@ -27,11 +32,13 @@ pub fn interval(nodes: usize) -> Duration {
     Duration::from_millis((nodes as u64).saturating_mul(2).clamp(500, 4000))
 }
 
-/// One server's report of the nodes whose heartbeats are late.
+/// One server's report of the nodes whose heartbeats are late, or show an impairment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub suspects: BTreeMap<String, Suspect>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub impaired: BTreeMap<String, BTreeSet<Impairment>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,9 +2,13 @@
 
 pub mod agent;
 pub mod detector;
+mod fault;
 pub mod fencing;
 pub mod probe;
 mod reachability;
 pub mod wire;
+mod work;
 
+pub use fault::Fault;
 pub use reachability::{MissingNodes, NodeReachability};
+pub use work::{ImpairedNodes, Impairment, Lag, WorkTracker};

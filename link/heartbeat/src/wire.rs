@@ -23,6 +23,19 @@ pub struct Heartbeat {
     pub is_server: bool,
     /// The results of the agent's probes.
     pub echoes: Vec<Echo>,
+    /// Hollow agents and agents of release 0.3.0 do not report their work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<WorkStatus>,
+}
+
+/// What a node says about its own work. The default describes a healthy node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct WorkStatus {
+    /// Whether the kubelet has yet to report the pods that it found at its start.
+    pub has_unreported_pods: bool,
+    /// How long the container runtime has not answered.
+    pub runtime_silent_ms: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use kontiki_api::{Object, taints};
-use kontiki_heartbeat::NodeReachability;
+use kontiki_heartbeat::{Fault, Impairment, NodeReachability};
 use kontiki_json::{Value, json};
 
 use crate::{
@@ -78,6 +78,13 @@ impl Timeline {
         self
     }
 
+    /// Sets what the heartbeats of n0 show.
+    pub(super) fn impair(&mut self, impairments: &[Impairment]) -> &mut Timeline {
+        let nodes = [("n0".to_owned(), impairments.iter().copied().collect())];
+        self.fake.cache.outages.set_impaired(Arc::new(nodes.into()));
+        self
+    }
+
     /// Elects another leader, which needs a second for its first verdicts.
     pub(super) fn elect(&mut self) -> &mut Timeline {
         self.fake.cache.outages = Default::default();
@@ -139,8 +146,9 @@ impl Timeline {
             ("Unknown", conditions::readiness(node) == Some("Unknown")),
             ("tainted", taints::is_unreachable(node)),
         ];
+        let otherwise = Fault::from_node(node).map_or("healthy", Fault::value);
         let state =
-            states.into_iter().find(|(_, holds)| *holds).map_or("healthy", |(name, _)| name);
+            states.into_iter().find(|(_, holds)| *holds).map_or(otherwise, |(name, _)| name);
         if state != self.state {
             self.state = state.to_owned();
             self.changes.push(format!("{state} {}", self.second()));

@@ -14,7 +14,7 @@ mod verdicts;
 use std::{collections::BTreeSet, future::ready, sync::Arc};
 
 use kontiki_base::tasks::{TaskKind, Tasks};
-use kontiki_heartbeat::{MissingNodes, wire::CHANNEL};
+use kontiki_heartbeat::{ImpairedNodes, MissingNodes, wire::CHANNEL};
 use kontiki_raft::Store;
 use kontiki_tunnel::server::Agents;
 use tokio::sync::watch;
@@ -28,6 +28,7 @@ use self::observation::Observation;
 pub struct Liveness {
     observation: Arc<Observation>,
     verdicts: watch::Sender<MissingNodes>,
+    impaired: watch::Sender<ImpairedNodes>,
 }
 
 impl Liveness {
@@ -41,8 +42,9 @@ impl Liveness {
         store.answer(verdicts::TOPIC, move |_, question| ready(reporting.report(&question)));
         spawn(tasks, "probes of machines", observation.clone().probe());
         let verdicts = watch::Sender::new(MissingNodes::default());
-        verdicts::start(store, observation.clone(), verdicts.clone(), tasks);
-        Liveness { observation, verdicts }
+        let impaired = watch::Sender::new(ImpairedNodes::default());
+        verdicts::start(store, observation.clone(), verdicts.clone(), impaired.clone(), tasks);
+        Liveness { observation, verdicts, impaired }
     }
 
     /// Reads the names of all Nodes regularly, so that a node that has never sent a heartbeat
@@ -64,6 +66,11 @@ impl Liveness {
     /// Returns the missing nodes. The map is empty unless this server leads.
     pub fn verdicts(&self) -> watch::Receiver<MissingNodes> {
         self.verdicts.subscribe()
+    }
+
+    /// Returns the nodes that do not do all their work. The map is empty unless this server leads.
+    pub fn impaired(&self) -> watch::Receiver<ImpairedNodes> {
+        self.impaired.subscribe()
     }
 }
 

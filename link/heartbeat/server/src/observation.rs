@@ -63,9 +63,12 @@ impl Observation {
 
     fn answer(&self, node: &str, heartbeat: &Heartbeat) -> HeartbeatResponse {
         metrics::RECEIVED.inc();
-        let Heartbeat { address, is_server, echoes } = heartbeat;
+        let Heartbeat { address, is_server, echoes, work } = heartbeat;
         let sign = HeartbeatContent { address: *address, is_server: *is_server, echoes };
-        let targets = self.observer.lock().heartbeat(node, sign, Instant::now());
+        let mut observer = self.observer.lock();
+        let targets = observer.heartbeat(node, sign, Instant::now());
+        observer.record_work(node, *work);
+        drop(observer);
         // A removed member reports no voters or witnesses, because its list of members is no longer
         // updated.
         let members =

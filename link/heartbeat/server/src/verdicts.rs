@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use kontiki_base::tasks::{OnDrop, Tasks};
 use kontiki_heartbeat::{
-    MissingNodes,
-    detector::{Received, Report, TICK, judge},
+    ImpairedNodes, MissingNodes,
+    detector::{Received, Report, TICK, judge, judge_work},
 };
 use kontiki_raft::{MemberId, Store, mutations::Mutation};
 use tokio::{
@@ -32,25 +32,30 @@ const ROUND_INTERVAL_MAX: Duration = Duration::from_millis(600);
 /// The timeout of one report request to a member.
 const ASK_MAX: Duration = Duration::from_millis(1500);
 
-/// Publishes the missing nodes whenever this member leads.
+/// Publishes the missing and the impaired nodes whenever this member leads.
 pub(crate) fn start(
     store: &Store,
     own: Arc<Observation>,
     verdicts: watch::Sender<MissingNodes>,
+    impaired: watch::Sender<ImpairedNodes>,
     tasks: &Tasks,
 ) {
     publish(&verdicts, MissingNodes::default());
-    let input = (store.clone(), own, verdicts);
+    publish_impaired(&impaired, ImpairedNodes::default());
+    let input = (store.clone(), own, verdicts, impaired);
     tasks.spawn_each_term(
         "verdicts on nodes",
         store.fence(),
         input,
-        |(store, own, verdicts), _| async move {
+        |(store, own, verdicts, impaired), _| async move {
             if is_witness(&store) || Mutation::IgnoreHeartbeats.is_on() {
                 return std::future::pending().await;
             }
-            let _withdrawal = OnDrop(|| publish(&verdicts, MissingNodes::default()));
-            lead(&store, &own, &verdicts).await;
+            let _withdrawal = OnDrop(|| {
+                publish(&verdicts, MissingNodes::default());
+                publish_impaired(&impaired, ImpairedNodes::default());
+            });
+            lead(&store, &own, &verdicts, &impaired).await;
         },
     );
 }
@@ -59,7 +64,12 @@ fn is_witness(store: &Store) -> bool {
     store.members().iter().any(|member| member.id == store.id() && member.is_witness())
 }
 
-async fn lead(store: &Store, own: &Observation, verdicts: &watch::Sender<MissingNodes>) {
+async fn lead(
+    store: &Store,
+    own: &Observation,
+    verdicts: &watch::Sender<MissingNodes>,
+    impaired: &watch::Sender<ImpairedNodes>,
+) {
     let mut reports = Reports::default();
     loop {
         let next_round = sleep((own.interval() / 2).clamp(TICK, ROUND_INTERVAL_MAX));
@@ -70,6 +80,8 @@ async fn lead(store: &Store, own: &Observation, verdicts: &watch::Sender<Missing
         let _ = timeout(ROUND_WAIT_MAX, reports.receive()).await;
         let is_majority =
             |some: &BTreeSet<u64>| some.intersection(&voters).count() > voters.len() / 2;
+        let nodes = judge_work(&reports.latest, &is_majority, &impaired.borrow(), Instant::now());
+        publish_impaired(impaired, nodes);
         let previous = verdicts.borrow().clone();
         let current = judge(&reports.latest, &is_majority, &previous, Instant::now());
         log_changes(&previous, &current);
@@ -149,5 +161,11 @@ fn publish(verdicts: &watch::Sender<MissingNodes>, current: MissingNodes) {
     metrics::set(&metrics::OVERDUE, current.len() - lost);
     if *verdicts.borrow() != current {
         verdicts.send_replace(current);
+    }
+}
+
+fn publish_impaired(impaired: &watch::Sender<ImpairedNodes>, current: ImpairedNodes) {
+    if *impaired.borrow() != current {
+        impaired.send_replace(current);
     }
 }

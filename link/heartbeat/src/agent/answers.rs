@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::{
         probe::Echo,
-        wire::{HEARTBEAT_BYTES_MAX, Heartbeat},
+        wire::{HEARTBEAT_BYTES_MAX, Heartbeat, WorkStatus},
     };
 
     #[test]
@@ -145,7 +145,9 @@ mod tests {
     fn the_largest_heartbeat_is_within_the_limit() {
         let address = IpAddr::from([0xfdfd_u16; 8]);
         let echoes = vec![Echo { address, silent_ms: u32::MAX, missed: u32::MAX }; TARGETS_MAX];
-        let line = serde_json::to_vec(&Heartbeat { address, is_server: false, echoes }).unwrap();
+        let work = Some(WorkStatus::default());
+        let line =
+            serde_json::to_vec(&Heartbeat { address, is_server: false, echoes, work }).unwrap();
         assert!(line.len() < HEARTBEAT_BYTES_MAX);
     }
 }

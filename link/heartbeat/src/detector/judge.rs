@@ -1,13 +1,13 @@
-//! Combines the reports of servers to decide which nodes are overdue or unreachable.
+//! Combines the reports of servers to decide which nodes are overdue, unreachable or impaired.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use super::{Report, Suspect};
-use crate::{MissingNodes, NodeReachability};
+use crate::{ImpairedNodes, Impairment, MissingNodes, NodeReachability};
 
 /// The age after which a report is ignored.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(1500);
@@ -32,8 +32,7 @@ pub fn judge(
     previous: &MissingNodes,
     now: Instant,
 ) -> MissingNodes {
-    let fresh: Vec<&Received> =
-        reports.iter().filter(|received| now - received.asked <= REPORT_AGE_MAX).collect();
+    let fresh = fresh(reports, now);
     if !is_majority(&fresh.iter().map(|received| received.member).collect()) {
         // With too few reports, no node counts as recovered and no machine as certainly lost.
         let suspects = fresh.iter().flat_map(|received| &received.report.suspects);
@@ -54,6 +53,29 @@ pub fn judge(
         Some((name.clone(), same.unwrap_or(new)))
     });
     Arc::new(verdicts.collect())
+}
+
+/// Returns the nodes that the reports show to be impaired. One report is enough, because it rests on
+/// the node's own statement. Nothing changes without the reports of a majority.
+pub fn judge_work(
+    reports: &[Received],
+    is_majority: &dyn Fn(&BTreeSet<u64>) -> bool,
+    previous: &ImpairedNodes,
+    now: Instant,
+) -> ImpairedNodes {
+    let fresh = fresh(reports, now);
+    if !is_majority(&fresh.iter().map(|received| received.member).collect()) {
+        return previous.clone();
+    }
+    let mut nodes: BTreeMap<String, BTreeSet<Impairment>> = BTreeMap::new();
+    for (name, impairments) in fresh.iter().flat_map(|received| &received.report.impaired) {
+        nodes.entry(name.clone()).or_default().extend(impairments);
+    }
+    Arc::new(nodes)
+}
+
+fn fresh(reports: &[Received], now: Instant) -> Vec<&Received> {
+    reports.iter().filter(|received| now - received.asked <= REPORT_AGE_MAX).collect()
 }
 
 fn verdict(

@@ -6,8 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Report, Suspect, TARGETS_MAX, interval, peers};
-use crate::probe::{Echo, milliseconds};
+use super::{Report, Suspect, TARGETS_MAX, interval, peers, work::NodeWork};
+use crate::{
+    probe::{Echo, milliseconds},
+    wire::WorkStatus,
+};
 
 /// A gap between ticks longer than this means that this server was stalled.
 const STALL: Duration = Duration::from_secs(1);
@@ -67,6 +70,7 @@ struct Node {
     /// The machines that this node's agent has to probe.
     targets: Vec<IpAddr>,
     findings: Vec<Probed>,
+    work: NodeWork,
 }
 
 impl Node {
@@ -83,6 +87,7 @@ impl Node {
             probers: Vec::new(),
             targets: Vec::new(),
             findings: Vec::new(),
+            work: NodeWork::default(),
         }
     }
 
@@ -148,6 +153,19 @@ impl Observer {
         let asked = sign.echoes.iter().filter(|echo| node.targets.contains(&echo.address));
         node.findings = asked.filter_map(|echo| Probed::new(echo, now)).take(TARGETS_MAX).collect();
         node.targets.clone()
+    }
+
+    /// Records the work that a node has reported in its latest [heartbeat](Observer::heartbeat).
+    pub fn record_work(&mut self, name: &str, status: Option<WorkStatus>) {
+        if let Some(node) = self.nodes.get_mut(name) {
+            node.work.record(status);
+        }
+    }
+
+    /// Returns how long reported work counts. A node that falls silent is overdue before that, so
+    /// it never looks healthy in between.
+    fn work_lifetime(&self) -> Duration {
+        self.limit() * 3
     }
 
     /// Detects stalls of this server, reassigns probers, and probes the machines that are due. Call
@@ -226,11 +244,17 @@ impl Observer {
         nodes.map(|(name, _)| name.as_str())
     }
 
-    /// Returns a report of the nodes whose heartbeats are late. Times are measured up to the last
+    /// Returns a report of the nodes that are late or impaired. Times are measured up to the last
     /// tick, so that a stall of this server adds no suspects.
     pub fn report(&self) -> Report {
         let late = self.nodes.iter().filter(|(_, node)| node.is_late(self.interval(), self.ticked));
-        Report { suspects: late.map(|(name, node)| (name.clone(), self.suspect(node))).collect() }
+        let suspects = late.map(|(name, node)| (name.clone(), self.suspect(node))).collect();
+        let impaired = self.nodes.iter().filter_map(|(name, node)| {
+            let impairments = node.work.impairments();
+            let is_recent = self.ticked - node.heard < self.work_lifetime();
+            (is_recent && !impairments.is_empty()).then(|| (name.clone(), impairments))
+        });
+        Report { suspects, impaired: impaired.collect() }
     }
 
     /// Returns the report, extended by the leader's suspects that this server has never heard of.

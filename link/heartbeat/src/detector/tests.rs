@@ -8,8 +8,9 @@ use std::{
 
 use super::*;
 use crate::{
-    MissingNodes, NodeReachability,
+    ImpairedNodes, MissingNodes, NodeReachability,
     probe::{Echo, milliseconds},
+    wire::WorkStatus,
 };
 
 const SERVERS: [u8; 3] = [0, 1, 2];
@@ -266,4 +267,30 @@ fn a_delayed_heartbeat_of_a_peer_does_not_hide_a_loss_for_good() {
         observer.tick(now, |_| Vec::new());
     }
     assert!(observer.report().suspects["lost"].lost_by_peer);
+}
+
+#[test]
+fn reported_work_reaches_the_leader_until_the_node_is_overdue() {
+    let starting = WorkStatus { has_unreported_pods: true, ..WorkStatus::default() };
+    let silent = |runtime_silent_ms| WorkStatus { runtime_silent_ms, ..WorkStatus::default() };
+    let impaired = |cluster: &Cluster| {
+        let previous = ImpairedNodes::default();
+        judge_work(&cluster.reports, &|members| members.len() >= 2, &previous, cluster.now)
+    };
+    let paused = Faults { paused: &[NODE], ..NONE };
+    for (status, expected) in [
+        (None, None),
+        (Some(silent(29_000)), None),
+        (Some(silent(30_000)), Some([Impairment::SilentRuntime].into())),
+        (Some(starting), Some([Impairment::UnreportedPods].into())),
+    ] {
+        let mut cluster = Cluster::healthy();
+        let name = NODE.to_string();
+        cluster.servers[1].0.record_work(&name, status);
+        cluster.run(3, paused);
+        assert!(cluster.verdict(NODE).is_some());
+        assert_eq!(impaired(&cluster).get(&name), expected.as_ref(), "{status:?}");
+        cluster.run(3, paused);
+        assert!(impaired(&cluster).is_empty());
+    }
 }

@@ -2,6 +2,7 @@
 
 use kontiki_api::{meta, taints::UNREACHABLE};
 use kontiki_command::object::{condition, is_true, items, text};
+use kontiki_heartbeat::Fault;
 use kontiki_json::Value;
 
 use super::{
@@ -24,6 +25,10 @@ pub(super) fn explain(facts: &Facts, node: &Value) -> Explanation {
         causes.push(Cause::new(format!("it has the condition {kind}"), remedy).with(details));
     }
     let node_name = meta::name(node);
+    if let Some(fault) = Fault::from_json(node) {
+        let remedy = format!("run `kontiki doctor` on {node_name}, and read its log");
+        causes.push(Cause::new(format!("it has {}", fault.description()), remedy));
+    }
     if node["spec"]["unschedulable"] == true {
         causes.push(Cause::new("it is cordoned", format!("kubectl uncordon {node_name}")));
     }
@@ -65,7 +70,7 @@ fn not_ready(facts: &Facts, node: &Value) -> Option<Cause> {
     match text(&ready["status"]) {
         "True" if is_unreachable(node) => Some(Cause::new(
             format!("node {name} answers neither the servers nor other nodes"),
-            format!("check the power and the network of {name}"),
+            format!("check the power and the network of {name}; after a reboot, wait for its pods"),
         )),
         "True" => None,
         "False" => Some(Cause::new(

@@ -10,6 +10,7 @@ use kontiki_command::{
     object::{condition, is_true, items, text},
     render::{count, some_of},
 };
+use kontiki_heartbeat::Fault;
 use kontiki_json::Value;
 
 use super::{members::SKEW_MAX, report::Finding};
@@ -200,6 +201,9 @@ impl Nodes {
         // A lost machine gets this taint within seconds, long before its condition changes.
         if items(&node["spec"]["taints"]).iter().any(|taint| taint["key"] == UNREACHABLE) {
             return self.not_ready.add("unreachable", node);
+        }
+        if let Some(fault) = Fault::from_json(node) {
+            return self.not_ready.add(&format!("with {}", fault.description()), node);
         }
         for kind in ["DiskPressure", "MemoryPressure", "PIDPressure", "NetworkUnavailable"] {
             if is_true(node, kind) {

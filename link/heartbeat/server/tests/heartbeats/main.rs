@@ -102,7 +102,8 @@ async fn a_flood_is_slowed_down_and_a_large_heartbeat_closes_the_channel() {
     });
     let agent = cluster.connect(handlers, watch::channel(cluster.addresses()).1);
     let mut channel = timeout(WAIT_MAX, channels.recv()).await.unwrap().unwrap();
-    let mut heartbeat = Heartbeat { address: LOCAL, is_server: false, echoes: Vec::new() };
+    let mut heartbeat =
+        Heartbeat { address: LOCAL, is_server: false, echoes: Vec::new(), work: None };
     let began = Instant::now();
     for _ in 0..=10 {
         channel.sender.send(&heartbeat).await.unwrap();
