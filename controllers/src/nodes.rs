@@ -19,5 +19,5 @@ pub(crate) fn is_ready(node: &Node) -> bool {
 
 /// Returns whether traffic may be sent to the node.
 pub(crate) fn takes_traffic(node: &Node) -> bool {
-    is_ready(node) && !kontiki_api::taints::is_unreachable(node)
+    is_ready(node) && !kontiki_heartbeat::repels_traffic(node)
 }

@@ -51,6 +51,9 @@ pub struct AnnouncementReport {
     /// last report.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub leaving: Drains,
+    /// How long the node's rules may have been out of date. Nodes of release 0.3.0 do not say.
+    #[serde(default, rename = "rulesAgeMs", skip_serializing_if = "Option::is_none")]
+    pub rules_age_ms: Option<u32>,
 }
 
 /// A node that has given up an address of the pool, but still serves the open connections to it.

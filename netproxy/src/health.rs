@@ -10,6 +10,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use hyper::StatusCode;
 use jiff::Timestamp;
 use kontiki_base::{listen, tasks::Tasks};
+use kontiki_heartbeat::WorkTracker;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -22,9 +23,16 @@ const LISTEN_RETRY: Duration = Duration::from_secs(5);
 /// The proxy is unhealthy if a change is pending longer than this (twice kube-proxy's sync period).
 const QUEUED_MAX: Duration = Duration::from_secs(60);
 
+/// How long a write of rules may take before it adds to their age. A busy node is nearly always
+/// writing, and would otherwise never be current.
+pub(crate) const WRITE_ALLOWANCE: Duration = Duration::from_secs(5);
+
 /// The health of the proxy: when rules were last synced, and since when a change is pending.
 #[derive(Debug, Default)]
-pub struct Health(Mutex<Times>);
+pub struct Health {
+    times: Mutex<Times>,
+    work: Arc<WorkTracker>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
@@ -34,24 +42,29 @@ struct Times {
 }
 
 impl Health {
+    pub fn new(work: Arc<WorkTracker>) -> Health {
+        Health { times: Mutex::default(), work }
+    }
+
     /// Records that a change is pending since `since`.
     pub fn queued(&self, now: Timestamp, since: Instant) {
         METRICS.last_queued.set(now.as_duration().as_secs_f64());
-        self.0.lock().queued.get_or_insert(since);
+        self.times.lock().queued.get_or_insert(since);
     }
 
     /// Records that all pending changes were applied.
     pub fn updated(&self, now: Timestamp) {
         METRICS.last_sync.set(now.as_duration().as_secs_f64());
-        *self.0.lock() = Times { updated: Some(now), queued: None };
+        *self.times.lock() = Times { updated: Some(now), queued: None };
     }
 
-    /// Whether the proxy is healthy: rules were synced once, and no change is pending for too long.
+    /// Whether the proxy is healthy: rules were synced once, no change is pending for too long, and
+    /// no server finds the rules stale.
     fn report(&self, now: Timestamp, instant: Instant) -> (bool, String) {
-        let times = *self.0.lock();
+        let times = *self.times.lock();
         let waits = |since| instant.saturating_duration_since(since);
         let is_late = times.queued.is_some_and(|since| waits(since) > QUEUED_MAX);
-        let is_healthy = times.updated.is_some() && !is_late;
+        let is_healthy = times.updated.is_some() && !is_late && !self.work.has_stale_rules();
         let updated = times.updated.unwrap_or(Timestamp::UNIX_EPOCH);
         let text = format!(r#"{{"lastUpdated": "{updated}","currentTime": "{now}"}}"#);
         (is_healthy, text)
@@ -102,6 +115,21 @@ mod tests {
         let body = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
         let text = String::from_utf8_lossy(&body);
         assert!(text.contains("kubeproxy_test_total 0") && !text.contains("apiserver_"), "{text}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn old_rules_are_unhealthy_only_if_a_server_finds_them_stale() {
+        let health = Health::default();
+        let lag = kontiki_heartbeat::Lag::default();
+        health.work.add_rule_lag(&lag);
+        health.updated(Timestamp::now());
+        lag.begin();
+        tokio::time::advance(Duration::from_secs(600)).await;
+        assert_eq!(health.answer("/healthz").status(), StatusCode::OK);
+        health.work.set_judged_stale(true);
+        assert_eq!(health.answer("/healthz").status(), StatusCode::SERVICE_UNAVAILABLE);
+        lag.end();
+        assert_eq!(health.answer("/healthz").status(), StatusCode::OK);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use kontiki_base::{
 };
 use kontiki_client::Client;
 use kontiki_feed::{Feed, Objects};
+use kontiki_heartbeat::Lag;
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval_at, timeout},
@@ -26,7 +27,7 @@ use crate::{
     connection_limit,
     dns::{fallback, removal, server::Server, settings, upstream::Upstreams, zone::Zone},
     forwarding,
-    health::{Health, services::ServiceHealth},
+    health::{Health, WRITE_ALLOWANCE, services::ServiceHealth},
     listeners::Listeners,
     metrics::METRICS,
     nftables::TableCheck,
@@ -61,6 +62,8 @@ pub struct Service {
     policies: Arc<policy::Observed>,
     resolvers: settings::Shared,
     health: Arc<Health>,
+    /// How long changes of Services have been waiting to get into the kernel.
+    lag: Lag,
     routed: Arc<Routed>,
     pod_mtu: watch::Sender<Option<u32>>,
     is_suspected: watch::Sender<bool>,
@@ -74,6 +77,13 @@ impl Service {
             policies.set_dns(options.dns_addresses.clone());
         }
         let observed = Arc::new(Observed::new(&options.node_name));
+        let health = Arc::new(Health::new(options.work.clone()));
+        let lag = Lag::default();
+        lag.begin();
+        options.work.add_rule_lag(&feed.lag);
+        if options.serves_services {
+            options.work.add_rule_lag(&lag);
+        }
         Service {
             options,
             client,
@@ -82,7 +92,8 @@ impl Service {
             observed,
             policies,
             resolvers: settings::Shared::default(),
-            health: Arc::default(),
+            health,
+            lag,
             routed: Arc::default(),
             pod_mtu: watch::Sender::new(None),
             is_suspected: watch::Sender::new(false),
@@ -213,6 +224,7 @@ impl Service {
     fn start_policies(&self, tasks: &Tasks) {
         let service =
             policy::Service::new(self.client.clone(), self.feed.clone(), self.policies.clone());
+        self.options.work.add_rule_lag(&service.lag);
         let running = service.run(self.options.network_policies, tasks.clone());
         tasks.spawn_infallible(TaskKind::vital("network policies"), running);
     }
@@ -261,7 +273,7 @@ impl Service {
     fn kernel_state(&self, tasks: &Tasks) -> KernelState<'_> {
         let listeners = Listeners::new(self.client.clone(), &self.options.node_name, tasks);
         let offers = match &self.servers {
-            Some(servers) => Offers::start(servers.clone(), tasks),
+            Some(servers) => Offers::start(servers.clone(), self.options.work.clone(), tasks),
             None => Offers::none(),
         };
 
@@ -272,7 +284,10 @@ impl Service {
     async fn sync_loop(&self, tasks: Tasks) {
         // A failure counts as a pending change, so the proxy turns unhealthy unless a later attempt
         // writes the rules in time.
-        let _pending = OnDrop(|| self.health.queued(Timestamp::now(), Instant::now()));
+        let _pending = OnDrop(|| {
+            self.health.queued(Timestamp::now(), Instant::now());
+            self.lag.begin();
+        });
         let own_pods = self.feed.own_pods.scoped(&tasks);
         let mut kernel = self.kernel_state(&tasks);
         let mut service_health = self.service_health(&tasks);
@@ -314,9 +329,11 @@ impl Service {
             }
             service_health.sync().await;
             self.health.queued(Timestamp::now(), Instant::now());
+            self.lag.begin_after(WRITE_ALLOWANCE);
             match kernel.sync(&self.observed, &pending, revision).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
+                    self.lag.end();
                     if let Some(since) = changed_at.take() {
                         METRICS.programming_duration.observe(since.elapsed().as_secs_f64());
                     }
@@ -330,6 +347,7 @@ impl Service {
                 }
                 Err(error) => {
                     METRICS.sync_failures.inc();
+                    self.lag.begin();
                     tracing::error!("cannot sync proxy rules: {}", error_chain(&error));
                     backoff.wait().await;
                     // The state of the kernel is unknown now: write everything again.

@@ -1,5 +1,8 @@
-//! Metrics of the whole process, under the names that Kubernetes uses.
+//! Metrics of the whole process, mostly under the names that Kubernetes uses.
 
+use std::sync::Arc;
+
+use kontiki_heartbeat::WorkTracker;
 use prometheus::{IntGauge, Opts, PullingGauge, core::Collector};
 use tokio::runtime::Handle;
 
@@ -22,4 +25,11 @@ pub(crate) fn register_process() {
     let tasks = Box::new(move || runtime.metrics().num_alive_tasks() as f64);
     let help = "Asynchronous tasks, which are to Kontiki what goroutines are to Kubernetes.";
     register(PullingGauge::new("go_goroutines", help, tasks));
+}
+
+/// Registers a gauge that is read at each scrape, because a proxy that hangs would not update it.
+pub(super) fn register_rules_age(work: Arc<WorkTracker>) {
+    let age = Box::new(move || work.rules_age().as_secs_f64());
+    let help = "How long the rules for Services and policies may have been out of date.";
+    register(PullingGauge::new("kontiki_network_rules_age_seconds", help, age));
 }

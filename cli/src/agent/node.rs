@@ -27,7 +27,7 @@ use kontiki_membership::agent::name;
 use kontiki_netproxy::{announce::reports::Servers, pod_network::Mode};
 use kontiki_tunnel::Channels;
 
-use super::{confirmations, host_ports, renewals};
+use super::{confirmations, host_ports, metrics, renewals};
 
 const INGRESS: TaskKind = TaskKind::vital("ingress");
 const KUBELET: TaskKind = TaskKind::vital("kubelet");
@@ -61,6 +61,7 @@ pub(crate) fn start(
         client.clone(),
         feed.clone(),
     );
+    metrics::register_rules_age(identity.heartbeats.report_work());
     let proxy = proxy.announcing(servers);
     let policies = proxy.policies();
     let view = feed.clone();
@@ -211,6 +212,7 @@ fn proxy_options(config: &Common, identity: &NodeIdentity) -> kontiki_netproxy::
         pod_network: cluster.pod_network,
         wireguard_key: config.data_dir.join("wireguard.key"),
         may_roll_back: config.may_roll_back,
+        work: identity.heartbeats.report_work(),
         ..kontiki_netproxy::Options::default()
     }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::{
     api::core::v1::{Node, Service},
     apimachinery::pkg::apis::meta::v1::Condition,
 };
-use kontiki_api::{Object, ingress, pod_network, taints};
+use kontiki_api::{Object, ingress, pod_network};
 use kontiki_gateway::{Addresses, types::Gateway};
 
 /// The maximum number of addresses in a Gateway's status.
@@ -45,7 +45,7 @@ impl Host {
             external: addresses("ExternalIP"),
             is_ready: conditions
                 .any(|condition| condition.type_ == "Ready" && condition.status == "True")
-                && !taints::is_unreachable(node)
+                && !kontiki_heartbeat::repels_traffic(node)
                 && !node.is_deleting(),
             is_chosen: labels.is_some_and(|labels| labels.contains_key(ingress::NODE_LABEL)),
             knows_gateways: !pod_network::is_of_earlier_release(node),

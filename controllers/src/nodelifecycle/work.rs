@@ -17,7 +17,10 @@ use crate::{
 };
 
 /// The impairments that cause the taint, the gravest first.
-const FAULTS: &[(Impairment, Fault)] = &[(Impairment::SilentRuntime, Fault::SilentRuntime)];
+const FAULTS: &[(Impairment, Fault)] = &[
+    (Impairment::StaleRules, Fault::StaleRules),
+    (Impairment::SilentRuntime, Fault::SilentRuntime),
+];
 
 /// Returns the fault for which a node has to be tainted.
 pub(super) fn fault(

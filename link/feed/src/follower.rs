@@ -29,6 +29,8 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How often to retry the feed while the server's release does not have it.
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// How long an open stream may be silent and still count as current.
+const SILENCE_MAX: Duration = wire::PROGRESS_INTERVAL.saturating_add(Duration::from_secs(10));
 
 static RECEIVED: LazyLock<IntCounter> = LazyLock::new(|| {
     register_int_counter!(
@@ -54,6 +56,7 @@ impl Feed {
     /// Starts following the feed, and watching this node's own Node and pods, until the tasks are
     /// stopped.
     pub fn start(self: &Arc<Self>, client: &Client, tasks: &Tasks) {
+        self.lag.begin();
         let own = |field: &str| ListOptions::default().fields(&format!("{field}={}", self.name));
         Informer::fill(&self.own_pods, client.clone(), own("spec.nodeName"), tasks);
         Informer::fill(&self.own_node, client.clone(), own("metadata.name"), tasks);
@@ -88,6 +91,10 @@ impl Follower {
         loop {
             let started = Instant::now();
             let outcome = self.follow(former.take()).await;
+            // The watches for old servers do not tell how current they are.
+            if self.watches.is_none() {
+                self.feed.lag.begin();
+            }
             let was_open = !matches!(outcome, Err(Ended::Refused(_)));
             if outcome.is_ok() || was_open && started.elapsed() > RETRY_MAX {
                 backoff.reset();
@@ -127,6 +134,7 @@ impl Follower {
             return Err(error.into());
         };
         tracing::debug!("keeping the former stream of the feed for {wait:?}: {error}");
+        self.set_current();
         self.read(body, Some(Instant::now() + wait.max(RETRY_FIRST))).await
     }
 
@@ -177,9 +185,15 @@ impl Follower {
             while let Some((header, records)) = frames.next(&mut chunk)? {
                 self.stop_watches().await;
                 self.apply(header, &records)?;
+                self.set_current();
                 has_frame = true;
             }
         }
+    }
+
+    fn set_current(&self) {
+        self.feed.lag.end();
+        self.feed.lag.begin_after(SILENCE_MAX);
     }
 
     fn apply(&self, header: Header, records: &[u8]) -> Result<(), Invalid> {
@@ -209,6 +223,7 @@ impl Follower {
             return;
         }
         tracing::info!("the server has no feed; watching whole objects until it is upgraded");
+        self.feed.lag.end();
         self.feed.is_watching.send_replace(true);
         self.subscribe(BTreeSet::new());
         self.feed.position.send_replace(Position::default());

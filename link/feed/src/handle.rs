@@ -9,6 +9,7 @@ use std::{
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kontiki_api::Object;
 use kontiki_client::{Change, ClusterSize, ObjectKey, Store};
+use kontiki_heartbeat::Lag;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -46,6 +47,8 @@ pub struct Feed {
     pub own_node: Store<Node>,
     pub own_pods: Store<Pod>,
     pub size: ClusterSize,
+    /// How long the node has been without a stream that delivers frames.
+    pub lag: Lag,
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) position: watch::Sender<Position>,
@@ -65,6 +68,7 @@ impl Feed {
             own_node: Store::new(),
             own_pods: Store::new(),
             size,
+            lag: Lag::default(),
             name: node.to_owned(),
             role,
             position: watch::Sender::default(),

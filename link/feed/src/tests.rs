@@ -150,3 +150,26 @@ async fn a_node_keeps_its_stream_while_an_overloaded_server_refuses_a_new_one() 
     assert_eq!((refused.elapsed().as_secs(), services().as_str()), (8, "abc"));
     assert!(kept.is_closed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_lags_only_without_a_stream_that_delivers_frames() {
+    let (client, mut opened) = server();
+    let feed = Feed::new("n", Default::default(), Role::Applies, Default::default());
+    let lag_after = async |seconds| {
+        sleep(Duration::from_secs(seconds)).await;
+        feed.lag.elapsed().as_secs()
+    };
+    feed.start(&client, &Tasks::new());
+    assert_eq!(lag_after(2).await, 2, "before the first frame");
+    let (_, stream) = answer(&mut opened, 200, &frame(5, true, "a", &[])).await;
+    assert_eq!(lag_after(35).await, 0, "in an idle cluster");
+    assert_eq!(lag_after(10).await, 5, "on a silent stream");
+    stream.unbounded_send(frame(6, false, "b", &[]).into()).unwrap();
+    assert_eq!(lag_after(1).await, 0);
+    drop(stream);
+    assert_eq!(lag_after(3).await, 3, "without a stream");
+    for _ in 0..2 {
+        answer(&mut opened, 404, b"").await;
+        assert_eq!(lag_after(20).await, 0, "with an old server");
+    }
+}

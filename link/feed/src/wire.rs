@@ -4,7 +4,7 @@
 //! A node posts a [`Subscription`]. The response is a series of frames, each a [`Header`] and its
 //! [`Record`]s, all as lines of JSON. Positions are revisions of the store, so they hold on every server.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use kontiki_base::digest::sha256;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,9 @@ use serde_json::value::RawValue;
 use crate::slice::{Edit, EndpointSlice};
 
 pub const PATH: &str = kontiki_api::FEED_PATH;
+/// How often a node is told the current revision, so that its position stays within the log of any
+/// other server.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

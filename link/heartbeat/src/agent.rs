@@ -118,6 +118,9 @@ impl Heartbeats {
             heartbeat.echoes = echoes;
             heartbeat.work = self.work.get().map(|work| work.status());
         });
+        if let Some(work) = self.work.get() {
+            work.set_judged_stale(answers.find_rules_stale());
+        }
         publish(&self.replaces_lease, answers.have_majority(now) && answers.servers_judge_nodes());
         let recipients = servers.borrow().iter().cloned().chain(answers.witnesses()).collect();
         publish(&self.recipients, recipients);

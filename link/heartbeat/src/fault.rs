@@ -1,6 +1,9 @@
 //! The taint by which the leader marks an impaired node.
 
-use kontiki_api::{k8s_openapi::api::core::v1::Node, taints::NOT_READY};
+use kontiki_api::{
+    k8s_openapi::api::core::v1::Node,
+    taints::{NOT_READY, is_unreachable},
+};
 use kontiki_json::Value;
 
 /// Why a node whose Ready condition is true has the taint [`NOT_READY`].
@@ -41,4 +44,9 @@ impl Fault {
             Fault::SilentRuntime => "a container runtime that does not answer",
         }
     }
+}
+
+/// Returns whether a taint takes the node's addresses out of Ingresses and load balancers.
+pub fn repels_traffic(node: &Node) -> bool {
+    is_unreachable(node) || Fault::from_node(node) == Some(Fault::StaleRules)
 }

@@ -9,6 +9,6 @@ mod reachability;
 pub mod wire;
 mod work;
 
-pub use fault::Fault;
+pub use fault::{Fault, repels_traffic};
 pub use reachability::{MissingNodes, NodeReachability};
 pub use work::{ImpairedNodes, Impairment, Lag, WorkTracker};

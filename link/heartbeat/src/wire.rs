@@ -36,6 +36,8 @@ pub struct WorkStatus {
     pub has_unreported_pods: bool,
     /// How long the container runtime has not answered.
     pub runtime_silent_ms: u32,
+    /// How long the rules for Services and policies may have been out of date; 0 if they are current.
+    pub rules_age_ms: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,4 +60,7 @@ pub struct HeartbeatResponse {
     /// starting and servers of release 0.3.0 do not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub judges_nodes: Option<bool>,
+    /// Whether the node's rules are stale in comparison with those of the other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stale_rules: bool,
 }

@@ -15,6 +15,9 @@ use tokio::time::Instant;
 
 use crate::{probe::milliseconds, wire::WorkStatus};
 
+/// Rules that are younger than this count as current, so that a change of server means nothing.
+pub(crate) const CURRENT_AGE_MAX: Duration = Duration::from_secs(10);
+
 /// The nodes that send heartbeats but do not do all their work, by name.
 pub type ImpairedNodes = Arc<BTreeMap<String, BTreeSet<Impairment>>>;
 
@@ -24,6 +27,8 @@ pub enum Impairment {
     /// The API may still show pods as ready that died before the kubelet started.
     UnreportedPods,
     SilentRuntime,
+    /// The rules have been out of date for long, while those of other nodes were current.
+    StaleRules,
     /// An impairment of a later release, which must not make a whole report unreadable.
     #[serde(other)]
     Unknown,
@@ -63,6 +68,8 @@ pub struct WorkTracker {
     /// How long the kubelet has been waiting for an answer of the container runtime.
     pub runtime: Lag,
     has_reported_pods: AtomicBool,
+    rule_lags: Mutex<Vec<Lag>>,
+    is_judged_stale: AtomicBool,
 }
 
 impl WorkTracker {
@@ -71,10 +78,32 @@ impl WorkTracker {
         self.has_reported_pods.store(true, Ordering::SeqCst);
     }
 
+    /// Adds a step on the way from the servers to the kernel's rules.
+    pub fn add_rule_lag(&self, lag: &Lag) {
+        self.rule_lags.lock().push(lag.clone());
+    }
+
+    /// Returns how long the rules may have been out of date, which is the longest lag of any step.
+    pub fn rules_age(&self) -> Duration {
+        self.rule_lags.lock().iter().map(Lag::elapsed).max().unwrap_or_default()
+    }
+
+    /// Records whether some server has judged the rules stale.
+    pub fn set_judged_stale(&self, is_stale: bool) {
+        self.is_judged_stale.store(is_stale, Ordering::SeqCst);
+    }
+
+    /// Returns whether a server has judged the rules stale, and they still are. Their age alone does
+    /// not tell, because it grows on all nodes while the servers are down.
+    pub fn has_stale_rules(&self) -> bool {
+        self.is_judged_stale.load(Ordering::SeqCst) && self.rules_age() >= CURRENT_AGE_MAX
+    }
+
     pub fn status(&self) -> WorkStatus {
         WorkStatus {
             has_unreported_pods: !self.has_reported_pods.load(Ordering::SeqCst),
             runtime_silent_ms: milliseconds(self.runtime.elapsed()),
+            rules_age_ms: milliseconds(self.rules_age()),
         }
     }
 }

@@ -15,6 +15,13 @@ use super::{AnnouncementReport, AnnouncementResponse, former_holders::FormerHold
 /// A node whose last report is older than this has lost its addresses.
 pub const OVERDUE: Duration = Duration::from_millis(500);
 
+/// A node whose rules have been out of date for this long loses its addresses to a node that has been
+/// current for as long. After a fault of the servers, all nodes reconnect within less time.
+const BEHIND: Duration = Duration::from_secs(7);
+
+/// A node stays current while its rules and its last report are younger than this.
+const CURRENT: Duration = Duration::from_secs(4);
+
 /// Nodes are forgotten after this time.
 const FORGOTTEN: Duration = Duration::from_secs(60);
 
@@ -35,6 +42,21 @@ pub struct Nodes {
 struct Node {
     heard: Instant,
     report: AnnouncementReport,
+    /// Since when the node's rules have been current without interruption.
+    current_since: Option<Instant>,
+}
+
+impl Node {
+    fn new(report: AnnouncementReport, previous: Option<&Node>, now: Instant) -> Node {
+        let recent = previous.filter(|node| now - node.heard < CURRENT);
+        let since = recent.and_then(|node| node.current_since).unwrap_or(now);
+        let is_current = rules_age(&report).is_some_and(|age| age < CURRENT);
+        Node { heard: now, report, current_since: is_current.then_some(since) }
+    }
+}
+
+fn rules_age(report: &AnnouncementReport) -> Option<Duration> {
+    report.rules_age_ms.map(|age| Duration::from_millis(age.into()))
 }
 
 impl Nodes {
@@ -62,7 +84,8 @@ impl Nodes {
             }
         }
         self.former_holders.expire(now);
-        self.nodes.insert(name.to_owned(), Node { heard: now, report });
+        let node = Node::new(report, self.nodes.get(name), now);
+        self.nodes.insert(name.to_owned(), node);
         if self.term != term {
             self.term = term;
             self.holders.clear();
@@ -93,17 +116,27 @@ impl Nodes {
             .filter(|(_, node)| !is_settled || now.duration_since(node.heard) <= OVERDUE)
             .map(|(name, node)| (name, &node.report))
             .collect();
-        let offers = |name: &String, address: &IpAddr| {
-            alive.get(name).is_some_and(|report| report.offered.contains(address))
+        let current: Vec<&Node> = self
+            .nodes
+            .values()
+            .filter(|node| now - node.heard <= OVERDUE)
+            .filter(|node| node.current_since.is_some_and(|since| now - since >= BEHIND))
+            .collect();
+        let may_hold = |report: &AnnouncementReport, address: &IpAddr| {
+            let is_behind = rules_age(report).is_some_and(|age| age >= BEHIND);
+            let has_better = || current.iter().any(|node| node.report.offered.contains(address));
+            report.offered.contains(address) && !(is_behind && has_better())
         };
-        self.holders.retain(|address, holder| offers(holder, address));
+        self.holders.retain(|address, holder| {
+            alive.get(holder).is_some_and(|report| may_hold(report, address))
+        });
         let offered: BTreeSet<IpAddr> =
             alive.values().flat_map(|report| report.offered.iter().copied()).collect();
         for address in offered {
             if self.holders.contains_key(&address) {
                 continue;
             }
-            let able = || alive.iter().filter(|(_, report)| report.offered.contains(&address));
+            let able = || alive.iter().filter(|(_, report)| may_hold(report, &address));
             let present = able().find(|(_, report)| report.held.contains(&address));
             // Choose a new holder only once all nodes have had time to report, because one of them
             // may already hold the address.
@@ -192,6 +225,48 @@ mod tests {
         let mut nodes = Nodes::default();
         run(&mut nodes, start, None, &["0 a 1", "10 b 1 1"]);
         assert_eq!(run(&mut nodes, start, Some(2), &["200 a 1", "210 b 1 1"]), ["a ", "b 1"]);
+    }
+
+    #[test]
+    fn a_node_that_is_behind_loses_its_address_only_to_a_better_node() {
+        let address = IpAddr::from([10, 0, 0, 1]);
+        let start = Instant::now();
+        // The ranges are the seconds in which `a` and `b` are behind, if they report that.
+        for (case, lags, b_offers, expected) in [
+            ("a falls behind", [Some(10..30), Some(0..0)], true, vec![17]),
+            ("a changes its server", [Some(10..16), Some(0..0)], true, vec![]),
+            ("b does not offer it", [Some(10..30), Some(0..0)], false, vec![]),
+            ("the servers fail", [Some(10..36), Some(12..30)], true, vec![]),
+            ("a stays behind after that", [Some(10..50), Some(10..30)], true, vec![37]),
+            ("a does not say", [None, Some(0..0)], true, vec![]),
+            ("b does not say", [Some(10..30), None], true, vec![]),
+        ] {
+            let mut nodes = Nodes::default();
+            let mut holder = "a";
+            let mut moves = Vec::new();
+            for millisecond in (0..60_000_u32).step_by(200) {
+                let second = millisecond / 1000;
+                let now = start + Duration::from_millis(millisecond.into());
+                for (name, lag) in ["a", "b"].into_iter().zip(&lags) {
+                    let rules_age_ms = lag.as_ref().map(|lag| {
+                        if lag.contains(&second) { millisecond - lag.start * 1000 } else { 0 }
+                    });
+                    let report = AnnouncementReport {
+                        offered: (name == "a" || b_offers).then_some(address).into_iter().collect(),
+                        held: (name == holder).then_some(address).into_iter().collect(),
+                        rules_age_ms,
+                        ..AnnouncementReport::default()
+                    };
+                    let answer = nodes.handle_report(name, report, Some(1), now);
+                    if name != holder && answer.addresses.contains(&address) {
+                        holder = name;
+                        moves.push(second);
+                    }
+                }
+            }
+            assert_eq!(moves, expected, "{case}");
+            assert_eq!(nodes.holder(address), Some(holder), "{case}");
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::ObjectKey;
 use kontiki_feed::EndpointSlice;
+use kontiki_heartbeat::WorkTracker;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
@@ -41,13 +42,13 @@ struct Offer {
 
 impl Offers {
     /// Announces what the servers choose from the offers.
-    pub(crate) fn start(servers: Servers, tasks: &Tasks) -> Offers {
+    pub(crate) fn start(servers: Servers, work: Arc<WorkTracker>, tasks: &Tasks) -> Offers {
         let (offered, wanted) = watch::channel(BTreeSet::new());
         let (possible, followed) = watch::channel(BTreeSet::new());
         let announcer = Arc::new(Announcer::default());
         let task = TaskKind::part("address announcements");
         tasks.spawn_infallible(task, announcer.clone().run(tasks.clone()));
-        let reporting = reports::run(servers, announcer.clone(), followed, tasks.clone());
+        let reporting = reports::run(servers, announcer.clone(), followed, work, tasks.clone());
         tasks.spawn_infallible(TaskKind::part("announcement reports"), reporting);
         let (shutdown, group) = (tasks.shutdown(), tasks.clone());
         tasks.spawn_infallible(TaskKind::part("network interfaces"), async move {

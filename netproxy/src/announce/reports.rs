@@ -14,6 +14,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use kontiki_client::{Client, ServerList};
+use kontiki_heartbeat::WorkTracker;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval, timeout},
@@ -59,6 +60,7 @@ pub(crate) async fn run(
     servers: Servers,
     announcer: Arc<Announcer>,
     offered: watch::Receiver<BTreeSet<IpAddr>>,
+    work: Arc<WorkTracker>,
     tasks: Tasks,
 ) {
     let shutdown = tasks.shutdown();
@@ -68,13 +70,14 @@ pub(crate) async fn run(
     let start = |client: Client, closed: CancellationToken| {
         let (announcer, offered) = (announcer.clone(), offered.clone());
         let forwarding = forwarding.clone();
+        let work = work.clone();
         let departure = servers.departure.clone();
         tasks.spawn_infallible(TaskKind::part("announcement reports to a server"), async move {
             let _reporter = departure.register_reporter().await;
             tokio::select! { biased;
                 () = departure.begun.cancelled() => announcer.keep_only(&BTreeSet::new()),
                 () = closed.cancelled() => {}
-                () = send(&client, &announcer, &forwarding, offered.clone()) => {}
+                () = send(&client, &announcer, &forwarding, &work, offered.clone()) => {}
             }
             if !offered.borrow().is_empty() {
                 // The node stops: others take over without waiting for it.
@@ -135,6 +138,7 @@ async fn send(
     client: &Client,
     announcer: &Announcer,
     forwarding: &Forwarding,
+    work: &WorkTracker,
     mut offered: watch::Receiver<BTreeSet<IpAddr>>,
 ) {
     let mut ticks = interval(REPORT_INTERVAL);
@@ -151,6 +155,7 @@ async fn send(
         let report = AnnouncementReport {
             offered: last.clone(),
             held: announcer.addresses(),
+            rules_age_ms: Some(work.status().rules_age_ms),
             ..AnnouncementReport::default()
         };
         let answer = match timeout(TIMEOUT, send_report(client, &report)).await {
@@ -213,7 +218,8 @@ mod tests {
         let announcer = Arc::new(Announcer::default());
         let offers = watch::Sender::new(offered.clone());
         let tasks = Tasks::new();
-        let reporting = run(servers, announcer.clone(), offers.subscribe(), tasks.clone());
+        let reporting =
+            run(servers, announcer.clone(), offers.subscribe(), Arc::default(), tasks.clone());
         tasks.spawn_infallible(TaskKind::logged("announcement reports"), reporting);
         sleep(REPORT_INTERVAL * 2).await;
         assert_eq!(announcer.addresses(), offered);

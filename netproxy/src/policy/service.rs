@@ -5,12 +5,14 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use kontiki_base::{backoff::Backoff, errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
 use kontiki_feed::{Feed, wire::SetId};
+use kontiki_heartbeat::Lag;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Observed, PodInfo, TABLE, Table, observed::Written};
 use crate::{
     command::{self, Error as CommandError},
+    health::WRITE_ALLOWANCE,
     metrics::METRICS,
     nftables::TableCheck,
 };
@@ -41,11 +43,13 @@ pub struct Service {
     observed: Arc<Observed>,
     /// The pods of other nodes, while they are watched because the servers have no feed.
     other_pods: Mutex<Store<PodInfo>>,
+    /// How long changes of policies have been waiting to get into the kernel.
+    pub(crate) lag: Lag,
 }
 
 impl Service {
     pub fn new(client: Client, feed: Arc<Feed>, observed: Arc<Observed>) -> Service {
-        Service { client, feed, observed, other_pods: Mutex::default() }
+        Service { client, feed, observed, other_pods: Mutex::default(), lag: Lag::default() }
     }
 
     /// Runs until the tasks are stopped. The rules stay in the kernel. If policies are not to be
@@ -99,6 +103,7 @@ impl Service {
         while !apply(&format!("add table {TABLE}\ndelete table {TABLE}")).await {
             sleep(REMOVAL_RETRY).await;
         }
+        self.lag.end();
         self.observed.set_written(Written::Nothing);
     }
 
@@ -200,7 +205,9 @@ impl Service {
             limit = SETS_WAIT;
             let started = std::time::Instant::now();
             if !text.is_empty() {
+                self.lag.begin_after(WRITE_ALLOWANCE);
                 if !apply(&text).await {
+                    self.lag.begin();
                     METRICS.policy_sync_failures.inc();
                     backoff.wait().await;
                     // The state of the kernel is unknown now: write everything again.
@@ -212,6 +219,7 @@ impl Service {
                 check.written();
                 backoff.reset();
             }
+            self.lag.end();
             self.observed.set_written(Written::Rules(version));
             if table.has_empty_chains() {
                 clean_at.get_or_insert_with(|| Instant::now() + CHAIN_RELEASE);

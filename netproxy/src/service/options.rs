@@ -3,9 +3,11 @@
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
 };
 
 use ipnet::IpNet;
+use kontiki_heartbeat::WorkTracker;
 
 use crate::pod_network;
 
@@ -36,6 +38,8 @@ pub struct Options {
     pub wireguard_key: PathBuf,
     /// Whether release 0.2.0 must be able to take over the routing rules.
     pub may_roll_back: bool,
+    /// Tells the node's heartbeats how current the rules are.
+    pub work: Arc<WorkTracker>,
 }
 
 impl Options {
@@ -68,6 +72,7 @@ impl Default for Options {
             pod_network: pod_network::Mode::default(),
             wireguard_key: PathBuf::from("wireguard.key"),
             may_roll_back: false,
+            work: Arc::default(),
         }
     }
 }

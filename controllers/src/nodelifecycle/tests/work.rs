@@ -1,8 +1,9 @@
 //! Tests of the taints of nodes that send heartbeats but do not do all their work.
 
-use kontiki_heartbeat::Impairment::{SilentRuntime, UnreportedPods};
+use kontiki_heartbeat::Impairment::{SilentRuntime, StaleRules, UnreportedPods};
 
 use super::timeline::Timeline;
+use crate::{cluster_cache::Key, nodes};
 
 #[test]
 fn unreported_pods_prolong_the_taint_but_do_not_cause_it() {
@@ -25,4 +26,17 @@ fn a_fault_evicts_nothing_and_lasts_until_heartbeats_show_its_end() {
     assert_eq!(impaired().elect().outcome(), "silent-runtime 1, healthy 13");
     let stopped = impaired().stop_agents(&[0]).impair(&[]).pass(8).heal(0).outcome();
     assert_eq!(stopped, "silent-runtime 1, healthy 21");
+}
+
+#[test]
+fn only_stale_rules_take_a_node_out_of_load_balancers() {
+    let mut timeline = Timeline::new("");
+    for (impairments, takes_traffic) in
+        [(vec![SilentRuntime], true), (vec![SilentRuntime, StaleRules], false), (vec![], true)]
+    {
+        timeline.impair(&impairments).pass(1);
+        let node = timeline.fake.cache.nodes.get(&Key::new("", "n0")).unwrap();
+        assert_eq!(nodes::takes_traffic(node), takes_traffic, "{impairments:?}");
+    }
+    assert_eq!(timeline.outcome(), "silent-runtime 1, stale-rules 2, healthy 3");
 }

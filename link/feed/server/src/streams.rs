@@ -13,7 +13,7 @@ use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, cache::watch_cache::WatchCache, response};
 use kontiki_base::CancellationToken;
 use kontiki_client::{ClusterSize, Pacer};
-use kontiki_feed::wire::{SETS_MAX, Subscription, line};
+use kontiki_feed::wire::{PROGRESS_INTERVAL, SETS_MAX, Subscription, line};
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, server_state};
 use parking_lot::Mutex;
 use prometheus::{IntCounter, register_int_counter};
@@ -24,9 +24,6 @@ use tokio::{
 
 use crate::{hub::Frame, source::Shared};
 
-/// How often a node is told the current revision, so that its position stays within the log of any
-/// other server.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// The minimum lifetime of a stream. Like a watch, a stream lasts a random time of up to twice
 /// this. The node then has to reconnect, so its credentials are checked again.
 const LIFETIME_MIN: Duration = Duration::from_mins(30);

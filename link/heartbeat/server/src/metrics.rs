@@ -24,6 +24,11 @@ pub(crate) static UNREACHABLE: LazyLock<IntGauge> = LazyLock::new(|| {
     register_int_gauge!("kontiki_heartbeat_unreachable_nodes", help).expect("the name is free")
 });
 
+pub(crate) static IMPAIRED: LazyLock<IntGauge> = LazyLock::new(|| {
+    let help = "On the leader, nodes with stale rules, a silent runtime or unreported pods.";
+    register_int_gauge!("kontiki_heartbeat_impaired_nodes", help).expect("the name is free")
+});
+
 pub(crate) fn set(gauge: &IntGauge, nodes: usize) {
     gauge.set(i64::try_from(nodes).unwrap_or(i64::MAX));
 }

@@ -68,6 +68,7 @@ impl Observation {
         let mut observer = self.observer.lock();
         let targets = observer.heartbeat(node, sign, Instant::now());
         observer.record_work(node, *work);
+        let has_stale_rules = observer.has_stale_rules(node);
         drop(observer);
         // A removed member reports no voters or witnesses, because its list of members is no longer
         // updated.
@@ -85,6 +86,7 @@ impl Observation {
                 .collect(),
             promise: self.fencing.promise(node),
             judges_nodes: self.judges_nodes.get().copied(),
+            has_stale_rules,
         }
     }
 
@@ -113,6 +115,7 @@ impl Observation {
             let mut observer = self.observer.lock();
             let now = Instant::now();
             observer.tick(now, |addresses| prober.round(addresses, now));
+            observer.compare_rules(!self.store.is_isolated());
             metrics::set(&metrics::UNPROBED, observer.unprobed().count());
         }
     }

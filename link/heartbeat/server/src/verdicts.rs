@@ -165,6 +165,7 @@ fn publish(verdicts: &watch::Sender<MissingNodes>, current: MissingNodes) {
 }
 
 fn publish_impaired(impaired: &watch::Sender<ImpairedNodes>, current: ImpairedNodes) {
+    metrics::set(&metrics::IMPAIRED, current.len());
     if *impaired.borrow() != current {
         impaired.send_replace(current);
     }

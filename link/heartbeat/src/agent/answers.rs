@@ -45,6 +45,10 @@ impl LatestResponses {
         self.all().flat_map(|answer| &answer.witnesses).cloned().collect()
     }
 
+    pub(super) fn find_rules_stale(&self) -> bool {
+        self.all().any(|answer| answer.has_stale_rules)
+    }
+
     /// Returns whether Kontiki's own controller judges nodes. Any server may become the leader, so a
     /// single one without that controller decides.
     pub(super) fn servers_judge_nodes(&self) -> bool {

@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Report, Suspect, TARGETS_MAX, interval, peers, work::NodeWork};
+use super::{
+    Report, Suspect, TARGETS_MAX, interval, peers,
+    work::{NodeWork, RuleComparison},
+};
 use crate::{
     probe::{Echo, milliseconds},
     wire::WorkStatus,
@@ -106,11 +109,18 @@ pub struct Observer {
     assigned: Instant,
     /// The start of this server, or the end of its last stall.
     watching_since: Instant,
+    rules: RuleComparison,
 }
 
 impl Observer {
     pub fn new(now: Instant) -> Observer {
-        Observer { nodes: BTreeMap::new(), ticked: now, assigned: now, watching_since: now }
+        Observer {
+            nodes: BTreeMap::new(),
+            ticked: now,
+            assigned: now,
+            watching_since: now,
+            rules: RuleComparison::default(),
+        }
     }
 
     /// Returns the heartbeat interval that this server requests from agents.
@@ -162,6 +172,18 @@ impl Observer {
         }
     }
 
+    /// Decides which nodes have stale rules. Call this after each tick.
+    pub fn compare_rules(&mut self, has_quorum: bool) {
+        let now = self.ticked;
+        let lifetime = self.work_lifetime();
+        let in_contact = self.nodes.values_mut().filter(|node| now - node.heard < lifetime);
+        self.rules.mark(in_contact.map(|node| &mut node.work).collect(), has_quorum, now);
+    }
+
+    pub fn has_stale_rules(&self, name: &str) -> bool {
+        self.nodes.get(name).is_some_and(|node| node.work.has_stale_rules)
+    }
+
     /// Returns how long reported work counts. A node that falls silent is overdue before that, so
     /// it never looks healthy in between.
     fn work_lifetime(&self) -> Duration {
@@ -176,6 +198,7 @@ impl Observer {
             // This server was stalled, and unread heartbeats may be waiting in its sockets. So the
             // timers restart for all nodes that were on time.
             self.watching_since = now;
+            self.rules = RuleComparison::default();
             for node in self.nodes.values_mut().filter(|node| !node.is_late(interval, self.ticked))
             {
                 node.heard = now;

@@ -316,8 +316,13 @@ mod tests {
             "{{kind: Node, metadata: {{name: e}}, spec: {{taints: [{{key: {UNREACHABLE}}}]}}, \
              status: {{conditions: [{{type: Ready, status: 'True'}}]}}}}"
         )));
+        nodes.add(&yaml(
+            "{kind: Node, metadata: {name: f}, status: {conditions: [{type: Ready, status: 'True'}]}, \
+             spec: {taints: [{key: node.kubernetes.io/not-ready, value: stale-rules}]}}",
+        ));
         let expected = "error: 2 nodes not ready: b, c\n\
                         error: 1 node unreachable: e\n\
+                        error: 1 node with stale rules for Services and policies: f\n\
                         warning: 1 node at v1, and the server at v2: d\n\
                         warning: 1 node with a clock ahead of the server's: d";
         assert_eq!(lines(&nodes.findings()), expected);
