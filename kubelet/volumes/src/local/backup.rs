@@ -73,7 +73,7 @@ async fn restore(
     let outcome = outcome?;
     in_background(move || {
         let _locks = (lock, only_session);
-        image::publish(&incoming, &path).map(|()| outcome)
+        image::publish_incoming(&incoming, &path).map(|()| outcome)
     })
     .await
 }

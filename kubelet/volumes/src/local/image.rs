@@ -255,6 +255,12 @@ pub(crate) fn publish(from: &Path, to: &Path) -> io::Result<()> {
     sync_parent(to)
 }
 
+/// Publishes an image that was restored or received, and drops the doubt about its predecessor.
+pub(crate) fn publish_incoming(from: &Path, to: &Path) -> io::Result<()> {
+    publish(from, to)?;
+    remove_files(&[to.with_extension(super::location::REPLACED)])
+}
+
 /// Removes the files that exist, and syncs their directory. All files must be in the same
 /// directory.
 pub(super) fn remove_files(files: &[PathBuf]) -> io::Result<()> {

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::Object;
 use rustix::fs::{major, makedev, minor};
 
-use super::{freeze, mounted::Mounted, plan, sync};
+use super::{freeze, image::sync_parent, mounted::Mounted, plan, sync};
 use crate::{VolumeManager, filesystem, in_background};
 
 /// The extension of the file that marks an image as a copy that may be outdated.
@@ -55,20 +55,25 @@ pub(super) async fn refuse_replaced(
         .collect();
     let name = name.to_owned();
     let image = image.to_owned();
-    in_background(move || check_attachments(&name, &image, pod_devices)).await
+    in_background(move || check_attachments(&name, &image, &pod_devices)).await
 }
 
-fn check_attachments(name: &str, image: &Path, pod_devices: Vec<PathBuf>) -> io::Result<()> {
+fn check_attachments(name: &str, image: &Path, pod_devices: &[PathBuf]) -> io::Result<()> {
     // The whole table is searched, because mounts move with a directory that is renamed.
     let mounts = filesystem::mounts_below(Path::new("/"))?.into_iter();
+    let own_mount = fs::canonicalize(image.with_extension("")).ok();
+    // An image that an administrator has mounted for reading cannot have newer data.
+    let mounts = mounts.filter(|mount| {
+        own_mount.as_ref() == Some(&mount.path) || mount.options.split(',').all(|flag| flag != "ro")
+    });
     let mounts = mounts.filter(|mount| mount.path.ends_with(name)).filter_map(|mount| {
         let (major, minor) = mount.device.split_once(':')?;
         Some((mount.path, makedev(major.parse().ok()?, minor.parse().ok()?)))
     });
-    let devices = pod_devices.into_iter().filter_map(|path| {
-        let device = fs::metadata(&path).ok()?.rdev();
+    let devices = pod_devices.iter().filter_map(|path| {
+        let device = fs::metadata(path).ok()?.rdev();
         // A recorded device may have been detached and given to another volume.
-        backing_path(device)?.contains(name).then_some((path, device))
+        backing_path(device)?.contains(name).then(|| (path.clone(), device))
     });
     let identity = fs::metadata(image).ok().map(|found| (found.dev(), found.ino()));
     // The marker keeps the copy refused after the last pod has let go of the original.
@@ -78,16 +83,19 @@ fn check_attachments(name: &str, image: &Path, pod_devices: Vec<PathBuf>) -> io:
         let Some(attached) = backing_path(device) else { continue };
         let problem = match (identity, Mounted::backing_file(device)) {
             (None, _) => "is gone",
-            (Some(identity), Ok(Some(backing))) if backing != identity => {
-                kontiki_base::fs::write_atomic(&marker, &attached, 0o600)?;
-                "was replaced"
-            }
+            (Some(identity), Ok(Some(backing))) if backing != identity => "was replaced",
             (Some(_), Ok(Some(_))) => {
-                is_original_attached = true;
+                // A mount in another place may be an administrator's look at the copy.
+                is_original_attached |=
+                    pod_devices.contains(&path) || own_mount.as_ref() == Some(&path);
                 continue;
             }
             _ => continue,
         };
+        // The marker is empty, so that it fits on a full disk.
+        if let Err(error) = fs::File::create(&marker).and_then(|_| sync_parent(&marker)) {
+            tracing::warn!("cannot create {}: {error}", marker.display());
+        }
         return Err(io::Error::other(format!(
             "{} {problem}, but pods still use its data, or {} still holds it (from {}); put the \
              original file or disk back, or else copy what you need, delete the pods, and \
@@ -97,10 +105,10 @@ fn check_attachments(name: &str, image: &Path, pod_devices: Vec<PathBuf>) -> io:
             attached.trim_end()
         )));
     }
-    if !marker.try_exists()? {
+    if identity.is_none() || !marker.try_exists()? {
         return Ok(());
     }
-    if is_original_attached || identity.is_none() {
+    if is_original_attached {
         return fs::remove_file(marker);
     }
     Err(io::Error::other(format!(
@@ -137,7 +145,10 @@ mod tests {
     use kontiki_json::json;
 
     use super::*;
-    use crate::local::{image::Image, is_supported};
+    use crate::local::{
+        image::{Image, publish_incoming},
+        is_supported,
+    };
 
     #[tokio::test]
     async fn a_copy_does_not_pass_for_the_attached_image() {
@@ -157,23 +168,39 @@ mod tests {
             image.create(16 << 20).await.unwrap();
             let device = image.attach().await.unwrap();
             let pod_devices = Vec::from_iter(is_block.then_some(device));
-            let intact = check_attachments(&name, &file, pod_devices.clone());
+            let intact = check_attachments(&name, &file, &pod_devices);
             fs::rename(&file, &original).unwrap();
-            let gone = check_attachments(&name, &file, pod_devices.clone());
+            let gone = check_attachments(&name, &file, &pod_devices);
+            let is_marked = file.with_extension(REPLACED).exists();
             fs::write(&file, "").unwrap();
-            let replaced = check_attachments(&name, &file, pod_devices.clone());
-            let without_pods = check_attachments(&name, &file, Vec::new());
+            let replaced = check_attachments(&name, &file, &pod_devices);
+            let without_pods = check_attachments(&name, &file, &[]);
             fs::rename(&original, &file).unwrap();
-            let put_back = check_attachments(&name, &file, pod_devices);
+            let put_back = check_attachments(&name, &file, &pod_devices);
             image.detach().await.unwrap();
 
             intact.unwrap();
+            assert!(is_marked);
             assert!(gone.unwrap_err().to_string().contains("is gone"));
             assert!(replaced.unwrap_err().to_string().contains("was replaced"));
             assert!(without_pods.unwrap_err().to_string().contains("was replaced"));
             put_back.unwrap();
-            check_attachments(&name, &file, Vec::new()).unwrap();
+            check_attachments(&name, &file, &[]).unwrap();
         }
+    }
+
+    #[test]
+    fn a_marker_outlasts_a_missing_image_but_not_its_recovery() {
+        let root = tempfile::tempdir().unwrap();
+        let file = root.path().join("pvc-marked.img");
+        let incoming = file.with_extension("incoming");
+        fs::write(file.with_extension(REPLACED), "").unwrap();
+        check_attachments("pvc-marked", &file, &[]).unwrap();
+        fs::write(&file, "").unwrap();
+        check_attachments("pvc-marked", &file, &[]).unwrap_err();
+        fs::rename(&file, &incoming).unwrap();
+        publish_incoming(&incoming, &file).unwrap();
+        check_attachments("pvc-marked", &file, &[]).unwrap();
     }
 
     #[tokio::test]

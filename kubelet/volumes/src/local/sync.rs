@@ -198,8 +198,11 @@ pub(crate) async fn detach(
 ) -> Result<(), Error> {
     let lock = manager.local_volumes.lock(volume.name());
     let _lock = lock.lock().await;
-    // This is the last chance to mark a replaced image. The next attachment reports it.
-    let _ = location::refuse_replaced(manager, volume.name(), &image_of(volume).file).await;
+    // A replaced image stays attached, because the mount may be the last holder of its data.
+    let checked = location::refuse_replaced(manager, volume.name(), &image_of(volume).file).await;
+    if checked.is_err() && !manager.local_volumes.has_left(volume.name()) {
+        return Ok(());
+    }
     // A new pod may have attached the volume during the wait for the lock.
     if !manager.storage.is_used_by_others(last)
         && let Err(problem) = image_of(volume).detach().await
@@ -341,7 +344,11 @@ async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
         is_sealed: !has_image && image.is_sealed().await?,
         is_used: manager.storage.uses_persistent_volume(volume.name()),
     };
-    for step in plan::plan(volume, &manager.options.paths.local_volumes(), observed)? {
+    let steps = plan::plan(volume, &manager.options.paths.local_volumes(), observed)?;
+    if steps.contains(&Step::Detach) {
+        location::refuse_replaced(manager, volume.name(), &image.file).await?;
+    }
+    for step in steps {
         match step {
             Step::Create => image.create(plan::image_size(volume)?).await?,
             Step::Attach => drop(fit_and_attach(manager, volume, &image).await?),

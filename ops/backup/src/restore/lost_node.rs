@@ -70,9 +70,9 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
     let entries = BackupContents::read(&session, &query).await?.claims;
     let mut recovery =
         Recovery { session, arguments, storage, entries, is_gone, filling: Vec::new(), failed: 0 };
-    let lost = Box::pin(recovery.lost_volumes()).await?;
+    let lost = Box::pin(recovery.lost_volumes()).await;
     let has_unfinished = recovery.resume_unfinished();
-    if lost.is_empty() && !has_unfinished {
+    if lost.is_empty() && !has_unfinished && recovery.failed == 0 {
         let node = &recovery.arguments.node;
         ensure!(
             recovery.storage.node(node).is_some(),
@@ -200,9 +200,10 @@ impl Recovery {
 
     /// Returns the lost volumes by the namespace of their claims. Volumes without a claim have an
     /// empty key.
-    async fn lost_volumes(&self) -> Result<BTreeMap<String, Vec<PersistentVolume>>> {
+    async fn lost_volumes(&mut self) -> BTreeMap<String, Vec<PersistentVolume>> {
         let node = self.arguments.node.as_str();
         let mut lost = BTreeMap::<String, Vec<PersistentVolume>>::new();
+        let mut failures = Vec::new();
         for volume in self.storage.volumes.iter().filter(|volume| volumes::node_of(volume) == node)
         {
             let (namespace, _) = volumes::claim_of(volume).unwrap_or_default();
@@ -211,13 +212,21 @@ impl Recovery {
             let is_busy = annotation(volume, MOVE).is_some()
                 || annotation(volume, SOURCE).is_some()
                     && volumes::source(volume, SOURCE).is_none();
-            if self.is_wanted(volume)
-                && (self.is_gone || !is_busy && !self.has_image(node, volume).await?)
-            {
-                lost.entry(namespace.to_owned()).or_default().push(volume.clone());
+            if !self.is_wanted(volume) || is_busy && !self.is_gone {
+                continue;
+            }
+            let has_image =
+                if self.is_gone { Ok(false) } else { self.has_image(node, volume).await };
+            match has_image {
+                Ok(true) => {}
+                Ok(false) => lost.entry(namespace.to_owned()).or_default().push(volume.clone()),
+                Err(error) => failures.push((label(volume), error)),
             }
         }
-        Ok(lost)
+        for (name, error) in failures {
+            self.fail(&name, &error);
+        }
+        lost
     }
 
     async fn has_image(&self, node: &str, volume: &PersistentVolume) -> Result<bool> {

@@ -124,7 +124,7 @@ impl Incoming {
     fn publish(&self) -> io::Result<()> {
         self.blocks.file.sync_all()?;
         self.check_name()?;
-        image::publish(&self.path, &self.path.with_extension("img"))
+        image::publish_incoming(&self.path, &self.path.with_extension("img"))
     }
 
     fn check_space(&self, more: u64) -> io::Result<()> {
