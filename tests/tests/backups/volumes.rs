@@ -248,7 +248,7 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_with_a_lost_catalog_stays_until_its_claims_are_saved_again() -> Result<()> {
+async fn a_backup_with_a_lost_catalog_stays_until_a_person_deletes_it() -> Result<()> {
     let folder = Folder::new()?;
     let mut site = Site::start(folder.server("one", &[NO_TURNS, "--backup-retention=2"])?).await?;
     let volume = site.claim("data", b"earlier").await?;
@@ -267,7 +267,10 @@ async fn a_backup_with_a_lost_catalog_stays_until_its_claims_are_saved_again() -
     fs::write(site.node.image(&volume), "again")?;
     site.back_up().await?;
     site.back_up().await?;
-    ensure!(!folder.backups().join(&lost).exists());
+    site.run("backup check")?.failure()?;
+    fs::remove_file(folder.backups().join(&lost))?;
+    site.back_up().await?;
+    site.run("backup check")?.success()?;
     Ok(())
 }
 

@@ -41,8 +41,9 @@ impl fmt::Display for Lost {
         write!(
             f,
             "the catalog {} is lost, so the volumes of that backup cannot be restored. Put the file \
-             back, or read their data with restic before the backup expires",
-            key(self.0)
+             back, or read their data with restic and then delete {}",
+            key(self.0),
+            self.0
         )
     }
 }

@@ -75,11 +75,9 @@ impl Expiry {
         let verified = record::read(&self.store).await?.0.and_then(|record| record.verified);
         expired.retain(|name| Some(name.time) != verified);
         let mut needed = self.last_of_claims(&inventory, newest).await?;
-        for lost in inventory.lost_catalogs().filter(|lost| expired.contains(lost)) {
-            if self.may_have_newest_data(&inventory, lost, newest).await? {
-                needed.insert(lost);
-            }
-        }
+        // Only a lost catalog could tell whether its backup has the last data of some claim, so a
+        // person has to give that backup up.
+        needed.extend(inventory.lost_catalogs());
         for name in expired.into_iter().filter(|name| !needed.contains(name)) {
             // The backup may have been pinned since the listing.
             let pin = pin_key(name);
@@ -88,24 +86,6 @@ impl Expiry {
             }
         }
         Ok(())
-    }
-
-    /// Returns whether some claim has not been saved since a backup that has lost its catalog.
-    async fn may_have_newest_data(
-        &self,
-        inventory: &Inventory,
-        lost: Name,
-        newest: Name,
-    ) -> Result<bool> {
-        let Some(name) = inventory.catalogs.range(lost..=newest).next_back() else {
-            return Ok(true);
-        };
-        let Some(catalog) = catalog::read(&self.destination, *name).await? else { return Ok(true) };
-        let deleted = catalog.deleted.iter().filter(|claim| claim.keeps_backup);
-        let mut entries = catalog.claims.iter().chain(deleted.map(|claim| &claim.entry));
-        Ok(entries.any(|entry| {
-            entry.saved.as_ref().is_none_or(|saved| saved.time.as_second() <= lost.time.as_second())
-        }))
     }
 
     /// Returns the backups that are, or may turn out to be, the last backup of a deleted claim.

@@ -137,8 +137,8 @@ fn destinations(replies: &Replies<'_>) -> Vec<Finding> {
             format!(
                 "the catalog {catalog} is lost, so the volumes of that backup cannot be restored"
             ),
-            "put the file back, or delete that backup once every claim has a later one; until then \
-             expired data of volumes stays",
+            "put the file back, or delete that backup's file if you need none of its data; until \
+             then no data of volumes expires",
         ));
     }
     for (backup, servers) in servers_by(replies, "missing") {
