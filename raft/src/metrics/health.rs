@@ -19,6 +19,7 @@ pub(crate) struct HealthMetrics {
     pub(crate) hash_checks: IntCounter,
     pub(crate) hash_mismatches: IntCounter,
     pub(crate) corrupt: IntGauge,
+    pub(crate) stalled_members: IntGauge,
 }
 
 /// The process's health metrics.
@@ -71,6 +72,10 @@ impl HealthMetrics {
             hash_mismatches: register_int_counter!(
                 "kontiki_store_hash_mismatch_total",
                 "Total number of hash checks in which members differed. Alert on any."
+            )?,
+            stalled_members: register_int_gauge!(
+                "kontiki_store_stalled_members",
+                "Number of members that lack committed entries and receive none; 0 except on the leader."
             )?,
             corrupt: register_int_gauge!(
                 "kontiki_store_corrupt",

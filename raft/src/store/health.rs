@@ -8,6 +8,7 @@ mod decisions;
 mod disk_space;
 mod handover;
 mod own_disk;
+mod progress;
 mod voters;
 
 use std::{
@@ -94,12 +95,14 @@ pub(super) async fn run(
 ) {
     let mut voters: BTreeMap<MemberId, VoterHealth> = BTreeMap::new();
     let mut last_handover: Option<Instant> = None;
+    let mut behind = progress::MembersBehind::new();
     loop {
         tokio::select! { biased;
             () = shutdown.cancelled() => return,
             () = sleep(CHECK_EVERY) => {}
         }
         inner.check_own_disk(probe.read().await, probe.reserve, lease);
+        metrics::health().stalled_members.set(inner.count_stalled(&mut behind));
         if inner.leadership.borrow().fence.is_none() {
             voters.clear();
             inner.health.refuses_puts.store(false, Ordering::Relaxed);

@@ -1,10 +1,10 @@
 //! The membership API for operators.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{HANDOVER_MAX, Inner, Store};
 use crate::{
@@ -13,12 +13,19 @@ use crate::{
     types::{Member, MemberId, Revision},
 };
 
+/// How long a member that is behind may apply nothing before it counts as stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+/// How often such a member is asked meanwhile.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
 /// A member and its own report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     pub member: Member,
     /// Whether the queried member considers it the leader.
     pub leads: bool,
+    /// Whether it responds, but is behind and does not catch up.
+    pub is_stalled: bool,
     /// Its report, or why there is none.
     pub report: Result<MemberReport, String>,
 }
@@ -83,14 +90,24 @@ impl Store {
             join_all(members.iter().map(|member| self.0.request_member_state(member.id)));
         let greetings = greetings.await;
         let last = greetings.iter().flatten().map(|greeting| greeting.progress.last_index).max();
-        let statuses = members.into_iter().zip(greetings).map(|(member, greeting)| MemberStatus {
-            leads: leader == Some(member.id),
-            report: greeting
-                .map(|greeting| report(greeting, last.unwrap_or(0)))
-                .map_err(|error| error.to_string()),
-            member,
+        let furthest =
+            greetings.iter().flatten().map(|greeting| greeting.progress.next_index).max();
+        let statuses = members.into_iter().zip(greetings).map(|(member, greeting)| async move {
+            let next_index = greeting.as_ref().ok().map(|greeting| greeting.progress.next_index);
+            let is_stalled = match next_index {
+                Some(index) if next_index < furthest => self.0.stays_at(member.id, index).await,
+                _ => false,
+            };
+            MemberStatus {
+                is_stalled,
+                leads: leader == Some(member.id),
+                report: greeting
+                    .map(|greeting| report(greeting, last.unwrap_or(0)))
+                    .map_err(|error| error.to_string()),
+                member,
+            }
         });
-        statuses.collect()
+        join_all(statuses).await
     }
 
     /// The member at a peer address, which must have no cluster or be of this one.
@@ -163,6 +180,17 @@ fn report(greeting: HelloResponse, last: u64) -> MemberReport {
 }
 
 impl Inner {
+    /// Whether the member does not apply the entry `next_index` within [`STALLED_AFTER`].
+    async fn stays_at(&self, member: MemberId, next_index: u64) -> bool {
+        let has_moved = |greeting: HelloResponse| greeting.progress.next_index > next_index;
+        let moved = async {
+            while !self.request_member_state(member).await.is_ok_and(has_moved) {
+                sleep(ASK_EVERY).await;
+            }
+        };
+        timeout(STALLED_AFTER, moved).await.is_err()
+    }
+
     async fn request_member_state(&self, member: MemberId) -> Result<HelloResponse, HelloError> {
         if member == self.identity.member {
             return Ok(self.greeting());

@@ -22,6 +22,11 @@ pub(super) fn findings(list: &MemberStatusList) -> Vec<Finding> {
             format!("only {up} of {all} voters are reachable, which is no majority: nothing can be written"),
             "start the other servers; if they are lost for good, run `kontiki recover` on a remaining one",
         ));
+    } else if voters.iter().filter(|status| status.is_healthy()).count() <= all / 2 {
+        findings.push(Finding::error(
+            "no majority of the voters keeps up: nothing can be written",
+            "repair the other servers; if that fails, run `kontiki recover` on the one with the least lag",
+        ));
     } else if !list.members.iter().any(|status| status.leader) {
         findings.push(Finding::error(
             "there is no leader",
@@ -34,7 +39,7 @@ pub(super) fn findings(list: &MemberStatusList) -> Vec<Finding> {
         ));
     }
     let mut releases: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for MemberStatus { member, problem, report, .. } in &list.members {
+    for MemberStatus { member, problem, report, stalled, .. } in &list.members {
         let name = &member.name;
         let Some(report) = report else {
             findings.push(Finding::error(
@@ -44,7 +49,12 @@ pub(super) fn findings(list: &MemberStatusList) -> Vec<Finding> {
             continue;
         };
         releases.entry(&report.release).or_default().push(name);
-        if report.lag > LAG_MAX {
+        if *stalled {
+            findings.push(Finding::error(
+                format!("member {name} is behind and does not catch up"),
+                "unless it is receiving a snapshot, check its log, disk and network; if its disk was set back, stop it, delete its folder `store`, and start it",
+            ));
+        } else if report.lag > LAG_MAX {
             let message = format!("member {name} is {} entries behind", report.lag);
             findings.push(Finding::warning(
                 message,
@@ -125,14 +135,14 @@ mod tests {
 
     use super::{super::report::lines, *};
 
-    /// Members `a`, `b`, ...: `Leader`, `voter`, `learner`, `down`, `behind` or `newer`.
+    /// Members `a`, `b`, ...: `Leader`, `voter`, `learner`, `down`, `behind`, `stalled` or `newer`.
     fn list(roles: &str) -> MemberStatusList {
         let member = |(name, role): (char, &str)| {
             let mut status = json!({
                 "id": "1", "name": name, "peerAddress": "", "apiAddress": "", "voter": role != "learner",
                 "leader": role == "Leader", "reachable": role != "down", "problem": "refused",
                 "release": if role == "newer" { "2" } else { "1" }, "version": 1, "term": 1,
-                "appliedIndex": 1, "revision": 1, "databaseBytes": 1,
+                "appliedIndex": 1, "revision": 1, "databaseBytes": 1, "stalled": role == "stalled",
             });
             if role != "down" {
                 status["lag"] = json!(if role == "behind" { 9000 } else { 0 });
@@ -158,6 +168,12 @@ mod tests {
                  error: member b is not reachable: refused",
             ),
             ("Leader voter behind", "warning: member c is 9000 entries behind"),
+            ("Leader voter stalled", "error: member c is behind and does not catch up"),
+            (
+                "Leader stalled",
+                "error: no majority of the voters keeps up: nothing can be written\n\
+                 error: member b is behind and does not catch up",
+            ),
             ("Leader newer voter", "warning: servers run different releases: 1 (a, c), 2 (b)"),
         ] {
             assert_eq!(lines(&findings(&list(roles))), expected, "{roles}");

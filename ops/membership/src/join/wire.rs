@@ -125,11 +125,21 @@ pub struct MemberStatus {
     pub member: Member,
     pub leader: bool,
     pub reachable: bool,
+    /// Whether the member is reachable, but is behind and does not catch up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stalled: bool,
     /// The reason why the member is not reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     #[serde(flatten)]
     pub report: Option<MemberReport>,
+}
+
+impl MemberStatus {
+    /// Whether a quorum can rely on this member.
+    pub fn is_healthy(&self) -> bool {
+        self.reachable && !self.stalled
+    }
 }
 
 /// The part of the status that the member itself reports.

@@ -11,6 +11,9 @@ pub(super) fn check_members(list: &MemberStatusList) -> Result<()> {
         let problem = lost.problem.as_deref().unwrap_or("no reason is known");
         bail!("the server {} is not reachable: {problem}", lost.member.name);
     }
+    if let Some(stalled) = list.members.iter().find(|status| status.stalled) {
+        bail!("the server {} does not catch up; run `kontiki doctor`", stalled.member.name);
+    }
     ensure!(list.members.iter().any(|one| one.leader), "the store has no leader");
     Ok(())
 }
@@ -102,6 +105,8 @@ mod tests {
         check_members(&list).unwrap();
         list.members[0].leader = false;
         assert_eq!(check_members(&list).unwrap_err().to_string(), "the store has no leader");
+        list.members[1].stalled = true;
+        assert!(check_members(&list).unwrap_err().to_string().contains("s2 does not catch up"));
         list.members[2].reachable = false;
         assert!(check_members(&list).unwrap_err().to_string().contains("s3 is not reachable"));
     }

@@ -257,8 +257,13 @@ impl Inner {
             let reason = format!("without {without} only a witness would vote, which cannot lead");
             return Err(Attempt::Refused(reason));
         }
-        let living =
-            |raft: &RaftMetrics<TypeConfig>| voters.intersection(&live_members(raft)).count();
+        // A member that answers heartbeats but does not catch up cannot commit anything.
+        let committed = self.raft.metrics().borrow_watched().last_applied;
+        let living = |raft: &RaftMetrics<TypeConfig>| {
+            let matched = |id: u64| *raft.replication.as_ref()?.get(&id)?;
+            let is_current = |id: &&u64| **id == raft.id || matched(**id) >= committed;
+            voters.intersection(&live_members(raft)).filter(is_current).count()
+        };
         let majority = |raft: &RaftMetrics<TypeConfig>| living(raft) * 2 > voters.len();
         // A new leader has not heard from the others yet.
         if self.raft.wait(Some(LIVE_WITHIN)).metrics(majority, "live voters").await.is_err() {

@@ -27,7 +27,7 @@ fn line(status: &MemberStatus) -> Vec<String> {
     let mut line = vec![member.name.clone(), member.id.clone(), role(status.leader, member)];
     match &status.report {
         Some(report) => line.extend([
-            "yes".to_owned(),
+            if status.stalled { "stalled" } else { "yes" }.to_owned(),
             report.lag.to_string(),
             report.revision.to_string(),
             report.term.to_string(),

@@ -67,12 +67,13 @@ impl Operations {
 }
 
 fn status(status: MemberStatus) -> wire::MemberStatus {
-    let MemberStatus { member, leads, report } = status;
+    let MemberStatus { member, leads, is_stalled, report } = status;
     let problem = report.as_ref().err().cloned();
     wire::MemberStatus {
         member: to_wire(member),
         leader: leads,
         reachable: problem.is_none(),
+        stalled: is_stalled,
         problem,
         report: report.ok().map(|report| wire::MemberReport {
             release: report.release,

@@ -35,7 +35,7 @@ pub(super) fn former_members(
     let (former, others): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
         list.members.iter().partition(|status| own.was(status));
     let voters = list.members.iter().filter(|status| status.member.voter).count();
-    let live = others.iter().filter(|status| status.member.voter && status.reachable).count();
+    let live = others.iter().filter(|status| status.member.voter && status.is_healthy()).count();
     ensure!(live * 2 > voters, "only {live} of {voters} voters are left, which is no majority");
     ensure!(
         others.iter().any(|status| status.leader && status.reachable),
@@ -51,12 +51,13 @@ mod tests {
     use super::*;
 
     /// Builds a member list. Each word has four characters: ID, name, address and role (`L` leader,
-    /// `V` voter, `D` down, `N` learner).
+    /// `V` voter, `D` down, `S` stalled, `N` learner).
     fn list(members: &str) -> MemberStatusList {
         let member = |text: &str| {
             let [id, name, address, role] = [0, 1, 2, 3].map(|at| &text[at..=at]);
             json!({"id": id, "name": name, "peerAddress": address, "apiAddress": "",
-                "voter": role != "N", "leader": role == "L", "reachable": role != "D"})
+                "voter": role != "N", "leader": role == "L", "reachable": role != "D",
+                "stalled": role == "S"})
         };
         let members: Vec<_> = members.split(' ').map(member).collect();
         kontiki_json::from_value(json!({"clusterVersion": 5, "members": members})).unwrap()
@@ -75,6 +76,7 @@ mod tests {
             ("a copy of a running server", "1axV 2byL 3czV", Some("9"), Some("")),
             ("added before a crash", "9axD 2byL 3czV", Some("9"), Some("")),
             ("another one is down", "1axV 2byL 3czD", None, None),
+            ("another one does not catch up", "1axD 2byL 3czS", None, None),
             ("two voters", "1axD 2byL", None, None),
             ("learners do not count", "1axD 2byL 3czN", None, None),
             ("still leads", "1axL 2byV 3czV", None, None),
