@@ -1,7 +1,5 @@
 //! The types that openraft is configured with.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -72,8 +70,22 @@ impl MemberNode {
     }
 }
 
+/// Lists the members. While the voters change, only those of both the old and the new set are listed
+/// as voters, because the cluster cannot rely on the others.
 pub(crate) fn members_of(membership: &Membership) -> Vec<Member> {
-    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    let is_voter = |id| membership.get_joint_config().iter().all(|voters| voters.contains(id));
     let nodes = membership.nodes();
-    nodes.map(|(id, node)| node.to_member(MemberId(*id), voters.contains(id))).collect()
+    nodes.map(|(id, node)| node.to_member(MemberId(*id), is_voter(id))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn learner_is_no_voter_until_its_promotion_is_complete() {
+        let joint = Membership::new_with_defaults(vec![[1].into(), [1, 2, 3].into()], []);
+        let votes: Vec<bool> = members_of(&joint).iter().map(|member| member.voter).collect();
+        assert_eq!(votes, [true, false, false]);
+    }
 }
