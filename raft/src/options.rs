@@ -146,6 +146,9 @@ impl Timing {
             quorum_loss_probe_interval: Some(millis(self.election_max) * 2),
             // `committed` is not synced on its own, so a restarted leader must be elected.
             enable_leader_restore: Some(false),
+            // Entries that a member has lost stop counting for a quorum. `peer::acknowledged`
+            // decides whether that member may catch up.
+            allow_log_reversion: Some(true),
             install_snapshot_timeout: 60_000,
             max_payload_entries: 1_024,
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),

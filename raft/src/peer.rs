@@ -6,6 +6,7 @@
 //! delays a heartbeat. A member that cannot be reached directly is called through another one
 //! ([`route`], [`relay`]).
 
+mod acknowledged;
 mod addresses;
 mod attempt;
 mod backpressure;

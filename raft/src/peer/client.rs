@@ -135,6 +135,11 @@ fn ended_early(complete: Arc<AtomicBool>) -> impl Stream<Item = Result<Frame, St
 }
 
 impl Connection {
+    fn address_call(&self) -> Result<Call, Status> {
+        self.peers.refuse_excluded(self.to)?;
+        self.peers.call(self.to, self.class)
+    }
+
     /// Calls a unary method with a timeout.
     async fn call<Q, A>(
         &self,
@@ -147,6 +152,7 @@ impl Connection {
         A: DeserializeOwned,
     {
         let request = async {
+            self.peers.refuse_excluded(self.to)?;
             let answer = self.peers.unary(self.to, self.class, method, encode(request)).await?;
             decode(&answer)
         };
@@ -159,11 +165,12 @@ impl Connection {
         request: &AppendEntriesRequest<C>,
         option: &RPCOption,
     ) -> Result<StreamAppendResult<C>, RPCError<C>> {
-        let call = self.peers.call(self.to, self.class).map_err(|status| {
+        let call = self.address_call().map_err(|status| {
             self.peers.record_heartbeat(self.to, Some(&status));
             rpc_error(&status)
         })?;
         let header = call.header;
+        let before = self.peers.acknowledgements().so_far(self.to, request.vote);
         let exchange = async {
             // The stream is taken out of its slot, so that it is not reused after a timeout.
             let beats = self.heartbeats.lock().take().filter(|beats| beats.header == header);
@@ -183,7 +190,7 @@ impl Connection {
         self.round_trip.observe(start.elapsed().as_secs_f64());
         // An error is the last response of its stream.
         *self.heartbeats.lock() = StreamAppendResult::<C>::is_ok(&answer).then_some(beats);
-        Ok(answer)
+        self.peers.check_answer(before, answer).map_err(|status| rpc_error(&status))
     }
 
     async fn open_heartbeat_stream(&self, call: Call) -> Result<HeartbeatStream, Status> {
@@ -206,6 +213,7 @@ impl Connection {
         let Some(first) = input.next().await else {
             return Ok(Box::pin(futures::stream::empty()));
         };
+        let before = self.peers.acknowledgements().so_far(self.to, first.vote);
         let complete = Arc::new(AtomicBool::new(false));
         let completed = complete.clone();
         let end = futures::stream::poll_fn(move |_| {
@@ -213,7 +221,7 @@ impl Connection {
             Poll::Ready(None)
         });
         let requests = futures::stream::once(std::future::ready(first)).chain(input).chain(end);
-        let call = self.peers.call(self.to, self.class)?;
+        let call = self.address_call()?;
         let hop = call.header.next_hop();
         let requests = requests
             .take_while(move |_| std::future::ready(pass_between(Step::PeerCall, hop).is_ok()));
@@ -234,7 +242,7 @@ impl Connection {
                     peers.report(&header, answer.as_ref().err());
                 }
                 answer
-                    .and_then(|answer| decode::<StreamAppendResult<C>>(&answer))
+                    .and_then(|answer| peers.check_answer(before, decode(&answer)?))
                     .map_err(|status| rpc_error(&status))
             });
         Ok(Box::pin(answers))
@@ -314,7 +322,7 @@ impl RaftNetworkV2<C> for Connection {
         tracing::info!(%member, index, "sending a snapshot");
         let held = self.peers.held_files(self.to).await;
         let frames = Outgoing::new(snapshot::send(vote, snapshot, held, self.peers.pace()));
-        let call = self.peers.call(self.to, self.class).map_err(unreachable)?;
+        let call = self.address_call().map_err(unreachable)?;
         let sent = self.peers.transport().upload(call, UploadMethod::InstallSnapshot, frames);
         tokio::select! { biased;
             closed = cancel => Err(StreamingError::Closed(closed)),

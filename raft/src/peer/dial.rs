@@ -4,15 +4,17 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use kontiki_base::tasks::{TaskKind, Tasks};
+use openraft::raft::StreamAppendResult;
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Status};
 
 use super::{
     ExamineRequest, ExamineResponse, LeaseQuery, MembershipRequest,
+    acknowledged::{Acknowledged, Acknowledgements},
     addresses::AddressBook,
     attempt::{Attempt, Forwarded},
     decode, encode,
@@ -29,7 +31,7 @@ use crate::{
     failpoints::{Step, pass_between},
     identity::MemberIdentity,
     metrics,
-    raft_types::MemberNode,
+    raft_types::{MemberNode, TypeConfig},
     types::{LeaseStatus, MemberId},
 };
 
@@ -39,6 +41,8 @@ const HELLO_MAX: Duration = Duration::from_secs(2);
 const NEWER_GENERATION_PAUSE: Duration = Duration::from_secs(60);
 /// Missed heartbeats in a row after which a member counts as unreachable: about a second.
 const MISSED_MAX: u32 = 10;
+/// How often a member is told that it has forgotten entries.
+const TELL_EVERY: Duration = Duration::from_secs(1);
 
 /// Calls the other members. Clones share connections.
 #[derive(Clone)]
@@ -52,6 +56,7 @@ struct Inner {
     pace: RateLimiter,
     addresses: AddressBook,
     routes: Routes,
+    acknowledgements: Acknowledgements,
     /// Members of a newer generation of the cluster, each with the time until which it is not
     /// called and the reason.
     newer_generations: Mutex<HashMap<MemberId, (Instant, String)>>,
@@ -86,6 +91,7 @@ impl Peers {
             pace: RateLimiter::new(snapshot_rate),
             addresses: AddressBook::default(),
             routes: Routes::default(),
+            acknowledgements: Acknowledgements::default(),
             newer_generations: Mutex::default(),
             missed_heartbeats: Mutex::default(),
             streams: StreamRuntime { tasks: tasks.clone(), runtime: Handle::current() },
@@ -142,6 +148,59 @@ impl Peers {
                     failures.with_label_values(&[member.to_string()]).inc();
                 }
             }
+        }
+    }
+
+    pub(crate) fn acknowledgements(&self) -> &Acknowledgements {
+        &self.0.acknowledgements
+    }
+
+    /// Fails if Raft's messages must not pass between this member and `other`, because one of them
+    /// has forgotten entries.
+    pub(super) fn refuse_excluded(&self, other: MemberId) -> Result<(), Status> {
+        for member in [self.0.identified.member, other] {
+            if self.0.acknowledgements.is_excluded(member) {
+                let reason = format!("{member} has forgotten entries, and has to join again");
+                return Err(Status::failed_precondition(reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a member's answer to entries or to a heartbeat. The conflict that excludes the member
+    /// still passes, so that openraft stops counting the lost entries.
+    pub(super) fn check_answer(
+        &self,
+        before: Acknowledged,
+        answer: StreamAppendResult<TypeConfig>,
+    ) -> Result<StreamAppendResult<TypeConfig>, Status> {
+        let member = before.member;
+        self.refuse_excluded(member)?;
+        if let Some(index) = self.0.acknowledgements.record(before, &answer) {
+            let finding =
+                format!("{member} has forgotten entry {index}, which it had acknowledged");
+            tracing::error!("{finding}; it counts for no quorum until it has joined again");
+            let telling = self.clone().tell_forgotten(member, finding);
+            let shutdown = self.0.streams.tasks.shutdown();
+            let _runtime = self.0.streams.runtime.enter();
+            self.0.streams.tasks.spawn_infallible(TaskKind::logged("exclusion"), async move {
+                shutdown.run_until_cancelled(telling).await;
+            });
+        }
+        Ok(answer)
+    }
+
+    /// Repeats the finding until the member is removed, because it may be set back once more.
+    async fn tell_forgotten(self, member: MemberId, finding: String) {
+        let request = ExamineRequest::Forgotten { finding: finding.clone() };
+        // This request makes a member of release 0.3.0 join again.
+        let fallback = ExamineRequest::HashMismatch { finding, is_minority: true };
+        while self.0.routes.is_member(member) {
+            let answer = timeout(HELLO_MAX, self.examine(member, &request)).await;
+            if matches!(answer, Ok(Err(status)) if status.code() == Code::InvalidArgument) {
+                let _ = timeout(HELLO_MAX, self.examine(member, &fallback)).await;
+            }
+            sleep(TELL_EVERY).await;
         }
     }
 

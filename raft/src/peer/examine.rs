@@ -16,6 +16,8 @@ pub(crate) enum ExamineRequest {
     Hash { at: Revision },
     /// Reports that the members' hashes differ, and whether this member is the one that is wrong.
     HashMismatch { finding: String, is_minority: bool },
+    /// Reports that this member has forgotten entries. Release 0.3.0 cannot decode it.
+    Forgotten { finding: String },
 }
 
 /// A member's response. The order of the variants is the wire format.

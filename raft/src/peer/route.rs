@@ -139,6 +139,10 @@ impl Routes {
         *self.members.lock() = others;
     }
 
+    pub(super) fn is_member(&self, member: MemberId) -> bool {
+        self.members.lock().contains(&member)
+    }
+
     pub(super) fn select(&self, to: MemberId) -> SelectedRoute {
         let mut routes = self.routes.lock();
         let Some(route) = routes.get_mut(&to) else { return SelectedRoute::default() };

@@ -241,8 +241,14 @@ impl Service {
         if let Some(relay) = self.relay_for(caller, method == Method::Hello)? {
             return relay.unary(method, request).await;
         }
-        if matches!(method, Method::Administer | Method::Lease | Method::Examine | Method::Ask) {
+        if matches!(method, Method::Administer | Method::Lease | Method::Ask) {
             self.check_member(caller.header.from)?;
+        }
+        if matches!(
+            method,
+            Method::Append | Method::Vote | Method::PreVote | Method::TransferLeader
+        ) {
+            self.member.peers.refuse_excluded(caller.header.from)?;
         }
         match method {
             Method::Hello => {
@@ -277,7 +283,14 @@ impl Service {
                 let change: MembershipRequest = decode(&request)?;
                 Ok(encode(&Forwarded::from(self.handler.administer(change).await)))
             }
-            Method::Examine => Ok(encode(&self.handler.examine(decode(&request)?).await)),
+            Method::Examine => {
+                let request = decode(&request)?;
+                // A member that was set back may also have forgotten that the leader is a member.
+                if !matches!(request, ExamineRequest::Forgotten { .. }) {
+                    self.check_member(caller.header.from)?;
+                }
+                Ok(encode(&self.handler.examine(request).await))
+            }
             Method::Ask => {
                 let (topic, question): (String, Bytes) = decode(&request)?;
                 let answer = self.handler.ask(caller.header.from, &topic, question);
@@ -316,6 +329,8 @@ impl Service {
 
     fn append(&self, header: CallHeader, frames: Frames) -> Result<Frames, Status> {
         self.refuse_when_full()?;
+        let peers = self.member.peers.clone();
+        peers.refuse_excluded(header.from)?;
         let (handler, stalls) = (self.handler.clone(), self.member.stall_detector.clone());
         let answered = memory::size(None, Some(0_u64)).map(watch::Sender::new);
         let frames = match &answered {
@@ -325,6 +340,7 @@ impl Service {
         // An invalid message ends the stream, and so does a full disk: the leader opens a new one.
         let requests = tokio_stream::StreamExt::map_while(frames, move |read| {
             pass_between(Step::PeerServe, header.last_hop()).ok()?;
+            peers.refuse_excluded(header.from).ok()?;
             stalls.heard_leader();
             if !handler.may_append() {
                 return None;
@@ -359,6 +375,7 @@ impl Service {
             return relay.upload(UploadMethod::InstallSnapshot, parts).await;
         }
         self.refuse_when_full()?;
+        self.member.peers.refuse_excluded(caller.header.from)?;
         let (vote, snapshot) = self.snapshots.receive(caller.header.from, parts).await?;
         let answer =
             self.member.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;

@@ -1,5 +1,5 @@
-//! The marker that this member's state differs from the majority's. It survives restarts, and ends
-//! only when the member is replaced.
+//! The marker that this member's state differs from the majority's, or that it has forgotten
+//! entries. It survives restarts, and ends only when the member is replaced.
 
 use std::sync::OnceLock;
 
@@ -10,6 +10,8 @@ use crate::{disk::damage, log::MetaKey, metrics, runtime::blocking};
 
 /// Why the member is corrupt.
 pub(super) const CORRUPT: MetaKey<String> = MetaKey::new("own/corrupt");
+/// What the member has forgotten. Such a member is corrupt, and takes no part in Raft either.
+pub(super) const FORGOTTEN: MetaKey<String> = MetaKey::new("own/forgotten");
 
 /// Whether this member is corrupt.
 pub(crate) struct Corruption {
@@ -54,13 +56,23 @@ impl Inner {
             return;
         }
         let reason = format!("the state of {member} differs from the majority's: {finding}");
+        self.mark_corrupt(CORRUPT, reason).await;
+    }
+
+    /// Stops serving, voting and acknowledging, because this member has forgotten entries.
+    pub(super) async fn handle_forgotten(&self, finding: String) {
+        self.peers.acknowledgements().exclude(self.identity.member);
+        self.mark_corrupt(FORGOTTEN, finding).await;
+    }
+
+    async fn mark_corrupt(&self, key: MetaKey<String>, reason: String) {
         if !self.corruption.mark(&reason) {
             return;
         }
         tracing::error!("{reason}; it refuses to serve: {}", damage::ADVICE);
         metrics::health().corrupt.set(1);
         let log = self.log.clone();
-        let written = blocking(move || log.write_meta_durably(CORRUPT, &reason)).await;
+        let written = blocking(move || log.write_meta_durably(key, &reason)).await;
         if let Ok(Err(error)) = written {
             tracing::error!("failed to persist that this member is corrupt: {error}");
         }

@@ -34,6 +34,8 @@ pub(super) async fn follow(inner: Arc<Inner>, shutdown: CancellationToken) -> Re
                 others.extend((*id != server.id).then_some(MemberId(*id)));
             }
             inner.peers.set_members(&others);
+            let voters = server.membership_config.membership().get_joint_config();
+            inner.peers.acknowledgements().set_voters(voters);
             let leads = server.state == ServerState::Leader;
             let leadership = observe(&server, data.borrow_and_update().last_applied.as_ref());
             (leads, leadership, others)

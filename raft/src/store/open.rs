@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, sync::watch};
 
 use super::{
     Inner, ReadIndexes, Store, batching, compactor,
-    corruption::{CORRUPT, Corruption},
+    corruption::{CORRUPT, Corruption, FORGOTTEN},
     election_timeouts, hash_check, health, leadership, leases, log_bound, membership, retention,
     versions::VersionLimit,
 };
@@ -120,7 +120,8 @@ fn prepare(
         MemberIdentity::load(&log, start == Start::Bootstrap, versions).map_err(unusable)?;
     let boot = identity::count_boot(&log).map_err(unusable)?;
     check_log_reaches_state(&log, &entry).map_err(unusable)?;
-    let corrupt = log.read_meta(CORRUPT).map_err(unusable)?;
+    let forgotten = log.read_meta(FORGOTTEN).map_err(unusable)?;
+    let corrupt = log.read_meta(CORRUPT).map_err(unusable)?.or(forgotten);
     let machine = StateMachine::new(state.clone(), machine, entry, log.durable())
         .supporting(versions.cluster)
         .map_err(unusable)?;
@@ -207,6 +208,9 @@ async fn start(
     let transport = environment.transport(&options)?;
     let peers =
         Peers::new(identity.clone(), node.clone(), options.tuning.snapshot_rate, transport, &tasks);
+    if log.read_meta(FORGOTTEN)?.is_some() {
+        peers.acknowledgements().exclude(member);
+    }
     let raft = Raft::new(member.0, Arc::new(config), peers.clone(), log.clone(), machine)
         .await
         .map_err(|error| Error::Storage(io::Error::other(error)))?;

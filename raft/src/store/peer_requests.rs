@@ -69,6 +69,10 @@ impl PeerHandler for Inner {
                         ExamineResponse::HashFailed(kontiki_base::errors::error_chain(&error))
                     }
                 },
+                ExamineRequest::Forgotten { finding } => {
+                    self.handle_forgotten(finding).await;
+                    ExamineResponse::Acknowledged
+                }
                 ExamineRequest::HashMismatch { finding, is_minority } => {
                     self.handle_hash_mismatch(&finding, is_minority).await;
                     ExamineResponse::Acknowledged

@@ -8,10 +8,13 @@ use std::{
 };
 
 use kontiki_base::{errors::error_chain, tasks::Tasks};
-use kontiki_raft::{Error, Revision, Start, Store};
+use kontiki_raft::{Error, Revision, Start, Store, Timing};
 use tokio::time::timeout;
 
-use crate::lab::{Directory, Lab, all, dump, put};
+use crate::{
+    cluster::{Node, stop, voters},
+    lab::{Directory, Lab, all, dump, eventually, put},
+};
 
 /// The damage to a file.
 #[derive(Clone, Copy, Debug)]
@@ -211,4 +214,72 @@ async fn state_older_than_the_purged_log_is_refused() {
     let error = error_chain(&Store::open(options, &Tasks::new()).await.err().unwrap());
     assert!(error.contains("the state ends with entry"), "{error}");
     assert!(error.contains("let it join again"), "{error}");
+}
+
+/// Starts `count` voters, and sets the last one back to before a write that it has acknowledged.
+async fn with_member_set_back(lab: &Lab, count: usize) -> Vec<Node> {
+    let mut nodes = vec![Node::start(lab, "m1", Start::Bootstrap).await];
+    let leader = nodes[0].store.clone();
+    for number in 2..=count {
+        let directory = Directory::new();
+        let name = format!("m{number}");
+        let mut options = lab.options(&name, directory.path().to_owned(), Start::Join);
+        // The followers never campaign, because a new leader would have no proof.
+        options.timing = Timing {
+            election_min: Duration::from_secs(60),
+            election_max: Duration::from_secs(90),
+            ..options.timing
+        };
+        let node = Node::reopen((options, directory)).await;
+        leader.add_member(node.member()).await.unwrap();
+        node.store.ready().await.unwrap();
+        eventually("a promotion", async || leader.promote_member(node.store.id()).await.is_ok())
+            .await;
+        eventually("a voter", async || voters(&node.store) == number).await;
+        nodes.push(node);
+    }
+    let (mut options, directory) = nodes.pop().unwrap().stop().await;
+    let older = Directory::new();
+    copy(directory.path(), older.path());
+    let node = Node::reopen((options.clone(), directory)).await;
+    // While the other follower is stopped, a write needs the acknowledgement of this one.
+    let other = if count == 3 { Some(nodes.remove(1).stop().await) } else { None };
+    leader.txn(put("a", "1")).await.unwrap();
+    if let Some(other) = other {
+        nodes.push(Node::reopen(other).await);
+        nodes[1].store.ready().await.unwrap();
+    }
+    node.stop().await;
+    older.path().clone_into(&mut options.data_dir);
+    nodes.push(Node::reopen((options, older)).await);
+    nodes
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_set_back_stays_out_until_it_is_removed() {
+    let lab = Lab::new();
+    let mut nodes = with_member_set_back(&lab, 3).await;
+    eventually("the proof", async || nodes[2].store.damage().is_some()).await;
+    let forgetful = nodes.pop().unwrap();
+    assert!(forgetful.store.damage().unwrap().contains("has forgotten entry"));
+    let leader = &nodes[0].store;
+    leader.txn(put("b", "1")).await.unwrap();
+    assert_eq!(forgetful.store.revision(), Revision(1));
+    for status in leader.member_statuses().await {
+        assert_eq!(status.is_stalled, status.member.id == forgetful.store.id());
+    }
+    leader.remove_member(nodes[1].store.id()).await.unwrap_err();
+    leader.remove_member(forgetful.store.id()).await.unwrap();
+    assert!(nodes.iter().all(|node| node.store.damage().is_none()));
+    nodes.push(forgetful);
+    stop(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_two_voters_that_is_set_back_catches_up() {
+    let lab = Lab::new();
+    let nodes = with_member_set_back(&lab, 2).await;
+    nodes[0].store.txn(put("b", "1")).await.unwrap();
+    assert_eq!(dump(&nodes[1].store, all()).await, "a=1@2 b=1@3");
+    stop(nodes).await;
 }
