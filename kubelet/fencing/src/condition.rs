@@ -9,12 +9,16 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, fencing};
+use kontiki_base::backoff::Backoff;
 use kontiki_client::{Client, ObjectKey, Patch};
 use kontiki_json::json;
 
 use crate::Error;
 
 const WRITE_MAX: Duration = Duration::from_secs(5);
+/// The pauses after conflicts are short, because the pod's start waits for the write.
+const RETRY_FIRST: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_millis(500);
 
 /// Why a pod is not armed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +50,7 @@ pub(crate) async fn write(client: &Client, pod: &Pod, condition: &Condition) -> 
     let now = format!("{:.0}", Timestamp::now());
     let key = ObjectKey::from_object(pod);
     let attempts = async {
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let found = client.find::<Pod>(pod.namespace(), pod.name()).await.map_err(Box::new)?;
             let version = found
@@ -64,7 +69,7 @@ pub(crate) async fn write(client: &Client, pod: &Pod, condition: &Condition) -> 
             });
             match client.patch_status::<Pod>(&key, Patch::Strategic(patch)).await {
                 Ok(_) => return Ok(()),
-                Err(error) if error.is_conflict() => {}
+                Err(error) if error.is_conflict() => backoff.wait().await,
                 Err(error) => return Err(Error::Api(Box::new(error))),
             }
         }

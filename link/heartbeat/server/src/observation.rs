@@ -112,9 +112,12 @@ impl Observation {
         let mut prober = Prober::open();
         loop {
             sleep(TICK).await;
-            let mut observer = self.observer.lock();
             let now = Instant::now();
-            observer.tick(now, |addresses| prober.round(addresses, now));
+            let targets = self.observer.lock().tick(now);
+            // Every heartbeat needs the lock, so it is not held while probes are sent.
+            let echoes = prober.round(&targets, now);
+            let mut observer = self.observer.lock();
+            observer.record_probes(echoes);
             observer.compare_rules(!self.store.is_isolated());
             metrics::set(&metrics::UNPROBED, observer.unprobed().count());
         }

@@ -190,9 +190,9 @@ impl Observer {
         self.limit() * 3
     }
 
-    /// Detects stalls of this server, reassigns probers, and probes the machines that are due. Call
-    /// this every [`TICK`](super::TICK). `probe` runs one round of this server's prober.
-    pub fn tick(&mut self, now: Instant, probe: impl FnOnce(&[IpAddr]) -> Vec<Echo>) {
+    /// Detects stalls of this server, reassigns probers, and returns the machines to probe. Call
+    /// this every [`TICK`](super::TICK).
+    pub fn tick(&mut self, now: Instant) -> Vec<IpAddr> {
         let interval = self.interval();
         if now - self.ticked > STALL {
             // This server was stalled, and unread heartbeats may be waiting in its sockets. So the
@@ -218,11 +218,16 @@ impl Observer {
         }
         due.sort_unstable();
         due.dedup();
+        due
+    }
+
+    /// Records the results of the probes of the last tick.
+    pub fn record_probes(&mut self, echoes: Vec<Echo>) {
         let echoes: HashMap<IpAddr, Echo> =
-            probe(&due).into_iter().map(|echo| (echo.address, echo)).collect();
+            echoes.into_iter().map(|echo| (echo.address, echo)).collect();
         for node in self.nodes.values_mut() {
             if let Some(echo) = node.address.and_then(|address| echoes.get(&address)) {
-                node.by_server = Probed::new(echo, now);
+                node.by_server = Probed::new(echo, self.ticked);
             }
         }
     }

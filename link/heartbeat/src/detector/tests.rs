@@ -115,7 +115,8 @@ impl Cluster {
         let now = self.now;
         for host in SERVERS.into_iter().filter(|host| faults.runs(*host)) {
             let (observer, prober) = &mut self.servers[usize::from(host)];
-            observer.tick(now, |targets| prober.round(host, targets, faults, now));
+            let targets = observer.tick(now);
+            observer.record_probes(prober.round(host, &targets, faults, now));
             self.reports.retain(|received| received.member != u64::from(host));
             self.reports.push(Received {
                 member: host.into(),
@@ -264,7 +265,7 @@ fn a_delayed_heartbeat_of_a_peer_does_not_hide_a_loss_for_good() {
                 now,
             );
         }
-        observer.tick(now, |_| Vec::new());
+        observer.tick(now);
     }
     assert!(observer.report().suspects["lost"].lost_by_peer);
 }
