@@ -65,7 +65,10 @@ pub use observed::{Observed, PartialObjectMetadata, changes};
 pub use outages::{Outage, Outages};
 pub use partial_object::PartialObject;
 pub(crate) use pod::declines_early_eviction;
-pub use pod::{CachedPod, EphemeralVolume, NamedPort, PodClaim};
+pub use pod::{
+    CachedPod, EphemeralVolume, NamedPort, NodeConstraints, PodClaim, ReplacementCause,
+    ReplacementReason,
+};
 pub use pod_index::PodIndex;
 pub(crate) use pod_of_job::{
     COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING_FINALIZER,

@@ -6,7 +6,7 @@
 //! before restarting it, so the deletion and the restart can never both succeed.
 
 mod marks;
-mod movable;
+pub(crate) mod movable;
 
 use std::collections::BTreeSet;
 

@@ -11,6 +11,7 @@ mod rank;
 mod replicated;
 mod replicationcontroller;
 mod status;
+pub(crate) mod surge;
 
 use std::time::Duration;
 
@@ -147,7 +148,8 @@ fn scale<T: Replicated>(
         plan.step(actions, Concurrency::SlowStart);
     } else if active.len() > desired {
         let surplus = (active.len() - desired).min(BURST_REPLICAS);
-        let pods = rank::to_delete(active, &related_per_node(cache, rs), surplus, now);
+        let dispensable = surge::dispensable(active, now);
+        let pods = rank::to_delete(&dispensable, &related_per_node(cache, rs), surplus, now);
         let actions = pods.into_iter().map(|pod| {
             Action::delete(Target::from_object(pod).any_version())
                 .note(EventNote::normal(rs, "SuccessfulDelete", "Deleted pod: {name}"))

@@ -4,6 +4,8 @@
 //! There are no containers: a pod cannot be compared with its template. Compare the hash label
 //! that the pod was created with instead.
 
+mod relocation;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::{
@@ -19,10 +21,13 @@ use kontiki_api::{
 use kontiki_client::Interner;
 use kontiki_json::{Value, json};
 
+pub use self::relocation::{NodeConstraints, ReplacementCause, ReplacementReason};
 use super::{PodOfJob, PodRequests, PodStatus};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const EARLY_EVICTION: &str = "kontiki.dev/early-eviction";
+/// The types of volumes that pods on several nodes can write to without a claim.
+const NETWORK_VOLUMES: [&str; 3] = ["nfs", "iscsi", "csi"];
 
 static LABELS: Interner<BTreeMap<String, String>> = Interner::new();
 static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
@@ -36,11 +41,15 @@ pub struct CachedPod {
     pub labels: Arc<BTreeMap<String, String>>,
     /// The annotation `controller.kubernetes.io/pod-deletion-cost`; 0 if it is not set.
     pub deletion_cost: i32,
-    /// The replacement that `kontiki drain` has requested from the pod's controller.
+    /// The replacement that has been requested from the pod's controller.
     pub replacement: Option<Replacement>,
-    /// Whether the pod has no PersistentVolumeClaim or `hostPath` volume, and has not opted out of
-    /// early eviction.
-    pub is_movable: bool,
+    pub replacement_cause: Option<Box<ReplacementCause>>,
+    pub declines_early_eviction: bool,
+    pub requests_fencing: bool,
+    pub has_host_path: bool,
+    /// Whether a volume of the type `nfs`, `iscsi` or `csi` is written into the pod.
+    pub has_network_volume: bool,
+    pub node_constraints: Option<Box<NodeConstraints>>,
     /// `spec.nodeName`.
     pub node_name: Option<String>,
     /// For an unbound pod, the single node that its required node affinity names.
@@ -97,6 +106,21 @@ impl CachedPod {
         self.node_name.as_deref().filter(|name| !name.is_empty())
     }
 
+    /// Whether the pod claims a volume or a device. Network volumes count as claims.
+    pub fn has_claim(&self) -> bool {
+        !self.claims.is_empty() || !self.resource_claims.is_empty() || self.has_network_volume
+    }
+
+    /// Fills in what `slim::Pod` leaves out of volumes.
+    fn read_volumes(&mut self, pod: &Value) {
+        let has_volume = |type_: &str| {
+            let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+            volumes.any(|volume| volume[type_].is_object())
+        };
+        self.ephemeral_volumes = ephemeral_volumes(pod);
+        self.has_network_volume = NETWORK_VOLUMES.into_iter().any(has_volume);
+    }
+
     /// Whether all containers have terminated and will not restart.
     pub fn is_terminal(&self) -> bool {
         matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
@@ -136,7 +160,14 @@ impl From<&slim::Pod> for CachedPod {
             deletion_cost: cost.unwrap_or(0),
             replacement: annotations
                 .and_then(|all| Replacement::parse(all.get(drain::ANNOTATION)?)),
-            is_movable: is_movable(&pod.metadata, spec),
+            replacement_cause: annotations
+                .and_then(|all| ReplacementCause::parse(all.get(ReplacementCause::ANNOTATION)?))
+                .map(Box::new),
+            declines_early_eviction: declines_early_eviction(&pod.metadata),
+            requests_fencing: kontiki_api::fencing::is_requested(&pod.metadata),
+            has_host_path: spec.volumes.iter().flatten().any(|volume| volume.host_path.is_some()),
+            has_network_volume: false,
+            node_constraints: NodeConstraints::from_spec(spec),
             named_ports: named_ports(spec),
             claims: claims(pod.name(), spec),
             ephemeral_volumes: Vec::new(),
@@ -161,16 +192,9 @@ pub(crate) fn declines_early_eviction(metadata: &ObjectMeta) -> bool {
     value.is_some_and(|value| value != "true")
 }
 
-fn is_movable(metadata: &ObjectMeta, spec: &slim::PodSpec) -> bool {
-    let has_state = spec.volumes.iter().flatten().any(|volume| {
-        volume.persistent_volume_claim.is_some()
-            || volume.ephemeral.is_some()
-            || volume.host_path.is_some()
-    });
-    !has_state
-        && spec.resource_claims.as_ref().is_none_or(Vec::is_empty)
-        && !declines_early_eviction(metadata)
-        && !kontiki_api::fencing::is_requested(metadata)
+fn may_have_network_volume(json: &[u8]) -> bool {
+    let text = str::from_utf8(json).unwrap_or_default();
+    NETWORK_VOLUMES.into_iter().any(|type_| text.contains(&format!("\"{type_}\"")))
 }
 
 fn affinity_node(spec: &slim::PodSpec) -> Option<String> {
@@ -234,11 +258,11 @@ impl Object for CachedPod {
         let pod = slim::Pod::decode(json)?;
         let job = PodOfJob::new(&pod, || ContainerResults::decode(json))?;
         let mut pod = CachedPod { job, ..CachedPod::from(&pod) };
-        // Only pods with ephemeral volumes, which are rare, are decoded a second time.
-        if pod.claims.iter().any(|claim| claim.ephemeral) {
+        // Only pods with ephemeral or network volumes, which are rare, are decoded a second time.
+        if pod.claims.iter().any(|claim| claim.ephemeral) || may_have_network_volume(json) {
             let value = Value::parse(json)
                 .map_err(|error| DecodeError { kind: Self::KIND, reason: error.to_string() })?;
-            pod.ephemeral_volumes = ephemeral_volumes(&value);
+            pod.read_volumes(&value);
         }
         Ok(pod)
     }
@@ -248,8 +272,9 @@ impl Object for CachedPod {
     fn read(value: &Value) -> Result<Self, DecodeError> {
         let pod = slim::Pod::read(value)?;
         let job = PodOfJob::new(&pod, || ContainerResults::read(value))?;
-        let ephemeral_volumes = ephemeral_volumes(value);
-        Ok(CachedPod { job, ephemeral_volumes, ..CachedPod::from(&pod) })
+        let mut pod = CachedPod { job, ..CachedPod::from(&pod) };
+        pod.read_volumes(value);
+        Ok(pod)
     }
     /// What controllers change of a pod: metadata and status.
     fn to_value(&self) -> Value {
@@ -320,6 +345,17 @@ mod tests {
         "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
         });
         assert_eq!(kept.to_value(), written);
+    }
+
+    #[test]
+    fn network_volumes_are_decoded_as_claims() {
+        for (type_, expected) in [("nfs", true), ("iscsi", true), ("csi", true), ("secret", false)]
+        {
+            let mut volume = json!({"name": "a"});
+            volume[type_] = json!({});
+            let pod = json!({"metadata": {"name": "a"}, "spec": {"volumes": [volume]}});
+            assert_eq!(CachedPod::decode(&pod.to_vec()).unwrap().has_claim(), expected, "{type_}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Returns the reason why a pod has to stay on its node, if there is one.
-pub(super) fn obstacle(cache: &ClusterCache, pod: &CachedPod) -> Option<&'static str> {
+pub(crate) fn obstacle(cache: &ClusterCache, pod: &CachedPod) -> Option<&'static str> {
     if pod.is_deleting() {
         return None;
     }

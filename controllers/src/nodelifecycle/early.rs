@@ -25,6 +25,9 @@ use crate::{
 /// The eviction delay for stateless pods. It is long enough that an outage of five seconds evicts
 /// none of them.
 const STATELESS: Duration = Duration::from_secs(7);
+/// How long a node must have been tainted before replacements start ahead of the deletion. The taint
+/// comes two seconds after the loss.
+const TAINTED_MIN: Duration = Duration::from_secs(5);
 /// The range of delays after which release 0.2.0 deleted the pods of a lost node. The exact delay
 /// depended on the age of the Lease.
 const FORMER_MIN: Duration = Duration::from_secs(35);
@@ -46,6 +49,8 @@ const NODES_PER_SECOND: f64 = 1.0 / 30.0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Now,
+    /// A replacement may start now, but the pod itself stays for this time.
+    ReplaceOnly(Duration),
     In(Duration),
     /// The pod is not evicted early, for the given reason, so its tolerations apply.
     Never(&'static str),
@@ -75,10 +80,13 @@ pub(super) fn decide(
     if outage.is_shared && !options.ignores_mass_loss {
         return Decision::Never("its node was lost together with others, or was the last one");
     }
+    // A stall of any server resets `since`, and cannot be told from a sign of life. So it puts off
+    // the deletion, but not the start of a replacement, which can be taken back.
+    let deletable = since + STATELESS;
+    let tainted = cache.tainted_at(node, now);
+    let replaceable = tainted.map_or(deletable, |at| deletable.min(at + TAINTED_MIN));
     let mut due = match delay(options, cache, pod) {
-        // The delay counts from the start of the outage, because a stall of any server resets
-        // `since`.
-        Ok(delay) => (outage.began + delay).max(since + STATELESS),
+        Ok(delay) => (outage.began + delay).max(replaceable),
         Err(reason) => return Decision::Never(reason),
     };
     // An outage that began while this leader was not watching waits longer, because other nodes may
@@ -100,6 +108,7 @@ pub(super) fn decide(
     match (due - now).max(young) {
         remaining if !remaining.is_zero() => Decision::In(remaining),
         _ if outage.may_be_shared && !options.ignores_mass_loss => Decision::In(RETRY),
+        _ if now < deletable => Decision::ReplaceOnly(deletable - now),
         _ => Decision::Now,
     }
 }
@@ -119,6 +128,9 @@ fn delay(
     let Some(toleration) = default_toleration(cache, pod) else {
         return Err("it has a toleration of its own");
     };
+    if let Some(reason) = exemption(cache, pod) {
+        return Err(reason);
+    }
     Ok(if toleration == FORMER_TOLERATION {
         after_grace(options, FORMER_MAX)
     } else if is_stateless(cache, pod) {
@@ -168,24 +180,42 @@ fn default_toleration(cache: &ClusterCache, pod: &CachedPod) -> Option<Duration>
 /// Returns whether a replacement can safely start at once, even though the pod may still be
 /// running.
 fn is_stateless(cache: &ClusterCache, pod: &CachedPod) -> bool {
-    let Some(set) = controller::<ReplicaSet>(cache, &pod.metadata) else { return false };
-    let named = template(cache, pod).and_then(|spec| spec.node_name.as_ref());
-    let is_pinned = named.is_some_and(|name| !name.is_empty());
-    if !pod.is_movable || is_pinned {
-        return false;
+    controller::<ReplicaSet>(cache, &pod.metadata).is_some()
+        && !pod.has_host_path
+        && !pod.requests_fencing
+}
+
+/// Returns the reason why a pod must not be replaced while it may still be running, if there is one.
+fn exemption(cache: &ClusterCache, pod: &CachedPod) -> Option<&'static str> {
+    let set = controller::<ReplicaSet>(cache, &pod.metadata);
+    let deployment = set.and_then(|set| controller::<Deployment>(cache, &set.metadata));
+    let workload = deployment.map(Object::metadata).or(set.map(Object::metadata));
+    let strategy = deployment
+        .and_then(|deployment| deployment.spec.as_ref()?.strategy.as_ref()?.type_.as_deref());
+    let named_node = template(cache, pod).and_then(|spec| spec.node_name.as_ref());
+    if pod.declines_early_eviction || workload.is_some_and(declines_early_eviction) {
+        Some("it has opted out of early eviction")
+    } else if named_node.is_some_and(|name| !name.is_empty()) {
+        Some("its template names its node")
+    } else if pod.requests_fencing {
+        None
+    } else if pod.has_claim() || strategy == Some("Recreate") {
+        Some("its replacement could become a second writer")
+    } else if has_controller(&pod.metadata, "StatefulSet") {
+        Some("its StatefulSet would not replace it before its node confirms the deletion")
+    } else if workload.is_some_and(|workload| has_controller(workload, "Deployment")) {
+        Some("the strategy of its Deployment is not known")
+    } else {
+        None
     }
-    if pods::controller_of(&set.metadata).is_none_or(|owner| owner.kind != "Deployment") {
-        return !declines_early_eviction(&set.metadata);
-    }
-    controller::<Deployment>(cache, &set.metadata).is_some_and(|deployment| {
-        let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
-        strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate")
-            && !declines_early_eviction(&deployment.metadata)
-    })
+}
+
+fn has_controller(of: &ObjectMeta, kind: &str) -> bool {
+    pods::controller_of(of).is_some_and(|owner| owner.kind == kind)
 }
 
 /// Returns the template of the pod's controller, if that is of a built-in kind.
-fn template<'a>(cache: &'a ClusterCache, pod: &CachedPod) -> Option<&'a PodSpec> {
+pub(super) fn template<'a>(cache: &'a ClusterCache, pod: &CachedPod) -> Option<&'a PodSpec> {
     let of = &pod.metadata;
     let template = match pods::controller_of(of)?.kind.as_str() {
         "ReplicaSet" => controller::<ReplicaSet>(cache, of)?.spec.as_ref()?.template.as_ref()?,

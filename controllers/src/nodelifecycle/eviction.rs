@@ -2,7 +2,9 @@
 //!
 //! The time of a toleration counts from the taint, or from the binding of the pod if that is later.
 //! So it does not start again after a change of the leader. Pods of an unreachable machine may be
-//! evicted [`early`].
+//! evicted [`early`], if they can run [`elsewhere`].
+
+mod elsewhere;
 
 use std::time::Duration;
 
@@ -14,9 +16,10 @@ use super::early::{self, Decision};
 use crate::{
     EarlyEviction, Options,
     action::{Action, Context, Count, EventNote, Plan, Target},
-    cluster_cache::{CachedPod, Change, ClusterCache, Key},
+    cluster_cache::{CachedPod, Change, ClusterCache, Key, ReplacementCause, ReplacementReason},
     controller::{Controller, Keys},
     pods,
+    replicaset::surge::{self, Replicas},
 };
 
 /// The controller that evicts pods from tainted nodes.
@@ -48,7 +51,7 @@ impl Controller for TaintEvictionController {
             Change::Pod(delta) => {
                 let on_tainted = delta.new.filter(|pod| {
                     let node = node_of(cache, pod);
-                    node.is_some_and(may_evict)
+                    node.is_some_and(may_evict) || own_cause(pod).is_some()
                 });
                 keys.extend(on_tainted.map(Key::from_object));
             }
@@ -71,12 +74,15 @@ impl Controller for TaintEvictionController {
     }
 
     fn wake_by_verdict(&self, cache: &ClusterCache, node: &str, keys: &mut Keys) {
-        if cache.outages.verdict(node).is_some_and(|verdict| verdict.is_unreachable()) {
-            keys.extend(cache.pod_index.on_node(node).map(Key::from_object));
-        }
+        let is_lost = cache.outages.verdict(node).is_some_and(|verdict| verdict.is_unreachable());
+        let affected =
+            cache.pod_index.on_node(node).filter(|pod| is_lost || own_cause(pod).is_some());
+        keys.extend(affected.map(Key::from_object));
     }
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
+        let requested = cache.pods.iter().filter(|pod| own_cause(pod).is_some());
+        keys.extend(requested.map(|pod| Key::from_object(&**pod)));
         for node in cache.nodes.iter().filter(|node| may_evict(node)) {
             keys.extend(cache.pod_index.on_node(node.name()).map(Key::from_object));
         }
@@ -125,18 +131,79 @@ pub(super) fn plan(
             return evict(pod, "Taint manager: deleting due to NoExecute taint", note, context);
         }
     };
-    let Some(options) = early.filter(|_| taints::is_unreachable(node)) else { return plan };
-    let bound = bound_for(pod, context);
-    match early::decide(options, cache, pod, node, bound, context.instant) {
+    let Some(options) = early.filter(|_| taints::is_unreachable(node)) else {
+        if own_cause(pod).is_some() {
+            surge::withdraw(cache, pod, context.now, &mut plan);
+        }
+        return plan;
+    };
+    let decision =
+        early::decide(options, cache, pod, node, bound_for(pod, context), context.instant);
+    match decision {
         Decision::Never(reason) => plan.because(reason),
-        Decision::In(remaining) => plan.recheck(remaining),
-        Decision::Now => {
+        Decision::In(remaining) | Decision::ReplaceOnly(remaining) => plan.recheck(remaining),
+        Decision::Now => plan.recheck(surge::RECHECK),
+    }
+    // A fenced pod never has a second copy, so its replacement cannot come first.
+    let replicas = Replicas::of(cache, pod).filter(|_| !pod.requests_fencing);
+    if decision == Decision::Now {
+        if can_run_elsewhere(cache, pod, replicas.as_ref(), context.now) {
             let message = format!("Deleting the pod because node {} is unreachable", node.name());
             let note = EventNote::warning(&**pod, "EarlyEviction", message.as_str());
             return evict(pod, &message, note, context);
         }
+        plan.because("no other node has taken its place yet");
     }
+    let is_due = replicas.is_some() && matches!(decision, Decision::Now | Decision::ReplaceOnly(_));
+    plan_replacement(cache, pod, node.name(), is_due, context.now, &mut plan);
     plan
+}
+
+/// Returns the cause of a pod's replacement, if this controller has requested it.
+fn own_cause(pod: &CachedPod) -> Option<&ReplacementCause> {
+    pod.replacement_cause.as_deref().filter(|cause| cause.reason == ReplacementReason::Unreachable)
+}
+
+fn can_run_elsewhere(
+    cache: &ClusterCache,
+    pod: &CachedPod,
+    replicas: Option<&Replicas<'_>>,
+    now: Timestamp,
+) -> bool {
+    let Some(replicas) = replicas else { return elsewhere::has_other_node(cache, pod) };
+    surge::is_requested(pod, now)
+        && (elsewhere::is_replaced(pod, replicas, now)
+            || elsewhere::blocks_replacement(cache, pod, replicas, now))
+}
+
+/// Requests, renews or withdraws the replacement of a pod whose node is tainted unreachable.
+fn plan_replacement(
+    cache: &ClusterCache,
+    pod: &CachedPod,
+    node: &str,
+    is_due: bool,
+    now: Timestamp,
+    plan: &mut Plan,
+) {
+    // The request ends before the taint does, or the replacement would be bound to the returned
+    // node. A new leader that has no verdict yet keeps the request.
+    let has_returned =
+        cache.outages.verdict(node).is_none() && cache.outages.withdrawn(node).is_some();
+    match own_cause(pod) {
+        Some(cause) if is_due || (!has_returned && surge::is_requested(pod, now)) => {
+            plan.then(surge::request(pod, cause, now));
+            plan.recheck(surge::RECHECK);
+        }
+        Some(_) => surge::withdraw(cache, pod, now, plan),
+        None if is_due => {
+            let reason = ReplacementReason::Unreachable;
+            let cause = ReplacementCause { reason, node: node.to_owned(), since: now };
+            let message = format!("Starting a replacement because node {node} is unreachable");
+            let note = EventNote::warning(pod, "EarlyReplacement", message);
+            plan.then(surge::request(pod, &cause, now).map(|action| action.note(note)));
+        }
+        None => {}
+    }
 }
 
 /// How long the pod may stay; `None` if it tolerates all taints without a limit.

@@ -1,5 +1,6 @@
 //! Plans for nodes that stop reporting, and for their pods.
 
+mod replacement;
 mod timeline;
 mod verdicts;
 mod work;

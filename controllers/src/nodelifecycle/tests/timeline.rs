@@ -9,8 +9,11 @@ use kontiki_json::{Value, json};
 
 use crate::{
     Options,
+    action::{Context, Failure},
     cluster_cache::{Key, Kind},
+    controller::Controller,
     nodelifecycle::{conditions, early, eviction, plan, taints::evicting},
+    replicaset::ReplicaSetController,
     testing::{self, Fake, key},
 };
 
@@ -20,6 +23,10 @@ pub(super) struct Timeline {
     pub(super) verdicts: BTreeMap<String, NodeReachability>,
     /// Numbers of the nodes that do not renew their Leases.
     pub(super) silent: Vec<usize>,
+    /// The scheduler's message for new pods. Without one, they are bound to n1.
+    pub(super) unschedulable: Option<&'static str>,
+    /// The message with which the API server refuses new pods.
+    pub(super) refusal: Option<&'static str>,
     state: String,
     changes: Vec<String>,
 }
@@ -35,7 +42,7 @@ impl Timeline {
     pub(super) fn new(lines: &str) -> Timeline {
         let mut fake = Fake::new(&format!(
             "node n0 ready\nlease n0\nnode n1 ready\nlease n1\nnode n2 ready\nlease n2
-            deployment web\nreplicaset web-a owner=web\npod p node=n0 ready owner=web-a\n{lines}"
+            deployment web\nreplicaset web-a owner=web replicas=1\npod p node=n0 ready owner=web-a\n{lines}"
         ));
         let mut pod = fake.get(Kind::Pod, &key("p")).unwrap().clone();
         if pod["spec"]["tolerations"] == json!([]) {
@@ -49,6 +56,8 @@ impl Timeline {
             options: Options::default(),
             verdicts: BTreeMap::new(),
             silent: Vec::new(),
+            unschedulable: None,
+            refusal: None,
             state: "healthy".to_owned(),
             changes: Vec::new(),
         }
@@ -135,10 +144,12 @@ impl Timeline {
         for name in ["n0", "n0", "n1", "n2"] {
             fake.apply(plan(options, &fake.cache, &Key::new("", name), context), |_| {});
         }
-        fake.apply(
-            eviction::plan(early::options(options), &fake.cache, &key("p"), context),
-            |_| {},
-        );
+        let early = early::options(options);
+        for _ in 0..2 {
+            fake.apply(eviction::plan(early, &fake.cache, &key("p"), context), |_| {});
+            replicate(fake, self.refusal);
+            schedule(fake, self.unschedulable);
+        }
         let node = fake.cache.nodes.get(&Key::new("", "n0")).unwrap();
         let states = [
             ("deleted", fake.cache.pods.get(&key("p")).is_none_or(|pod| pod.is_deleting())),
@@ -153,5 +164,30 @@ impl Timeline {
             self.state = state.to_owned();
             self.changes.push(format!("{state} {}", self.second()));
         }
+    }
+}
+
+fn replicate(fake: &mut Fake, refusal: Option<&str>) {
+    let failure = refusal.map(|message| Failure {
+        verb: "Create",
+        reason: "Forbidden".to_owned(),
+        message: message.to_owned(),
+    });
+    let context = Context { last_failure: failure.as_ref(), ..testing::context_at(fake.moment()) };
+    let mut plan = ReplicaSetController.plan(&fake.cache, &key("web-a"), context);
+    plan.steps.retain(|step| refusal.is_none() || step.actions[0].write.verb() != "Create");
+    fake.apply(plan, |_| {});
+}
+
+fn schedule(fake: &mut Fake, unschedulable: Option<&str>) {
+    for mut pod in fake.list(Kind::Pod).into_iter().filter(|pod| pod["spec"]["nodeName"].is_null())
+    {
+        if let Some(message) = unschedulable {
+            let condition = json!({"type": "PodScheduled", "status": "False", "message": message});
+            pod["status"] = json!({"conditions": [condition]});
+        } else {
+            pod["spec"]["nodeName"] = json!("n1");
+        }
+        fake.put(Kind::Pod, pod);
     }
 }

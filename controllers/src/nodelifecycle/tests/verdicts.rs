@@ -9,9 +9,9 @@ use kontiki_json::{Value, json};
 use super::timeline::{Timeline, toleration};
 use crate::EarlyEviction;
 
-const QUICK: &str = "tainted 2, deleted 7";
+pub(super) const QUICK: &str = "tainted 2, deleted 7";
 const LATER: &str = "tainted 2, deleted 35";
-const UPSTREAM: &str = "tainted 2, NoExecute 50, deleted 350";
+pub(super) const UPSTREAM: &str = "tainted 2, NoExecute 50, deleted 350";
 const BY_LEASE: &str = "NoExecute 50, deleted 350";
 
 fn cluster() -> Timeline {
@@ -36,17 +36,21 @@ fn pods_go_by_what_their_deletion_costs() {
     let pinned = json!({"spec": {"template": {"spec": {"nodeName": "n0"}}}});
     check(&[
         (String::new(), QUICK),
-        ("replicaset web-a".to_owned(), QUICK),
+        ("replicaset web-a replicas=1".to_owned(), QUICK),
         (volume(json!({"name": "a", "emptyDir": {}})), QUICK),
         (volume(json!({"name": "a", "hostPath": {"path": "/a"}})), LATER),
-        (volume(json!({"name": "a", "persistentVolumeClaim": {"claimName": "a"}})), LATER),
-        (volume(json!({"name": "a", "ephemeral": {}})), LATER),
-        (pod("web-a", &json!({"spec": {"resourceClaims": [{"name": "a"}]}})), LATER),
-        (pod("web-a", &declined), LATER),
+        (volume(json!({"name": "a", "persistentVolumeClaim": {"claimName": "a"}})), UPSTREAM),
+        (volume(json!({"name": "a", "ephemeral": {}})), UPSTREAM),
+        (volume(json!({"name": "a", "nfs": {}})), UPSTREAM),
+        (pod("web-a", &json!({"spec": {"resourceClaims": [{"name": "a"}]}})), UPSTREAM),
+        (pod("web-a", &declined), UPSTREAM),
         (pod("web-a", &fenced), LATER),
-        (format!("deployment web {declined}"), LATER),
-        (format!("replicaset web-a {pinned}"), LATER),
-        ("deployment web strategy=Recreate".to_owned(), LATER),
+        (format!("deployment web {declined}"), UPSTREAM),
+        (format!("replicaset web-a replicas=1 {pinned}"), UPSTREAM),
+        ("deployment web strategy=Recreate".to_owned(), UPSTREAM),
+        (pod("web-a claims=a", &fenced), LATER),
+        (pod("StatefulSet/a", &json!({})), UPSTREAM),
+        (pod("Job/a", &json!({"spec": {"nodeSelector": {"usb": "yes"}}})), UPSTREAM),
         (pod("Job/a", &json!({})), LATER),
         (pod("Widget/a", &json!({})), LATER),
         (pod("Node/n0", &json!({})), UPSTREAM),
@@ -62,7 +66,7 @@ fn explicit_tolerations_are_honoured() {
     let admitted = toleration(NOT_READY, 300);
     let always = json!({"spec": {"tolerations": [{"operator": "Exists"}]}});
     check(&[
-        (format!("replicaset web-a owner=web {template}"), UPSTREAM),
+        (format!("replicaset web-a owner=web replicas=1 {template}"), UPSTREAM),
         (pod("Widget/a", &json!({"spec": {"tolerations": [own, admitted]}})), UPSTREAM),
         (pod("web-a", &spec(20)), "tainted 2, NoExecute 50, deleted 70"),
         (pod("web-a", &always), "tainted 2, NoExecute 50"),

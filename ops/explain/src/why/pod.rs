@@ -47,6 +47,14 @@ pub(super) fn explain(facts: &Facts, pod: &Value) -> Explanation {
             let age = facts.since(&pod["metadata"]["creationTimestamp"]);
             Explanation::new(format!("has had no node for {age}"), causes)
         }
+        _ if awaits_replacement(facts, pod) => {
+            let mut causes = node::outage(facts, node);
+            causes.push(Cause::new(
+                "it is kept until its replacement has a node, or its toleration expires",
+                "run `kontiki why` on its workload to see what the replacement lacks",
+            ));
+            Explanation::new(format!("is on the lost node {node}"), causes)
+        }
         _ if is_true(pod, "Ready") => Explanation::fine(format!("is ready on node {node}")),
         _ => {
             let mut causes = node::outage(facts, node);
@@ -59,6 +67,13 @@ pub(super) fn explain(facts: &Facts, pod: &Value) -> Explanation {
             Explanation::new(format!("is not ready on node {node}"), causes)
         }
     }
+}
+
+/// Returns whether a replacement was requested because the pod's node is lost, as it still is.
+fn awaits_replacement(facts: &Facts, pod: &Value) -> bool {
+    let cause = meta::annotation(pod, "kontiki.dev/replace-cause");
+    cause.is_some_and(|cause| cause.starts_with("unreachable "))
+        && !node::outage(facts, text(&pod["spec"]["nodeName"])).is_empty()
 }
 
 /// The causes of those pods that are not ready. One pod stands for all in the same state.

@@ -1,0 +1,102 @@
+//! Decides whether a pod of an unreachable machine can run on another node.
+//!
+//! The proof is a replacement that the scheduler has bound. Where none can be had while the old pod
+//! exists, another node must at least pass the pod's selector, node affinity and tolerations.
+
+use jiff::Timestamp;
+use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::LabelSelector};
+use kontiki_api::{Object, selector::labels, taints};
+
+use super::node_of;
+use crate::{
+    cluster_cache::{CachedPod, ClusterCache},
+    fencing::movable,
+    nodelifecycle::early,
+    nodes, pods,
+    replicaset::surge::{self, Replicas},
+};
+
+/// Returns whether another node accepts the pod, without regard to its free resources.
+pub(super) fn has_other_node(cache: &ClusterCache, pod: &CachedPod) -> bool {
+    cache.nodes.iter().any(|node| accepts(node, pod)) && movable::obstacle(cache, pod).is_none()
+}
+
+fn accepts(node: &Node, pod: &CachedPod) -> bool {
+    let mut node_taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    nodes::is_ready(node)
+        && !taints::is_unreachable(node)
+        && pod.node_constraints.as_ref().is_none_or(|constraints| constraints.allow(node))
+        && node_taints.all(|taint| {
+            taint.effect == "PreferNoSchedule"
+                || pod.tolerations.iter().any(|toleration| taints::tolerates(toleration, taint))
+        })
+}
+
+/// Returns whether all replicas have a node without this pod. Pods leave in the order of their
+/// names, so that two of them do not count the same replacement.
+pub(super) fn is_replaced(pod: &CachedPod, replicas: &Replicas<'_>, now: Timestamp) -> bool {
+    let leaves = |other: &CachedPod| other.name() <= pod.name() && surge::is_requested(other, now);
+    let bound = replicas.active.iter().filter(|other| other.bound_node().is_some());
+    bound.filter(|other| !leaves(other)).count() >= replicas.desired
+}
+
+/// Returns whether the pod itself keeps its replacement from being created or bound.
+pub(super) fn blocks_replacement(
+    cache: &ClusterCache,
+    pod: &CachedPod,
+    replicas: &Replicas<'_>,
+    now: Timestamp,
+) -> bool {
+    let Some(spec) = early::template(cache, pod) else { return false };
+    let selects_pod = |selector: Option<&LabelSelector>| {
+        selector.is_some_and(|selector| labels::matches(selector, &*pod.labels))
+    };
+    let anti_affinity =
+        spec.affinity.as_ref().and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+    let exclusive_keys: Vec<&str> = anti_affinity
+        .and_then(|rules| rules.required_during_scheduling_ignored_during_execution.as_ref())
+        .into_iter()
+        .flatten()
+        .filter(|term| selects_pod(term.label_selector.as_ref()))
+        .map(|term| term.topology_key.as_str())
+        .collect();
+    let is_taken = |node: &Node| {
+        let mut others = replicas.active.iter().filter(|other| other.uid() != pod.uid());
+        others.any(|other| shares_domain(cache, other, node, &exclusive_keys))
+    };
+    let mut candidates = cache.nodes.iter().filter(|node| accepts(node, pod) && !is_taken(node));
+    if replicas.exceeds_quota && replicas.active.len() < replicas.desired_with_surge(now) {
+        return candidates.next().is_some();
+    }
+
+    let mut blocking_keys: Vec<&str> = Vec::new();
+    if is_unschedulable_by(replicas, "anti-affinity") {
+        blocking_keys.extend(&exclusive_keys);
+    }
+    if is_unschedulable_by(replicas, "topology spread") {
+        let constraints = spec.topology_spread_constraints.iter().flatten().filter(|constraint| {
+            constraint.when_unsatisfiable == "DoNotSchedule"
+                && selects_pod(constraint.label_selector.as_ref())
+        });
+        blocking_keys.extend(constraints.map(|constraint| constraint.topology_key.as_str()));
+    }
+    // The deletion makes room only in the pod's own domain, so it never helps a rule by host name.
+    !blocking_keys.is_empty()
+        && candidates.any(|node| shares_domain(cache, pod, node, &blocking_keys))
+}
+
+/// Returns whether the scheduler names this rule among its reasons for not binding a replica.
+fn is_unschedulable_by(replicas: &Replicas<'_>, rule: &str) -> bool {
+    let unbound = replicas.active.iter().filter(|pod| pod.bound_node().is_none());
+    unbound
+        .filter_map(|pod| pods::condition(pod, "PodScheduled")?.message.as_deref())
+        .any(|message| message.contains(rule))
+}
+
+/// Returns whether a node has the same value as the pod's node for one of the topology keys.
+fn shares_domain(cache: &ClusterCache, pod: &CachedPod, node: &Node, keys: &[&str]) -> bool {
+    keys.iter().any(|key| {
+        let own = node_of(cache, pod).and_then(|own| own.metadata.labels.as_ref()?.get(*key));
+        own.is_some() && own == node.metadata.labels.as_ref().and_then(|labels| labels.get(*key))
+    })
+}

@@ -1,0 +1,88 @@
+//! Tests that a pod of a lost node is deleted early only if it can run elsewhere.
+
+use kontiki_api::Object;
+use kontiki_json::json;
+
+use super::{
+    timeline::Timeline,
+    verdicts::{QUICK, UPSTREAM},
+};
+use crate::{pods, testing::key};
+
+fn full_cluster() -> Timeline {
+    let mut timeline = Timeline::new("");
+    timeline.unschedulable = Some("2 Insufficient cpu");
+    timeline
+}
+
+fn active_pods(timeline: &Timeline) -> Vec<String> {
+    let active = timeline.fake.cache.pods.iter().filter(|pod| pods::is_active(pod));
+    active.map(|pod| pod.name().to_owned()).collect()
+}
+
+#[test]
+fn a_pod_stays_until_its_replacement_has_a_node() {
+    assert_eq!(full_cluster().power_off(&[0]).outcome(), UPSTREAM);
+    let mut timeline = full_cluster();
+    let waiting = active_pods(timeline.power_off(&[0]).pass(5));
+    assert_eq!(waiting.len(), 2);
+    assert_eq!(active_pods(timeline.elect().pass(91)), waiting);
+    timeline.unschedulable = None;
+    assert!(timeline.outcome().ends_with("deleted 100"));
+}
+
+#[test]
+fn a_node_that_returns_keeps_its_pod_and_the_replacement_goes() {
+    let mut timeline = full_cluster();
+    assert_eq!(active_pods(timeline.power_off(&[0]).pass(10).heal(0).pass(1)), ["p"]);
+    let pod = timeline.fake.cache.pods.get(&key("p")).unwrap();
+    assert_eq!(pod.replacement, None);
+    assert_eq!(pod.replacement_cause, None);
+}
+
+#[test]
+fn a_stalled_server_puts_off_the_deletion_but_not_the_replacement() {
+    let mut timeline = Timeline::new("");
+    timeline.power_off(&[0]).pass(2).power_off(&[0]).pass(1);
+    assert_eq!(active_pods(&timeline).len(), 2);
+    assert_eq!(timeline.outcome(), "tainted 2, deleted 11");
+}
+
+#[test]
+fn a_pod_that_uses_up_the_quota_goes_first() {
+    let tied = r#"pod p node=n0 ready owner=web-a {"spec": {"nodeSelector": {"usb": "yes"}}}"#;
+    for (lines, refusal, expected) in [
+        ("", "exceeded quota: q", QUICK),
+        (tied, "exceeded quota: q", UPSTREAM),
+        ("", "denied by a webhook", UPSTREAM),
+    ] {
+        let mut timeline = Timeline::new(lines);
+        timeline.refusal = Some(refusal);
+        assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{lines} {refusal}");
+    }
+}
+
+#[test]
+fn a_pod_goes_first_if_that_frees_its_domain_for_another_node() {
+    let mut term = json!({"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "web"}}});
+    let rules = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+    let exclusive = json!({"affinity": {"podAntiAffinity": rules}});
+    term["maxSkew"] = json!(1);
+    term["whenUnsatisfiable"] = json!("DoNotSchedule");
+    let spread = json!({"topologySpreadConstraints": [term]});
+    for (spec, zone, message, expected) in [
+        (&exclusive, "a", "didn't match pod anti-affinity rules", QUICK),
+        (&exclusive, "b", "didn't match pod anti-affinity rules", UPSTREAM),
+        (&exclusive, "a", "Insufficient cpu", UPSTREAM),
+        (&spread, "a", "didn't match pod topology spread constraints", QUICK),
+        (&spread, "b", "didn't match pod topology spread constraints", UPSTREAM),
+    ] {
+        let fields = json!({"spec": {"template": {"spec": spec}}});
+        let mut timeline = Timeline::new(&format!(
+            "node n0 ready labels=zone:a\nnode n1 ready labels=zone:{zone}
+            replicaset web-a owner=web replicas=1 {fields}"
+        ));
+        timeline.unschedulable = Some(message);
+        assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{zone} {message}");
+    }
+}
