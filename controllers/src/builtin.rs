@@ -5,8 +5,8 @@ use crate::{
     daemonset, deployment, devicetainteviction, disruption, endpoints, endpointslice,
     ephemeralvolume, fencing, garbagecollector, horizontalpodautoscaler, ingress, job,
     loadbalancer, namespace, nodeipam, nodelifecycle, persistentvolume, podgc, protection,
-    replicaset, resourceclaim, serviceaccount, serviceaddresses, statefulset, tokencleaner,
-    ttlafterfinished, volumeexpansion,
+    replicaset, resourceclaim, respread, serviceaccount, serviceaddresses, statefulset,
+    tokencleaner, ttlafterfinished, volumeexpansion,
 };
 
 /// All controllers, in alphabetical order of their names.
@@ -56,6 +56,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(serviceaccount::TokensController::new(options)),
         Box::new(statefulset::StatefulSetController),
         Box::new(nodelifecycle::TaintEvictionController::new(options)),
+        Box::new(respread::RespreadController::new(options)),
         Box::new(tokencleaner::TokenCleaner),
         Box::new(ttlafterfinished::TtlAfterFinished),
         Box::new(protection::AttributesClassProtection),

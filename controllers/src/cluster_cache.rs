@@ -64,11 +64,11 @@ use kontiki_json::Value;
 pub use observed::{Observed, PartialObjectMetadata, changes};
 pub use outages::{Outage, Outages};
 pub use partial_object::PartialObject;
-pub(crate) use pod::declines_early_eviction;
 pub use pod::{
     CachedPod, EphemeralVolume, NamedPort, NodeConstraints, PodClaim, ReplacementCause,
     ReplacementReason,
 };
+pub(crate) use pod::{DISPLACED_FROM, declines_early_eviction, declines_spreading};
 pub use pod_index::PodIndex;
 pub(crate) use pod_of_job::{
     COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING_FINALIZER,

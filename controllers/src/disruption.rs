@@ -126,7 +126,7 @@ fn wake_scaled<T: Object>(
 }
 
 /// The budgets that select a pod.
-fn budgets_of<'a>(
+pub(crate) fn budgets_of<'a>(
     cache: &'a ClusterCache,
     pod: &'a CachedPod,
 ) -> impl Iterator<Item = &'a PodDisruptionBudget> + 'a {

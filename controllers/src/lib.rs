@@ -50,6 +50,7 @@ mod pods;
 mod protection;
 mod replicaset;
 mod resourceclaim;
+mod respread;
 mod revisions;
 pub mod runtime;
 mod service;
@@ -62,6 +63,8 @@ mod tokencleaner;
 mod ttlafterfinished;
 mod volumeexpansion;
 
-pub use options::{AddressRange, AutoscalerOptions, ClusterKeys, EarlyEviction, Options};
+pub use options::{
+    AddressRange, AutoscalerOptions, ClusterKeys, EarlyEviction, Options, VersionGate,
+};
 pub use runtime::history::{AttemptReport, History, HistoryFilter, Outcome};
 pub use service::Service;

@@ -4,7 +4,7 @@ mod address_range;
 mod autoscaler;
 mod keys;
 
-use std::time::Duration;
+use std::{fmt, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use kontiki_base::pki::LEAF_LIFETIME;
@@ -32,6 +32,10 @@ pub struct Options {
     /// The settings for early eviction, or `None` if pods stay on an unreachable machine until
     /// their tolerations expire.
     pub early_eviction: Option<EarlyEviction>,
+    /// `--respread-delay`: how long a lost node must be back before pods move to it; zero for never.
+    pub respread_delay: Duration,
+    /// Whether the cluster version allows the annotations by which replicas spread again.
+    pub respread_gate: VersionGate,
     /// `--node-eviction-rate`: unhealthy nodes per second and zone whose pods are evicted.
     pub node_eviction_rate: f64,
     /// `--secondary-node-eviction-rate`: the eviction rate if most of a large zone is unhealthy.
@@ -78,6 +82,26 @@ pub struct EarlyEviction {
     pub ignores_mass_loss: bool,
 }
 
+/// A condition on the cluster version, which can rise while the controllers run.
+#[derive(Clone)]
+pub struct VersionGate(Arc<dyn Fn() -> bool + Send + Sync>);
+
+impl VersionGate {
+    pub fn new(is_open: impl Fn() -> bool + Send + Sync + 'static) -> VersionGate {
+        VersionGate(Arc::new(is_open))
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        (self.0)()
+    }
+}
+
+impl fmt::Debug for VersionGate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("VersionGate").finish_non_exhaustive()
+    }
+}
+
 impl Default for Options {
     fn default() -> Options {
         Options {
@@ -89,6 +113,8 @@ impl Default for Options {
             verdicts: watch::channel(MissingNodes::default()).1,
             impaired: watch::channel(ImpairedNodes::default()).1,
             early_eviction: Some(EarlyEviction::default()),
+            respread_delay: Duration::from_mins(5),
+            respread_gate: VersionGate::new(|| false),
             node_eviction_rate: 0.1,
             secondary_node_eviction_rate: 0.01,
             unhealthy_zone_threshold: 0.55,

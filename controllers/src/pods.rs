@@ -9,7 +9,7 @@ use k8s_openapi::{
 };
 use kontiki_api::time::elapsed;
 
-use crate::cluster_cache::{CachedPod, Condition};
+use crate::cluster_cache::{Cached, CachedPod, ClusterCache, Condition, Key};
 
 /// The pod's phase; empty while it has none.
 pub(crate) fn phase(pod: &CachedPod) -> &str {
@@ -76,6 +76,14 @@ pub(crate) enum Availability {
 /// The reference to the owner that controls an object.
 pub(crate) fn controller_of(metadata: &ObjectMeta) -> Option<&OwnerReference> {
     metadata.owner_references.as_ref()?.iter().find(|owner| owner.controller == Some(true))
+}
+
+/// Returns the controller of an object, if it is of this kind.
+pub(crate) fn controller<'a, T: Cached>(cache: &'a ClusterCache, of: &ObjectMeta) -> Option<&'a T> {
+    let owner = controller_of(of)?;
+    let found: &T =
+        T::table(cache).get(&Key::new(of.namespace.as_deref()?, owner.name.as_str()))?;
+    (found.uid() == owner.uid).then_some(found)
 }
 
 /// Whether an object is controlled by the owner with this uid.

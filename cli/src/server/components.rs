@@ -8,7 +8,7 @@ use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
-use kontiki_controllers::{ClusterKeys, EarlyEviction};
+use kontiki_controllers::{ClusterKeys, EarlyEviction, VersionGate};
 use kontiki_heartbeat_server::Liveness;
 use kontiki_membership::server::bootstrap::Prepared;
 use kontiki_raft::{Store, mutations::Mutation};
@@ -67,6 +67,7 @@ pub(super) fn start(
                 verdicts: liveness.verdicts(),
                 impaired: liveness.impaired(),
                 renewals: renewals(store),
+                respread_gate: respread_gate(store),
                 ..options
             },
             manager,
@@ -85,6 +86,12 @@ pub(super) fn start(
 fn renewals(store: &Store) -> Renewals {
     let store = store.clone();
     Renewals::rare_while(move || Feature::RareRenewals.is_allowed_by(store.cluster_version()))
+}
+
+/// Lets replicas spread again from cluster version 6, which is that of `BackupRetention`.
+fn respread_gate(store: &Store) -> VersionGate {
+    let store = store.clone();
+    VersionGate::new(move || Feature::BackupRetention.is_allowed_by(store.cluster_version()))
 }
 
 fn gateway_options(

@@ -26,6 +26,8 @@ use super::{PodOfJob, PodRequests, PodStatus};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const EARLY_EVICTION: &str = "kontiki.dev/early-eviction";
+const RESPREAD: &str = "kontiki.dev/respread";
+pub(crate) const DISPLACED_FROM: &str = "kontiki.dev/displaced-from";
 /// The types of volumes that pods on several nodes can write to without a claim.
 const NETWORK_VOLUMES: [&str; 3] = ["nfs", "iscsi", "csi"];
 
@@ -44,7 +46,12 @@ pub struct CachedPod {
     /// The replacement that has been requested from the pod's controller.
     pub replacement: Option<Replacement>,
     pub replacement_cause: Option<Box<ReplacementCause>>,
+    /// The lost node whose evicted pod this pod has replaced.
+    pub displaced_from: Option<String>,
+    /// Whether a displaced pod has an `emptyDir`. The volumes of other pods are not searched for one.
+    pub is_displaced_with_empty_dir: bool,
     pub declines_early_eviction: bool,
+    pub declines_spreading: bool,
     pub requests_fencing: bool,
     pub has_host_path: bool,
     /// Whether a volume of the type `nfs`, `iscsi` or `csi` is written into the pod.
@@ -118,6 +125,7 @@ impl CachedPod {
             volumes.any(|volume| volume[type_].is_object())
         };
         self.ephemeral_volumes = ephemeral_volumes(pod);
+        self.is_displaced_with_empty_dir = self.displaced_from.is_some() && has_volume("emptyDir");
         self.has_network_volume = NETWORK_VOLUMES.into_iter().any(has_volume);
     }
 
@@ -163,7 +171,10 @@ impl From<&slim::Pod> for CachedPod {
             replacement_cause: annotations
                 .and_then(|all| ReplacementCause::parse(all.get(ReplacementCause::ANNOTATION)?))
                 .map(Box::new),
+            displaced_from: annotations.and_then(|all| all.get(DISPLACED_FROM).cloned()),
+            is_displaced_with_empty_dir: false,
             declines_early_eviction: declines_early_eviction(&pod.metadata),
+            declines_spreading: declines_spreading(&pod.metadata),
             requests_fencing: kontiki_api::fencing::is_requested(&pod.metadata),
             has_host_path: spec.volumes.iter().flatten().any(|volume| volume.host_path.is_some()),
             has_network_volume: false,
@@ -187,7 +198,16 @@ impl From<&slim::Pod> for CachedPod {
 /// Returns whether an object's annotation opts out of early eviction. The object is a pod or one of
 /// its owners.
 pub(crate) fn declines_early_eviction(metadata: &ObjectMeta) -> bool {
-    let value = metadata.annotations.as_ref().and_then(|all| all.get(EARLY_EVICTION));
+    declines(metadata, EARLY_EVICTION)
+}
+
+/// Returns whether a pod or one of its owners opts out of moving to a node that has returned.
+pub(crate) fn declines_spreading(metadata: &ObjectMeta) -> bool {
+    declines(metadata, RESPREAD)
+}
+
+fn declines(metadata: &ObjectMeta, annotation: &str) -> bool {
+    let value = metadata.annotations.as_ref().and_then(|all| all.get(annotation));
     // Any value but "true" declines, so that a misspelt "false" does not get a pod evicted.
     value.is_some_and(|value| value != "true")
 }
@@ -258,8 +278,11 @@ impl Object for CachedPod {
         let pod = slim::Pod::decode(json)?;
         let job = PodOfJob::new(&pod, || ContainerResults::decode(json))?;
         let mut pod = CachedPod { job, ..CachedPod::from(&pod) };
-        // Only pods with ephemeral or network volumes, which are rare, are decoded a second time.
-        if pod.claims.iter().any(|claim| claim.ephemeral) || may_have_network_volume(json) {
+        // Only these pods, which are rare, are decoded a second time.
+        if pod.claims.iter().any(|claim| claim.ephemeral)
+            || pod.displaced_from.is_some()
+            || may_have_network_volume(json)
+        {
             let value = Value::parse(json)
                 .map_err(|error| DecodeError { kind: Self::KIND, reason: error.to_string() })?;
             pod.read_volumes(&value);

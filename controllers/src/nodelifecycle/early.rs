@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use crate::{
     EarlyEviction, Options,
-    cluster_cache::{Cached, CachedPod, ClusterCache, Key, declines_early_eviction},
-    pods,
+    cluster_cache::{CachedPod, ClusterCache, declines_early_eviction},
+    pods::{self, controller},
 };
 
 /// The eviction delay for stateless pods. It is long enough that an outage of five seconds evicts
@@ -227,12 +227,4 @@ pub(super) fn template<'a>(cache: &'a ClusterCache, pod: &CachedPod) -> Option<&
         _ => return None,
     };
     template.spec.as_ref()
-}
-
-/// Returns the controller of an object, if it is of this kind.
-fn controller<'a, T: Cached>(cache: &'a ClusterCache, of: &ObjectMeta) -> Option<&'a T> {
-    let owner = pods::controller_of(of)?;
-    let found: &T =
-        T::table(cache).get(&Key::new(of.namespace.as_deref()?, owner.name.as_str()))?;
-    (found.uid() == owner.uid).then_some(found)
 }

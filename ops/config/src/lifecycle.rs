@@ -1,6 +1,8 @@
 //! Flags for node eviction, forced volume detach and pod garbage collection, with
 //! kube-controller-manager's names.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use kontiki_controllers::Options;
 
@@ -21,6 +23,8 @@ settings! {
         large_cluster_size_threshold: usize, "NUMBER", default "50";
         /// A zone is unhealthy if this share of its nodes is not ready, and at least three
         unhealthy_zone_threshold: f64, "SHARE", default "0.55";
+        /// How long a lost node must be back before replicas move to it again; 0 moves none
+        respread_delay: Duration, "TIME", default "5m";
         /// Ended pods that are kept before the oldest are deleted; 0 or less keeps all
         terminated_pod_gc_threshold: i64, "NUMBER", default "12500", with allow_hyphen_values;
         /// Do not detach volumes that an unhealthy node has failed to unmount for six minutes
@@ -51,6 +55,7 @@ impl LifecycleSettings {
             )?,
             large_cluster_size_threshold: self.large_cluster_size_threshold(),
             unhealthy_zone_threshold: share,
+            respread_delay: self.respread_delay(),
             terminated_pod_gc_threshold: self.terminated_pod_gc_threshold().try_into().unwrap_or(0),
             disable_force_detach_on_timeout: self.disable_force_detach_on_timeout.unwrap_or(false),
             ..Options::default()
@@ -77,13 +82,14 @@ mod tests {
                 ],
                 [of.large_cluster_size_threshold, of.terminated_pod_gc_threshold],
                 of.disable_force_detach_on_timeout,
+                of.respread_delay.as_secs(),
             )
         };
         assert_eq!(values(options("{}").unwrap()), values(Options::default()));
         let all = "node-eviction-rate: 2\nsecondary-node-eviction-rate: 0\n\
-                   unhealthy-zone-threshold: 0.3\nlarge-cluster-size-threshold: 9\n\
+                   unhealthy-zone-threshold: 0.3\nlarge-cluster-size-threshold: 9\nrespread-delay: 0\n\
                    terminated-pod-gc-threshold: -1\ndisable-force-detach-on-timeout: true";
-        assert_eq!(values(options(all).unwrap()), ([2.0, 0.0, 0.3], [9, 0], true));
+        assert_eq!(values(options(all).unwrap()), ([2.0, 0.0, 0.3], [9, 0], true, 0));
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(crate) const TOPICS: &[(&str, &str)] = &[
     ("Manifests", "manifests-"),
     (
         "Lost nodes",
-        "node-monitor- node-status- default-not- default-unreachable- node-eviction- secondary- large- unhealthy- disable-force-",
+        "node-monitor- node-status- default-not- default-unreachable- node-eviction- respread- secondary- large- unhealthy- disable-force-",
     ),
     ("Controllers and scheduler", "controllers disable= horizontal- scheduler- terminated-"),
     ("Feature gates", "feature-gates runtime-config="),

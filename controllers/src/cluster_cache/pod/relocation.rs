@@ -24,6 +24,8 @@ pub struct ReplacementCause {
 pub enum ReplacementReason {
     /// The pod's node is unreachable.
     Unreachable,
+    /// The pod is to move to a node that has returned.
+    Spread,
 }
 
 impl ReplacementCause {
@@ -35,6 +37,7 @@ impl ReplacementCause {
         let (node, since) = rest.split_once(' ')?;
         let reason = match reason {
             "unreachable" => ReplacementReason::Unreachable,
+            "spread" => ReplacementReason::Spread,
             _ => return None,
         };
         Some(ReplacementCause { reason, node: node.to_owned(), since: meta::parse_time(since)? })
@@ -45,6 +48,7 @@ impl fmt::Display for ReplacementCause {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.reason {
             ReplacementReason::Unreachable => "unreachable",
+            ReplacementReason::Spread => "spread",
         };
         write!(formatter, "{reason} {} {}", self.node, meta::time(self.since))
     }

@@ -25,6 +25,7 @@ const FOR_USERS: &[Row] = &[
     ["load-balancer-ips", "Service", "you; for a Gateway's Service, the servers", "The addresses that the Service asks for from the pool, separated by commas.", "network/services.md"],
     ["node-groups", "IngressClass", "you", "Values of the label `node-role.kubernetes.io/ingress`; only these nodes serve the class.", "network/ingress.md"],
     ["prune", "an object in the folder of manifests", "you", "With `true`, the object is deleted when no file has it any more. With `false`, it always stays.", "workloads/manifests.md"],
+    ["respread", "Pod, Deployment", "you", "With any value but `true`, pods do not move to a node that has returned.", "failures/failover.md"],
     ["rollback-on-failure", "Deployment", "you", "With `true`, a failed rollout is undone.", "failures/rollouts.md"],
 ];
 
@@ -34,6 +35,7 @@ const OF_THE_PRODUCT: &[Row] = &[
     ["acme-sha256", "Secret", "servers", "The hash of the certificate that Kontiki wrote. It replaces no other one.", "network/certificates.md"],
     ["certificates", "Node", "its agent", "The agent's report on its certificates, which a rotation waits for.", "operate/rotation.md"],
     ["connected-networks", "Node", "the node", "The networks whose hosts the node reaches without a gateway.", "network/pod-network.md"],
+    ["displaced-from", "Pod", "servers", "The lost node to which the pod may move.", "failures/failover.md"],
     ["dropped-routes", "Node", "the node", "The neighbours to which routes do not carry packets of pods. Remove it to try routes again.", "network/pod-network.md"],
     ["fenced-claims", "Node", "servers", "The claims of the node's fenced pods, whose volumes are detached early.", "failures/fencing.md"],
     ["holder", "the Secret of an upgrade", "`kontiki upgrade`", "The process that runs the upgrade.", "operate/upgrade.md"],
@@ -43,6 +45,7 @@ const OF_THE_PRODUCT: &[Row] = &[
     ["load-balancer-ports-in-use", "Node", "the node", "Ports of load balancers at which processes of the node itself listen.", "network/services.md"],
     ["local-volume-ready", "PersistentVolume", "its node", "The files of the volume exist. If they are missing later, the node does not make new ones.", "workloads/volumes.md"],
     ["local-volumes", "Node", "the node", "The folder of the node's local volumes. A node without it gets none.", "workloads/volumes.md"],
+    ["losses", "Node", "servers", "How often the node was lost lately, and when it returned.", "failures/failover.md"],
     ["lost-bytes", "PersistentVolume", "servers", "How many bytes the restore of a damaged backup has filled with zeros.", "operate/restore.md"],
     ["name-holder", "Node", "its agent", "The hash of a secret of the machine. No other machine can join under this name.", "operate/nodes.md"],
     ["pod-network", "Node", "the node", "The mode of the pod network that the node has set up.", "network/pod-network.md"],
