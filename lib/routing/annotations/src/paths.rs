@@ -131,7 +131,8 @@ impl<'a> PathRule<'a> {
         let is_unanchored = alternatives.iter().skip(1).any(|part| !part.text.starts_with('^'));
         is_unanchored.then(|| {
             "serves only the paths that begin with an alternative, but as in nginx also guards \
-             those that contain a later one; write /(a|b) to guard only what it serves"
+             those of its namespace that contain a later one; write /(a|b) to guard only what it \
+             serves"
                 .to_owned()
         })
     }

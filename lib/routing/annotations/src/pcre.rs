@@ -9,8 +9,7 @@ pub(crate) struct Alternative {
 }
 
 /// The reason and remedy for an unreadable alternative.
-pub(crate) const UNREADABLE: &str =
-    r"\v, \b{ and -- in a class mean something else in nginx; write it without them";
+pub(crate) const UNREADABLE: &str = r"nginx reads \\, \v, \b{, \x{, possessive quantifiers and -- in a class differently; avoid them";
 
 /// Returns the rewritten expression, or `None` if a part of it is unreadable.
 pub(crate) fn join(alternatives: &[Alternative]) -> Option<String> {
@@ -30,8 +29,10 @@ pub(crate) fn alternatives(expression: &str) -> Vec<Alternative> {
         rest = after;
         match (token, is_in_class) {
             (r"\<" | r"\>", _) => token = &token[1..],
-            (r"\v", _) => current.is_unreadable = true,
-            (r"\b", _) => current.is_unreadable |= rest.starts_with('{'),
+            // Older releases of ingress-nginx let nginx's configuration halve a doubled backslash.
+            (r"\v", _) | (r"\\", false) => current.is_unreadable = true,
+            ("*" | "+" | "?" | "}", false) => current.is_unreadable |= rest.starts_with('+'),
+            (r"\b" | r"\x", _) => current.is_unreadable |= rest.starts_with('{'),
             ("-", true) => current.is_unreadable |= rest.starts_with('-'),
             // PCRE has neither operators for classes nor nested classes.
             ("&" | "~", true) if rest.starts_with(token) => current.text.push('\\'),

@@ -9,6 +9,7 @@ use kontiki_routing::{
     ObjectKey, Pattern, Protocol,
     access::Access,
     action::{Action, Destination, ErrorPages, Filter, Settings, Template},
+    normal_path,
 };
 
 use crate::{
@@ -225,7 +226,9 @@ impl<'a> Profile<'a> {
     }
 
     fn filters(&self, rule: &PathRule<'_>, pattern: Option<&Pattern>) -> Vec<Filter> {
-        let plain_path = pattern.is_none().then(|| rule.plain());
+        // nginx does not normalize a rule, so one with `//` or `%` overrides no `location` block.
+        let is_normal = rule.kind.is_none() || normal_path(rule.text) == rule.text;
+        let plain_path = (pattern.is_none() && is_normal).then(|| rule.plain());
         let mut filters = self.server.filters_for(plain_path.as_ref());
         filters.extend(self.filters.iter().cloned());
         filters.extend(self.location.filters_for(plain_path.as_ref()));

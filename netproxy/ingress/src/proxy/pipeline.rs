@@ -127,6 +127,9 @@ impl<'a> Pipeline<'a> {
     }
 
     async fn answer(&mut self, mut body: RequestBody) -> ProxyResult {
+        if self.others.iter().any(|guard| self.would_disclose_credentials(guard)) {
+            return Err(CLOSED);
+        }
         self.others.extend(self.find_displaced()?);
         // Filters must not give the pod a header that was hidden from an authentication service.
         let hides_untrusted = !self.sent.client.connection.is_trusted
@@ -212,6 +215,13 @@ impl<'a> Pipeline<'a> {
         }
         self.admitted = admitted;
         Ok(None)
+    }
+
+    /// Whether a guard of another namespace would read the credentials that are meant for this rule.
+    fn would_disclose_credentials(&self, guard: &LiveTarget) -> bool {
+        let authenticates = |access: &Access| access.external.is_some() || access.basic.is_some();
+        guard.namespace() != self.live.namespace()
+            && guard.action.access.as_deref().is_some_and(authenticates)
     }
 
     fn is_guarded(&self) -> bool {

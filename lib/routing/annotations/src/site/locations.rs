@@ -1,6 +1,10 @@
 //! Builds the [`Locations`] of a tenant whose guards may cover more requests in nginx.
 
-use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use kontiki_api::Object;
 use kontiki_routing::{
@@ -25,6 +29,7 @@ const CLOSED: usize = 0;
 pub(super) fn build(
     entries: &[Entry<'_>],
     oldest: &Profile<'_>,
+    is_shared: bool,
 ) -> Option<(Locations, Vec<Action>)> {
     let is_of_oldest = |entry: &&Entry<'_>| entry.profile.ingress.name() == oldest.ingress.name();
     let defaults = || entries.iter().filter(|entry| entry.rule.kind.is_none());
@@ -39,6 +44,8 @@ pub(super) fn build(
     let mut differs = is_pathless && host_guard.is_some() && defaults().next().is_some()
         || !uses_regex
             && entries.iter().any(|entry| normal_path(entry.rule.text) != entry.rule.text);
+    // Beside another tenant, an expression may rank lower than its literal prefix.
+    differs |= is_shared && uses_regex;
     let has_guards = || host_guard.is_some() || entries.iter().any(|entry| guard(entry).is_some());
     if !(differs || uses_regex) || !has_guards() {
         return None;
@@ -52,13 +59,19 @@ pub(super) fn build(
     let mut indices = HashMap::new();
     let mut ordered = Vec::new();
     let mut redirects = Vec::new();
-    for entry in entries.iter().filter(|entry| entry.rule.kind.is_some()) {
+    for (entry, form) in forms(entries) {
+        differs |= form != Form::Unchanged;
+        if form == Form::Unreachable {
+            continue;
+        }
         // The rules of an Ingress share one guard, except for challenges and invalid paths.
         let access = entry.action.access.as_ref().map(Arc::as_ptr);
         let key = (entry.profile.ingress.name(), access, entry.action.closed);
         let index = *indices.entry(key).or_insert_with(|| guard(entry).map(&mut add_guard));
         if let Some(pattern) = &entry.pattern {
-            differs |= add_expression(&entry.rule, pattern, index, &mut ordered);
+            let slash = if form == Form::WithSlash { "/" } else { "" };
+            let text = format!("{}{slash}", entry.rule.text);
+            differs |= add_expression(&text, pattern, index, &mut ordered);
         } else {
             let paths = plain_paths(&entry.rule).into_iter();
             ordered.extend(paths.map(|path| Location { path, guard: index }));
@@ -74,6 +87,39 @@ pub(super) fn build(
     let ingresses = entries.iter().map(|entry| ObjectKey::from_object(entry.profile.ingress));
     let locations = Locations { ordered, ingresses: ingresses.collect(), agrees_on_utf8: !differs };
     (differs || entries.iter().any(matches_bytes)).then_some((locations, guards))
+}
+
+/// What ingress-nginx makes of an expression that a host has both as `Exact` and as a prefix.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Unchanged,
+    /// The prefix gets a final slash, and leaves the path itself to the exact rule.
+    WithSlash,
+    /// The exact `/` comes after the prefix `/`, which matches everything.
+    Unreachable,
+}
+
+/// Returns the entries that have a path, with expressions in the order in which nginx tries them.
+fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
+    let is_exact = |entry: &Entry<'_>| entry.rule.kind == Some("Exact");
+    let with_path = || entries.iter().filter(|entry| entry.rule.kind.is_some());
+    let known: HashSet<_> = with_path().map(|entry| (entry.rule.text, is_exact(entry))).collect();
+    let form = |entry: &Entry<'_>| {
+        let text = entry.rule.text;
+        let has_twin = entry.pattern.is_some() && known.contains(&(text, !is_exact(entry)));
+        let keeps_text = text.ends_with('/') || entry.profile.wants_regex(&entry.rule);
+        match (has_twin, is_exact(entry)) {
+            (true, true) if text == "/" => Form::Unreachable,
+            (true, false) if !keeps_text => Form::WithSlash,
+            _ => Form::Unchanged,
+        }
+    };
+    let mut forms: Vec<_> = with_path().map(|entry| (entry, form(entry))).collect();
+    forms.sort_by_key(|(entry, form)| {
+        let length = entry.length + usize::from(*form == Form::WithSlash);
+        Reverse(entry.pattern.as_ref().map(|_| length))
+    });
+    forms
 }
 
 fn guard(entry: &Entry<'_>) -> Option<Action> {
@@ -128,16 +174,16 @@ fn sort_plain(locations: &mut Vec<Location>, redirects: &[&str]) {
 /// Adds the locations of an expression that is served as `own`. Returns whether the difference
 /// between the two may let a request miss a guard.
 fn add_expression(
-    rule: &PathRule<'_>,
+    text: &str,
     own: &Pattern,
     guard: Option<usize>,
     locations: &mut Vec<Location>,
 ) -> bool {
-    let alternatives = pcre::alternatives(rule.text);
-    let is_rewritten = pcre::join(&alternatives).as_deref() != Some(rule.text);
+    let alternatives = pcre::alternatives(text);
+    let is_rewritten = pcre::join(&alternatives).as_deref() != Some(text);
     // ingress-nginx writes `^` before the path, which anchors only the first alternative.
     let (first, others) = alternatives.split_at(1);
-    if !is_rewritten && others.is_empty() && own.as_str() == rule.text {
+    if !is_rewritten && others.is_empty() && own.as_str() == text {
         locations.push(Location { path: LocationPath::Pattern(own.clone()), guard });
         return false;
     }

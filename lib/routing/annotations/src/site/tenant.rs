@@ -45,7 +45,7 @@ pub(super) struct Entry<'a> {
     pub(super) rule: PathRule<'a>,
     pub(super) pattern: Option<Pattern>,
     /// The length that orders regular expressions. The longest expression is tried first.
-    length: usize,
+    pub(super) length: usize,
     /// The additional paths that the rule matches because it restricts access.
     widened: Vec<Path>,
     pub(super) action: Action,
@@ -188,7 +188,7 @@ impl<'a> Tenant<'a> {
         } else {
             widen(&mut entries, is_shared);
         }
-        let guards = self.guards_of_nginx(&entries, served, sources);
+        let guards = self.guards_of_nginx(&entries, served, is_shared, sources);
         let since = self.mains.first().and_then(|oldest| names::created(oldest.ingress));
         let app_root = self.app_root();
         let mut ranking = Ranking::default();
@@ -225,10 +225,11 @@ impl<'a> Tenant<'a> {
         &self,
         entries: &[Entry<'_>],
         served: &Host,
+        is_shared: bool,
         sources: &Sources<'_>,
     ) -> Option<Route> {
         let oldest = self.mains.first()?;
-        let (locations, guards) = locations::build(entries, oldest)?;
+        let (locations, guards) = locations::build(entries, oldest, is_shared)?;
         let mut guards = guards.into_iter();
         let path = Path::Locations(Arc::new(locations));
         let mut route = route(oldest.ingress, served, path, guards.next()?, sources);

@@ -119,6 +119,7 @@ fn an_expression_guards_what_it_matches_in_nginx_and_takes_no_other_path() {
         (r"/k\<", 0, "h/k%3c root +guard, h/k root"),
         ("/x.y$", 0, "h/x%ffy root +guard, h/a/..//x%ffy root +guard, h/x%ef%bf%bdy root"),
         (r"/s\v", 1, "h/s%0c root +closed, h/x root"),
+        (r"/a\\.php", 1, "h/a.php root +closed, h/x root"),
         ("/a(?!x)|/b", 2, "h/a own closed guarded, h/x/b root +closed, h/x root"),
     ] {
         let guarded = format!("a/own h{path} use-regex=true denylist-source-range=::/0");
@@ -135,6 +136,7 @@ fn an_open_rule_lifts_no_guard_from_paths_that_it_misses_in_nginx() {
         ("/z/../s", "h/s open +guard"),
         ("/.well-known/", "h/.well-known/x open"),
         (r"/k\> use-regex=true", "h/k open +guard"),
+        (r"/.*+\.css use-regex=true", "h/a.css open +guard"),
         ("/x...$ use-regex=true", "h/x%ff open +guard, h/xabc open"),
     ] {
         for root in ["h/", "h"] {
