@@ -237,6 +237,7 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
     let gauge = "kontiki_volume_backup_lost_catalogs";
     assert_eq!(rises(&site.server, gauge, 0.0).await?, 1.0);
     fs::rename(folder.path("away"), &catalog)?;
+    ensure!(folder.backups().join(format!("{backup}.pin")).exists());
     site.run(&restore)?.success()?;
     ensure!(site.data("default", "data").await? == b"later");
     site.back_up().await?;

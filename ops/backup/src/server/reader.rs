@@ -333,7 +333,10 @@ impl Reader {
                 Err(_) => break,
             };
             for entry in catalog.iter().flat_map(Catalog::entries) {
-                if newest.get(&entry.volume).is_none_or(|later| later.saved.is_none()) {
+                let saved_at = |entry: &Entry| entry.saved.as_ref().map(|saved| saved.time);
+                let known = newest.get(&entry.volume).and_then(saved_at);
+                // A catalog that was lost for a while is pinned, and later ones lack its data.
+                if known.is_none() || inventory.pins.contains(&name) && saved_at(entry) > known {
                     newest.insert(entry.volume.clone(), entry.clone());
                 }
             }

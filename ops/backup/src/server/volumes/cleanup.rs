@@ -19,7 +19,7 @@ use crate::server::{
     catalog, claims,
     destination::Destination,
     directory::PARTIAL,
-    inventory::{Inventory, cataloged_key},
+    inventory::{Inventory, cataloged_key, pin_key},
     metrics,
     name::Name,
 };
@@ -138,6 +138,9 @@ async fn delete_unused(
 
     for &name in &inventory.cataloged {
         if name.precedes(&newest) && !inventory.has_backup(name) {
+            if inventory.pins.contains(&name) {
+                destination.remove(&pin_key(name)).await?;
+            }
             destination.remove(&cataloged_key(name)).await?;
         }
     }

@@ -19,7 +19,7 @@ use crate::server::{
     catalog,
     contents::BackupSource,
     expiry::Expiry,
-    inventory::{Inventory, cataloged_key},
+    inventory::{Inventory, cataloged_key, pin_key},
     name::Name,
 };
 
@@ -92,6 +92,13 @@ impl Ledger {
         for &unmarked in inventory.catalogs.difference(&inventory.cataloged) {
             if line.is_own(&unmarked) && inventory.has_backup(unmarked) {
                 destination.put(&cataloged_key(unmarked), Bytes::new()).await?;
+            }
+        }
+        // The new catalog inherits nothing from a lost one. So that backup must stay even after its
+        // catalog has been put back.
+        for lost in inventory.lost_catalogs() {
+            if line.is_own(&lost) && !inventory.pins.contains(&lost) {
+                destination.put(&pin_key(lost), Bytes::new()).await?;
             }
         }
         let catalogs = inventory.catalogs_to_continue(&line);
