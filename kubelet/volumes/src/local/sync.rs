@@ -345,7 +345,7 @@ async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
         is_used: manager.storage.uses_persistent_volume(volume.name()),
     };
     let steps = plan::plan(volume, &manager.options.paths.local_volumes(), observed)?;
-    if steps.contains(&Step::Detach) {
+    if steps.contains(&Step::Detach) || steps.contains(&Step::Release) {
         location::refuse_replaced(manager, volume.name(), &image.file).await?;
     }
     for step in steps {
