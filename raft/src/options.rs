@@ -57,6 +57,8 @@ pub struct Tuning {
     pub log_bytes: u64,
     /// Automatic compaction.
     pub retention: Retention,
+    /// Members that this server was before it joined again. A store of theirs counts as damaged.
+    pub replaced: Vec<crate::MemberId>,
 }
 
 /// How much history is kept at least. Without either bound, all is kept until [`Store::compact`].
@@ -84,6 +86,7 @@ impl Default for Tuning {
             compare_every: Duration::from_secs(300),
             log_bytes: 512 << 20,
             retention: Retention::default(),
+            replaced: Vec::new(),
         }
     }
 }

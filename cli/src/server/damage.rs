@@ -76,6 +76,23 @@ pub(super) fn rejoin_if_corrupt(store: &Store, rejoin: &Arc<Rejoin>, tasks: &Tas
     });
 }
 
+/// Restarts the server if a disk is mounted over its open store.
+pub(super) fn restart_if_mounted_over(rejoin: &Arc<Rejoin>, tasks: &Tasks) {
+    rejoin.record_open_store();
+    let rejoin = rejoin.clone();
+    let shutdown = tasks.shutdown();
+    tasks.spawn(TaskKind::vital("store's folders"), async move {
+        if shutdown.run_until_cancelled(rejoin.wait_for_other_folders()).await.is_none() {
+            return Ok(());
+        }
+        tracing::error!("a disk was mounted over the open store: starting again with that disk");
+        let process = Process::current().context("this process cannot restart itself")?;
+        // An orderly stop would flush the open store into the files of the one on that disk.
+        process.start_again();
+        process.end(Ok(()))
+    });
+}
+
 async fn restart(rejoin: &Rejoin, damage: &str) -> Result<()> {
     let process = Process::current().filter(|process| !process.is_on_trial());
     let process = process.context("this binary is on trial, and may be what is faulty")?;

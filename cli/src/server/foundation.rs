@@ -79,6 +79,7 @@ impl BaseServer {
         certificates.clone().renew_before_expiry(&api_tasks)?;
         let options = store_options(config, directory, prepared, &identities, advertised);
         let store = Store::open(options, &store_tasks).await?;
+        damage::restart_if_mounted_over(&prepared.rejoin, &api_tasks);
         damage::rejoin_if_corrupt(&store, &prepared.rejoin, &api_tasks);
         let encrypts = prepared.state.cluster.fixed.encrypts_secrets;
         let keys =
@@ -297,6 +298,7 @@ fn store_options(
             snapshot_rate: config.snapshot_rate,
             cluster_version_max: config.cluster_version,
             retention: config.retention,
+            replaced: prepared.rejoin.replaced.clone(),
             spare_file: Some(config.common.data_dir.join("kubelet").join(RESERVED_SPACE_FILE)),
             ..Tuning::default()
         },

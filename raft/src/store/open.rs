@@ -47,7 +47,8 @@ impl Store {
         let directory = options.data_dir.clone();
         let (disks, first) = (environment.clone(), options.start);
         let versions = Versions { protocol: options.tuning.version, cluster: options.tuning.level };
-        let opened = blocking(move || prepare(&*disks, &directory, first, versions))
+        let replaced = options.tuning.replaced.clone();
+        let opened = blocking(move || prepare(&*disks, &directory, first, versions, &replaced))
             .await
             .map_err(|error| Error::Storage(io::Error::other(error)))??;
         let directory = options.data_dir.clone();
@@ -101,12 +102,19 @@ fn prepare(
     directory: &Path,
     start: Start,
     versions: Versions,
+    replaced: &[MemberId],
 ) -> Result<Opened, Error> {
     let unusable = |error: io::Error| unusable(directory, &error);
     crate::disk::directory::create(directory).map_err(unusable)?;
     space::wait_to_start(directory);
     let log = disks.open_log(directory).map_err(unusable)?;
-    let was_member = identity::stored_identity(&log).map_err(unusable)?.is_some();
+    let stored = identity::stored_identity(&log).map_err(unusable)?;
+    if let Some((member, _)) = stored
+        && replaced.contains(&member)
+    {
+        return Err(damaged(directory, &format!("its member {member} has been replaced")));
+    }
+    let was_member = stored.is_some();
     let lost = || unusable(damage::corrupt("the log of its member is missing".to_owned()));
     if !was_member && start == Start::Resume {
         return Err(lost());

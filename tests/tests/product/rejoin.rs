@@ -95,3 +95,38 @@ async fn only_server_does_not_found_a_second_cluster() -> Result<()> {
     assert!(!server.ended().await?.success());
     logged(&server, "no other server is known that has the data").await
 }
+
+/// Points the link `store` at another folder in one step, as a mount does.
+fn mount(server: &Server, folder: &str) -> std::io::Result<()> {
+    let data = server.data_dir();
+    fs::create_dir_all(data.join(folder))?;
+    std::os::unix::fs::symlink(folder, data.join("link"))?;
+    fs::rename(data.join("link"), data.join("store"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_disk_is_used_unless_its_member_was_replaced() -> Result<()> {
+    let mut cluster = Cluster::start_store().await?;
+    let [_, two, three] = &mut cluster.servers[..] else { unreachable!("there are three") };
+    let original = settled(three).await?;
+    two.kill()?;
+    three.kill()?;
+    fs::rename(three.data_dir().join("store"), three.data_dir().join("disk"))?;
+    mount(three, "mount-point")?;
+    three.start()?;
+    logged(three, "only 1 of 3 voters are left").await?;
+    mount(three, "disk")?;
+    three.ready().await?;
+    assert_eq!(settled(three).await?, original);
+    assert!(!three.data_dir().join("store.damaged").exists());
+
+    two.start_ready().await?;
+    three.kill()?;
+    mount(three, "mount-point")?;
+    three.start_ready().await?;
+    let interim = settled(three).await?;
+    mount(three, "disk")?;
+    logged(three, "has been replaced").await?;
+    assert!(![original, interim].contains(&settled(three).await?));
+    Ok(())
+}

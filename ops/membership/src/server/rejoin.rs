@@ -11,10 +11,11 @@
 //! start resumes at the same step.
 
 mod files;
+mod folders;
 mod record;
 mod standing;
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::OnceLock, time::Duration};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use http::Method;
@@ -28,9 +29,13 @@ use kontiki_config::Server;
 use kontiki_pki::Directory;
 use kontiki_raft::{MemberId, Start};
 use kontiki_routes::paths::{MEMBER_STATUS_PATH, MEMBERS_PATH};
-use tokio::time::timeout;
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
 use self::{
+    folders::Folders,
     record::{Phase, Record},
     standing::OwnIdentity,
 };
@@ -44,6 +49,8 @@ use crate::{
 
 /// The timeout of one member status request.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// How often a server looks whether a disk was mounted on its store.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 const REMOVED: &str = "this server was removed from its cluster, so it does not join again by \
                        itself; to add it, empty its data folder and start it with --join and --token";
@@ -56,7 +63,11 @@ const fn backoff() -> Backoff {
 pub struct Rejoin {
     /// How Raft starts if the store is empty.
     pub start: Start,
+    /// The former members of this server, whose stores may return with a late disk.
+    pub replaced: Vec<MemberId>,
     directory: PathBuf,
+    folders_at_start: Folders,
+    folders_in_use: OnceLock<Folders>,
     name: String,
     peer_address: String,
     api_address: String,
@@ -72,11 +83,14 @@ impl Rejoin {
         state: &State,
     ) -> Result<Rejoin> {
         let directory = directory.path.clone();
+        let folders_at_start = Folders::read(&directory);
         if files::is_marked(&directory) {
             Record::update(&directory, Record::set_aside)?;
             files::set_aside(&directory)?;
         }
-        let start = match Record::load(&directory)?.phase {
+        let record = Record::load(&directory)?;
+        let replaced = record.replaced.iter().filter_map(|id| u64::from_str_radix(id, 16).ok());
+        let start = match record.phase {
             Phase::Member => Start::Resume,
             Phase::SetAside | Phase::Adding => Start::Join,
             Phase::New if state.origin != Origin::Founder => Start::Join,
@@ -87,12 +101,33 @@ impl Rejoin {
         let advertised = config.advertised(&state.cluster)?;
         Ok(Rejoin {
             start,
+            replaced: replaced.map(MemberId).collect(),
             directory,
+            folders_at_start,
+            folders_in_use: OnceLock::new(),
             name: config.common.node_name.clone(),
             peer_address: SocketAddr::new(advertised, config.peer_port).to_string(),
             api_address: SocketAddr::new(advertised, config.api_port).to_string(),
             join: config.common.join.clone(),
         })
+    }
+
+    /// Records that the store is open, so that the folders which it has created are no change.
+    pub fn record_open_store(&self) {
+        self.folders_in_use.get_or_init(|| self.folders_at_start.with_created(&self.directory));
+    }
+
+    /// Waits until the store's paths lead to other folders, as after a disk is mounted.
+    pub async fn wait_for_other_folders(&self) {
+        while !self.has_other_folders().await {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn has_other_folders(&self) -> bool {
+        let folders = *self.folders_in_use.get().unwrap_or(&self.folders_at_start);
+        let directory = self.directory.clone();
+        spawn_blocking(move || folders.have_changed(&directory)).await.unwrap_or(false)
     }
 
     /// Records that this server is a member that has caught up.
@@ -110,7 +145,12 @@ impl Rejoin {
     /// Waits until the other members have a quorum, then marks the store as damaged so that the
     /// next start rejoins. Fails if this server knows no other server, was removed, or has rejoined
     /// too often.
+    ///
+    /// Returns without a mark if the store's folders change, so that the next start opens them.
     pub async fn give_up_store(&self, damage: &str) -> Result<()> {
+        if files::is_marked(&self.directory) {
+            return Ok(());
+        }
         ensure!(
             !self.other_servers()?.is_empty(),
             "no other server is known that has the data; restore a backup, name a server with \
@@ -118,9 +158,23 @@ impl Rejoin {
         );
         let mut record = Record::load(&self.directory)?;
         record.count_rejoin(Timestamp::now().as_second())?;
-        let former = self.former_members(&record, None).await;
+        let former = tokio::select! { biased;
+            () = self.wait_for_other_folders() => {
+                tracing::info!("the folders of the store have changed: opening it again");
+                return Ok(());
+            }
+            former = self.former_members(&record, None) => former,
+        };
         ensure!(!former.is_empty() || record.phase == Phase::Adding, REMOVED);
+        if self.has_other_folders().await {
+            return Ok(());
+        }
         record.save(&self.directory)?;
+        files::delete_kept(&self.directory)?;
+        // Deleting a large store takes long enough for a disk to arrive.
+        if self.has_other_folders().await {
+            return Ok(());
+        }
         files::mark(&self.directory, damage)?;
         tracing::warn!("the other members have a quorum: this server joins again as a new member");
         Ok(())
@@ -146,6 +200,7 @@ impl Rejoin {
             };
             let removed = retry_if(backoff(), "remove the former member", may_pass, remove).await;
             removed.with_context(|| format!("cannot remove the former member {member}"))?;
+            Record::update(&self.directory, |record| record.replaced.push(member))?;
         }
         Ok(())
     }

@@ -22,18 +22,27 @@ pub(super) fn is_marked(data: &Path) -> bool {
     data.join(STORE).join(MARK).exists()
 }
 
-/// Marks the store as damaged, after deleting the previous `store.damaged`.
-pub(super) fn mark(data: &Path, damage: &str) -> Result<()> {
+/// Deletes the previous `store.damaged`.
+pub(super) fn delete_kept(data: &Path) -> Result<()> {
     let kept = data.join(KEPT);
     if kept.exists() {
         fs::remove_dir_all(&kept).with_context(|| format!("cannot delete {}", kept.display()))?;
     }
+    Ok(())
+}
+
+/// Marks the store as damaged.
+pub(super) fn mark(data: &Path, damage: &str) -> Result<()> {
     kontiki_files::create_private_directory(&data.join(STORE))?;
     kontiki_files::write_private(&data.join(STORE).join(MARK), &format!("{damage}\n"))
 }
 
 /// Moves a marked store's files to `store.damaged`. Safe to repeat after a crash.
 pub(super) fn set_aside(data: &Path) -> Result<()> {
+    // A disk that was mounted since the caller looked hides the mark.
+    if !is_marked(data) {
+        return Ok(());
+    }
     let store = data.join(STORE);
     let kept = data.join(KEPT);
     let all = || -> io::Result<()> {
@@ -99,6 +108,7 @@ mod tests {
         write("store.damaged/log/earlier");
         write("store/log/left");
         write("store/state/000001/table");
+        delete_kept(data.path()).unwrap();
         mark(data.path(), "a checksum differs").unwrap();
         write("store.damaged/log/moved");
         assert!(is_marked(data.path()));

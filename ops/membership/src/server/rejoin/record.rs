@@ -32,6 +32,9 @@ pub(super) struct Record {
     pub(super) phase: Phase,
     /// The times at which the server gave up a store, in Unix seconds.
     rejoins: Vec<i64>,
+    /// The former members that this server has removed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) replaced: Vec<String>,
 }
 
 impl Record {
