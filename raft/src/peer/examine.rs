@@ -18,6 +18,9 @@ pub(crate) enum ExamineRequest {
     HashMismatch { finding: String, is_minority: bool },
     /// Reports that this member has forgotten entries. Release 0.3.0 cannot decode it.
     Forgotten { finding: String },
+    /// Asks whether the member's state is more than an unconfirmed copy of another one. A copy that
+    /// ends before the given entry is confirmed by this. Release 0.3.0 cannot decode it.
+    Independence { confirmed_before: u64 },
 }
 
 /// A member's response. The order of the variants is the wire format.
@@ -33,6 +36,7 @@ pub(crate) enum ExamineResponse {
     HashFailed(String),
     /// The mismatch was recorded.
     Acknowledged,
+    Independent(bool),
 }
 
 /// What a leader tells the members about itself.

@@ -70,6 +70,9 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
     /// Answers for a lease as the leader; `None` if it does not exist.
     fn lease(&self, query: LeaseQuery) -> BoxFuture<'_, Attempt<Option<LeaseStatus>>>;
 
+    /// Records that a snapshot which ends with this entry is about to become the state.
+    fn record_copy(&self, index: u64) -> BoxFuture<'_, std::io::Result<()>>;
+
     /// Answers the leader.
     fn examine(&self, request: ExamineRequest) -> BoxFuture<'_, ExamineResponse>;
 
@@ -377,6 +380,8 @@ impl Service {
         self.refuse_when_full()?;
         self.member.peers.refuse_excluded(caller.header.from)?;
         let (vote, snapshot) = self.snapshots.receive(caller.header.from, parts).await?;
+        let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+        self.handler.record_copy(index).await.map_err(stopped)?;
         let answer =
             self.member.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(encode(&answer))

@@ -7,6 +7,8 @@
 //!
 //! Hashing reads everything, so the checksum of every block is verified on the way.
 
+mod copies;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -57,8 +59,14 @@ enum HashCheck {
     NoMajority,
 }
 
-/// Compares hashes that were taken at one revision. Pure.
-fn compare(hashes: &[MemberHash], compact_revision: Revision) -> HashCheck {
+/// Compares hashes that were taken at one revision. A majority of the compared `voters` must agree,
+/// and only the `independent` ones count towards it. Pure.
+fn compare(
+    hashes: &[MemberHash],
+    compact_revision: Revision,
+    voters: &BTreeSet<MemberId>,
+    independent: &BTreeSet<MemberId>,
+) -> HashCheck {
     // After a compaction in between, hashes cannot be compared: the next check will do.
     let comparable: Vec<_> =
         hashes.iter().filter(|hash| hash.compact_revision == compact_revision).collect();
@@ -69,7 +77,10 @@ fn compare(hashes: &[MemberHash], compact_revision: Revision) -> HashCheck {
     if groups.len() < 2 {
         return HashCheck::Equal;
     }
-    let majority = groups.values().find(|group| group.len() * 2 > comparable.len());
+    let compared_voters = comparable.iter().filter(|hash| voters.contains(&hash.member)).count();
+    // A single voter is no more credible than the learner that it differs from.
+    let needed = (compared_voters / 2 + 1).max(2);
+    let majority = groups.values().find(|group| group.intersection(independent).count() >= needed);
     majority.map_or(HashCheck::NoMajority, |majority| {
         let members = comparable.iter().map(|hash| hash.member);
         HashCheck::Minority(members.filter(|member| !majority.contains(member)).collect())
@@ -129,7 +140,8 @@ impl Inner {
 
     /// One check, and the hashes with the revision that they were taken at.
     async fn check_hashes_once(&self) -> Result<(HashCheck, Vec<(MemberHash, Revision)>), Error> {
-        let at = self.state.applied().revision;
+        let applied = self.state.applied();
+        let at = applied.revision;
         let own = self.identity.member;
         let others = self.members().into_iter().map(|member| member.id).filter(|id| *id != own);
         let requests = others.map(|member| async move {
@@ -148,7 +160,12 @@ impl Inner {
             tokio::try_join!(async { Ok(join_all(requests).await) }, self.hash_at(at))?;
         let own = MemberHash { member: own, compact_revision, hash };
         let hashes: Vec<MemberHash> = theirs.into_iter().flatten().chain([own]).collect();
-        let check = compare(&hashes, compact_revision);
+        let voters: BTreeSet<MemberId> =
+            self.membership_known().voter_ids().map(MemberId).collect();
+        let all_agree = voters.iter().all(|&member| hashes.contains(&MemberHash { member, ..own }));
+        let confirmed_before = if all_agree { applied.next_index } else { 0 };
+        let independent = self.independent_voters(&voters, confirmed_before).await;
+        let check = compare(&hashes, compact_revision, &voters, &independent);
         Ok((check, hashes.into_iter().map(|hash| (hash, at)).collect()))
     }
 
@@ -212,6 +229,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn learners_and_copies_outvote_nobody() {
+        let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<BTreeSet<_>>();
+        let hashes = [(1, 7), (2, 7), (3, 8)].map(|(id, hash)| MemberHash {
+            member: MemberId(id),
+            compact_revision: Revision(1),
+            hash,
+        });
+        let check = |voters: &[u64], independent: &[u64]| {
+            compare(&hashes, Revision(1), &ids(voters), &ids(independent))
+        };
+        assert_eq!(check(&[1, 2, 3], &[1, 3]), HashCheck::NoMajority, "2 is a copy");
+        assert_eq!(check(&[1, 3], &[1, 3]), HashCheck::NoMajority, "2 is a learner");
+        assert_eq!(check(&[1], &[1]), HashCheck::NoMajority, "only one votes");
+        assert_eq!(check(&[1, 2, 3], &[1, 2]), HashCheck::Minority(ids(&[3])), "3 is a copy");
+    }
+
+    #[test]
     fn member_that_differs_from_a_majority_is_found() {
         let check = |hashes: &[(u64, u64)], expected: HashCheck| {
             let hashes: Vec<MemberHash> = hashes
@@ -223,7 +257,8 @@ mod tests {
                     hash: *hash,
                 })
                 .collect();
-            assert_eq!(compare(&hashes, Revision(1)), expected, "{hashes:?}");
+            let all = hashes.iter().map(|hash| hash.member).collect();
+            assert_eq!(compare(&hashes, Revision(1), &all, &all), expected, "{hashes:?}");
         };
         let minority =
             |ids: &[u64]| HashCheck::Minority(ids.iter().map(|id| MemberId(*id)).collect());

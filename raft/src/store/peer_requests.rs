@@ -54,6 +54,10 @@ impl PeerHandler for Inner {
         self.topics.answer(from, topic, question)
     }
 
+    fn record_copy(&self, index: u64) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(Inner::record_copy(self, index))
+    }
+
     fn examine(&self, request: ExamineRequest) -> BoxFuture<'_, ExamineResponse> {
         Box::pin(async move {
             match request {
@@ -69,6 +73,9 @@ impl PeerHandler for Inner {
                         ExamineResponse::HashFailed(kontiki_base::errors::error_chain(&error))
                     }
                 },
+                ExamineRequest::Independence { confirmed_before } => {
+                    ExamineResponse::Independent(self.is_independent(confirmed_before).await)
+                }
                 ExamineRequest::Forgotten { finding } => {
                     self.handle_forgotten(finding).await;
                     ExamineResponse::Acknowledged
