@@ -18,6 +18,7 @@ use kontiki_tunnel::server::Agents;
 pub(crate) use kontiki_tunnel::server::{Failure, Tunnel};
 use tokio::sync::watch;
 
+pub use self::accept::refusal_status;
 pub(crate) use self::{accept::accept, routes::Route};
 use crate::{cache::Caches, metrics};
 

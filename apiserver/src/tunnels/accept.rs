@@ -22,10 +22,15 @@ pub(crate) fn accept(
     let certificates = context.parts.extensions.get::<PeerCertificates>().cloned();
     match tunnels.agents.accept(&node, certificates.as_ref(), &mut context.parts) {
         Ok(response) => Ok(response.map(|()| Body::empty())),
-        Err(error @ AcceptError::TooMany(_)) => {
-            Err(Status::too_many_requests(error.to_string(), 10))
-        }
-        Err(error) => Err(Status::bad_request(error.to_string())),
+        Err(error) => Err(refusal_status(&error)),
+    }
+}
+
+/// Returns the answer to an agent whose tunnel is refused.
+pub fn refusal_status(error: &AcceptError) -> Status {
+    match error {
+        AcceptError::TooMany(_) => Status::too_many_requests(error.to_string(), 10),
+        _ => Status::bad_request(error.to_string()),
     }
 }
 

@@ -18,7 +18,7 @@ use kontiki_base::{
     tls::{self, ClientCertificates, Credentials, Roots, peer::PeerCertificates},
 };
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, forbidden, paths::PREFIX};
-use kontiki_tunnel::server::{AcceptError, Agents};
+use kontiki_tunnel::server::Agents;
 use prometheus::TextEncoder;
 use tokio::net::TcpListener;
 
@@ -75,10 +75,7 @@ impl Endpoint {
             (kontiki_tunnel::PATH, Some(user)) => {
                 match self.agents.accept(calling_node(user)?, certificates.as_ref(), &mut parts) {
                     Ok(response) => Ok(response.map(|()| Body::empty())),
-                    Err(error @ AcceptError::TooMany(_)) => {
-                        Err(Status::too_many_requests(error.to_string(), 10))
-                    }
-                    Err(error) => Err(Status::bad_request(error.to_string())),
+                    Err(error) => Err(kontiki_apiserver::tunnels::refusal_status(&error)),
                 }
             }
             ("/metrics", Some(user)) if !user.in_group(MASTERS) => {
