@@ -6,9 +6,11 @@ use super::damage;
 
 /// The numbers of states and snapshots stay below this, so that a month such as `202601` is none.
 pub(crate) const DIRECTORY_NUMBERS: u64 = 100_000;
-/// The write-ahead logs of one database have numbers that are much closer than this. A date such as
-/// `20260101` is further away.
-const LOG_DISTANCE_MAX: u64 = 10_000_000;
+/// The write-ahead logs of one database have numbers that are much closer than this. A month such as
+/// `202601` is further away, unless the store is very old.
+const LOG_DISTANCE_MAX: u64 = 100_000;
+/// A log with at least this number is named after a day, such as `20260101`.
+const DAY_MIN: u64 = 10_000_000;
 
 /// Parses a number in the form that RocksDB and the store write.
 fn number(text: &str) -> Option<u64> {
@@ -30,7 +32,7 @@ fn is_of_database(path: &Path) -> bool {
     let log = name.strip_suffix(".log").and_then(number);
     matches!(name, "CURRENT" | "IDENTITY" | "LOCK" | "LOG" | "examined")
         || prefixed.or(table).or(temporary).and_then(number).is_some()
-        || log.is_some_and(|number| number < LOG_DISTANCE_MAX)
+        || log.is_some_and(|number| number < DAY_MIN)
 }
 
 /// Whether `path` is the directory of a state or a snapshot, or what is left of one.
@@ -41,6 +43,12 @@ pub(crate) fn is_database(path: &Path) -> io::Result<bool> {
     }
     let entries = fs::read_dir(path)?.collect::<io::Result<Vec<_>>>()?;
     Ok(entries.is_empty() || entries.iter().any(|entry| is_of_database(&entry.path())))
+}
+
+/// Whether the store has made this entry of its folder `log` or `state`, or of a database there.
+pub fn is_store_entry(path: &Path) -> io::Result<bool> {
+    let is_mark = matches!(finished_name(path), "CURRENT.new" | "SYNCED");
+    Ok(is_mark || is_of_database(path) || is_database(path)?)
 }
 
 /// Removes the files of a database, and its directory unless that has other entries.
@@ -68,8 +76,8 @@ pub(crate) fn remove_database(directory: &Path) -> io::Result<()> {
 pub(crate) fn check_no_foreign_log(directory: &Path) -> io::Result<()> {
     let logs = damage::files(directory, "log");
     let number_of = |log: &Path| number(log.file_stem()?.to_str()?);
-    let mut entries = fs::read_dir(directory)?.flatten();
-    let is_used = entries.any(|entry| is_of_database(&entry.path()));
+    let mut paths = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
+    let is_used = paths.any(|path| is_of_database(&path) && !logs.contains(&path));
     let lowest = logs.iter().filter_map(|log| number_of(log)).min();
     let first = lowest.filter(|_| is_used).unwrap_or(0);
     for log in &logs {
@@ -96,6 +104,8 @@ mod tests {
             ("CURRENT 20260101.log 20260104.log", None),
             ("20260101.log", Some(io::ErrorKind::Other)),
             ("CURRENT 000004.log 20260101.log", Some(io::ErrorKind::Other)),
+            ("202601.log", Some(io::ErrorKind::Other)),
+            ("CURRENT 000004.log 260101.log", Some(io::ErrorKind::Other)),
             ("CURRENT 000004.log 1.log", Some(io::ErrorKind::Other)),
             ("000004.log", Some(io::ErrorKind::InvalidData)),
             ("MANIFEST-20260100 20260101.log", Some(io::ErrorKind::InvalidData)),

@@ -59,16 +59,22 @@ pub(super) fn set_aside(data: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Moves the store's own files. Others stay, because the next damage deletes what was moved.
 fn move_contents(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let source = entry.path();
         let target = to.join(entry.file_name());
+        if !kontiki_raft::is_store_entry(&source)? {
+            continue;
+        }
         if !entry.file_type()?.is_dir() {
             move_file(&source, &target)?;
-        } else if entry.file_name() != "lost+found" {
-            move_contents(&source, &target)?;
+            continue;
+        }
+        move_contents(&source, &target)?;
+        if fs::read_dir(&source)?.next().is_none() {
             fs::remove_dir(&source)?;
         }
     }
@@ -106,19 +112,22 @@ mod tests {
             fs::write(path(name), "x").unwrap();
         };
         write("store.damaged/log/earlier");
-        write("store/log/left");
-        write("store/state/000001/table");
+        write("store/log/SYNCED");
+        write("store/state/000001/000007.sst");
+        write("store/log/notes.txt");
+        write("store/state/photos/LOG");
         delete_kept(data.path()).unwrap();
         mark(data.path(), "a checksum differs").unwrap();
         write("store.damaged/log/moved");
         assert!(is_marked(data.path()));
         set_aside(data.path()).unwrap();
         assert!(!is_marked(data.path()) && !path("store.damaged/log/earlier").exists());
-        for kept in ["log/left", "log/moved", "state/000001/table", MARK] {
+        for kept in ["log/SYNCED", "log/moved", "state/000001/000007.sst", MARK] {
             assert!(path(KEPT).join(kept).exists(), "{kept}");
         }
-        for emptied in ["store/log", "store/state"] {
-            assert_eq!(fs::read_dir(path(emptied)).unwrap().count(), 0, "{emptied}");
+        for (folder, foreign) in [("store/log", "notes.txt"), ("store/state", "photos/LOG")] {
+            assert_eq!(fs::read_dir(path(folder)).unwrap().count(), 1, "{folder}");
+            assert!(path(folder).join(foreign).exists(), "{foreign}");
         }
     }
 }
