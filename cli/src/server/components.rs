@@ -88,10 +88,10 @@ fn renewals(store: &Store) -> Renewals {
     Renewals::rare_while(move || Feature::RareRenewals.is_allowed_by(store.cluster_version()))
 }
 
-/// Lets replicas spread again from cluster version 6, which is that of `BackupRetention`.
+/// Lets replicas spread again once the cluster version allows it.
 fn respread_gate(store: &Store) -> VersionGate {
     let store = store.clone();
-    VersionGate::new(move || Feature::BackupRetention.is_allowed_by(store.cluster_version()))
+    VersionGate::new(move || Feature::Respread.is_allowed_by(store.cluster_version()))
 }
 
 fn gateway_options(

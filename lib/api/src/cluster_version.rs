@@ -51,6 +51,7 @@ features! {
     TokenIssuer           5 "service account tokens have the configured issuer, audiences and key",
     BackupRetention       6 "backups are kept in tiers, by pins and for deleted claims",
     EncryptedState        6 "backups of the state are encrypted as a whole",
+    Respread              6 "replicas move back to a node that has returned",
 }
 
 /// The version that this release announces.
