@@ -1,7 +1,7 @@
-//! Preloaded into servers and agents: shifts the wall clock of that process, delays or fails its
-//! fsyncs, and delays its nftables transactions.
+//! Preloaded into servers and agents: shifts the wall clock of that process, and delays or fails
+//! its fsyncs and its nftables transactions.
 //!
-//! The settings are four numbers in the file `$CHAOS_SETTINGS`, which the suite changes while the
+//! The settings are five numbers in the file `$CHAOS_SETTINGS`, which the suite changes while the
 //! server runs. Nothing here allocates: the allocator reads the clock while it starts.
 
 use std::{
@@ -34,6 +34,7 @@ struct Settings {
     fsync_delay_milliseconds: AtomicI64,
     fsync_fails: AtomicI64,
     rules_delay_milliseconds: AtomicI64,
+    rules_fail: AtomicI64,
 }
 
 static SETTINGS: AtomicPtr<Settings> = AtomicPtr::new(null_mut());
@@ -85,17 +86,59 @@ unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut [i64; 2]) -> c_int {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn send(fd: c_int, data: *const u8, length: usize, flags: c_int) -> isize {
     static CACHE: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
-    if let (20.., Some(settings)) = (length, settings()) {
-        // A transaction begins with a netlink message of this length and type.
-        let head = unsafe { std::slice::from_raw_parts(data, 6) };
-        if head[..4] == 20_u32.to_ne_bytes() && head[4..] == NFNL_MSG_BATCH_BEGIN.to_ne_bytes() {
-            let delay = settings.rules_delay_milliseconds.load(Relaxed);
-            std::thread::sleep(Duration::from_millis(delay.unsigned_abs()));
+    if let Some(settings) = settings()
+        && unsafe { is_transaction(data, length) }
+    {
+        let delay = settings.rules_delay_milliseconds.load(Relaxed);
+        std::thread::sleep(Duration::from_millis(delay.unsigned_abs()));
+        if settings.rules_fail.load(Relaxed) != 0 {
+            unsafe { *__errno_location() = EIO };
+            return -1;
         }
     }
     let original: extern "C" fn(c_int, *const u8, usize, c_int) -> isize =
         unsafe { transmute(original(c"send", &CACHE)) };
     original(fd, data, length, flags)
+}
+
+/// The first fields of `msghdr`.
+#[repr(C)]
+struct Message {
+    address: *const c_void,
+    address_length: u32,
+    parts: *const MessagePart,
+    part_count: usize,
+}
+
+#[repr(C)]
+struct MessagePart {
+    data: *const u8,
+    length: usize,
+}
+
+/// The program `nft`, which inherits this library, sends its transactions with this function.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn sendmsg(fd: c_int, message: *const Message, flags: c_int) -> isize {
+    static CACHE: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
+    if settings().is_some_and(|settings| settings.rules_fail.load(Relaxed) != 0)
+        && let Some(Message { parts, part_count: 1.., .. }) = unsafe { message.as_ref() }
+        && unsafe { is_transaction((**parts).data, (**parts).length) }
+    {
+        unsafe { *__errno_location() = EIO };
+        return -1;
+    }
+    let original: extern "C" fn(c_int, *const Message, c_int) -> isize =
+        unsafe { transmute(original(c"sendmsg", &CACHE)) };
+    original(fd, message, flags)
+}
+
+unsafe fn is_transaction(data: *const u8, length: usize) -> bool {
+    if length < 20 {
+        return false;
+    }
+    // A transaction begins with a netlink message of this length and type.
+    let head = unsafe { std::slice::from_raw_parts(data, 6) };
+    head[..4] == 20_u32.to_ne_bytes() && head[4..] == NFNL_MSG_BATCH_BEGIN.to_ne_bytes()
 }
 
 #[unsafe(no_mangle)]

@@ -79,14 +79,17 @@ pub(crate) enum Command {
 }
 
 #[derive(Args)]
-#[command(group(ArgGroup::new("what").required(true).args(["scenarios", "all", "random"])))]
+#[command(group(ArgGroup::new("what").required(true).args(["scenarios", "all", "partial", "random"])))]
 pub(crate) struct Selection {
     /// Names of scenarios, or their files
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
-    /// Run all named scenarios
+    /// Run all named scenarios except partial-*
     #[arg(long)]
     all: bool,
+    /// Run all scenarios named partial-*
+    #[arg(long)]
+    partial: bool,
     /// Generate the steps from the seed
     #[arg(long)]
     random: bool,
@@ -97,7 +100,7 @@ pub(crate) struct Selection {
     #[arg(long, value_name = "N", default_value = "1")]
     runs: std::num::NonZeroU16,
     /// Length of a random run, roughly
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, conflicts_with_all = ["scenarios", "all"])]
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, conflicts_with_all = ["scenarios", "all", "partial"])]
     duration: Duration,
     /// Length of every fault [default: the scenario's]
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "random")]
@@ -158,7 +161,9 @@ impl Command {
 impl Selection {
     fn plans(&self) -> Result<Vec<Plan>> {
         let mut names: Vec<&str> = self.scenarios.iter().map(String::as_str).collect();
-        names.extend(BUILT_IN.iter().map(|(name, _)| *name).filter(|_| self.all));
+        let is_selected =
+            |name: &&str| if name.starts_with("partial-") { self.partial } else { self.all };
+        names.extend(BUILT_IN.iter().map(|(name, _)| *name).filter(is_selected));
         names.extend(self.random.then_some("random"));
         let first = u64::from(self.seed.unwrap_or_else(rand::random));
         let seeds = (first..).take(self.runs.get().into());
@@ -301,11 +306,13 @@ fn list() -> Result<()> {
     let mut out = stdout().lock();
     writeln!(out, "Scenarios:")?;
     for (name, _) in BUILT_IN {
-        writeln!(out, "  {name:<21} {}", Scenario::load(name)?.description)?;
+        writeln!(out, "  {name:<23} {}", Scenario::load(name)?.description)?;
     }
     writeln!(out, "\nFaults, with their targets:")?;
-    for fault in faults::ALL {
-        let targets: Vec<String> = fault.targets.iter().map(ToString::to_string).collect();
+    for fault in faults::all() {
+        let mut targets: Vec<String> = fault.targets.iter().map(ToString::to_string).collect();
+        targets
+            .extend(fault.partial_targets().iter().map(|target| format!("{target} if contained")));
         writeln!(out, "  {:<21} {} [{}]", fault.name, fault.description, targets.join(", "))?;
     }
     writeln!(out, "\nInvariants:")?;

@@ -5,12 +5,14 @@ pub(crate) mod processes;
 mod target;
 
 mod add_member;
+mod api_port_cut;
 mod bandwidth;
 mod bit_rot;
 mod bridge_partition;
 mod busy_cores;
 mod certificate_rotation;
 mod client_partition;
+mod clock_day;
 mod clock_drift;
 mod clock_jump;
 mod clock_skew;
@@ -23,7 +25,10 @@ mod containerd_pause;
 mod containerd_slow;
 mod delay;
 mod disk_failure;
+mod disk_frozen;
 mod disk_full;
+mod disk_late;
+mod disk_set_back;
 mod failpoint;
 mod fsync_error;
 mod half_open;
@@ -31,9 +36,12 @@ mod kill;
 mod link_down;
 mod link_flap;
 mod lost_responses;
+mod machine_pause;
 mod move_leader;
 mod new_addresses;
 mod nftables_flush;
+mod no_open_files;
+mod one_way_link;
 mod one_way_partition;
 mod out_of_memory;
 mod overload;
@@ -41,6 +49,7 @@ mod packet_duplication;
 mod packet_loss;
 mod partition;
 mod pause;
+mod peer_port_cut;
 mod power_off;
 mod read_only_disk;
 mod recover;
@@ -50,6 +59,7 @@ mod restore;
 mod rollback;
 mod rolling_restart;
 mod rollouts;
+mod rules_refused;
 mod slow_disk;
 mod slow_link;
 mod stream_starvation;
@@ -62,7 +72,8 @@ use anyhow::{Context, Result};
 pub(crate) use self::{injection::Injection, target::Target};
 use crate::history::{Effect, Injected};
 
-pub(crate) const ALL: &[Fault] = &[
+/// The faults that seeds choose from. A change of this list or of its targets changes random runs.
+pub(crate) const GENERAL: &[Fault] = &[
     add_member::FAULT,
     bandwidth::FAULT,
     bit_rot::FAULT,
@@ -118,6 +129,33 @@ pub(crate) const ALL: &[Fault] = &[
     wait::FAULT,
 ];
 
+/// The faults that need `expect: contained`.
+const PARTIAL: &[Fault] = &[
+    api_port_cut::FAULT,
+    clock_day::FAULT,
+    clock_day::BEHIND,
+    disk_frozen::FAULT,
+    disk_late::FAULT,
+    disk_set_back::FAULT,
+    machine_pause::FAULT,
+    no_open_files::FAULT,
+    one_way_link::FAULT,
+    peer_port_cut::FAULT,
+    rules_refused::FAULT,
+];
+
+/// The further targets that general faults have with `expect: contained`, where every host is a node
+/// and has a disk.
+const PARTIAL_TARGETS: &[(Fault, &[Target])] = &[
+    (containerd_kill::FAULT, ONE_SERVER),
+    (containerd_pause::FAULT, ONE_SERVER),
+    (disk_full::FAULT, &[Target::Worker]),
+    (nftables_flush::FAULT, ONE_SERVER),
+    (power_off::FAULT, &[Target::Hosts]),
+    (read_only_disk::FAULT, &[Target::Worker]),
+];
+
+const ONE_HOST: &[Target] = &[Target::Leader, Target::Follower, Target::Worker];
 const ONE_SERVER: &[Target] = &[Target::Leader, Target::Follower];
 const SERVERS: &[Target] = &[Target::Leader, Target::Follower, Target::Majority, Target::Servers];
 const WORKERS: &[Target] = &[Target::Worker, Target::Workers];
@@ -155,6 +193,16 @@ pub(crate) enum Scope {
 }
 
 impl Fault {
+    pub(crate) fn is_only_partial(&self) -> bool {
+        PARTIAL.iter().any(|fault| fault.name == self.name)
+    }
+
+    /// Returns the targets that `expect: contained` adds.
+    pub(crate) fn partial_targets(&self) -> &'static [Target] {
+        let row = PARTIAL_TARGETS.iter().find(|(fault, _)| fault.name == self.name);
+        row.map_or(&[], |(_, targets)| targets)
+    }
+
     pub(crate) fn needs_failpoints(&self) -> bool {
         self.name == failpoint::FAULT.name
     }
@@ -181,7 +229,7 @@ impl Fault {
     /// excuse effects on pods.
     pub(crate) fn effects_on(&self, target: Target, hits_node: bool) -> Vec<Effect> {
         let applies = |effect: &Effect| match effect {
-            Effect::Exits => true,
+            Effect::Exits | Effect::MemberSetBack => true,
             Effect::NoQuorum => !target.is_worker(),
             Effect::PodsReplaced | Effect::RequestsFail => {
                 hits_node || self.scope == Scope::Cluster
@@ -191,8 +239,12 @@ impl Fault {
     }
 }
 
+pub(crate) fn all() -> impl Iterator<Item = &'static Fault> {
+    GENERAL.iter().chain(PARTIAL)
+}
+
 pub(crate) fn find(name: &str) -> Result<&'static Fault> {
-    let found = ALL.iter().find(|fault| fault.name == name);
+    let found = all().find(|fault| fault.name == name);
     found.with_context(|| format!("there is no fault {name}; see `kontiki-chaos list`"))
 }
 

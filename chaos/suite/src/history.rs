@@ -7,7 +7,7 @@ mod outage;
 #[cfg(test)]
 pub(crate) mod text;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub(crate) use self::{
     control_plane::{Budget, LeaderLeases, Owners},
     keys::{Api, Delivery, Item, Items, Operation, Outcome, Request, Revision, Watch},
     objects::{Node, Objects, Pod, Service},
-    outage::{Expect, Outage},
+    outage::{Expect, Outage, failure_periods},
 };
 
 /// Time since the start of the run.
@@ -54,6 +54,8 @@ pub(crate) struct History {
     /// Whether the cluster has a witness. The witness is not listed in `servers`.
     pub(crate) has_witness: bool,
     pub(crate) workloads: Workloads,
+    /// Whether the run has a pool of addresses and samples the health of nodes.
+    pub(crate) has_partial_faults: bool,
     /// When the workloads were first healthy, and when they stopped.
     pub(crate) began: Seconds,
     pub(crate) ended: Seconds,
@@ -79,6 +81,9 @@ pub(crate) struct History {
     pub(crate) disks: BTreeMap<String, (Seconds, u64)>,
     /// Requests to the Service, by the path that they took.
     pub(crate) probes: BTreeMap<String, Vec<Probe>>,
+    pub(crate) node_health: Vec<NodeHealth>,
+    /// The UIDs of the pods that the light workloads have asked to delete.
+    pub(crate) deleted_pods: BTreeSet<String>,
     /// How many records the StatefulSet had on its volume.
     pub(crate) records: Vec<(Seconds, u64)>,
     /// Short periods in which a node wrote to the shared volume.
@@ -117,6 +122,8 @@ pub(crate) enum Effect {
     PodsReplaced,
     /// Requests to Services fail.
     RequestsFail,
+    /// The member on its host returns to an earlier state.
+    MemberSetBack,
 }
 
 /// A fault as it happened.
@@ -199,6 +206,18 @@ pub(crate) struct Probe {
     pub(crate) began: Seconds,
     pub(crate) ended: Seconds,
     pub(crate) error: Option<String>,
+}
+
+/// What a load balancer outside the cluster sees of a node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct NodeHealth {
+    /// When the health check ended.
+    pub(crate) at: Seconds,
+    pub(crate) node: String,
+    /// Whether `/healthz` on port 10256 succeeded.
+    pub(crate) is_healthy: bool,
+    /// Whether clients resolve the address of the pool to this node.
+    pub(crate) holds_address: bool,
 }
 
 /// The end of a server or an agent.

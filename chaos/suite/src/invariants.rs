@@ -5,6 +5,7 @@ mod availability;
 mod budgets;
 mod capacity;
 mod changes;
+mod containment;
 mod disks;
 mod failover;
 mod fencing;
@@ -21,6 +22,7 @@ mod owners;
 mod pods;
 mod processes;
 mod requests;
+mod staleness;
 mod verdicts;
 mod volumes;
 mod watches;
@@ -54,6 +56,8 @@ pub(crate) const ALL: &[Invariant] = &[
     requests::INVARIANT,
     failover::INVARIANT,
     verdicts::INVARIANT,
+    containment::INVARIANT,
+    staleness::INVARIANT,
     writers::INVARIANT,
     witness::INVARIANT,
     liveness::INVARIANT,

@@ -32,7 +32,19 @@ pub(crate) fn recovered(history: &History, since: Seconds) -> Result<Seconds> {
     if history.workers.is_empty() {
         return Ok(time);
     }
+    if history.has_partial_faults {
+        time = time.max(nodes_recovered(history, since)?);
+    }
     Ok(time.max(apps_recovered(history, since)?))
+}
+
+/// Returns the time from which all nodes have passed their health checks.
+fn nodes_recovered(history: &History, since: Seconds) -> Result<Seconds> {
+    history.workers.iter().try_fold(since, |time, node| {
+        let samples = history.node_health.iter().rev().filter(|sample| sample.node == *node);
+        let first = samples.take_while(|sample| sample.at > since && sample.is_healthy).last();
+        Ok(time.max(first.with_context(|| format!("{node} fails port 10256"))?.at))
+    })
 }
 
 /// Fails if a watcher lacks a write that was acknowledged by that time.
@@ -62,7 +74,8 @@ fn apps_recovered(history: &History, since: Seconds) -> Result<Seconds> {
             || history.records.last().is_some_and(|(at, _)| *at > since),
         "journal-0 does not respond"
     );
-    ensure!(history.probes.len() == 2 * workers, "a client pod does not respond");
+    let pool_paths = usize::from(history.has_partial_faults);
+    ensure!(history.probes.len() == 2 * workers + pool_paths, "a client pod does not respond");
     for (path, probes) in &history.probes {
         let good = probes.iter().rev().take_while(|p| p.began > since && p.error.is_none()).count();
         let error = probes.iter().rev().find_map(|probe| probe.error.as_deref());
@@ -76,6 +89,15 @@ fn all_ready(objects: &Objects, history: &History) -> Result<()> {
     let workers = history.workers.len();
     let nodes = objects.nodes.iter().filter(|node| node.is_ready).count();
     ensure!(nodes == workers, "{nodes} of {workers} nodes are ready");
+    if history.has_partial_faults {
+        for node in &objects.nodes {
+            ensure!(!node.is_impaired, "{} has the taint not-ready", node.name);
+        }
+        // Only a node whose kubelet and runtime work again removes its deleted pods.
+        for pod in &objects.pods {
+            ensure!(!pod.is_deleting, "{} on {} is terminating", pod.name, pod.node);
+        }
+    }
     let pods = match history.workloads {
         Workloads::All => [2, 1, workers],
         Workloads::Requests => [workers, 0, 0],
@@ -91,7 +113,7 @@ fn all_ready(objects: &Objects, history: &History) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Member, Node, Pod, Probe, text::parse};
+    use crate::history::{Member, Node, NodeHealth, Pod, Probe, text::parse};
 
     fn healthy() -> History {
         let mut history = parse("put a 7 -> 2; put a 8 -> 3; put a 9 -> 4; watch 1 -> 2:a=7");
@@ -109,6 +131,31 @@ mod tests {
             records: vec![(1.0, 1)],
             ..history
         }
+    }
+
+    #[test]
+    fn after_a_partial_fault_nodes_have_to_do_their_work() {
+        let mut history = History { has_partial_faults: true, ..healthy() };
+        for (at, is_healthy, expected) in [
+            (1.0, true, Some(1.0)),
+            (2.0, false, None),
+            (3.0, true, Some(3.0)),
+            (4.0, true, Some(3.0)),
+        ] {
+            history.node_health.push(NodeHealth {
+                at,
+                node: "w1".into(),
+                is_healthy,
+                holds_address: false,
+            });
+            assert_eq!(nodes_recovered(&history, 0.5).ok(), expected);
+        }
+        let mut objects = history.objects[0].clone();
+        all_ready(&objects, &history).unwrap();
+        objects.pods.push(Pod { is_deleting: true, ..Pod::default() });
+        assert!(all_ready(&objects, &history).unwrap_err().to_string().contains("terminating"));
+        objects.nodes[0].is_impaired = true;
+        assert!(all_ready(&objects, &history).unwrap_err().to_string().contains("not-ready"));
     }
 
     #[test]

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, env, path::Path, process::Command};
 use anyhow::{Result, ensure};
 
 /// Programs with their Debian packages.
-const PROGRAMS: [(&str, &str); 10] = [
+const PROGRAMS: [(&str, &str); 11] = [
     ("conntrack", "conntrack"),
     ("containerd", "containerd"),
+    ("fsfreeze", "util-linux"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
     ("losetup", "mount"),

@@ -143,16 +143,29 @@ fn inject(
     let fault = faults::find(name)?;
     let hosts = choose_hosts(testbed, planned, leader, &mut random);
     testbed.sleep(Duration::from_secs((*after).into()))?;
+    let is_partial = planned.is_partial();
+    if is_partial {
+        workloads::pool::move_address(testbed, &hosts[0])?;
+    }
     testbed.progress.log(&format!("{name}: {target} ({}), {seconds} s", hosts.join(", ")));
     let (began, duration) = (testbed.now(), Duration::from_secs((*seconds).into()));
-    let mut injection = Injection { testbed, hosts: &hosts, duration, random, details: Vec::new() };
-    let outcome = (fault.inject)(&mut injection);
+    let mut injection =
+        Injection { testbed, hosts: &hosts, duration, is_partial, random, details: Vec::new() };
+    let outcome = if is_partial {
+        workloads::churn::during(testbed, &hosts, || (fault.inject)(&mut injection))
+    } else {
+        (fault.inject)(&mut injection)
+    };
     let hits_node = hosts.iter().any(|host| testbed.nodes.contains(host));
     let details = injection.details;
     let mut effects = fault.effects_on(*target, hits_node);
     if name == "rolling-restart" && !testbed.keep_old.is_empty() {
         // An agent of release 0.2.0 closes the sockets of Ingress when it stops.
         effects.push(Effect::RequestsFail);
+    }
+    if is_partial {
+        // The invariant `containment` sets the limits for these effects.
+        effects.extend([Effect::PodsReplaced, Effect::RequestsFail]);
     }
     *record = Injected {
         fault: name.clone(),
@@ -183,6 +196,9 @@ fn choose_hosts(
         && let Some(pod) = history.objects.last().and_then(|all| all.ready("journal").next())
     {
         return vec![pod.node.clone()];
+    }
+    if *target == Target::Hosts {
+        return testbed.hosts().cloned().collect();
     }
     let candidates = if target.is_worker() { &testbed.workers } else { &testbed.servers };
     target.resolve(candidates, leader, random)

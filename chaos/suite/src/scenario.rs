@@ -47,6 +47,30 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "no-faults",
     "node-faults",
     "node-resources",
+    "partial-all-off",
+    "partial-api-port",
+    "partial-api-port-worker",
+    "partial-clock-ahead",
+    "partial-clock-behind",
+    "partial-disk-frozen",
+    "partial-disk-full",
+    "partial-disk-late",
+    "partial-disk-read-only",
+    "partial-disk-set-back",
+    "partial-disks-late",
+    "partial-one-way-link",
+    "partial-one-way-peers",
+    "partial-open-files",
+    "partial-paused-follower",
+    "partial-paused-leader",
+    "partial-paused-worker",
+    "partial-peer-port",
+    "partial-rules-flushed",
+    "partial-runtime-dead",
+    "partial-runtime-stopped",
+    "partial-stale-follower",
+    "partial-stale-leader",
+    "partial-stale-worker",
     "power-loss",
     "quorum-lost",
     "rolling-upgrade",
@@ -135,6 +159,12 @@ pub(crate) struct Planned {
     pub(crate) expect: Option<Expect>,
 }
 
+impl Planned {
+    pub(crate) fn is_partial(&self) -> bool {
+        self.expect == Some(Expect::Contained)
+    }
+}
+
 impl Scenario {
     /// A built-in scenario, or the one in a file.
     pub(crate) fn load(name: &str) -> Result<Scenario> {
@@ -156,7 +186,7 @@ impl Scenario {
             // Most faults are short; some outlast every timeout.
             let seconds_max = if random.random_bool(0.15) { 30 } else { 6 };
             for _ in 0..random.random_range(1..=4) {
-                let fault = faults::ALL.choose(&mut random).expect("there are faults");
+                let fault = faults::GENERAL.choose(&mut random).expect("there are faults");
                 let target = *fault.targets.choose(&mut random).expect("a fault has targets");
                 let seconds = random.random_range(1..=seconds_max);
                 step.push(Planned {
@@ -192,6 +222,7 @@ impl Scenario {
     pub(crate) fn needs_whole_machine(&self) -> bool {
         self.steps.iter().flatten().any(|planned| {
             planned.expect == Some(Expect::Failover)
+                || planned.is_partial()
                 || faults::find(&planned.fault).is_ok_and(Fault::needs_whole_machine)
         })
     }
@@ -204,6 +235,7 @@ impl Scenario {
             servers_with_agent: (1..=count).map(|number| format!("s{number}")).collect(),
             witness: self.witness,
             keep_old: self.keep_old.clone(),
+            has_partial_faults: self.steps.iter().flatten().any(Planned::is_partial),
         }
     }
 
@@ -239,10 +271,22 @@ impl Scenario {
 
     fn validate_step(&self, step: &[Planned]) -> Result<()> {
         let mut taken: Vec<((&Scope, bool), &Vec<String>)> = Vec::new();
-        for Planned { fault: name, target, hosts, expect, .. } in step {
-            let Fault { targets, scope, .. } = faults::find(name)?;
+        for planned in step {
+            let Planned { fault: name, target, hosts, expect, .. } = planned;
+            let fault = faults::find(name)?;
+            let Fault { targets, scope, .. } = fault;
+            if planned.is_partial() {
+                ensure!(
+                    self.workloads == Workloads::Requests && self.server_agents && !self.witness,
+                    "`expect: contained` needs `workloads: requests`, server-agents and no witness"
+                );
+                ensure!(step.len() == 1, "`expect: contained` needs a step of its own");
+            } else {
+                ensure!(!fault.is_only_partial(), "{name} needs `expect: contained`");
+            }
             ensure!(
-                targets.contains(target),
+                targets.contains(target)
+                    || (planned.is_partial() && fault.partial_targets().contains(target)),
                 "{name} is not for {target}; `kontiki-chaos list` has its targets"
             );
             ensure!(self.workers > 0 || !target.is_worker(), "{name} of {target} needs workers");
@@ -286,10 +330,7 @@ mod tests {
             scenario.validate().context(name).unwrap();
             used.extend(scenario.steps.into_iter().flatten().map(|planned| planned.fault));
         }
-        assert_eq!(
-            Vec::from_iter(used),
-            faults::ALL.iter().map(|fault| fault.name).collect::<Vec<_>>()
-        );
+        assert_eq!(used, faults::all().map(|fault| fault.name.to_owned()).collect::<BTreeSet<_>>());
     }
 
     #[test]
@@ -317,6 +358,14 @@ mod tests {
             ),
             ("steps: [[{fault: disk-full, target: worker}]]".to_owned(), "not for worker"),
             ("workers: 0\nsteps: [[{fault: kill, target: worker}]]".to_owned(), "needs workers"),
+            (
+                "steps: [[{fault: disk-late, target: leader}]]".to_owned(),
+                "needs `expect: contained`",
+            ),
+            (
+                "steps: [[{fault: kill, target: leader, expect: contained}]]".to_owned(),
+                "server-agents",
+            ),
             ("witness: true".to_owned(), "need `workloads: requests`"),
             ("workloads: fenced\nworkers: 1".to_owned(), "need two nodes"),
             ("keep-old: [w3]".to_owned(), "no host w3"),

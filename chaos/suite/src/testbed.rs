@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 
 use self::progress::Progress;
 pub(crate) use self::{
-    boot::{Layout, NODE_PORTS, cluster_builder},
+    boot::{Layout, NODE_PORTS, POOL_ADDRESS, cluster_builder},
     clients::bounded,
 };
 use crate::history::{History, RESTORE_INCREMENT, Seconds};
@@ -58,6 +58,7 @@ pub(crate) struct Testbed {
     pub(crate) nodes: Vec<String>,
     /// Hosts that are not upgraded.
     pub(crate) keep_old: Vec<String>,
+    pub(crate) has_partial_faults: bool,
     pub(crate) progress: Progress,
     pub(crate) runtime: Handle,
     services: BTreeMap<String, Mutex<supervisor::Service>>,
@@ -86,6 +87,7 @@ impl Testbed {
             servers: servers.clone(),
             workers: nodes.clone(),
             has_witness: layout.witness,
+            has_partial_faults: layout.has_partial_faults,
             ..History::default()
         };
         Testbed {
@@ -96,6 +98,7 @@ impl Testbed {
             workers,
             nodes,
             keep_old: layout.keep_old.clone(),
+            has_partial_faults: layout.has_partial_faults,
             runtime,
             services: names.into_iter().map(|name| (name, Mutex::default())).collect(),
             clients: clients::Clients::default(),
@@ -129,6 +132,11 @@ impl Testbed {
 
     pub(crate) fn is_server(&self, host: &str) -> bool {
         self.voters().iter().any(|server| server == host)
+    }
+
+    /// Returns whether a host has a disk of its own and always runs with the preloaded library.
+    fn has_disk(&self, host: &str) -> bool {
+        self.has_partial_faults || self.is_server(host)
     }
 
     /// The server that led the highest term so far.
@@ -183,14 +191,14 @@ impl Testbed {
         self.lab().host(host)?.path(path)
     }
 
-    /// Cuts the power of hosts. Servers lose what they have not synced.
+    /// Cuts the power of hosts. Those with a disk lose what they have not synced.
     pub(crate) fn power_off(&self, hosts: &[String]) -> Result<()> {
         // All stop before the first is removed, which takes time.
         hosts.iter().for_each(|host| self.freeze(host));
         // The links go down too, because the hosts' kernels and pods would otherwise still respond.
         hosts.iter().try_for_each(|host| self.lab().set_link(host, false))?;
         for host in hosts {
-            if self.is_server(host) {
+            if self.has_disk(host) {
                 disk::shut_down(self, host)?;
             }
             self.lab().power_off(host)?;
@@ -201,8 +209,9 @@ impl Testbed {
     /// Boots a host and starts its process.
     pub(crate) fn power_on(&self, host: &str) -> Result<()> {
         self.lab().power_on(host)?;
-        if self.is_server(host) {
+        if self.has_disk(host) {
             disk::mount(self, host)?;
+            disk::mount_store(self, host)?;
         }
         self.start(host)
     }

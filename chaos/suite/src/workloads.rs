@@ -3,6 +3,7 @@
 pub(crate) mod apps;
 mod budgets;
 mod changes;
+pub(crate) mod churn;
 mod etcd;
 mod fenced;
 mod hosts;
@@ -11,6 +12,7 @@ pub(crate) mod leases;
 mod locks;
 mod observers;
 pub(crate) mod operator;
+pub(crate) mod pool;
 mod probes;
 mod registers;
 pub(crate) mod services;
@@ -91,6 +93,9 @@ pub(crate) fn start(
     }
     if scenario.workloads == Workloads::Fenced {
         all.extend(fenced::clients(testbed, &mut workload)?);
+    }
+    if testbed.has_partial_faults {
+        all.extend(pool::clients(testbed)?);
     }
     for task in all {
         let task = tasks.shutdown().run_until_cancelled_owned(task).map(drop);

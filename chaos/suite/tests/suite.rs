@@ -67,7 +67,7 @@ fn the_cluster_survives_a_partition_a_crash_and_a_power_loss() -> Result<()> {
     let run = directory.path().join("chaos-reports/smoke-1");
     for invariant in report(&run)?["invariants"].as_array().unwrap() {
         // These invariants have scenarios of their own.
-        let is_unused = ["failover", "verdicts", "witness", "writers"]
+        let is_unused = ["containment", "failover", "staleness", "verdicts", "witness", "writers"]
             .contains(&invariant["name"].as_str().unwrap());
         assert_eq!(invariant["observations"] == 0, is_unused, "{invariant}");
     }

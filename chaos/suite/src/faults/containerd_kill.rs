@@ -25,6 +25,10 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
         processes::signal(fault, "containerd", "KILL")?;
         fault.testbed.sleep(Duration::from_millis(500))
     })?;
+    if fault.is_partial {
+        // The agent's back-off counts towards the limit for recovery.
+        return Ok(());
+    }
     // Wait for containerd explicitly. Pods keep running while it is down, so the next fault could
     // otherwise prolong this outage.
     let version = ["ctr", "-a", SOCKET, "--connect-timeout=2s", "version"];

@@ -15,6 +15,8 @@ pub(crate) struct Injection<'a> {
     pub(crate) testbed: &'a Testbed,
     pub(crate) hosts: &'a [String],
     pub(crate) duration: Duration,
+    /// Whether the scenario expects the fault to be `contained`.
+    pub(crate) is_partial: bool,
     pub(crate) random: StdRng,
     /// For the report.
     pub(crate) details: Vec<String>,
@@ -88,6 +90,17 @@ impl<'a> Injection<'a> {
         }
         self.details.push(format!("{packets} packets"));
         self.run("nft delete table ip chaos")
+    }
+
+    /// Drops the hosts' TCP connections to a port, both those that they open and those they accept.
+    pub(super) fn hold_port_cut(&self, port: u16) -> Result<()> {
+        let matches = [
+            "iifname $targets tcp dport",
+            "iifname $targets tcp sport",
+            "oifname $targets tcp dport",
+            "oifname $targets tcp sport",
+        ];
+        self.hold_rules(&matches.map(|packets| format!("{packets} {port} drop")).join("; "))
     }
 
     /// Holds nftables rules on the lab's bridge, whose ports are named as their hosts. `$targets`

@@ -17,6 +17,8 @@ pub(crate) enum Target {
     Servers,
     Worker,
     Workers,
+    /// All servers and workers.
+    Hosts,
 }
 
 impl Target {
@@ -43,7 +45,7 @@ impl Target {
             Target::Leader | Target::Follower | Target::Worker => 1,
             Target::Minority => candidates.len() / 2,
             Target::Majority => candidates.len() / 2 + 1,
-            Target::Servers | Target::Workers => candidates.len(),
+            Target::Servers | Target::Workers | Target::Hosts => candidates.len(),
         });
         hosts
     }

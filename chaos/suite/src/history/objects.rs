@@ -26,6 +26,8 @@ pub(crate) struct Node {
     pub(crate) name: String,
     /// Whether the node is ready and not tainted as unreachable.
     pub(crate) is_ready: bool,
+    /// Whether the node has the taint `not-ready`, which a Ready node gets while it is impaired.
+    pub(crate) is_impaired: bool,
     pub(crate) allocatable_millicores: i64,
 }
 

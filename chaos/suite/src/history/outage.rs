@@ -1,6 +1,6 @@
 //! The outage that users saw during a fault, and the outage that a scenario expects.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +9,24 @@ use super::{History, Injected, Objects, Probe, Seconds};
 /// A response that is slower than this counts as a failure. A request to a lost pod may succeed
 /// when TCP tries again, which is after a second at the earliest.
 const PATIENCE: Seconds = 1.0;
+/// Failures that are at most this far apart belong to one period, because a node with one wrong
+/// endpoint still answers most requests.
+const FAILURE_GAP_MAX: Seconds = 3.0;
+
+impl Probe {
+    fn has_failed(&self) -> bool {
+        self.error.is_some() || self.ended - self.began >= PATIENCE
+    }
+}
+
+/// Returns the periods in which requests kept failing, by the times at which they were sent.
+pub(crate) fn failure_periods<'a>(probes: impl Iterator<Item = &'a Probe>) -> Vec<Range<Seconds>> {
+    let failed = probes.filter(|probe| probe.has_failed());
+    let mut times: Vec<Seconds> = failed.map(|probe| probe.began).collect();
+    times.sort_by(f64::total_cmp);
+    let periods = times.chunk_by(|earlier, later| later - earlier <= FAILURE_GAP_MAX);
+    periods.map(|period| period[0]..period[period.len() - 1]).collect()
+}
 
 /// The expected reaction of the cluster to a node fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +42,8 @@ pub(crate) enum Expect {
     NoVerdict,
     /// The node is marked as lost when its Lease has run out, and nothing happens sooner.
     Lease,
+    /// A partial fault does no more harm than a lost machine, while pods are steadily replaced.
+    Contained,
 }
 
 /// The timeline of an outage. Times are from the beginning of the fault, and absent if the event
@@ -36,6 +56,8 @@ pub(crate) struct Outage {
     /// The number of requests to hosts that the fault did not hit.
     pub(crate) requests: usize,
     failed_requests: usize,
+    /// The total length of the periods in which requests kept failing.
+    pub(crate) failing_seconds: Seconds,
     /// When the last failed request was sent.
     pub(crate) last_failure: Option<Seconds>,
     /// When the first node was marked as lost.
@@ -55,9 +77,8 @@ impl Outage {
         let probes = paths.flat_map(|(_, probes)| probes);
         let probes: Vec<&Probe> =
             probes.filter(|probe| fault.overlaps(probe.began, probe.began)).collect();
-        let failed = probes
-            .iter()
-            .filter(|probe| probe.error.is_some() || probe.ended - probe.began >= PATIENCE);
+        let failed = probes.iter().filter(|probe| probe.has_failed());
+        let periods = failure_periods(probes.iter().copied());
 
         let none = Objects::default();
         let before = history.objects.iter().rfind(|all| all.at < fault.began).unwrap_or(&none);
@@ -72,8 +93,14 @@ impl Outage {
             let wanted = before.ready(app).count();
             first(&|all| elsewhere(all) >= wanted).filter(|_| elsewhere(before) < wanted)
         };
+        let is_replaced_by_suite = |uid: &str| {
+            fault.expect == Some(Expect::Contained) && history.deleted_pods.contains(uid)
+        };
         let lacks_pod = |all: &Objects| {
-            let mut pods = before.pods.iter().filter(|pod| !pod.is_deleting);
+            let mut pods = before
+                .pods
+                .iter()
+                .filter(|pod| !pod.is_deleting && !is_replaced_by_suite(&pod.uid));
             pods.any(|pod| !all.pods.iter().any(|now| now.uid == pod.uid && !now.is_deleting))
         };
         Outage {
@@ -82,6 +109,9 @@ impl Outage {
             seconds: fault.ended - fault.began,
             requests: probes.len(),
             failed_requests: failed.clone().count(),
+            failing_seconds: periods
+                .iter()
+                .fold(0.0, |sum, period| sum + period.end - period.start),
             last_failure: failed.map(|probe| probe.began - fault.began).reduce(f64::max),
             marked: first(&|all| all.nodes.iter().any(|node| !node.is_ready)),
             deleted: first(&lacks_pod),

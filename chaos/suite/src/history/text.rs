@@ -8,7 +8,7 @@
 
 use super::{
     Api, Delivery, Effect, Expect, History, Injected, Item, Node, Objects, Operation, Outcome, Pod,
-    Request, Seconds, Watch,
+    Probe, Request, Seconds, Watch,
 };
 
 pub(crate) fn parse(text: &str) -> History {
@@ -121,4 +121,10 @@ pub(crate) fn outage(expect: Expect, app: &str, times: [Seconds; 3]) -> History 
         objects: (-1..100).map(f64::from).map(objects).collect(),
         ..History::default()
     }
+}
+
+/// Returns a failed request for each of these seconds.
+pub(crate) fn failures(seconds: impl Iterator<Item = u32>) -> Vec<Probe> {
+    let failure = |began| Probe { began, ended: began, error: Some("refused".into()) };
+    seconds.map(f64::from).map(failure).collect()
 }

@@ -45,8 +45,12 @@ mod tests {
         for (second, expected) in
             [(pod("", false), ""), (pod("w1", true), ""), (pod("w1", false), "1200m of 1000m")]
         {
-            let nodes =
-                vec![Node { name: "w1".into(), is_ready: true, allocatable_millicores: 1000 }];
+            let nodes = vec![Node {
+                name: "w1".into(),
+                is_ready: true,
+                is_impaired: false,
+                allocatable_millicores: 1000,
+            }];
             let pods = vec![pod("w1", false), second];
             let objects = vec![Objects { nodes, pods, ..Objects::default() }];
             assert_finds(&INVARIANT, &History { objects, ..History::default() }, expected);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Violation};
-use crate::history::{History, Member};
+use crate::history::{Effect, History, Member};
 
 pub(crate) const INVARIANT: Invariant = Invariant {
     name: "members",
@@ -18,7 +18,7 @@ pub(crate) const INVARIANT: Invariant = Invariant {
 fn check(history: &History) -> Vec<Violation> {
     let (mut latest, mut with_leader, mut violations) =
         (BTreeMap::new(), BTreeMap::new(), Vec::new());
-    for member in &history.members {
+    for member in history.members.iter().filter(|member| !is_set_back(history, member)) {
         let mut report = |message, other: &Member| {
             let evidence = [other, member].map(|member| format!("{member:.3?}"));
             violations.push(Violation::new(member.at, message).with(evidence));
@@ -44,10 +44,34 @@ fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
+fn is_set_back(history: &History, member: &Member) -> bool {
+    history.faults.iter().any(|fault| {
+        fault.effects.contains(&Effect::MemberSetBack)
+            && fault.hosts.contains(&member.server)
+            && fault.overlaps(member.at, member.at)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{history::RESTORE_INCREMENT, invariants::assert_finds};
+    use crate::{
+        history::{RESTORE_INCREMENT, text::fault},
+        invariants::assert_finds,
+    };
+
+    #[test]
+    fn a_member_goes_back_only_with_its_disk() {
+        for (server, at, expected) in
+            [("s1", 2.0, ""), ("s2", 2.0, "went back"), ("s1", 4.0, "went back")]
+        {
+            let status =
+                |at, revision| Member { at, server: server.into(), revision, ..Member::default() };
+            let members = vec![status(0.0, 10), status(at, 9)];
+            let faults = vec![fault(1.0, 3.0, &[Effect::MemberSetBack])];
+            assert_finds(&INVARIANT, &History { members, faults, ..History::default() }, expected);
+        }
+    }
 
     #[test]
     fn disagreements_are_found() {

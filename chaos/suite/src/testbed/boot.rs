@@ -1,6 +1,11 @@
 //! Forms the cluster, and lets servers join it again.
 
-use std::{fs, ops::RangeInclusive, path::Path};
+use std::{
+    fs,
+    net::{IpAddr, Ipv4Addr},
+    ops::RangeInclusive,
+    path::Path,
+};
 
 use anyhow::{Result, ensure};
 use kontiki_lab::{
@@ -13,6 +18,9 @@ use super::{DATA_DIR, Testbed, disk, preload};
 /// The NodePort range is small, so that Services compete for ports.
 pub(crate) const NODE_PORTS: RangeInclusive<u16> = 30080..=30085;
 
+/// The only address in the pool of a run with partial faults.
+pub(crate) const POOL_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 99, 0, 200));
+
 /// The hosts of a cluster, and their roles.
 #[derive(Default)]
 pub(crate) struct Layout {
@@ -22,17 +30,21 @@ pub(crate) struct Layout {
     /// Whether the last server is a witness.
     pub(crate) witness: bool,
     pub(crate) keep_old: Vec<String>,
+    /// Whether the cluster has a pool of addresses, and workers have disks of their own.
+    pub(crate) has_partial_faults: bool,
 }
 
 /// Returns the cluster builder for [`Testbed::new`]. All timings are the product's defaults.
 pub(crate) fn cluster_builder(layout: &Layout, binary: &Path) -> Builder {
     let ports = format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end());
+    let pool = format!("--load-balancer-pool={POOL_ADDRESS}-{POOL_ADDRESS}");
     Cluster::builder()
         .binary(binary)
         .servers(layout.servers)
         .workers(layout.workers)
         .agents_on(&layout.servers_with_agent.iter().map(String::as_str).collect::<Vec<_>>())
         .server_flags(&["--service-cidr=10.43.0.0/27", &format!("--data-dir={DATA_DIR}"), &ports])
+        .server_flags(layout.has_partial_faults.then_some(pool.as_str()).as_slice())
 }
 
 impl Testbed {
@@ -47,9 +59,9 @@ impl Testbed {
             let variable = mutation.map(|name| ("KONTIKI_MUTATION", name.into()));
             self.service(host).environment.extend(variable);
         }
-        for server in self.voters() {
-            disk::create(self, server)?;
-            preload::install(self, server)?;
+        for host in self.hosts().filter(|host| self.has_disk(host)) {
+            disk::create(self, host)?;
+            preload::install(self, host)?;
         }
         let first = &self.servers[0];
         self.start_as_first(first)?;

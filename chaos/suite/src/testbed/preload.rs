@@ -20,6 +20,7 @@ pub(crate) enum Setting {
     FsyncDelayMilliseconds,
     FsyncFails,
     RulesDelayMilliseconds,
+    RulesFail,
 }
 
 pub(crate) fn install(testbed: &Testbed, host: &str) -> Result<()> {
@@ -27,7 +28,7 @@ pub(crate) fn install(testbed: &Testbed, host: &str) -> Result<()> {
     let library = directory.join("preload.so");
     let settings = directory.join(SETTINGS_FILE);
     fs::write(&library, LIBRARY)?;
-    fs::write(&settings, [0; size_of::<[i64; 4]>()])?;
+    fs::write(&settings, [0; size_of::<[i64; 5]>()])?;
     let variables = [("LD_PRELOAD", library.into()), ("CHAOS_SETTINGS", settings.into())];
     testbed.service(host).environment.extend(variables);
     Ok(())

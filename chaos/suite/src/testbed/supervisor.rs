@@ -91,6 +91,14 @@ impl Testbed {
         }
     }
 
+    /// Returns the process of a host, if it runs.
+    pub(crate) fn daemon(&self, host: &str) -> Option<Daemon> {
+        match &self.service(host).state {
+            State::Running(daemon) => Some(daemon.clone()),
+            State::Exited(_) | State::Stopped => None,
+        }
+    }
+
     /// Whether the process has ended by itself after that time.
     pub(crate) fn has_exited(&self, host: &str, since: Seconds) -> bool {
         self.history().exits.iter().any(|exit| exit.host == host && exit.at > since)

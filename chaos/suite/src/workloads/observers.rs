@@ -87,11 +87,12 @@ async fn list(testbed: &Testbed, server: &str) -> Result<Objects> {
 }
 
 pub(super) fn node(node: &Value) -> Node {
-    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
-    let is_unreachable = taints.any(|taint| taint["key"] == "node.kubernetes.io/unreachable");
+    let taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    let has_taint = |key: &str| taints.clone().any(|taint| taint["key"] == key);
     Node {
         name: text(&node["metadata"]["name"]),
-        is_ready: is_ready(&node["status"]) && !is_unreachable,
+        is_ready: is_ready(&node["status"]) && !has_taint("node.kubernetes.io/unreachable"),
+        is_impaired: has_taint("node.kubernetes.io/not-ready"),
         allocatable_millicores: millicores(&node["status"]["allocatable"]),
     }
 }

@@ -39,26 +39,36 @@ pub(super) fn clients(
         all.push(registers::run(workload(), Api::Etcd, server.clone()).boxed());
     }
     for node in &testbed.nodes {
-        all.extend(PATHS.map(|path| requests(testbed.clone(), node.clone(), path).boxed()));
+        all.extend(PATHS.map(|path| node_requests(testbed.clone(), node.clone(), path).boxed()));
     }
     Ok(all)
 }
 
-/// Sends requests on a fixed schedule, so that a hanging request does not hide later failures.
-async fn requests(testbed: Arc<Testbed>, node: String, path: (&'static str, u16, u64)) {
+async fn node_requests(testbed: Arc<Testbed>, node: String, path: (&'static str, u16, u64)) {
     let (name, port, milliseconds) = path;
-    let options = prober::Options { timeout: probes::TIMEOUT, ..prober::Options::new(Vec::new()) };
     let host = testbed.lab().host(&node).expect("nodes are hosts");
+    let target = || SocketAddr::new(host.address(), port);
+    requests(&testbed, format!("{name} of {node}"), target, milliseconds).await;
+}
+
+/// Sends requests on a fixed schedule, so that a hanging request does not hide later failures.
+pub(super) async fn requests(
+    testbed: &Testbed,
+    path: String,
+    target: impl Fn() -> SocketAddr,
+    milliseconds: u64,
+) {
+    let options = prober::Options { timeout: probes::TIMEOUT, ..prober::Options::new(Vec::new()) };
     let mut ticks = interval(Duration::from_millis(milliseconds));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut pending = FuturesUnordered::new();
     loop {
         tokio::select! { biased;
             Some(probe) = pending.next() => {
-                testbed.history().probes.entry(format!("{name} of {node}")).or_default().push(probe);
+                testbed.history().probes.entry(path.clone()).or_default().push(probe);
             }
             _ = ticks.tick() => {
-                pending.push(request(&testbed, SocketAddr::new(host.address(), port), &options));
+                pending.push(request(testbed, target(), &options));
             }
         }
     }
@@ -83,8 +93,13 @@ pub(crate) fn spread(testbed: &Testbed) -> Result<()> {
     let Some(pair) = pods.windows(2).find(|pair| pair[0].node == pair[1].node) else {
         return Ok(());
     };
-    let server = &testbed.servers[0];
-    let path = format!("{NAMESPACE}/pods/{}", pair[0].name);
-    testbed.runtime.block_on(testbed.send(server, Method::DELETE, &path, &json!({})))?;
+    testbed.runtime.block_on(delete_pod(testbed, &testbed.servers[0], pair[0]))?;
     bail!("{} has two pods", pair[0].node)
+}
+
+pub(super) async fn delete_pod(testbed: &Testbed, server: &str, pod: &Pod) -> Result<()> {
+    // The pod is recorded first, because a request without a response may still delete it.
+    testbed.history().deleted_pods.insert(pod.uid.clone());
+    let path = format!("{NAMESPACE}/pods/{}", pod.name);
+    testbed.send(server, Method::DELETE, &path, &json!({})).await.map(drop)
 }

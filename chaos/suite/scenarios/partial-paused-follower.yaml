@@ -1,0 +1,7 @@
+description: A follower's machine is paused for a minute.
+workloads: requests
+load: 15
+workers: 1
+server-agents: true
+steps:
+  - [{fault: machine-pause, target: follower, seconds: 60, expect: contained}]

@@ -1,0 +1,7 @@
+description: The leader's machine is paused for a minute.
+workloads: requests
+load: 15
+workers: 1
+server-agents: true
+steps:
+  - [{fault: machine-pause, target: leader, seconds: 60, expect: contained}]

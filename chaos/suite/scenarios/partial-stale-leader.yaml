@@ -1,0 +1,7 @@
+description: The leader cannot write its rules, and falls a minute behind.
+workloads: requests
+load: 15
+workers: 1
+server-agents: true
+steps:
+  - [{fault: rules-refused, target: leader, seconds: 85, expect: contained}]
