@@ -74,8 +74,8 @@ impl Cause {
             Cause::PodStatus => "the pod itself answers with this status; read its log",
             Cause::RuleStatus => "a snippet answers with this status; remove its `return`",
             Cause::RestrictionNotEnforced => {
-                "a restriction of access is not understood; correct what the other Events or the \
-                 status name"
+                "a restriction of access is not understood, or is another namespace's; \
+                 correct what the other Events or the status name"
             }
             Cause::ObjectUnusable => {
                 "a Secret or ConfigMap that an annotation names is missing or invalid; create or \

@@ -53,6 +53,11 @@ pub(crate) const NO_ROUTE: ErrorResponse =
 pub(crate) const NO_POD: ErrorResponse =
     ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready pod")
         .because(Cause::NoReadyPod);
+pub(crate) const FOREIGN_GUARD: ErrorResponse = ErrorResponse::new(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "a guarded expression of another namespace also matches this path; make that one narrower",
+)
+.because(Cause::RestrictionNotEnforced);
 pub(crate) const CLOSED: ErrorResponse = ErrorResponse::new(
     StatusCode::SERVICE_UNAVAILABLE,
     "the route restricts access in a way that is not supported; see its Events or status",

@@ -121,7 +121,7 @@ impl<'a> PathRule<'a> {
 
     /// Describes how this expression affects the requests of other rules if it is guarded.
     pub(crate) fn guard_warning(&self) -> Option<String> {
-        let alternatives = pcre::alternatives(self.text);
+        let alternatives = pcre::alternatives(self.text, pcre::Origin::Path);
         if pcre::join(&alternatives).is_none() {
             return Some(format!(
                 "gives 503 for the paths that begin like it: {}",

@@ -8,6 +8,14 @@ pub(crate) struct Alternative {
     pub(crate) is_unreadable: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Path,
+    /// The `location` of a snippet. Its backslashes are already halved, and it opens nothing by
+    /// matching more.
+    Snippet,
+}
+
 /// The reason and remedy for an unreadable alternative.
 pub(crate) const UNREADABLE: &str = r"nginx reads \\, \v, \b{, \x{, possessive quantifiers and -- in a class differently; avoid them";
 
@@ -18,7 +26,7 @@ pub(crate) fn join(alternatives: &[Alternative]) -> Option<String> {
 }
 
 /// Returns the rewritten alternatives of an expression. There is always at least one.
-pub(crate) fn alternatives(expression: &str) -> Vec<Alternative> {
+pub(crate) fn alternatives(expression: &str, origin: Origin) -> Vec<Alternative> {
     let mut finished = Vec::new();
     let mut current = Alternative::default();
     let mut depth = 0_usize;
@@ -30,8 +38,11 @@ pub(crate) fn alternatives(expression: &str) -> Vec<Alternative> {
         match (token, is_in_class) {
             (r"\<" | r"\>", _) => token = &token[1..],
             // Older releases of ingress-nginx let nginx's configuration halve a doubled backslash.
-            (r"\v", _) | (r"\\", false) => current.is_unreadable = true,
-            ("*" | "+" | "?" | "}", false) => current.is_unreadable |= rest.starts_with('+'),
+            (r"\\", _) => current.is_unreadable |= origin == Origin::Path,
+            (r"\v", _) => current.is_unreadable = true,
+            ("*" | "+" | "?" | "}", false) if origin == Origin::Path => {
+                current.is_unreadable |= rest.starts_with('+')
+            }
             (r"\b" | r"\x", _) => current.is_unreadable |= rest.starts_with('{'),
             ("-", true) => current.is_unreadable |= rest.starts_with('-'),
             // PCRE has neither operators for classes nor nested classes.

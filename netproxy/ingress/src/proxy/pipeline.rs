@@ -22,7 +22,7 @@ use crate::{
     body::{BodyCopy, RequestBody},
     budget::Places,
     client_body::ClientBody,
-    error_response::{CLOSED, ErrorResponse, MISDIRECTED, NO_POD},
+    error_response::{CLOSED, ErrorResponse, FOREIGN_GUARD, MISDIRECTED, NO_POD},
     failure::Failure,
     filters::{balance, request::Filtered, response},
     forwarded::{is_ambiguous, remove_headers},
@@ -128,7 +128,7 @@ impl<'a> Pipeline<'a> {
 
     async fn answer(&mut self, mut body: RequestBody) -> ProxyResult {
         if self.others.iter().any(|guard| self.would_disclose_credentials(guard)) {
-            return Err(CLOSED);
+            return Err(FOREIGN_GUARD);
         }
         self.others.extend(self.find_displaced()?);
         // Filters must not give the pod a header that was hidden from an authentication service.
@@ -220,8 +220,10 @@ impl<'a> Pipeline<'a> {
     /// Whether a guard of another namespace would read the credentials that are meant for this rule.
     fn would_disclose_credentials(&self, guard: &LiveTarget) -> bool {
         let authenticates = |access: &Access| access.external.is_some() || access.basic.is_some();
+        // The `return` of a snippet can put a cookie into a redirect.
+        let answers = !guard.action.filters.is_empty();
         guard.namespace() != self.live.namespace()
-            && guard.action.access.as_deref().is_some_and(authenticates)
+            && (answers || guard.action.access.as_deref().is_some_and(authenticates))
     }
 
     fn is_guarded(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -17,7 +17,7 @@ use kontiki_routing::{
 use super::{tenant::Entry, widening};
 use crate::{
     paths::{PathRule, literal_start},
-    pcre::{self, Alternative},
+    pcre::{self, Alternative, Origin},
     profile::Profile,
 };
 
@@ -89,6 +89,16 @@ pub(super) fn build(
     (differs || entries.iter().any(matches_bytes)).then_some((locations, guards))
 }
 
+/// Returns locations that give the guard at `index` to the paths that are not UTF-8 and match.
+pub(super) fn for_raw_bytes<'a>(
+    patterns: impl Iterator<Item = &'a Pattern>,
+    index: usize,
+) -> Locations {
+    let paths = patterns.cloned().map(LocationPath::Pattern);
+    let ordered = paths.map(|path| Location { path, guard: Some(index) }).collect();
+    Locations { ordered, ingresses: BTreeSet::new(), agrees_on_utf8: true }
+}
+
 /// What ingress-nginx makes of an expression that a host has both as `Exact` and as a prefix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
@@ -99,7 +109,7 @@ enum Form {
     Unreachable,
 }
 
-/// Returns the entries that have a path, with expressions in the order in which nginx tries them.
+/// Returns the entries that have a path, each with its form.
 fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
     let is_exact = |entry: &Entry<'_>| entry.rule.kind == Some("Exact");
     let with_path = || entries.iter().filter(|entry| entry.rule.kind.is_some());
@@ -114,12 +124,7 @@ fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
             _ => Form::Unchanged,
         }
     };
-    let mut forms: Vec<_> = with_path().map(|entry| (entry, form(entry))).collect();
-    forms.sort_by_key(|(entry, form)| {
-        let length = entry.length + usize::from(*form == Form::WithSlash);
-        Reverse(entry.pattern.as_ref().map(|_| length))
-    });
-    forms
+    with_path().map(|entry| (entry, form(entry))).collect()
 }
 
 fn guard(entry: &Entry<'_>) -> Option<Action> {
@@ -179,7 +184,7 @@ fn add_expression(
     guard: Option<usize>,
     locations: &mut Vec<Location>,
 ) -> bool {
-    let alternatives = pcre::alternatives(text);
+    let alternatives = pcre::alternatives(text, Origin::Path);
     let is_rewritten = pcre::join(&alternatives).as_deref() != Some(text);
     // ingress-nginx writes `^` before the path, which anchors only the first alternative.
     let (first, others) = alternatives.split_at(1);

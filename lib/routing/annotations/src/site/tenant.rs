@@ -45,7 +45,7 @@ pub(super) struct Entry<'a> {
     pub(super) rule: PathRule<'a>,
     pub(super) pattern: Option<Pattern>,
     /// The length that orders regular expressions. The longest expression is tried first.
-    pub(super) length: usize,
+    length: usize,
     /// The additional paths that the rule matches because it restricts access.
     widened: Vec<Path>,
     pub(super) action: Action,
@@ -136,6 +136,10 @@ impl<'a> Tenant<'a> {
         let action = Action { filters, closed: main.is_closed, ..Action::default() };
         let mut route = route(main.ingress, served, paths.next()?, action, sources);
         route.rules[0].matches.extend(paths.map(Match::from));
+        // The matches above miss bytes that are not UTF-8, and a wildcard must not get such paths.
+        let raw = locations::for_raw_bytes(main.server.locations(), route.rules.len());
+        let matches = vec![Match::from(Path::Locations(Arc::new(raw)))];
+        route.rules.push(Rule { matches, action: Action { closed: true, ..Action::default() } });
         // This route ranks like the prefix `/` and must lose that tie, so it counts as the newest.
         route.created = Some(Timestamp::MAX);
         Some(route)

@@ -1,7 +1,7 @@
-//! Widens a rule that restricts access, so that it matches the same requests as in nginx.
+//! Widens a rule that restricts access, so that it also covers the paths that begin like it.
 //!
-//! Rules match whole path segments, and the older of `/admin` and `/admin/` wins. nginx matches
-//! characters, so its restriction of `/admin` also covers `/admin.json`. A request that matches
+//! Rules match whole path segments, and the older of `/admin` and `/admin/` wins. But many
+//! applications take `/admin.json` or `/admin;x` for `/admin`. A request that matches
 //! only by widening must pass the restrictions of both rules, so widening never grants access.
 
 use std::collections::HashMap;

@@ -262,7 +262,7 @@ fn location(
         }
         _ => return Err(refusal("is not supported")),
     };
-    let expression = pcre::join(&pcre::alternatives(&expression))
+    let expression = pcre::join(&pcre::alternatives(&expression, pcre::Origin::Snippet))
         .ok_or_else(|| refusal(&format!("is invalid: {}", pcre::UNREADABLE)))?;
     let pattern = Pattern::anywhere(&expression);
     answer.path = Some(pattern.map_err(|error| refusal(&format!("is invalid: {error}")))?);

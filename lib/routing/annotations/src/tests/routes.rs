@@ -120,6 +120,7 @@ fn an_expression_guards_what_it_matches_in_nginx_and_takes_no_other_path() {
         ("/x.y$", 0, "h/x%ffy root +guard, h/a/..//x%ffy root +guard, h/x%ef%bf%bdy root"),
         (r"/s\v", 1, "h/s%0c root +closed, h/x root"),
         (r"/a\\.php", 1, "h/a.php root +closed, h/x root"),
+        (r"/t/[\\w]+/x", 1, "h/t/a/x root +closed"),
         ("/a(?!x)|/b", 2, "h/a own closed guarded, h/x/b root +closed, h/x root"),
     ] {
         let guarded = format!("a/own h{path} use-regex=true denylist-source-range=::/0");
@@ -153,6 +154,9 @@ fn guards_reach_no_further_into_another_namespace_than_a_prefix_would() {
     check(&format!("a/root h/ \n b/odd h/v./x {guard}"), "h/v1/x root +guard");
     check(&format!("a/own x.h \n b/odd *.h/a|/b {guard}"), "x.h/x/b own");
     check(&format!("a/wild *.h/ \n b/odd x.h/a|/b {guard}"), "x.h/x/b wild +guard, y.h/x/b wild");
+    let demoted = "a/shop h/(en|de)/shop use-regex=true \n a/pub h/api/pub";
+    let rival = format!("b/x h/(v1|v2)/x {guard} \n b/api h/api {guard}");
+    check(&format!("{demoted} \n {rival}"), "h/api/pub pub");
     let older = format!("b/odd h/a|/b {guard} \n a/root h/ \n a/docs h/docs");
     check(&older, "h/x/b root +guard, h/docs/b docs");
 }

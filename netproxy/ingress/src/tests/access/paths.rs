@@ -149,12 +149,9 @@ async fn the_location_of_a_snippet_matches_as_in_nginx() {
 
 #[tokio::test]
 async fn an_open_twin_of_another_type_lifts_no_guard_among_expressions() {
-    for (path, open, guarded, asked) in
-        [("/users", "Prefix", "Exact", "/users"), ("/users", "Exact", "Prefix", "/users/1")]
-    {
-        let world = shop(&[("use-regex", "true")]).await;
-        world.apply(rule("first", open, path, &[])).await;
-        world.apply(rule("second", guarded, path, &OFFICE)).await;
-        assert_eq!(statuses(&world, asked).await, [403, 200, 403, 200], "{asked}");
-    }
+    let world = shop(&[("use-regex", "true")]).await;
+    world.apply(rule("first", "Prefix", "/users", &[])).await;
+    world.apply(rule("second", "Exact", "/users", &OFFICE)).await;
+    assert_eq!(statuses(&world, "/users").await, [403, 200, 403, 200]);
+    assert_eq!(statuses(&world, "/users/1").await, [200; 4]);
 }
