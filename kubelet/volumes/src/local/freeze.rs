@@ -42,13 +42,17 @@ impl VolumeManager {
 }
 
 pub(super) fn device_users(manager: &VolumeManager) -> impl Iterator<Item = Use> {
+    device_uses(manager).filter(|volume_use| !volume_use.is_torn_down)
+}
+
+/// Returns the uses of local block volumes, including those whose tear-down is under way.
+pub(super) fn device_uses(manager: &VolumeManager) -> impl Iterator<Item = Use> {
     manager.storage.list().into_iter().filter(move |volume_use| {
         let volume = &volume_use.record.volume;
         let node = &manager.node.name;
         volume.is_block()
             && volume.persistent_volume().is_some_and(|found| plan::is_made_here(found, node))
             && volume_use.record.ready.is_some()
-            && !volume_use.is_torn_down
     })
 }
 

@@ -47,7 +47,7 @@ pub(super) async fn refuse_replaced(
     name: &str,
     image: &Path,
 ) -> io::Result<()> {
-    let pod_devices: Vec<PathBuf> = freeze::device_users(manager)
+    let pod_devices: Vec<PathBuf> = freeze::device_uses(manager)
         .map(|volume_use| volume_use.record)
         .filter(|record| record.volume.spec_name() == name)
         .filter(|record| record.boot_id == manager.options.boot_id)
