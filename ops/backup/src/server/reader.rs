@@ -335,8 +335,10 @@ impl Reader {
             for entry in catalog.iter().flat_map(Catalog::entries) {
                 let saved_at = |entry: &Entry| entry.saved.as_ref().map(|saved| saved.time);
                 let known = newest.get(&entry.volume).and_then(saved_at);
-                // A catalog that was lost for a while is pinned, and later ones lack its data.
-                if known.is_none() || inventory.pins.contains(&name) && saved_at(entry) > known {
+                // Later catalogs lack the data of one that was lost for a while. Such a catalog is
+                // pinned, unless it is an ancestor's.
+                let may_be_skipped = inventory.pins.contains(&name) || !line.is_own(&name);
+                if known.is_none() || may_be_skipped && saved_at(entry) > known {
                     newest.insert(entry.volume.clone(), entry.clone());
                 }
             }
