@@ -81,7 +81,9 @@ pub(crate) fn check_no_foreign_log(directory: &Path) -> io::Result<()> {
     let lowest = logs.iter().filter_map(|log| number_of(log)).min();
     let first = lowest.filter(|_| is_used).unwrap_or(0);
     for log in &logs {
-        if number_of(log).is_none_or(|number| number - first >= LOG_DISTANCE_MAX) {
+        // The state's own logs stay empty, and their numbers can be any distance apart.
+        let is_empty = log.metadata()?.len() == 0;
+        if number_of(log).is_none_or(|number| !is_empty && number - first >= LOG_DISTANCE_MAX) {
             return Err(io::Error::other(format!(
                 "{} is not a file of the store, but is named like its write-ahead logs; move it to \
                  another folder",
@@ -95,6 +97,15 @@ pub(crate) fn check_no_foreign_log(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_empty_logs_of_an_old_state_are_its_own() {
+        let root = tempfile::tempdir().unwrap();
+        for name in ["CURRENT", "000004.log", "150001.log"] {
+            fs::write(root.path().join(name), "").unwrap();
+        }
+        check_no_foreign_log(root.path()).unwrap();
+    }
 
     #[test]
     fn a_foreign_log_is_ignored_or_named_and_is_no_damage() {
