@@ -16,7 +16,7 @@ use k8s_openapi::{
     jiff::Timestamp,
 };
 use kontiki_annotations::{self as annotations, Binding};
-use kontiki_api::{Object, ingress};
+use kontiki_api::{Object, ingress, taints};
 
 use crate::{
     action::{Action, Context, EventNote, Plan},
@@ -173,7 +173,11 @@ fn served(
 fn status_inputs(node: &Node) -> impl PartialEq {
     let group = node.metadata.labels.as_ref().and_then(|labels| labels.get(ingress::NODE_LABEL));
     let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
-    (group, nodes::takes_traffic(node), addresses)
+    (group, is_up(node), nodes::takes_traffic(node), addresses)
+}
+
+fn is_up(node: &Node) -> bool {
+    nodes::is_ready(node) && !taints::is_unreachable(node)
 }
 
 /// Returns a class's external addresses on a node or, if there are none, its internal addresses.
@@ -193,11 +197,18 @@ fn addresses_of(node: &Node, binding: &Binding) -> Vec<String> {
 fn addresses(cache: &ClusterCache, binding: &Binding) -> BTreeSet<String> {
     let nodes: Vec<&Node> = cache.nodes.iter().map(|node| &**node).collect();
     let serving = ingress::serving_nodes(nodes.iter().copied());
-    let usable = nodes.into_iter().filter(|node| {
-        serving.contains(node.name()) && nodes::takes_traffic(node) && !node.is_deleting()
-    });
+    let usable = nodes
+        .into_iter()
+        .filter(|node| serving.contains(node.name()) && is_up(node) && !node.is_deleting());
     let bound = usable.filter(|node| binding.has_node(node));
-    bound.flat_map(|node| addresses_of(node, binding)).take(ADDRESSES_MAX).collect()
+    let (current, stale): (Vec<&Node>, Vec<&Node>) =
+        bound.partition(|node| nodes::takes_traffic(node));
+    let addresses_on = |nodes: &[&Node]| -> BTreeSet<String> {
+        nodes.iter().flat_map(|node| addresses_of(node, binding)).take(ADDRESSES_MAX).collect()
+    };
+    let preferred = addresses_on(&current);
+    // A node with stale rules still serves, which is better than no address at all.
+    if preferred.is_empty() { addresses_on(&stale) } else { preferred }
 }
 
 fn update_status(old: &Ingress, addresses: BTreeSet<String>) -> Option<Action> {

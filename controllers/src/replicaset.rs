@@ -29,7 +29,7 @@ use crate::{
         Action, Concurrency, Context, EventNote, Plan, Target, UNREADABLE_RECHECK,
         controller_reference,
     },
-    cluster_cache::{CachedPod, Change, ClusterCache, Key},
+    cluster_cache::{CachedPod, Change, ClusterCache, Key, Kind},
     controller::{Controller, Keys},
     pods,
 };
@@ -64,6 +64,9 @@ impl Controller for ReplicaSetController {
                     keys.extend(controllers_of::<ReplicaSet>(cache, pod));
                 }
             }
+            Change::Metadata(Kind::ResourceQuota, delta) => {
+                keys.extend(refused_by_quota::<ReplicaSet>(cache, delta.sides().next()));
+            }
             _ => {}
         }
     }
@@ -91,6 +94,23 @@ fn controllers_of<T: Replicated>(cache: &ClusterCache, pod: &CachedPod) -> Vec<K
         .filter(|rs| rs.selects(pod))
         .map(|rs| Key::from_object(&**rs))
         .collect()
+}
+
+/// Returns the objects that wait for room in a quota's namespace. Its change ends their back-off.
+fn refused_by_quota<T: Replicated>(cache: &ClusterCache, quota: Option<&ObjectMeta>) -> Vec<Key> {
+    let Some(namespace) = quota.and_then(|quota| quota.namespace.as_deref()) else {
+        return Vec::new();
+    };
+    let all = T::table(cache).in_namespace(namespace).map(|rs| &**rs);
+    all.filter(|rs| exceeds_quota(*rs)).map(Key::from_object).collect()
+}
+
+/// Returns whether a quota has refused the last pod that was to be created.
+fn exceeds_quota<T: Replicated>(rs: &T) -> bool {
+    // The message is the only part of the condition that tells a quota from other refusals.
+    let conditions = rs.status().conditions.unwrap_or_default();
+    let mut messages = conditions.into_iter().filter_map(|condition| condition.message);
+    messages.any(|message| message.contains("exceeded quota"))
 }
 
 /// Plans the next writes of one ReplicaSet or ReplicationController.

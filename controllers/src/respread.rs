@@ -85,6 +85,9 @@ impl Controller for RespreadController {
         }
         if !is_on {
             plan.because("--respread-delay is 0, or the cluster version is below 6");
+            if self.delay.is_zero() {
+                plan.step(remove_marks(cache), Concurrency::Together);
+            }
             return plan;
         }
         let mut actions = mark_displaced(cache, &mut plan);
@@ -155,6 +158,15 @@ fn mark_displaced(cache: &ClusterCache, plan: &mut Plan) -> Vec<Action> {
     marks.into_values().collect()
 }
 
+/// Removes the annotations that were written while the delay was not 0.
+fn remove_marks(cache: &ClusterCache) -> Vec<Action> {
+    let displaced = all_pods(cache).filter(|pod| pod.displaced_from.is_some());
+    displaced
+        .map(|pod| surge::annotate(pod, &json!({DISPLACED_FROM: null})))
+        .chain(cache.nodes.iter().filter_map(|node| losses::forget(node)))
+        .collect()
+}
+
 /// Starts the next move, and removes the marks of pods that will not move.
 fn start_next(
     cache: &ClusterCache,
@@ -164,13 +176,21 @@ fn start_next(
 ) -> Vec<Action> {
     let mut actions = Vec::new();
     let mut movable = Vec::new();
+    let bound = all_pods(cache).filter(|pod| pods::is_active(pod) && pod.bound_node().is_some());
+    let lowest_priority = bound.map(|pod| pod.priority).min().unwrap_or_default();
     for pod in all_pods(cache).filter(|pod| pods::is_active(pod)) {
         let Some(name) = pod.displaced_from.as_deref() else { continue };
         let target = node(cache, name);
         if target.is_some_and(|node| !losses::has_waited(node, delay, context.now)) {
             continue;
         }
-        if target.is_none() || pod.bound_node() == Some(name) || attempt::must_stay(cache, pod) {
+        // The replacement is an ordinary pod, for which the scheduler would preempt others.
+        let may_preempt = !pod.never_preempts && pod.priority > lowest_priority;
+        if target.is_none()
+            || may_preempt
+            || pod.bound_node() == Some(name)
+            || attempt::must_stay(cache, pod)
+        {
             actions.push(surge::annotate(pod, &json!({DISPLACED_FROM: null})));
             continue;
         }

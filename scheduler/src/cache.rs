@@ -90,6 +90,7 @@ impl SchedulerCache {
                 && former.schedules_like(&pod)
                 && former.owner == pod.owner
                 && former.deleting == pod.deleting
+                && former.is_lost == pod.is_lost
         });
         let same_node = self.snapshot.node_of(&pod.key).is_some_and(|n| n.name == node);
         if unchanged && same_node {

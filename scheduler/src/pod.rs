@@ -29,6 +29,9 @@ pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
 /// The controllers whose pods get a profile's `defaultConstraints`.
 pub const REPLICATING_KINDS: [&str; 3] = ["ReplicaSet", "ReplicationController", "StatefulSet"];
 
+/// The annotation in which a controller says why it has a pod replaced.
+const REPLACE_CAUSE: &str = "kontiki.dev/replace-cause";
+
 /// Namespace and name of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodKey {
@@ -160,6 +163,9 @@ pub struct PodInfo {
     pub terminal: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
+    /// Whether it was evicted early from an unreachable node. Such a pod stays listed until the node
+    /// returns, so affinity rules ignore it, or it would block its own replacement.
+    pub is_lost: bool,
     /// Its nominated node, after a preemption.
     pub nominated: Option<Arc<str>>,
     /// The PodScheduled condition's message, while it says Unschedulable.
@@ -182,6 +188,7 @@ impl PodInfo {
         let status = pod.status.as_ref();
         let controller =
             metadata.owner_references.iter().flatten().find(|o| o.controller == Some(true));
+        let cause = metadata.annotations.as_ref().and_then(|all| all.get(REPLACE_CAUSE));
         PodInfo {
             uid: pod.uid().into(),
             node_name: spec.node_name.as_deref().filter(|n| !n.is_empty()).map(Arc::from),
@@ -216,6 +223,8 @@ impl PodInfo {
                 .and_then(|s| s.phase.as_deref())
                 .is_some_and(|phase| matches!(phase, "Succeeded" | "Failed")),
             deleting: pod.is_deleting(),
+            is_lost: pod.is_deleting()
+                && cause.is_some_and(|cause| cause.starts_with("unreachable ")),
             nominated: status
                 .and_then(|s| s.nominated_node_name.as_deref())
                 .filter(|name| !name.is_empty())
@@ -239,7 +248,9 @@ impl PodInfo {
 
     /// Whether a query selects the pod.
     pub fn matches(&self, query: &Query, namespaces: &NamespaceLabels) -> bool {
-        (query.terminating || !self.deleting) && self.matches_labels(query, namespaces)
+        !self.is_lost
+            && (query.terminating || !self.deleting)
+            && self.matches_labels(query, namespaces)
     }
 
     /// Whether a query selects the pod, or would if the pod were not being deleted.

@@ -4,7 +4,11 @@
 //! charge up to the revision of the quota is in the count; a later charge makes the write of the
 //! count fail. So no charge is lost.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use kontiki_api::{
@@ -26,6 +30,59 @@ use crate::{
 const RESYNC: Duration = Duration::from_secs(300);
 /// Delay before a failed recount is repeated.
 const RETRY: Duration = Duration::from_millis(200);
+/// How often the namespaces with quotas are searched for deleted pods.
+const SWEEP: Duration = Duration::from_secs(1);
+
+/// The deleted pods of one namespace that still use quota.
+///
+/// Such a pod stops counting when its time runs out. No write marks that moment, and its later
+/// removal releases nothing, so only a recount frees its share.
+#[derive(Default)]
+struct DeletedPods {
+    /// Pods up to this revision have been read.
+    read_up_to: Option<Revision>,
+    /// The time at which each pod stops counting, by name.
+    expiries: BTreeMap<String, Timestamp>,
+}
+
+impl DeletedPods {
+    /// Takes in the namespace's current pods, and returns whether the time of a pod has run out.
+    fn sweep(&mut self, pods: &[Arc<Object>], now: Timestamp) -> bool {
+        let known = std::mem::take(&mut self.expiries);
+        for pod in pods {
+            let is_changed = Some(pod.revision) > self.read_up_to;
+            let end = if is_changed { expiry(pod) } else { known.get(pod.name()).copied() };
+            self.expiries.extend(end.map(|end| (pod.name().to_owned(), end)));
+        }
+        self.read_up_to = pods.iter().map(|pod| pod.revision).max();
+        // A pod that is gone by now may have been removed after its time ran out.
+        let has_expired = known.values().chain(self.expiries.values()).any(|end| now > *end);
+        self.expiries.retain(|_, end| now <= *end);
+        has_expired
+    }
+}
+
+/// Returns the time after which a deleted pod uses no quota.
+fn expiry(pod: &Object) -> Option<Timestamp> {
+    // The search spares the parsing of all pods that are not deleted.
+    pod.with_json(|json| memchr::memmem::find(json, b"\"deletionTimestamp\""))?;
+    let pod = pod.value();
+    let deletion = meta::parse_time(pod["metadata"]["deletionTimestamp"].as_str()?)?;
+    let grace = pod["metadata"]["deletionGracePeriodSeconds"].as_i64()?;
+    deletion.checked_add(Duration::from_secs(u64::try_from(grace).unwrap_or(0))).ok()
+}
+
+/// Returns the namespaces with quotas in which the time of a deleted pod has run out.
+fn sweep(caches: &Caches, deleted: &mut BTreeMap<String, DeletedPods>) -> Vec<String> {
+    let quotas = caches.in_namespace("", "resourcequotas", "");
+    let mut namespaces: BTreeSet<&str> = quotas.iter().map(|quota| quota.namespace()).collect();
+    deleted.retain(|namespace, _| namespaces.contains(namespace.as_str()));
+    namespaces.retain(|&namespace| {
+        let pods = caches.in_namespace("", "pods", namespace);
+        deleted.entry(namespace.to_owned()).or_default().sweep(&pods, Timestamp::now())
+    });
+    namespaces.into_iter().map(str::to_owned).collect()
+}
 
 /// Recounts quota usage during one leader term.
 pub(crate) async fn lead(
@@ -43,6 +100,9 @@ pub(crate) async fn lead(
     let mut full = tokio::time::Instant::now() + (RESYNC - into_interval);
     // All quotas were up to date at this revision; only later changes are looked at.
     let mut settled = Revision(0);
+    let mut deleted = BTreeMap::new();
+    let mut next_sweep = tokio::time::Instant::now();
+    let mut due_namespaces = BTreeSet::new();
     loop {
         changed.mark_unchanged();
         let seen = state.caches.revision();
@@ -50,11 +110,17 @@ pub(crate) async fn lead(
         if everything {
             full = tokio::time::Instant::now() + RESYNC;
         }
-        let done = recount_changed(&state, fence, everything, settled).await;
+        if tokio::time::Instant::now() >= next_sweep {
+            due_namespaces.extend(sweep(&state.caches, &mut deleted));
+            next_sweep = tokio::time::Instant::now() + SWEEP;
+        }
+        let done = recount_changed(&state, fence, everything, &due_namespaces, settled).await;
         if done {
             settled = seen;
+            due_namespaces.clear();
         }
-        let wake = if done { full } else { tokio::time::Instant::now() + RETRY };
+        let next_due = if quotas.cache.is_empty() { full } else { full.min(next_sweep) };
+        let wake = if done { next_due } else { tokio::time::Instant::now() + RETRY };
         tokio::select! { biased;
         _ = changed.changed() => {}
         () = tokio::time::sleep_until(wake) => {}
@@ -62,22 +128,22 @@ pub(crate) async fn lead(
     }
 }
 
-fn changed_since(state: &ServerState, revision: Revision) -> impl Iterator<Item = Arc<Object>> {
-    let all = state.caches.in_namespace("", "resourcequotas", "").into_iter();
-    all.filter(move |quota| quota.revision > revision)
-}
-
 /// Recounts the quotas that need it; whether all succeeded.
 async fn recount_changed(
     state: &ServerState,
     fence: Fence,
     everything: bool,
+    due_namespaces: &BTreeSet<String>,
     settled: Revision,
 ) -> bool {
     let mut done = true;
-    for object in changed_since(state, if everything { Revision(0) } else { settled }) {
+    for object in state.caches.in_namespace("", "resourcequotas", "") {
+        let is_due = everything || due_namespaces.contains(object.namespace());
+        if !is_due && object.revision <= settled {
+            continue;
+        }
         let quota = object.value();
-        if !everything && is_up_to_date(&quota) {
+        if !is_due && is_up_to_date(&quota) {
             continue;
         }
         let mut counted = recount(state, fence, &object, &quota).await;
@@ -167,4 +233,25 @@ fn with_status(quota: &Value, used: &quota::ResourceList) -> Value {
     let mut updated = quota.clone();
     updated["status"] = json!({"hard": quota["spec"]["hard"], "used": quota::encode_list(used)});
     updated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_causes_one_recount_unless_it_is_removed_in_time() {
+        let metadata =
+            json!({"deletionTimestamp": "1970-01-01T00:00:30Z", "deletionGracePeriodSeconds": 30});
+        let pod = Object::for_tests("a/p", 1).shown_as(&json!({"metadata": metadata}));
+        let pods = [Arc::new(pod)];
+        for (removed_at, expected) in [(40, vec![]), (61, vec![61]), (80, vec![61])] {
+            let mut deleted = DeletedPods::default();
+            let recounts = (0..90).filter(|&second| {
+                let listed = if second < removed_at { &pods[..] } else { &[] };
+                deleted.sweep(listed, Timestamp::from_second(second).unwrap())
+            });
+            assert_eq!(recounts.collect::<Vec<i64>>(), expected, "{removed_at}");
+        }
+    }
 }

@@ -52,6 +52,8 @@ pub struct CachedPod {
     pub is_displaced_with_empty_dir: bool,
     pub declines_early_eviction: bool,
     pub declines_spreading: bool,
+    pub priority: i32,
+    pub never_preempts: bool,
     pub requests_fencing: bool,
     pub has_host_path: bool,
     /// Whether a volume of the type `nfs`, `iscsi` or `csi` is written into the pod.
@@ -175,6 +177,8 @@ impl From<&slim::Pod> for CachedPod {
             is_displaced_with_empty_dir: false,
             declines_early_eviction: declines_early_eviction(&pod.metadata),
             declines_spreading: declines_spreading(&pod.metadata),
+            priority: spec.priority.unwrap_or_default(),
+            never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
             requests_fencing: kontiki_api::fencing::is_requested(&pod.metadata),
             has_host_path: spec.volumes.iter().flatten().any(|volume| volume.host_path.is_some()),
             has_network_volume: false,

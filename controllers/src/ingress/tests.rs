@@ -34,6 +34,11 @@ fn status_has_the_addresses_of_ready_nodes_that_serve() {
         &format!("{ingress}\n{chosen}"),
         &expect!["status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.4}]}}}"],
     );
+    let stale = chosen.replacen('{', r#"{"spec": {"taints": [{"key": "node.kubernetes.io/not-ready", "value": "stale-rules", "effect": "NoSchedule"}]}, "#, 1);
+    check(
+        &format!("{ingress}\n{stale}"),
+        &expect!["status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.4}]}}}"],
+    );
 }
 
 #[test]

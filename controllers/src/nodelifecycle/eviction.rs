@@ -11,6 +11,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use kontiki_api::{Object, taints, time::elapsed};
+use kontiki_heartbeat::Impairment;
 
 use super::early::{self, Decision};
 use crate::{
@@ -21,6 +22,10 @@ use crate::{
     pods,
     replicaset::surge::{self, Replicas},
 };
+
+/// How long after the end of a verdict the node's impairments are known. It is shorter than the
+/// time for which the taint stays.
+const IMPAIRMENT_DELAY: Duration = Duration::from_millis(1500);
 
 /// The controller that evicts pods from tainted nodes.
 pub(crate) struct TaintEvictionController {
@@ -155,7 +160,7 @@ pub(super) fn plan(
         plan.because("no other node has taken its place yet");
     }
     let is_due = replicas.is_some() && matches!(decision, Decision::Now | Decision::ReplaceOnly(_));
-    plan_replacement(cache, pod, node.name(), is_due, context.now, &mut plan);
+    plan_replacement(cache, pod, node.name(), is_due, context, &mut plan);
     plan
 }
 
@@ -182,13 +187,16 @@ fn plan_replacement(
     pod: &CachedPod,
     node: &str,
     is_due: bool,
-    now: Timestamp,
+    context: Context<'_>,
     plan: &mut Plan,
 ) {
+    let now = context.now;
     // The request ends before the taint does, or the replacement would be bound to the returned
-    // node. A new leader that has no verdict yet keeps the request.
-    let has_returned =
-        cache.outages.verdict(node).is_none() && cache.outages.withdrawn(node).is_some();
+    // node. A new leader that has no verdict yet keeps the request. It is also kept until the node
+    // has reported its pods, because one that died in a reboot looks ready until then.
+    let has_returned = cache.outages.verdict(node).is_none()
+        && cache.outages.withdrawn(node).is_some_and(|at| at + IMPAIRMENT_DELAY <= context.instant)
+        && !cache.outages.has_impairment(node, Impairment::UnreportedPods);
     match own_cause(pod) {
         Some(cause) if is_due || (!has_returned && surge::is_requested(pod, now)) => {
             plan.then(surge::request(pod, cause, now));

@@ -2,10 +2,10 @@
 
 use k8s_openapi::api::core::v1::ReplicationController;
 
-use super::{controllers_of, plan};
+use super::{controllers_of, plan, refused_by_quota};
 use crate::{
     action::{Context, Plan},
-    cluster_cache::{Change, ClusterCache, Key},
+    cluster_cache::{Change, ClusterCache, Key, Kind},
     controller::{Controller, Keys},
 };
 
@@ -34,6 +34,9 @@ impl Controller for ReplicationManager {
                 for pod in delta.sides() {
                     keys.extend(controllers_of::<ReplicationController>(cache, pod));
                 }
+            }
+            Change::Metadata(Kind::ResourceQuota, delta) => {
+                keys.extend(refused_by_quota::<ReplicationController>(cache, delta.sides().next()));
             }
             _ => {}
         }

@@ -14,7 +14,7 @@ use kontiki_api::{
 };
 use kontiki_json::{Value, json};
 
-use super::{replicas, replicated::Replicated};
+use super::{exceeds_quota, replicas, replicated::Replicated};
 use crate::{
     action::{Action, Plan},
     cluster_cache::{CachedPod, ClusterCache, Key, ReplacementCause},
@@ -48,13 +48,10 @@ impl<'a> Replicas<'a> {
         let key = Key::new(pod.namespace(), reference.name.as_str());
         let owner: &T = T::table(cache).get(&key).filter(|owner| owner.uid() == reference.uid)?;
         let owned = cache.owned::<CachedPod>(owner.uid()).map(|pod| &**pod);
-        // The message is the only part of the condition that tells a quota from other refusals.
-        let conditions = owner.status().conditions.unwrap_or_default();
-        let mut messages = conditions.into_iter().filter_map(|condition| condition.message);
         Some(Replicas {
             desired: replicas(owner),
             active: owned.filter(|pod| pods::is_active(pod)).collect(),
-            exceeds_quota: messages.any(|message| message.contains("exceeded quota")),
+            exceeds_quota: exceeds_quota(owner),
         })
     }
 

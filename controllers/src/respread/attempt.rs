@@ -35,13 +35,15 @@ enum Progress {
     Abandoned(&'static str),
 }
 
-/// Returns whether a pod would lose data by moving, must not run twice, or has opted out.
+/// Returns whether a pod would lose data by moving, must not run twice, has opted out, or is
+/// the only replica, whose move would spread nothing.
 pub(super) fn must_stay(cache: &ClusterCache, pod: &CachedPod) -> bool {
     let Some(set) = controller::<ReplicaSet>(cache, &pod.metadata) else { return true };
     let deployment = controller::<Deployment>(cache, &set.metadata);
     let strategy = deployment
         .and_then(|deployment| deployment.spec.as_ref()?.strategy.as_ref()?.type_.as_deref());
     pod.is_displaced_with_empty_dir
+        || set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1) <= 1
         || pod.has_host_path
         || pod.has_claim()
         || pod.requests_fencing
@@ -66,12 +68,14 @@ pub(super) fn can_start(cache: &ClusterCache, pod: &CachedPod, now: Timestamp) -
             .all(|budget| count(budget, "currentHealthy") >= count(budget, "desiredHealthy"))
 }
 
-/// Returns whether pods are leaving a cordoned node. A cordon alone may last for good.
+/// Returns whether pods are leaving a cordoned node. A cordon alone may last for good, and so may a
+/// pod that has outlived its grace period.
 pub(super) fn is_draining(cache: &ClusterCache, now: Timestamp) -> bool {
     let cordoned = cache.nodes.iter().filter(|node| is_cordoned(node) && nodes::is_ready(node));
     cordoned.flat_map(|node| cache.pod_index.on_node(node.name())).any(|pod| {
         let is_requested = pod.replacement.is_some_and(|request| now < request.expires);
-        pod.is_deleting() || (is_requested && pod.replacement_cause.is_none())
+        let is_exiting = pod.metadata.deletion_timestamp.as_ref().is_some_and(|end| now < end.0);
+        is_exiting || (is_requested && pod.replacement_cause.is_none())
     })
 }
 

@@ -72,8 +72,13 @@ pub(super) fn record(
     let wait = losses.wait(delay);
     let Some(next) = [wait, wait.saturating_add(MEMORY)].into_iter().find(|end| *end > back_for)
     else {
-        return Some(annotate(node, &json!({ANNOTATION: null})));
+        return forget(node);
     };
     plan.recheck(next.saturating_sub(back_for).min(MEMORY));
     None
+}
+
+/// Removes the record of a node's losses, if it has one.
+pub(super) fn forget(node: &Node) -> Option<Action> {
+    Losses::of(node).map(|_| annotate(node, &json!({ANNOTATION: null})))
 }

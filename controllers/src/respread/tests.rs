@@ -78,6 +78,10 @@ fn one_pod_moves_when_nothing_speaks_against_it() {
         (format!("node n2 ready {CORDONED}\npod r node=n2 after-exit=20"), "waits"),
         ("replicaset web-b owner=web replicas=1".to_owned(), "waits"),
         ("pod q node=n1 owner=web-a".to_owned(), "waits"),
+        (format!("node n2 ready {CORDONED}\npod r node=n2 deleting"), "starts"),
+        ("replicaset web-a owner=web replicas=1".to_owned(), "stays"),
+        (displaced("p", json!({"spec": {"priority": 1}})), "stays"),
+        (displaced("p", json!({"spec": {"priority": 1, "preemptionPolicy": "Never"}})), "starts"),
         (budget(1, 0), "waits"),
         (budget(2, 0), "starts"),
         (volume(json!({"name": "a", "emptyDir": {}})), "stays"),
@@ -100,10 +104,13 @@ fn one_pod_moves_when_nothing_speaks_against_it() {
 }
 
 #[test]
-fn nothing_is_written_while_the_setting_or_the_cluster_version_forbids_it() {
-    let fake = cluster(&format!("node n2 ready {LOST}"));
-    assert!(plan(&fake, 0, true).is_idle());
+fn nothing_is_marked_while_the_setting_or_the_cluster_version_forbids_it() {
+    let mut fake = cluster(&format!("node n2 ready {LOST}\n{}", returned(1, 10)));
     assert!(plan(&fake, 300, false).is_idle());
+    fake.apply(plan(&fake, 0, true), |_| {});
+    assert_eq!(names(&fake, |pod| pod.displaced_from.is_some()), "");
+    assert!(!losses::concerns(node(&fake.cache, "n0").unwrap()));
+    assert!(plan(&fake, 0, true).is_idle());
 }
 
 #[test]

@@ -29,7 +29,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How often to retry the feed while the server's release does not have it.
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// How long an open stream may be silent and still count as current.
+/// How long an open stream may be silent before it counts as stale and is reopened.
 const SILENCE_MAX: Duration = wire::PROGRESS_INTERVAL.saturating_add(Duration::from_secs(10));
 
 static RECEIVED: LazyLock<IntCounter> = LazyLock::new(|| {
@@ -50,6 +50,8 @@ enum Ended {
     Invalid(#[from] Invalid),
     #[error("the server has closed the stream")]
     Closed,
+    #[error("the server has sent nothing for {SILENCE_MAX:?}")]
+    Silent,
 }
 
 impl Feed {
@@ -179,6 +181,7 @@ impl Follower {
                 biased;
                 () = due, if may_leave => return Ok(body),
                 next = body.frame() => next.ok_or(Ended::Closed)??,
+                () = sleep(SILENCE_MAX) => return Err(Ended::Silent),
             };
             let mut chunk = next.into_data().unwrap_or_default();
             RECEIVED.inc_by(chunk.len() as u64);

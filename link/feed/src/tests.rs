@@ -164,7 +164,8 @@ async fn a_node_lags_only_without_a_stream_that_delivers_frames() {
     let (_, stream) = answer(&mut opened, 200, &frame(5, true, "a", &[])).await;
     assert_eq!(lag_after(35).await, 0, "in an idle cluster");
     assert_eq!(lag_after(10).await, 5, "on a silent stream");
-    stream.unbounded_send(frame(6, false, "b", &[]).into()).unwrap();
+    assert!(stream.is_closed());
+    let (_, stream) = answer(&mut opened, 200, &frame(6, false, "b", &[])).await;
     assert_eq!(lag_after(1).await, 0);
     drop(stream);
     assert_eq!(lag_after(3).await, 3, "without a stream");

@@ -314,6 +314,30 @@ fn anti_affinity_works_in_both_directions() {
 }
 
 #[test]
+fn anti_affinity_ignores_a_pod_that_was_evicted_from_an_unreachable_node() {
+    let term = json!({"topologyKey": "zone", "labelSelector": {}});
+    let rules = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+    let spec = json!({"containers": [], "affinity": {"podAntiAffinity": rules}});
+    let time = "2026-01-02T03:04:05Z";
+    for (reason, is_deleted, fits) in
+        [("unreachable", true, true), ("unreachable", false, false), ("spread", true, false)]
+    {
+        let mut metadata = json!({"name": "old", "namespace": "default"});
+        metadata["annotations"]["kontiki.dev/replace-cause"] = json!(format!("{reason} b {time}"));
+        if is_deleted {
+            metadata["deletionTimestamp"] = json!(time);
+        }
+        let old = Pod::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
+        let mut cluster = Snapshot::default();
+        cluster.set_node("a", node("a", &json!({"labels": {"zone": "1"}})));
+        cluster.set_node("b", node("b", &json!({"labels": {"zone": "1"}, "cordoned": true})));
+        cluster.add_pod(Arc::new(PodInfo::new(&old)), "b");
+        let answer = answer_in(cluster, &format!("schedule {spec}"));
+        assert_eq!(answer.ends_with("=> a"), fits, "{reason} {is_deleted}: {answer}");
+    }
+}
+
+#[test]
 fn first_pod_with_affinity_to_itself_fits_everywhere() {
     let affinity = r#"{"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "web"}}}]}}"#;
     check(

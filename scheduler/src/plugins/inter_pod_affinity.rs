@@ -121,7 +121,7 @@ impl FilterPlugin for InterPodAffinity {
         let namespaces = snapshot.namespaces();
         let affinity = &pod.affinity;
         let mut own = affinity.required.iter().chain(&affinity.required_anti);
-        own.any(|term| other.matches(&term.query, namespaces))
+        own.any(|term| other.matches_labels(&term.query, namespaces))
             || other.affinity.required_anti.iter().any(|t| pod.matches(&t.query, namespaces))
     }
 

@@ -190,6 +190,9 @@ fn counted_owner(pod: &PodInfo) -> Option<&Arc<str>> {
 }
 
 fn terms_of(pod: &PodInfo) -> HashSet<ExistingTerm> {
+    if pod.is_lost {
+        return HashSet::new();
+    }
     let affinity = &pod.affinity;
     let anti = affinity.required_anti.iter().cloned().map(ExistingTerm::Anti);
     let required = affinity.required.iter().cloned().map(ExistingTerm::Required);

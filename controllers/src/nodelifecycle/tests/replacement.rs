@@ -1,6 +1,7 @@
 //! Tests that a pod of a lost node is deleted early only if it can run elsewhere.
 
 use kontiki_api::Object;
+use kontiki_heartbeat::Impairment::UnreportedPods;
 use kontiki_json::json;
 
 use super::{
@@ -34,10 +35,18 @@ fn a_pod_stays_until_its_replacement_has_a_node() {
 #[test]
 fn a_node_that_returns_keeps_its_pod_and_the_replacement_goes() {
     let mut timeline = full_cluster();
-    assert_eq!(active_pods(timeline.power_off(&[0]).pass(10).heal(0).pass(1)), ["p"]);
+    assert_eq!(active_pods(timeline.power_off(&[0]).pass(10).heal(0).pass(3)), ["p"]);
     let pod = timeline.fake.cache.pods.get(&key("p")).unwrap();
     assert_eq!(pod.replacement, None);
     assert_eq!(pod.replacement_cause, None);
+}
+
+#[test]
+fn the_replacement_stays_until_the_returned_node_has_reported_its_pods() {
+    let mut timeline = full_cluster();
+    timeline.power_off(&[0]).pass(10).heal(0).pass(1).impair(&[UnreportedPods]);
+    assert_eq!(active_pods(timeline.pass(90)).len(), 2);
+    assert_eq!(active_pods(timeline.impair(&[]).pass(1)), ["p"]);
 }
 
 #[test]
