@@ -100,8 +100,8 @@ async fn with_lock(arguments: &Arguments) -> Result<()> {
 
 async fn upgrade(cluster: &Cluster<'_>, arguments: &Arguments) -> Result<()> {
     cluster.synced().await?;
-    let members = cluster.healthy_members().await.context("nothing was restarted")?;
     let direction = if arguments.rollback { Direction::Back } else { Direction::Forward };
+    let members = cluster.healthy_members(direction).await.context("nothing was restarted")?;
     let plan = Plan::new(cluster.inspect(&members).await?, direction, &members);
     Output.data(&columns(&plan.table()))?;
     for note in plan.notes() {

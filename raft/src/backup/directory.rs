@@ -9,8 +9,9 @@ use std::{
 use kontiki_base::fs::sync_directory;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::BackupError;
 use crate::{
-    disk::directory::create,
+    disk::directory::{create, is_mount_point},
     state::current::{self, FIRST},
 };
 
@@ -106,6 +107,20 @@ pub(super) fn sync_all(directory: &Path) -> io::Result<()> {
     }
 }
 
+/// Fails if `store` is a mount point, which [`replace`] cannot rename. `remedy` says how to run the
+/// command without the mount.
+pub(super) fn refuse_mount_point(store: &Path, remedy: &str) -> Result<(), BackupError> {
+    if store.is_symlink() || !is_mount_point(store) {
+        return Ok(());
+    }
+    let reason = format!(
+        "it is a mount point, which cannot be replaced. Comment it out in /etc/fstab, mount its \
+         disk at another folder instead, and {remedy}. Before the server starts, move any `log` \
+         and `state` off that disk, move the new ones onto it, and mount it as before"
+    );
+    Err(BackupError::Store { path: store.to_owned(), reason })
+}
+
 /// Replaces `directory` by `fresh` atomically. The previous contents are then at `fresh`.
 pub(super) fn replace(fresh: &Path, directory: &Path) -> io::Result<()> {
     let exists = directory.try_exists()?;
@@ -140,5 +155,16 @@ mod tests {
         remove(&old).unwrap();
         remove(&old).unwrap();
         assert!(!has_entries(&old).unwrap());
+    }
+
+    #[test]
+    fn mount_point_is_refused_but_a_link_to_one_is_not() {
+        let root = tempfile::tempdir().unwrap();
+        let store = root.path().join("store");
+        refuse_mount_point(Path::new("/proc"), "").unwrap_err();
+        refuse_mount_point(root.path(), "").unwrap();
+        refuse_mount_point(&store, "").unwrap();
+        std::os::unix::fs::symlink("/proc", &store).unwrap();
+        refuse_mount_point(&store, "").unwrap();
     }
 }

@@ -114,6 +114,7 @@ pub fn recover(
     store: &Path,
     name: &str,
 ) -> Result<(Restored, Option<PathBuf>), BackupError> {
+    directory::refuse_mount_point(store, "run this again, adding that folder with --from")?;
     let fresh = directory::sibling(store, "recovering");
     directory::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
     let unusable = BackupError::store(&survivor.store);

@@ -1,4 +1,4 @@
-//! Creates directories durably.
+//! Creates directories durably, and recognizes mount points.
 
 use std::{
     fs::{self},
@@ -7,6 +7,13 @@ use std::{
 };
 
 use kontiki_base::fs::sync_directory;
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+
+/// Whether `path` leads to a mount point. Linux reports that since version 5.8.
+pub fn is_mount_point(path: &Path) -> bool {
+    let status = statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
 
 /// Creates a directory and its missing parents, durably: synced files are lost in a crash if the name
 /// of their directory is not on disk.

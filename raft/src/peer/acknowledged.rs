@@ -32,18 +32,27 @@ struct State {
     latest: BTreeMap<MemberId, Acknowledged>,
     /// The members that are proven to have forgotten entries. This member may be one of them.
     excluded: BTreeSet<MemberId>,
-    /// The voters without which there is no quorum.
-    indispensable: BTreeSet<u64>,
+    /// The voters: one set, or two while they change.
+    voter_sets: Vec<BTreeSet<u64>>,
+}
+
+impl State {
+    /// Whether excluding `member` as well would leave no quorum.
+    fn is_indispensable(&self, member: MemberId) -> bool {
+        let remains = |id: &&u64| **id != member.0 && !self.excluded.contains(&MemberId(**id));
+        let mut own_sets = self.voter_sets.iter().filter(|voters| voters.contains(&member.0));
+        own_sets.any(|voters| voters.iter().filter(remains).count() * 2 <= voters.len())
+    }
 }
 
 impl Acknowledgements {
     pub(crate) fn set_voters(&self, sets: &[BTreeSet<u64>]) {
-        let small_sets = sets.iter().filter(|voters| voters.len() <= 2);
-        self.0.lock().indispensable = small_sets.flatten().copied().collect();
+        self.0.lock().voter_sets = sets.to_vec();
     }
 
-    pub(crate) fn exclude(&self, member: MemberId) {
-        self.0.lock().excluded.insert(member);
+    /// Returns `false` if the member was already excluded.
+    pub(crate) fn exclude(&self, member: MemberId) -> bool {
+        self.0.lock().excluded.insert(member)
     }
 
     pub(crate) fn is_excluded(&self, member: MemberId) -> bool {
@@ -76,10 +85,10 @@ impl Acknowledgements {
             }
             Err(StreamAppendError::Conflict(missing)) if Some(missing.index) <= before.index => {
                 state.latest.remove(&member);
-                if state.indispensable.contains(&member.0) {
-                    // One of two voters cannot be removed. It may safely catch up, because every
-                    // commit and election has also needed this leader, which remembers them.
-                    tracing::warn!(%member, "one of two voters has forgotten entries: resending");
+                if state.is_indispensable(member) {
+                    // Without a quorum the member could never be removed, so it catches up from
+                    // this leader, which has every entry that was committed up to its term.
+                    tracing::warn!(%member, "a needed voter has forgotten entries: resending");
                     return None;
                 }
                 state.excluded.insert(member).then_some(missing.index)
@@ -112,5 +121,20 @@ mod tests {
         assert!(!known.is_excluded(member));
         assert_eq!(known.record(later, &conflict(7)), Some(7));
         assert!(known.is_excluded(member));
+    }
+
+    #[test]
+    fn exclusions_leave_a_quorum() {
+        let vote = Vote::new_committed(1, 1);
+        let entry = LogId::new(vote.leader_id, 7);
+        for (voters, expected) in [(2, 0), (3, 1), (4, 1), (5, 2)] {
+            let known = Acknowledgements::default();
+            known.set_voters(&[(1..=voters).collect()]);
+            for member in (2..=voters).map(MemberId) {
+                known.record(known.so_far(member, vote), &Ok(Some(entry)));
+                known.record(known.so_far(member, vote), &Err(StreamAppendError::Conflict(entry)));
+            }
+            assert_eq!(known.0.lock().excluded.len(), expected, "{voters} voters");
+        }
     }
 }

@@ -56,19 +56,21 @@ impl Inner {
             return;
         }
         let reason = format!("the state of {member} differs from the majority's: {finding}");
-        self.mark_corrupt(CORRUPT, reason).await;
+        if self.corruption.mark(&reason) {
+            self.record_corrupt(CORRUPT, reason).await;
+        }
     }
 
     /// Stops serving, voting and acknowledging, because this member has forgotten entries.
     pub(super) async fn handle_forgotten(&self, finding: String) {
-        self.peers.acknowledgements().exclude(self.identity.member);
-        self.mark_corrupt(FORGOTTEN, finding).await;
+        if self.peers.acknowledgements().exclude(self.identity.member) {
+            // A member that is already corrupt records this too, or it would vote after a restart.
+            self.corruption.mark(&finding);
+            self.record_corrupt(FORGOTTEN, finding).await;
+        }
     }
 
-    async fn mark_corrupt(&self, key: MetaKey<String>, reason: String) {
-        if !self.corruption.mark(&reason) {
-            return;
-        }
+    async fn record_corrupt(&self, key: MetaKey<String>, reason: String) {
         tracing::error!("{reason}; it refuses to serve: {}", damage::ADVICE);
         metrics::health().corrupt.set(1);
         let log = self.log.clone();

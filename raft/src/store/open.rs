@@ -112,7 +112,11 @@ fn prepare(
     if let Some((member, _)) = stored
         && replaced.contains(&member)
     {
-        return Err(damaged(directory, &format!("its member {member} has been replaced")));
+        let reason = format!(
+            "its member {member} has been replaced (if this disk was mounted late, the current \
+             store may lie under the mount: to use it, stop the server and unmount the disk)"
+        );
+        return Err(damaged(directory, &reason));
     }
     let was_member = stored.is_some();
     let lost = || unusable(damage::corrupt("the log of its member is missing".to_owned()));

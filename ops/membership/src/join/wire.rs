@@ -162,6 +162,9 @@ pub struct MemberStatusList {
     /// The version that all members understand.
     pub cluster_version: u32,
     pub members: Vec<MemberStatus>,
+    /// The IDs of the old and of the new voters while the voters change, and otherwise empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joint_voters: Vec<Vec<String>>,
 }
 
 /// `host:port` of all API servers, and the cluster's settings.

@@ -74,6 +74,7 @@ pub async fn prepare(config: &Server, directory: &DataDirectory) -> Result<Prepa
     if let Some(warning) = state.cluster.ignored(&config.cluster) {
         tracing::warn!("{warning}");
     }
+    super::rejoin::mounts::wait(&directory.path).await?;
     let rejoin = Arc::new(Rejoin::prepare(config, directory, &state)?);
     Ok(Prepared { secrets, state, pki, adds_family, rejoin })
 }

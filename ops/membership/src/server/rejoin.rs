@@ -12,6 +12,7 @@
 
 mod files;
 mod folders;
+pub(super) mod mounts;
 mod record;
 mod standing;
 
@@ -135,6 +136,7 @@ impl Rejoin {
         let saved = Record::update(&self.directory, |record| {
             record.id = id.to_string();
             record.phase = Phase::Member;
+            record.mounts = mounts::list(&self.directory);
         });
         // This is only a warning, because a server must keep serving when its disk is full.
         if let Err(error) = saved {

@@ -20,7 +20,7 @@ use tokio::{
 use super::{
     health,
     lock::Lock,
-    plan::{Host, Response, Role},
+    plan::{Direction, Host, Response, Role},
 };
 use crate::{
     node::is_ready,
@@ -88,12 +88,12 @@ impl<'a> Cluster<'a> {
     }
 
     /// The members, once all of them respond and have a leader.
-    pub(super) async fn healthy_members(&self) -> Result<MemberStatusList> {
+    pub(super) async fn healthy_members(&self, direction: Direction) -> Result<MemberStatusList> {
         let deadline = Instant::now() + MEMBERS_MAX;
         loop {
             let asked = timeout(MEMBERS_MAX, members(self.client)).await;
             let list = asked.unwrap_or_else(|_| Err(anyhow!("the API does not respond")));
-            match list.and_then(|list| health::check_members(&list).map(|()| list)) {
+            match list.and_then(|list| health::check_members(&list, direction).map(|()| list)) {
                 Err(_) if Instant::now() < deadline => sleep(MEMBERS_POLL_INTERVAL).await,
                 outcome => return outcome,
             }

@@ -5,13 +5,18 @@ use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_membership::join::wire::MemberStatusList;
 
-/// Fails unless the store can do without one member.
-pub(super) fn check_members(list: &MemberStatusList) -> Result<()> {
+use super::plan::Direction;
+
+/// Fails unless the store can do without one member. A stalled member does not prevent going back,
+/// because the new binary may be what stalls it.
+pub(super) fn check_members(list: &MemberStatusList, direction: Direction) -> Result<()> {
     if let Some(lost) = list.members.iter().find(|one| !one.reachable) {
         let problem = lost.problem.as_deref().unwrap_or("no reason is known");
         bail!("the server {} is not reachable: {problem}", lost.member.name);
     }
-    if let Some(stalled) = list.members.iter().find(|status| status.stalled) {
+    if direction == Direction::Forward
+        && let Some(stalled) = list.members.iter().find(|status| status.stalled)
+    {
         bail!("the server {} does not catch up; run `kontiki doctor`", stalled.member.name);
     }
     ensure!(list.members.iter().any(|one| one.leader), "the store has no leader");
@@ -102,12 +107,27 @@ mod tests {
     #[test]
     fn all_members_have_to_respond_and_one_to_lead() {
         let mut list = members(&["s1", "s2", "s3"]);
-        check_members(&list).unwrap();
+        check_members(&list, Direction::Forward).unwrap();
         list.members[0].leader = false;
-        assert_eq!(check_members(&list).unwrap_err().to_string(), "the store has no leader");
+        assert_eq!(
+            check_members(&list, Direction::Forward).unwrap_err().to_string(),
+            "the store has no leader"
+        );
         list.members[1].stalled = true;
-        assert!(check_members(&list).unwrap_err().to_string().contains("s2 does not catch up"));
+        assert!(
+            check_members(&list, Direction::Forward)
+                .unwrap_err()
+                .to_string()
+                .contains("s2 does not catch up")
+        );
+        list.members[0].leader = true;
+        check_members(&list, Direction::Back).unwrap();
         list.members[2].reachable = false;
-        assert!(check_members(&list).unwrap_err().to_string().contains("s3 is not reachable"));
+        assert!(
+            check_members(&list, Direction::Forward)
+                .unwrap_err()
+                .to_string()
+                .contains("s3 is not reachable")
+        );
     }
 }

@@ -67,7 +67,7 @@ impl Steps<'_> {
             host.role == Role::Server && (state.holds_cluster_version || hosts.contains(host))
         });
         let servers: Vec<Host> = holds.map(|(host, _)| host.clone()).collect();
-        let members = self.cluster.healthy_members().await.context(incomplete)?;
+        let members = self.cluster.healthy_members(Direction::Forward).await.context(incomplete)?;
         // Wait until all members support the same version. Otherwise one of these servers could
         // raise the cluster version as the leader while the last of the others are on trial.
         if plan::have_one_level(&members) {
@@ -99,7 +99,7 @@ impl Steps<'_> {
         moved: &mut Vec<Moved>,
     ) -> Result<()> {
         while !pending.is_empty() {
-            let leader = plan::leader(&self.cluster.healthy_members().await?);
+            let leader = plan::leader(&self.cluster.healthy_members(Direction::Forward).await?);
             // Hosts left on trial by an interrupted upgrade come first, because they may not be
             // ready.
             pending.sort_by_key(|(host, state)| {
@@ -145,7 +145,7 @@ impl Steps<'_> {
 
     /// Checks the store, and all hosts that run the new binary.
     async fn check(&self, moved: &[Moved]) -> Result<()> {
-        self.cluster.healthy_members().await?;
+        self.cluster.healthy_members(Direction::Forward).await?;
         for Moved { host, process } in moved.iter().filter(|one| one.process.is_some()) {
             let (name, report) = (&host.name, self.cluster.report(host));
             let is_same = report.is_none_or(|report| Some(&report.process) == process.as_ref());
@@ -169,9 +169,15 @@ impl Steps<'_> {
     async fn take_back(&self, mut pending: Vec<Host>) -> Result<()> {
         let mut problems = Vec::new();
         while !pending.is_empty() {
-            let members = self.cluster.healthy_members().await;
+            let members = self.cluster.healthy_members(Direction::Back).await;
             let leader = members.as_ref().ok().and_then(plan::leader);
-            pending.sort_by_key(|host| plan::rank(host, Direction::Back, leader.as_deref()));
+            // A stalled server precedes the other servers, whose restarts need its vote.
+            pending.sort_by_key(|host| {
+                let mut statuses = members.iter().flat_map(|list| &list.members);
+                let is_stalled =
+                    statuses.any(|status| status.stalled && status.member.name == host.name);
+                (plan::rank(host, Direction::Back, leader.as_deref()), !is_stalled)
+            });
             let cluster_version = members.as_ref().map_or(0, |members| members.cluster_version);
             // The restart of a server could leave the store without a majority.
             if let (Role::Server, Err(problem)) = (pending[0].role, members) {

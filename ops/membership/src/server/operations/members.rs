@@ -59,10 +59,19 @@ impl Operations {
     }
 
     pub(super) async fn member_statuses(&self) -> wire::MemberStatusList {
+        let (_, voter_sets) = self.store.voter_sets();
         let statuses = self.store.member_statuses().await;
         let mut members: Vec<wire::MemberStatus> = statuses.into_iter().map(status).collect();
         members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
-        wire::MemberStatusList { cluster_version: self.store.cluster_version(), members }
+        let ids = voter_sets
+            .iter()
+            .map(|voters| voters.iter().map(|id| MemberId(*id).to_string()).collect());
+        let joint_voters = if voter_sets.len() > 1 { ids.collect() } else { Vec::new() };
+        wire::MemberStatusList {
+            cluster_version: self.store.cluster_version(),
+            members,
+            joint_voters,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-const FILE: &str = "member.json";
+pub(super) const FILE: &str = "member.json";
 /// The maximum number of rejoins per day. A disk that damages this many stores would damage the
 /// next store too.
 const REJOINS_MAX: usize = 3;
@@ -35,6 +35,9 @@ pub(super) struct Record {
     /// The former members that this server has removed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) replaced: Vec<String>,
+    /// The store's folders that were mount points when the server was last ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) mounts: Vec<String>,
 }
 
 impl Record {

@@ -34,9 +34,17 @@ pub(super) fn former_members(
 ) -> Result<Vec<String>> {
     let (former, others): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
         list.members.iter().partition(|status| own.was(status));
-    let voters = list.members.iter().filter(|status| status.member.voter).count();
-    let live = others.iter().filter(|status| status.member.voter && status.is_healthy()).count();
-    ensure!(live * 2 > voters, "only {live} of {voters} voters are left, which is no majority");
+    let mut voter_sets = list.joint_voters.clone();
+    if voter_sets.is_empty() {
+        let voters = list.members.iter().filter(|status| status.member.voter);
+        voter_sets.push(voters.map(|status| status.member.id.clone()).collect());
+    }
+    for ids in voter_sets {
+        let voters = ids.len();
+        let healthy = others.iter().filter(|status| status.is_healthy());
+        let live = healthy.filter(|status| ids.contains(&status.member.id)).count();
+        ensure!(live * 2 > voters, "only {live} of {voters} voters are left, which is no majority");
+    }
     ensure!(
         others.iter().any(|status| status.leader && status.reachable),
         "none of the others leads"
@@ -85,5 +93,15 @@ mod tests {
             let found = former_members(&list(members), &own).ok().map(|ids| ids.join(" "));
             assert_eq!(found.as_deref(), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn changing_voters_need_a_majority_of_each_set() {
+        let own = OwnIdentity { name: "a", peer_address: "x", id: "1", new_id: None };
+        let mut joint = list("1axN 2byL 3czN");
+        joint.joint_voters = kontiki_json::from_value(json!([["2"], ["1", "2", "3"]])).unwrap();
+        assert_eq!(former_members(&joint, &own).unwrap(), ["1"]);
+        joint.members[2].reachable = false;
+        assert!(former_members(&joint, &own).unwrap_err().to_string().contains("1 of 3"));
     }
 }
