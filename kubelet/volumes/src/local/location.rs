@@ -113,7 +113,7 @@ fn check_attachments(name: &str, image: &Path, pod_devices: &[PathBuf]) -> io::R
     }
     Err(io::Error::other(format!(
         "{} was replaced while pods used the original, so it may be outdated; put the newest \
-         image there, and then delete {}",
+         image there, and then delete {}. `losetup --list` shows if a device still holds the original",
         image.display(),
         marker.display()
     )))

@@ -2,9 +2,10 @@
 
 pub(crate) mod fetch;
 pub(crate) mod namespace;
+mod newest;
 mod volumes;
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
@@ -26,7 +27,7 @@ use kontiki_routes::{
 };
 use kontiki_transfer::{
     File, Report, Task, is_name,
-    state::{ACCEPT_DAMAGE, Catalog, Entry, Saved},
+    state::{ACCEPT_DAMAGE, Entry, Saved},
 };
 use kontiki_volumes::{Backups, Context, Nodes, objects::annotation, progress::PermanentFailure};
 use serde::{Deserialize, Serialize};
@@ -309,7 +310,7 @@ impl Reader {
     async fn newest_entries(&self) -> Result<Vec<Item>> {
         let destination = self.destination()?;
         let line = Line::own(&self.store, &self.data_dir).await?;
-        let mut newest = BTreeMap::<String, Entry>::new();
+        let mut search = newest::NewestData::default();
         let inventory = Inventory::read(&destination.impatient()).await?;
         let catalogs = inventory.catalogs_to_continue(&line);
         if catalogs.is_empty() && line.has_lost_origin(&inventory.backups) {
@@ -326,23 +327,18 @@ impl Reader {
         for name in catalogs {
             let catalog = match catalog::read(&destination, name).await {
                 Ok(catalog) => catalog,
-                Err(error) if newest.values().all(|entry| entry.saved.is_none()) => {
+                Err(error) if search.entries.values().all(|entry| entry.saved.is_none()) => {
                     return Err(error.context("if a catalog is damaged, move it away"));
                 }
                 // Skipping an unreadable catalog could restore outdated data.
                 Err(_) => break,
             };
-            for entry in catalog.iter().flat_map(Catalog::entries) {
-                let saved_at = |entry: &Entry| entry.saved.as_ref().map(|saved| saved.time);
-                let known = newest.get(&entry.volume).and_then(saved_at);
-                // Later catalogs lack the data of one that was lost for a while. Such a catalog is
-                // pinned, unless it is an ancestor's.
-                let may_be_skipped = inventory.pins.contains(&name) || !line.is_own(&name);
-                if known.is_none() || may_be_skipped && saved_at(entry) > known {
-                    newest.insert(entry.volume.clone(), entry.clone());
-                }
-            }
+            let Some(catalog) = catalog else { continue };
+            // A catalog that was lost for a while is pinned, unless it is an ancestor's.
+            let may_be_skipped = inventory.pins.contains(&name) || !line.is_own(&name);
+            search.add(name, &catalog, may_be_skipped);
         }
+        let mut newest = search.entries;
         if let Some(lost) = inventory.lost_catalogs().find(|name| line.contains(name)) {
             // Later catalogs inherit from the one before the lost one, which may have named newer
             // data. Without data in its entry, a volume is recovered only with `--backup`.
