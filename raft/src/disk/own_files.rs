@@ -71,9 +71,17 @@ pub(crate) fn remove_database(directory: &Path) -> io::Result<()> {
     }
 }
 
+/// What a database does with its write-ahead logs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OwnLogs {
+    Written,
+    /// Such logs are replaced only at a start, so their numbers can be any distance apart.
+    Empty,
+}
+
 /// Refuses a foreign file that RocksDB would replay and delete as a write-ahead log. That is no
 /// damage, so the member keeps its data.
-pub(crate) fn check_no_foreign_log(directory: &Path) -> io::Result<()> {
+pub(crate) fn check_no_foreign_log(directory: &Path, own: OwnLogs) -> io::Result<()> {
     let logs = damage::files(directory, "log");
     let number_of = |log: &Path| number(log.file_stem()?.to_str()?);
     let mut paths = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
@@ -81,9 +89,8 @@ pub(crate) fn check_no_foreign_log(directory: &Path) -> io::Result<()> {
     let lowest = logs.iter().filter_map(|log| number_of(log)).min();
     let first = lowest.filter(|_| is_used).unwrap_or(0);
     for log in &logs {
-        // The state's own logs stay empty, and their numbers can be any distance apart.
-        let is_empty = log.metadata()?.len() == 0;
-        if number_of(log).is_none_or(|number| !is_empty && number - first >= LOG_DISTANCE_MAX) {
+        let is_exempt = own == OwnLogs::Empty && log.metadata()?.len() == 0;
+        if number_of(log).is_none_or(|number| !is_exempt && number - first >= LOG_DISTANCE_MAX) {
             return Err(io::Error::other(format!(
                 "{} is not a file of the store, but is named like its write-ahead logs; move it to \
                  another folder",
@@ -104,7 +111,8 @@ mod tests {
         for name in ["CURRENT", "000004.log", "150001.log"] {
             fs::write(root.path().join(name), "").unwrap();
         }
-        check_no_foreign_log(root.path()).unwrap();
+        check_no_foreign_log(root.path(), OwnLogs::Empty).unwrap();
+        check_no_foreign_log(root.path(), OwnLogs::Written).unwrap_err();
     }
 
     #[test]
@@ -125,7 +133,7 @@ mod tests {
             for name in names.split(' ') {
                 fs::write(root.path().join(name), "x").unwrap();
             }
-            let checked = check_no_foreign_log(root.path());
+            let checked = check_no_foreign_log(root.path(), OwnLogs::Written);
             let error = checked.and_then(|()| damage::check_current_exists(root.path())).err();
             assert_eq!(error.as_ref().map(io::Error::kind), expected, "{names}");
             let last = names.rsplit(' ').next().unwrap();

@@ -45,7 +45,7 @@ impl RocksLog {
     /// Opens or creates it in `path`.
     pub(super) fn open(path: &Path) -> io::Result<RocksLog> {
         directory::create(path)?;
-        own_files::check_no_foreign_log(path)?;
+        own_files::check_no_foreign_log(path, own_files::OwnLogs::Written)?;
         damage::check_current_exists(path)?;
         let (mark, synced) = SyncMark::open(path)?;
         let db = open(path, synced)?;

@@ -63,7 +63,7 @@ impl RocksState {
     }
 
     fn open(path: &Path, alarm: CorruptionSignal) -> io::Result<RocksState> {
-        own_files::check_no_foreign_log(path)?;
+        own_files::check_no_foreign_log(path, own_files::OwnLogs::Empty)?;
         damage::check_current_exists(path)?;
         let cache = tables::cache();
         let columns = Space::ALL
