@@ -120,11 +120,10 @@ impl Path {
 
     /// Compares the specificity of this path with that of a prefix of this length.
     pub(crate) fn cmp_to_prefix(&self, length: usize) -> Ordering {
-        // An expression may rank below its literal prefix, but nginx would still prefer it.
-        if let Path::Ranked(pattern, _) = self
-            && pattern.start().strip_suffix(b"/").unwrap_or(pattern.start()).len() > length
-        {
-            return Ordering::Greater;
+        // An expression may rank below its literal prefix, but guards are compared by theirs too.
+        if let Path::Ranked(pattern, _) = self {
+            let start = pattern.start();
+            return start.strip_suffix(b"/").unwrap_or(start).len().cmp(&length);
         }
         self.specificity().cmp(&(1, length, 0))
     }

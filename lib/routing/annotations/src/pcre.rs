@@ -37,6 +37,8 @@ pub(crate) fn alternatives(expression: &str, origin: Origin) -> Vec<Alternative>
         rest = after;
         match (token, is_in_class) {
             (r"\<" | r"\>", _) => token = &token[1..],
+            // In these classes, the two readings differ only for a backslash in the request.
+            (r"\\", true) if rest.starts_with(['/', '.']) => {}
             // Older releases of ingress-nginx let nginx's configuration halve a doubled backslash.
             (r"\\", _) => current.is_unreadable |= origin == Origin::Path,
             (r"\v", _) => current.is_unreadable = true,

@@ -192,6 +192,10 @@ fn add_expression(
         locations.push(Location { path: LocationPath::Pattern(own.clone()), guard });
         return false;
     }
+    // With literal dots the prefix is longer, so the guard reaches as far as the rule would.
+    if guard.is_some() && text.contains('.') && own.as_str() == text.replace('.', r"\.") {
+        locations.push(Location { path: LocationPath::Pattern(own.clone()), guard });
+    }
     locations.extend(expression(first, guard, |text| Pattern::start_ignoring_case(text).ok()));
     if !others.is_empty() {
         let anywhere = |text: &str| Pattern::anywhere(&format!("(?i){text}")).ok();

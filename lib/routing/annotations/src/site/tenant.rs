@@ -139,7 +139,9 @@ impl<'a> Tenant<'a> {
         // The matches above miss bytes that are not UTF-8, and a wildcard must not get such paths.
         let raw = locations::for_raw_bytes(main.server.locations(), route.rules.len());
         let matches = vec![Match::from(Path::Locations(Arc::new(raw)))];
-        route.rules.push(Rule { matches, action: Action { closed: true, ..Action::default() } });
+        let addresses = route.rules[0].action.addresses.clone();
+        let action = Action { closed: true, addresses, ..Action::default() };
+        route.rules.push(Rule { matches, action });
         // This route ranks like the prefix `/` and must lose that tie, so it counts as the newest.
         route.created = Some(Timestamp::MAX);
         Some(route)
