@@ -19,7 +19,6 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
     fault.each(|testbed, host| {
         testbed.lab().power_on(host)?;
         disk::mount(testbed, host)?;
-        disk::separate_store(testbed, host)?;
         testbed.start(host)
     })?;
     fault.hold()?;

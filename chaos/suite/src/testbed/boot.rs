@@ -61,6 +61,9 @@ impl Testbed {
         }
         for host in self.hosts().filter(|host| self.has_disk(host)) {
             disk::create(self, host)?;
+            if self.has_partial_faults && self.is_server(host) {
+                disk::create_store_disk(self, host)?;
+            }
             preload::install(self, host)?;
         }
         let first = &self.servers[0];

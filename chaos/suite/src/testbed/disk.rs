@@ -14,7 +14,7 @@ use kontiki_lab::disk::{Disk, device};
 use super::{DATA_DIR, Testbed};
 
 pub(crate) const MOUNT_POINT: &str = "/var/lib/kontiki";
-/// The folder that stands for a second disk, once a store has been moved there.
+/// The folder that stands for the second disk of a server, in runs with partial faults.
 const STORE_DISK: &str = "/var/lib/kontiki/store-disk";
 const SIZE: u64 = 1 << 30;
 
@@ -50,16 +50,12 @@ pub(crate) fn shut_down(testbed: &Testbed, host: &str) -> Result<()> {
     disk(testbed, host)?.shut_down()
 }
 
-/// Moves the store of a stopped server to a second disk, and leaves an empty mount point.
-pub(crate) fn separate_store(testbed: &Testbed, server: &str) -> Result<()> {
-    let store = testbed.path(server, DATA_DIR)?.join("store");
-    let second_disk = testbed.path(server, STORE_DISK)?;
-    if !second_disk.exists() {
-        fs::rename(&store, second_disk)?;
-        fs::create_dir(store)?;
-        rustix::fs::syncfs(open(testbed, server)?)?;
-    }
-    Ok(())
+/// Gives a new server a second disk for its store.
+pub(super) fn create_store_disk(testbed: &Testbed, server: &str) -> Result<()> {
+    fs::create_dir_all(testbed.path(server, DATA_DIR)?.join("store"))?;
+    fs::create_dir(testbed.path(server, STORE_DISK)?)?;
+    rustix::fs::syncfs(open(testbed, server)?)?;
+    mount_store(testbed, server)
 }
 
 /// Mounts the second disk of a host, if it has one.
