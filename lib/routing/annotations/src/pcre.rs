@@ -37,9 +37,9 @@ pub(crate) fn alternatives(expression: &str, origin: Origin) -> Vec<Alternative>
         rest = after;
         match (token, is_in_class) {
             (r"\<" | r"\>", _) => token = &token[1..],
-            // In these classes, the two readings differ only for a backslash in the request.
-            (r"\\", true) if rest.starts_with(['/', '.']) => {}
             // Older releases of ingress-nginx let nginx's configuration halve a doubled backslash.
+            // Where both readings are valid, the rule has one and its location the other.
+            (r"\\", true) if origin == Origin::Path && rest.starts_with(['/', '.']) => token = r"\",
             (r"\\", _) => current.is_unreadable |= origin == Origin::Path,
             (r"\v", _) => current.is_unreadable = true,
             ("*" | "+" | "?" | "}", false) if origin == Origin::Path => {
