@@ -334,11 +334,18 @@ impl Reader {
                 Err(_) => break,
             };
             let Some(catalog) = catalog else { continue };
-            // A catalog that was lost for a while is pinned, unless it is an ancestor's.
-            let may_be_skipped = inventory.pins.contains(&name) || !line.is_own(&name);
-            search.add(name, &catalog, may_be_skipped);
+            search.add(name, &catalog);
         }
         let mut newest = search.entries;
+        for entry in newest.values_mut() {
+            let Some(rival) = search.rivals.get(&entry.volume) else { continue };
+            entry.saved = None;
+            items.push(Item::Warning(format!(
+                "{rival} seems to have newer data of {}/{} than later backups, because its catalog \
+                 was lost for a while or a clock was wrong. Choose a backup with --backup",
+                entry.namespace, entry.claim
+            )));
+        }
         if let Some(lost) = inventory.lost_catalogs().find(|name| line.contains(name)) {
             // Later catalogs inherit from the one before the lost one, which may have named newer
             // data. Without data in its entry, a volume is recovered only with `--backup`.

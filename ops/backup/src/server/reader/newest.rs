@@ -1,8 +1,8 @@
 //! Finds the newest saved data of each volume in the catalogs of a line.
 //!
 //! Normally the newest catalog has it, because each catalog inherits from the one before. But later
-//! catalogs lack the data of one that was lost for a while. Clocks can be wrong, so times decide only
-//! where neither the order of backups nor that of generations does.
+//! catalogs lack the data of one that was lost for a while. An earlier catalog with a later time
+//! shows either that or a wrong clock, so the user has to choose.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,8 @@ use crate::server::{catalog, name::Name};
 pub(super) struct NewestData {
     /// The best entry so far, by volume.
     pub(super) entries: BTreeMap<String, Entry>,
+    /// The earlier backup that may have newer data than the entry, by volume.
+    pub(super) rivals: BTreeMap<String, Name>,
     /// The volumes that one of the backups so far has saved itself.
     settled: BTreeSet<String>,
     /// The folders with the repositories of the generations so far.
@@ -21,20 +23,21 @@ pub(super) struct NewestData {
 }
 
 impl NewestData {
-    /// Adds the next older catalog. `may_be_skipped` means that later ones may not have seen it.
-    pub(super) fn add(&mut self, name: Name, catalog: &Catalog, may_be_skipped: bool) {
+    /// Adds the next older catalog.
+    pub(super) fn add(&mut self, name: Name, catalog: &Catalog) {
         let generation = catalog::repositories(name);
         for entry in catalog.entries() {
             let known = self.entries.get(&entry.volume).and_then(|known| known.saved.as_ref());
-            let is_better = known.is_none_or(|known| {
-                let mut later = self.generations.iter().filter(|folder| **folder != generation);
-                may_be_skipped
-                    && !self.settled.contains(&entry.volume)
-                    && !later.any(|folder| known.repository.starts_with(folder))
-                    && entry.saved.as_ref().is_some_and(|saved| saved.time > known.time)
-            });
-            if is_better {
+            let Some(known) = known else {
                 self.entries.insert(entry.volume.clone(), entry.clone());
+                continue;
+            };
+            let mut later = self.generations.iter().filter(|folder| **folder != generation);
+            if !self.settled.contains(&entry.volume)
+                && !later.any(|folder| known.repository.starts_with(folder))
+                && entry.saved.as_ref().is_some_and(|saved| saved.time > known.time)
+            {
+                self.rivals.entry(entry.volume.clone()).or_insert(name);
             }
         }
         let saved = catalog.claims.iter().filter(|entry| entry.error.is_none());
@@ -65,18 +68,17 @@ mod tests {
     }
 
     #[test]
-    fn an_older_catalog_beats_only_data_that_was_inherited_past_it() {
-        for (case, generation, error, may_be_skipped, expected) in [
-            ("inherited past it", 1, Some("failed"), true, 20),
-            ("never lost", 1, Some("failed"), false, 10),
-            ("saved again with a wrong clock", 1, None, true, 10),
-            ("saved by a later generation", 2, Some("failed"), true, 10),
+    fn an_earlier_catalog_rivals_only_data_that_may_have_been_inherited_past_it() {
+        for (case, generation, second, error, expected) in [
+            ("inherited past it", 1, 10, Some("failed"), true),
+            ("inherited from it", 1, 20, Some("failed"), false),
+            ("saved again with a wrong clock", 1, 10, None, false),
+            ("saved by a later generation", 2, 10, Some("failed"), false),
         ] {
             let mut search = NewestData::default();
-            search.add(name(2), &catalog_with(generation, 10, error), false);
-            search.add(name(1), &catalog_with(1, 20, None), may_be_skipped);
-            let saved = search.entries["v"].saved.as_ref().unwrap();
-            assert_eq!(saved.time.as_second(), expected, "{case}");
+            search.add(name(2), &catalog_with(generation, second, error));
+            search.add(name(1), &catalog_with(1, 20, None));
+            assert_eq!(search.rivals.contains_key("v"), expected, "{case}");
         }
     }
 }
