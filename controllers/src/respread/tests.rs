@@ -93,7 +93,7 @@ fn one_pod_moves_when_nothing_speaks_against_it() {
         let mut fake = cluster(&lines);
         step(&mut fake);
         step(&mut fake);
-        let outcome = match names(&fake, |pod| pod.replacement.is_some()).as_str() {
+        let outcome = match names(&fake, |pod| pod.replacement_cause.is_some()).as_str() {
             "p" => "starts",
             "" if names(&fake, |pod| pod.displaced_from.is_some()) == "p" => "waits",
             "" => "stays",
