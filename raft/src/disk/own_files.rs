@@ -89,7 +89,7 @@ pub(crate) fn check_no_foreign_log(directory: &Path, own: OwnLogs) -> io::Result
     let lowest = logs.iter().filter_map(|log| number_of(log)).min();
     let first = lowest.filter(|_| is_used).unwrap_or(0);
     for log in &logs {
-        let is_exempt = own == OwnLogs::Empty && log.metadata()?.len() == 0;
+        let is_exempt = own == OwnLogs::Empty && is_of_database(log) && log.metadata()?.len() == 0;
         if number_of(log).is_none_or(|number| !is_exempt && number - first >= LOG_DISTANCE_MAX) {
             return Err(io::Error::other(format!(
                 "{} is not a file of the store, but is named like its write-ahead logs; move it to \
@@ -113,6 +113,8 @@ mod tests {
         }
         check_no_foreign_log(root.path(), OwnLogs::Empty).unwrap();
         check_no_foreign_log(root.path(), OwnLogs::Written).unwrap_err();
+        fs::write(root.path().join("20260101.log"), "").unwrap();
+        check_no_foreign_log(root.path(), OwnLogs::Empty).unwrap_err();
     }
 
     #[test]
