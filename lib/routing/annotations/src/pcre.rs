@@ -38,8 +38,6 @@ pub(crate) fn alternatives(expression: &str, origin: Origin) -> Vec<Alternative>
         match (token, is_in_class) {
             (r"\<" | r"\>", _) => token = &token[1..],
             // Older releases of ingress-nginx let nginx's configuration halve a doubled backslash.
-            // Where both readings are valid, the rule has one and its location the other.
-            (r"\\", true) if origin == Origin::Path && rest.starts_with(['/', '.']) => token = r"\",
             (r"\\", _) => current.is_unreadable |= origin == Origin::Path,
             (r"\v", _) => current.is_unreadable = true,
             ("*" | "+" | "?" | "}", false) if origin == Origin::Path => {

@@ -121,7 +121,7 @@ fn an_expression_guards_what_it_matches_in_nginx_and_takes_no_other_path() {
         (r"/s\v", 1, "h/s%0c root +closed, h/x root"),
         (r"/a\\.php", 1, "h/a.php root +closed, h/x root"),
         (r"/t/[\\w]+/x", 1, "h/t/a/x root +closed"),
-        (r"/f/[^\\/]+", 0, "h/f/a own guarded, h/f/%5ca root +guard"),
+        (r"/f/[^\\/]+", 1, "h/f/%5ca root +closed, h/x root"),
         ("/a(?!x)|/b", 2, "h/a own closed guarded, h/x/b root +closed, h/x root"),
     ] {
         let guarded = format!("a/own h{path} use-regex=true denylist-source-range=::/0");
