@@ -331,7 +331,14 @@ impl Reader {
                     return Err(error.context("if a catalog is damaged, move it away"));
                 }
                 // Skipping an unreadable catalog could restore outdated data.
-                Err(_) => break,
+                Err(error) => {
+                    if search.drop_inherited() {
+                        items.push(Item::Warning(format!(
+                            "{error:#}. A volume that was not saved since {name} needs --backup"
+                        )));
+                    }
+                    break;
+                }
             };
             let Some(catalog) = catalog else { continue };
             search.add(name, &catalog);
@@ -342,7 +349,7 @@ impl Reader {
             entry.saved = None;
             items.push(Item::Warning(format!(
                 "{rival} seems to have newer data of {}/{} than later backups, because its catalog \
-                 was lost for a while or a clock was wrong. Choose a backup with --backup",
+                 was lost for a while or a clock was wrong. Choose it or the latest with --backup",
                 entry.namespace, entry.claim
             )));
         }

@@ -44,6 +44,17 @@ impl NewestData {
         self.settled.extend(saved.map(|entry| entry.volume.clone()));
         self.generations.insert(generation);
     }
+
+    /// Forgets the data that no backup so far has saved itself. Returns whether there was any.
+    pub(super) fn drop_inherited(&mut self) -> bool {
+        let mut has_dropped = false;
+        for (volume, entry) in &mut self.entries {
+            if !self.settled.contains(volume) {
+                has_dropped |= entry.saved.take().is_some();
+            }
+        }
+        has_dropped
+    }
 }
 
 #[cfg(test)]
@@ -65,6 +76,16 @@ mod tests {
         let entry =
             json!({"namespace": "", "claim": "", "volume": "v", "saved": saved, "error": error});
         serde_json::from_value(json!({"format": 1, "complete": false, "claims": [entry]})).unwrap()
+    }
+
+    #[test]
+    fn only_inherited_data_is_dropped_before_an_unreadable_catalog() {
+        for error in [None, Some("failed")] {
+            let mut search = NewestData::default();
+            search.add(name(1), &catalog_with(1, 10, error));
+            assert_eq!(search.drop_inherited(), error.is_some());
+            assert_eq!(search.entries["v"].saved.is_none(), error.is_some());
+        }
     }
 
     #[test]
