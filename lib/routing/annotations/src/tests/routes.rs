@@ -128,6 +128,10 @@ fn an_expression_guards_what_it_matches_in_nginx_and_takes_no_other_path() {
         assert_eq!(crate::problems(&ingresses(&guarded)[0], None).len(), events, "{path}");
         check(&format!("a/root h/ \n {guarded}"), cases);
     }
+    for path in ["/v./x", "/admin|/ping", "/(admin|ping)", "/a.php"] {
+        let open = format!("a/own h{path} use-regex=true");
+        assert_eq!(crate::problems(&ingresses(&open)[0], None).len(), 0, "{path}");
+    }
 }
 
 #[test]
