@@ -1,7 +1,7 @@
 //! Places orders with the ACME authority: registers the account, completes the challenges and
 //! fetches the certificate.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use instant_acme::{
@@ -177,11 +177,13 @@ async fn order(
             && let Some(mut challenge) = authorization.challenge(ChallengeType::Http01)
             && challenge.status == ChallengeStatus::Pending
         {
-            challenge.set_ready().await?;
+            // A quick authority has the outcome of the validation in this very answer.
+            let answer = challenge.set_ready().await;
+            answer.with_context(|| not_validated(challenge.identifier()))?;
         }
     }
     let polled = order.poll_ready(&POLLING).await;
-    if order.state().status == OrderStatus::Invalid {
+    if order.state().status == OrderStatus::Invalid || order.state().error.is_some() {
         check_validations(&mut order).await?;
     }
     if polled? != OrderStatus::Ready {
@@ -221,8 +223,12 @@ async fn check_validations(order: &mut Order) -> Result<()> {
             authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref())
         {
             let detail = problem.detail.clone().unwrap_or_else(|| problem.to_string());
-            bail!("the authority cannot validate {}: {detail}", authorization.identifier());
+            bail!("{}: {detail}", not_validated(authorization.identifier()));
         }
     }
     Ok(())
+}
+
+fn not_validated(host: impl Display) -> String {
+    format!("the authority cannot validate {host}")
 }
