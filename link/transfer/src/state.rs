@@ -182,6 +182,10 @@ pub struct Entry {
     /// The volume's latest successful backup. If the current backup has not succeeded, this is an
     /// earlier one.
     pub saved: Option<Saved>,
+    /// The name of the backup that `saved` was made for, from cluster version 6. Unlike times,
+    /// names tell which data is newer even if a clock was wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_for: Option<String>,
     /// When the repository last passed a check.
     pub checked: Option<Timestamp>,
     pub error: Option<String>,

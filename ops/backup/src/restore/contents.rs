@@ -1,5 +1,7 @@
 //! The contents of a backup, as read by a server.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, bail};
 use kontiki_api::meta;
 use kontiki_command::{
@@ -22,6 +24,8 @@ pub(super) struct BackupContents {
     pub(super) is_latest: bool,
     pub(super) has_lost_catalog: bool,
     pub(super) claims: Vec<Entry>,
+    /// The backup that may have newer data than later ones, by volume.
+    pub(super) rivals: BTreeMap<String, String>,
     pub(super) objects: Vec<Value>,
 }
 
@@ -51,6 +55,7 @@ impl BackupContents {
                 Item::Warning(text) | Item::LostCatalog(text) => {
                     Output.note(&printable(&format!("Warning: {text}.")));
                 }
+                Item::Rival { volume, backup } => contents.rivals.extend([(volume, backup)]),
                 Item::Failed(why) => bail!("{why}"),
                 Item::End => return Ok(contents),
             }

@@ -22,8 +22,7 @@ use kontiki_command::{
 use kontiki_json::json;
 use kontiki_routes::paths::VOLUME_FILES_PATH;
 use kontiki_transfer::state::{
-    Entry, LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved,
-    Source,
+    LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved, Source,
 };
 use kontiki_volumes::objects::{annotation, place};
 
@@ -56,7 +55,7 @@ struct Recovery {
     session: Session,
     arguments: Recover,
     storage: Storage,
-    entries: Vec<Entry>,
+    contents: BackupContents,
     is_gone: bool,
     filling: Vec<String>,
     failed: usize,
@@ -67,9 +66,9 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
     let storage = Storage::read(&session).await?;
     let is_gone = is_gone(storage.node(&arguments.node))?;
     let query = Vec::from_iter(arguments.backup.as_deref().map(|backup| ("backup", backup)));
-    let entries = BackupContents::read(&session, &query).await?.claims;
+    let contents = BackupContents::read(&session, &query).await?;
     let mut recovery =
-        Recovery { session, arguments, storage, entries, is_gone, filling: Vec::new(), failed: 0 };
+        Recovery { session, arguments, storage, contents, is_gone, filling: Vec::new(), failed: 0 };
     let lost = Box::pin(recovery.lost_volumes()).await;
     let has_unfinished = recovery.resume_unfinished();
     if lost.is_empty() && !has_unfinished && recovery.failed == 0 {
@@ -107,14 +106,18 @@ fn is_gone(node: Option<&Node>) -> Result<bool> {
     Ok(is_out)
 }
 
-/// Returns the backup to recover a volume from. `is_chosen` means that `entries` come from the
+/// Returns the backup to recover a volume from. `is_chosen` means that `contents` are those of the
 /// backup named with `--backup`.
-fn last_backup(volume: &PersistentVolume, entries: &[Entry], is_chosen: bool) -> Result<Saved> {
+fn last_backup(
+    volume: &PersistentVolume,
+    contents: &BackupContents,
+    is_chosen: bool,
+) -> Result<Saved> {
     if let Some(text) = annotation(volume, MOVE) {
         let Move { from, phase, .. } = serde_json::from_str(text).context(MOVE)?;
         ensure!(phase != Phase::Switching, "its data is still on {from}; wait for its move to end");
     }
-    let entry = entries.iter().find(|entry| entry.volume == volume.name());
+    let entry = contents.claims.iter().find(|entry| entry.volume == volume.name());
     let saved = entry.and_then(|entry| entry.saved.clone());
     if is_chosen {
         return saved.context("this backup has no data for it; name another with --backup");
@@ -125,9 +128,24 @@ fn last_backup(volume: &PersistentVolume, entries: &[Entry], is_chosen: bool) ->
     volumes::source(volume, SOURCE)
         .or(saved)
         .or_else(|| volumes::source(volume, RESTORED_FROM).filter(|_| is_new))
-        .context("it has no backup, a catalog is lost, or the backup that this cluster was restored from \
-             has expired. Name one of `kontiki backup list` with --backup, or delete the claim to \
-             start with an empty volume")
+        .with_context(|| explain_missing(volume.name(), contents))
+}
+
+/// Says why a volume has no last backup. Only if nothing is in doubt may the claim be given up.
+fn explain_missing(volume: &str, contents: &BackupContents) -> String {
+    let remedy = "Name one of `kontiki backup list` with --backup";
+    match contents.rivals.get(volume) {
+        Some(rival) => format!(
+            "its newest data may be in {rival}, whose catalog is or was unavailable. {remedy}"
+        ),
+        None if contents.has_lost_catalog => {
+            format!("its last backup is unknown while a catalog is unavailable. {remedy}")
+        }
+        None => format!(
+            "it has no backup, or the backup that this cluster was restored from has expired. \
+             {remedy}, or delete the claim to start with an empty volume"
+        ),
+    }
 }
 
 /// Returns the name to show for a volume: the name of its claim, if it has a claim.
@@ -183,7 +201,7 @@ impl Recovery {
 
     fn resume(&mut self, volume: &PersistentVolume) -> Result<()> {
         let node = volumes::node_of(volume);
-        let saved = last_backup(volume, &self.entries, self.arguments.backup.is_some())?;
+        let saved = last_backup(volume, &self.contents, self.arguments.backup.is_some())?;
         let is_same_request = volumes::source(volume, SOURCE).as_ref() == Some(&saved)
             && self.arguments.to.as_deref().is_none_or(|target| target == node);
         ensure!(
@@ -294,7 +312,7 @@ impl Recovery {
     async fn recover_one(&mut self, volume: &PersistentVolume, node: &Node) -> Result<()> {
         let name = volume.name();
         let target = node.name();
-        let saved = last_backup(volume, &self.entries, self.arguments.backup.is_some())?;
+        let saved = last_backup(volume, &self.contents, self.arguments.backup.is_some())?;
         ensure!(
             !self.has_image(target, volume).await?,
             "{target} already has a file {name}.img; move that away, or name another node with --to"
@@ -377,12 +395,24 @@ mod tests {
     }
 
     #[test]
+    fn nobody_is_told_to_delete_a_claim_that_may_have_a_backup() {
+        let rivals = [("doubted".to_owned(), "monday".to_owned())].into();
+        let mut contents = BackupContents { rivals, ..BackupContents::default() };
+        assert!(explain_missing("doubted", &contents).contains("may be in monday"));
+        assert!(explain_missing("other", &contents).contains("delete the claim"));
+        contents.has_lost_catalog = true;
+        assert!(!explain_missing("other", &contents).contains("delete the claim"));
+    }
+
+    #[test]
     fn volumes_without_a_backup_or_with_data_elsewhere_are_refused() {
         for (phase, expected) in [("Switching", "still on a"), ("Copying", "no backup")] {
             let state = json!({"from": "a", "to": "b", "phase": phase}).to_string();
             let volume =
                 PersistentVolume::read(&json!({"metadata": {"annotations": {MOVE: state}}}));
-            let error = last_backup(&volume.unwrap(), &[], false).unwrap_err().to_string();
+            let error = last_backup(&volume.unwrap(), &BackupContents::default(), false)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

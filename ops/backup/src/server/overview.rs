@@ -2,7 +2,7 @@
 //! returns the overview. PUT pins and DELETE unpins `?backup=BACKUP`; both return the backup's
 //! name.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -139,6 +139,8 @@ impl Runs {
         let inventory = Inventory::read(destination).await?;
         let mut all = Vec::new();
         let mut deleted_claims = Vec::new();
+        // A catalog that was lost for a while is later than the one that its deleted claims name.
+        let mut last_with_volume = BTreeMap::new();
         for &Stored { name, .. } in &inventory.backups {
             if name.cluster != line.cluster {
                 continue;
@@ -153,6 +155,8 @@ impl Runs {
                 entries = catalog.claims;
                 if line.contains(&name) {
                     deleted_claims = catalog.deleted;
+                    let saved = entries.iter().filter(|entry| entry.saved.is_some());
+                    last_with_volume.extend(saved.map(|entry| (entry.volume.clone(), name)));
                 }
             }
             let notes =
@@ -167,10 +171,13 @@ impl Runs {
                 notes: notes.map(|(_, note)| note.to_owned()).collect(),
             });
         }
+        let lost = inventory.lost_catalogs().find(|name| line.contains(name));
         for deleted in deleted_claims {
-            if let Some(status) = all.iter_mut().find(|status| status.name == deleted.backup) {
-                let claim = deleted.entry;
-                status.notes.push(format!("last of {}/{}", claim.namespace, claim.claim));
+            let claim = deleted.entry;
+            let last = Name::parse(&deleted.backup).max(last_with_volume.remove(&claim.volume));
+            let rank = if lost > last { "last known" } else { "last" };
+            if let Some(status) = all.iter_mut().find(|status| Name::parse(&status.name) == last) {
+                status.notes.push(format!("{rank} of {}/{}", claim.namespace, claim.claim));
             }
         }
         Ok(all)

@@ -59,8 +59,13 @@ pub(crate) enum Item {
     Object(Value),
     /// Sent only with `?warnings=true`, because clients of 0.3.0 cannot read it.
     Warning(String),
-    /// The warning that the backup has lost its catalog. It is sent only with `?warnings=true` too.
+    /// The warning that a catalog is lost or unreadable. It is sent only with `?warnings=true` too.
     LostCatalog(String),
+    /// A backup that may have newer data of a volume than later ones. It counts as a warning.
+    Rival {
+        volume: String,
+        backup: String,
+    },
     Failed(String),
     End,
 }
@@ -206,7 +211,8 @@ impl Reader {
             None => self.newest_entries().await,
         };
         let is_readable = |item: &Item| {
-            query.flag("warnings") || !matches!(item, Item::Warning(_) | Item::LostCatalog(_))
+            query.flag("warnings")
+                || !matches!(item, Item::Warning(_) | Item::LostCatalog(_) | Item::Rival { .. })
         };
         match items {
             Ok(items) => items.into_iter().filter(is_readable).chain([Item::End]).collect(),
@@ -327,46 +333,24 @@ impl Reader {
         for name in catalogs {
             let catalog = match catalog::read(&destination, name).await {
                 Ok(catalog) => catalog,
-                Err(error) if search.entries.values().all(|entry| entry.saved.is_none()) => {
+                Err(error) if !search.has_data() => {
                     return Err(error.context("if a catalog is damaged, move it away"));
                 }
                 // Skipping an unreadable catalog could restore outdated data.
                 Err(error) => {
-                    if search.drop_inherited() {
-                        items.push(Item::Warning(format!(
-                            "{error:#}. A volume that was not saved since {name} needs --backup"
-                        )));
-                    }
+                    search.add_unknown(name);
+                    items.push(Item::LostCatalog(format!("{error:#}")));
                     break;
                 }
             };
             let Some(catalog) = catalog else { continue };
             search.add(name, &catalog);
         }
-        let mut newest = search.entries;
-        for entry in newest.values_mut() {
-            let Some(rival) = search.rivals.get(&entry.volume) else { continue };
-            entry.saved = None;
-            items.push(Item::Warning(format!(
-                "{rival} seems to have newer data of {}/{} than later backups, because its catalog \
-                 was lost for a while or a clock was wrong. Choose it or the latest with --backup",
-                entry.namespace, entry.claim
-            )));
-        }
         if let Some(lost) = inventory.lost_catalogs().find(|name| line.contains(name)) {
-            // Later catalogs inherit from the one before the lost one, which may have named newer
-            // data. Without data in its entry, a volume is recovered only with `--backup`.
-            let may_be_outdated =
-                |saved: &mut Saved| saved.time.as_second() <= lost.time.as_second();
-            for entry in newest.values_mut() {
-                entry.saved.take_if(may_be_outdated);
-            }
-            items.push(Item::Warning(format!(
-                "{}. A volume that was not saved since then needs --backup",
-                catalog::Lost(lost)
-            )));
+            search.add_unknown(lost);
+            items.push(Item::LostCatalog(catalog::Lost(lost).to_string()));
         }
-        items.extend(newest.into_values().map(Box::new).map(Item::Claim));
+        items.extend(search.into_items());
         Ok(items)
     }
 }

@@ -34,7 +34,10 @@ pub(super) async fn volumes_of(
     }
     for entry in catalog.claims.iter().filter(is_wanted).filter(|entry| entry.error.is_some()) {
         let Some(saved) = &entry.saved else { continue };
-        let source = saved_for(destination, inventory, line, name, saved).await;
+        let source = match entry.saved_for.as_deref().and_then(Name::parse) {
+            Some(recorded) => Some(recorded),
+            None => saved_for(destination, inventory, line, name, saved).await,
+        };
         let source = source.map_or("an earlier backup".to_owned(), |source| source.to_string());
         items.push(Item::Warning(format!(
             "{}/{} was not saved for {name}, so its data is that of {source}, from {:.0}",

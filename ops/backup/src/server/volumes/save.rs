@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_api::cluster_version::Feature;
 use kontiki_repository::{Damaged, Repository};
 use kontiki_transfer::{
     File, Frame, Link, Message, Report, Task,
@@ -109,6 +110,7 @@ impl Save<'_> {
     /// fallback, but still need their own snapshot.
     async fn record(&self, saved: &Saved) -> Result<()> {
         let now = Timestamp::now();
+        let may_name = Feature::BackupRetention.is_allowed_by(self.worker.store.cluster_version());
         let change = |name: Name, entry: &mut Entry| {
             let is_awaited = self.ordered.contains(&name) && entry.error.is_some();
             if name < self.backup && !is_awaited {
@@ -118,6 +120,7 @@ impl Save<'_> {
                 entry.verification = Verification::default();
             }
             entry.saved = Some(saved.clone());
+            entry.saved_for = may_name.then(|| self.backup.to_string());
             entry.checked =
                 (!self.worker.repositories.is_damaged(&saved.repository)).then_some(now);
             entry.unfinished = None;
