@@ -53,8 +53,9 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     for inner in MOUNTED_IN {
         unmount(|| own_mounts(&directory, inner, mounts))?;
     }
-    for image in layout.local_volumes() {
-        detach(&image).await.with_context(|| format!("cannot detach {}", image.display()))?;
+    let images = layout.local_volumes();
+    for image in &images {
+        detach(image).await.with_context(|| format!("cannot detach {}", image.display()))?;
     }
     if layout.is_worker() {
         remove_logs(layout)?;
@@ -68,6 +69,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     notes.extend(mounts(Path::new("/"))?.iter().filter(|mount| is_local_volume(mount)).map(
         |mount| format!("Kept the mount {}, a volume in another data folder.", mount.display()),
     ));
+    notes.extend(kept_loop_devices(Path::new("/sys/block"), &images));
     // The directory is kept if it has other files or is a mount point. A link's target is kept too,
     // because a dangling link would look like a missing disk.
     let _ = fs::remove_dir(&layout.data_dir);
@@ -154,6 +156,21 @@ async fn detach(image: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Names the loop devices that hold another file of one of these volumes, such as the original of a
+/// replaced image. They stay, because an administrator may have attached them.
+fn kept_loop_devices(block_devices: &Path, images: &[PathBuf]) -> Vec<String> {
+    let volumes = || images.iter().filter_map(|image| image.file_stem()?.to_str());
+    let note = |device: String| {
+        let file =
+            fs::read_to_string(block_devices.join(&device).join("loop/backing_file")).ok()?;
+        let file = file.trim_end();
+        volumes().any(|volume| file.contains(volume)).then(|| {
+            format!("Kept /dev/{device}, which holds {file}. `losetup --detach` frees it.")
+        })
+    };
+    names(block_devices).into_iter().filter_map(note).collect()
 }
 
 /// Removes only this node's logs, since another kubelet may use the same directories.
@@ -327,6 +344,20 @@ mod tests {
             assert_eq!(notes.len(), foreign.len(), "{notes:?}");
             assert_eq!(notes.concat().matches("Move it away").count(), 2, "{notes:?}");
         }
+    }
+
+    #[test]
+    fn the_loop_device_of_a_replaced_image_is_named() {
+        let root = tempfile::tempdir().unwrap();
+        for (device, file) in [("loop0", "/vm.img\n"), ("loop1", "/old/pvc-1.img (deleted)\n")] {
+            let directory = root.path().join(device).join("loop");
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("backing_file"), file).unwrap();
+        }
+        assert_eq!(
+            kept_loop_devices(root.path(), &["/data/pvc-1.img".into()]),
+            ["Kept /dev/loop1, which holds /old/pvc-1.img (deleted). `losetup --detach` frees it."]
+        );
     }
 
     #[test]
