@@ -1,6 +1,6 @@
 //! The hosts that an Ingress affects: rule hosts, TLS hosts, aliases and www redirects.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressTLS};
@@ -30,6 +30,11 @@ pub(crate) fn created(ingress: &Ingress) -> Option<Timestamp> {
 /// Sorts the oldest Ingress first, in the same way on all nodes.
 pub(crate) fn seniority(ingress: &Ingress) -> (Option<Timestamp>, &str, &str) {
     (created(ingress), ingress.namespace(), ingress.name())
+}
+
+/// Sorts the Ingresses of a namespace as ingress-nginx does: within a second, the last name first.
+pub(crate) fn seniority_in_nginx(ingress: &Ingress) -> (Option<Timestamp>, Reverse<&str>) {
+    (created(ingress), Reverse(ingress.name()))
 }
 
 /// A name from `server-alias` or `from-to-www-redirect`.

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressRule};
-use kontiki_routing::{Host, InvalidPattern, Path, Pattern};
+use kontiki_routing::{Host, InvalidPattern, Path, Pattern, normal_path};
 
 use crate::{pcre, reader::quote};
 
@@ -117,6 +117,21 @@ impl<'a> PathRule<'a> {
             true => Pattern::start_ignoring_case(self.text),
             false => Pattern::start_ignoring_case(&self.text.replace('.', r"\.")),
         }
+    }
+
+    /// Whether decoding and normalizing leave the path as it is. nginx does neither to a rule.
+    pub(crate) fn is_normalized(&self) -> bool {
+        normal_path(self.text) == self.text
+    }
+
+    /// Returns why the requests of this rule also get the guards of the next rule that matches.
+    pub(crate) fn why_guards_are_inherited(&self, is_expression: bool) -> Option<String> {
+        if is_expression {
+            let alternatives = pcre::alternatives(self.text, pcre::Origin::Path);
+            return pcre::join(&alternatives).is_none().then(|| pcre::UNREADABLE.to_owned());
+        }
+        (!self.is_normalized())
+            .then(|| format!("nginx would not match it; write {}", quote(&normal_path(self.text))))
     }
 
     /// Describes how this expression affects the requests of other rules if it is guarded.

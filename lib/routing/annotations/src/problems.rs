@@ -36,8 +36,17 @@ pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem>
         let message = format!("the expression {path} {warning}");
         Some(Problem { reason: "InvalidPath", message })
     });
+    let inheriting = paths::all(ingress).filter_map(|rule| {
+        let is_expression = profile.wants_regex(&rule);
+        let is_reported = is_expression && (restricts || rule.pattern().is_err());
+        let reason = rule.why_guards_are_inherited(is_expression).filter(|_| !is_reported)?;
+        let path = quote(rule.text);
+        let message =
+            format!("path {path} also gets any guards of the next rule that matches: {reason}");
+        Some(Problem { reason: "InvalidPath", message })
+    });
     let all: BTreeSet<Problem> =
-        profile.problems.iter().cloned().chain(invalid).chain(warnings).collect();
+        profile.problems.iter().cloned().chain(invalid).chain(warnings).chain(inheriting).collect();
     all.into_iter().take(PROBLEMS_MAX).collect()
 }
 

@@ -17,9 +17,10 @@ use crate::{Site, Sources};
 
 /// Parses one Ingress per line, oldest first: `NAMESPACE/NAME HOST/PATH NAME=VALUE...`. An Ingress
 /// without a path gets a default backend, unless `service` is empty. The names `class`, `tls`,
-/// `type`, `service` and `port` set spec fields, and other names set annotations.
+/// `type`, `service` and `port` set spec fields, `second` sets the time of creation, and other
+/// names set annotations.
 fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
-    let parse_line = |(age, line): (usize, &str)| {
+    let parse_line = |(mut second, line): (usize, &str)| {
         let mut words = line.split_whitespace();
         let (namespace, name) = words.next().unwrap().split_once('/').unwrap();
         let url = words.next().unwrap().trim_start_matches('-');
@@ -36,6 +37,7 @@ fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
                     spec["tls"] = json!([{"hosts": hosts, "secretName": name}]);
                 }
                 "class" => spec["ingressClassName"] = json!(value),
+                "second" => second = value.parse().unwrap(),
                 "type" => kind = value,
                 "service" => service = value,
                 "port" => port = value.parse().unwrap(),
@@ -59,7 +61,7 @@ fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
         }
         let metadata = json!({
             "namespace": namespace, "name": name, "annotations": annotations,
-            "creationTimestamp": format!("2026-01-01T00:00:{age:02}Z"),
+            "creationTimestamp": format!("2026-01-01T00:00:{second:02}Z"),
         });
         Arc::new(Ingress::from_value(json!({"metadata": metadata, "spec": spec})).unwrap())
     };

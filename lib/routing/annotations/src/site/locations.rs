@@ -11,11 +11,11 @@ use kontiki_routing::{
     ObjectKey, Pattern,
     action::Action,
     locations::{Location, LocationPath, Locations},
-    normal_path,
 };
 
 use super::{tenant::Entry, widening};
 use crate::{
+    names,
     paths::{PathRule, literal_start},
     pcre::{self, Alternative, Origin},
     profile::Profile,
@@ -25,25 +25,25 @@ use crate::{
 const CLOSED: usize = 0;
 
 /// Returns the locations and the guards that they refer to, or `None` if the tenant needs none.
-/// Expressions must be sorted longest first.
+/// `mains` must be sorted oldest first.
 pub(super) fn build(
     entries: &[Entry<'_>],
-    oldest: &Profile<'_>,
+    mains: &[Profile<'_>],
     is_shared: bool,
 ) -> Option<(Locations, Vec<Action>)> {
-    let is_of_oldest = |entry: &&Entry<'_>| entry.profile.ingress.name() == oldest.ingress.name();
-    let defaults = || entries.iter().filter(|entry| entry.rule.kind.is_none());
-    // ingress-nginx gives the rest of a host the annotations of its oldest Ingress. That is
-    // followed only if the Ingress is meant for the whole host, and not just for some paths.
-    let is_pathless = !entries.iter().any(|entry| is_of_oldest(&entry));
-    let host_guard = match is_pathless {
-        true => guard_without_rule(oldest),
-        false => defaults().find(is_of_oldest).and_then(|entry| guard_of(&entry.action)),
-    };
+    let oldest_here = mains.first()?;
+    let oldest_in_nginx =
+        mains.iter().min_by_key(|main| names::seniority_in_nginx(main.ingress))?;
+    let (host_guard, host_owner) = [oldest_in_nginx, oldest_here]
+        .into_iter()
+        .find_map(|oldest| Some((guard_of_host(entries, oldest)?, oldest.ingress.name())))
+        .unzip();
+    let default = entries.iter().find(|entry| entry.rule.kind.is_none());
+    let default_owner = default.map(|entry| entry.profile.ingress.name());
     let uses_regex = entries.iter().any(|entry| entry.pattern.is_some());
-    let mut differs = is_pathless && host_guard.is_some() && defaults().next().is_some()
-        || !uses_regex
-            && entries.iter().any(|entry| normal_path(entry.rule.text) != entry.rule.text);
+    let mut differs = host_owner.zip(default_owner).is_some_and(|(host, default)| host != default);
+    differs |= !uses_regex && entries.iter().any(|entry| !entry.rule.is_normalized());
+    differs |= has_tied_rules(entries);
     // Beside another tenant, an expression may rank lower than its literal prefix.
     differs |= is_shared && uses_regex;
     let has_guards = || host_guard.is_some() || entries.iter().any(|entry| guard(entry).is_some());
@@ -89,6 +89,28 @@ pub(super) fn build(
     (differs || entries.iter().any(matches_bytes)).then_some((locations, guards))
 }
 
+/// Returns the guard for the requests that match no path. ingress-nginx takes that of the host's
+/// oldest Ingress. That is followed only if the Ingress is meant for the whole host, and not just
+/// for some paths.
+fn guard_of_host(entries: &[Entry<'_>], oldest: &Profile<'_>) -> Option<Action> {
+    let own =
+        || entries.iter().filter(|entry| entry.profile.ingress.name() == oldest.ingress.name());
+    if own().next().is_none() {
+        return guard_without_rule(oldest);
+    }
+    guard_of(&own().find(|entry| entry.rule.kind.is_none())?.action)
+}
+
+/// Whether two Ingresses of the same second have the same path, so that nginx chooses the other.
+fn has_tied_rules(entries: &[Entry<'_>]) -> bool {
+    let mut owners = HashMap::new();
+    entries.iter().filter(|entry| entry.rule.kind.is_some()).any(|entry| {
+        let ingress = entry.profile.ingress;
+        let place = (names::created(ingress), entry.rule.text.trim_end_matches('/'));
+        *owners.entry(place).or_insert(ingress.name()) != ingress.name()
+    })
+}
+
 /// Returns locations that give the guard at `index` to the paths that are not UTF-8 and match.
 pub(super) fn for_raw_bytes<'a>(
     patterns: impl Iterator<Item = &'a Pattern>,
@@ -109,7 +131,7 @@ enum Form {
     Unreachable,
 }
 
-/// Returns the entries that have a path, each with its form.
+/// Returns the entries that have a path, each with its form, the longest and then the oldest first.
 fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
     let is_exact = |entry: &Entry<'_>| entry.rule.kind == Some("Exact");
     let with_path = || entries.iter().filter(|entry| entry.rule.kind.is_some());
@@ -124,7 +146,11 @@ fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
             _ => Form::Unchanged,
         }
     };
-    with_path().map(|entry| (entry, form(entry))).collect()
+    let mut all: Vec<_> = with_path().map(|entry| (entry, form(entry))).collect();
+    all.sort_by_key(|(entry, _)| {
+        (entry.precedence(), names::seniority_in_nginx(entry.profile.ingress))
+    });
+    all
 }
 
 fn guard(entry: &Entry<'_>) -> Option<Action> {

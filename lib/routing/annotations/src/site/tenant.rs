@@ -51,6 +51,12 @@ pub(super) struct Entry<'a> {
     pub(super) action: Action,
 }
 
+impl<'a> Entry<'a> {
+    pub(super) fn precedence(&self) -> Reverse<(usize, &'a str)> {
+        Reverse((self.length, self.rule.text))
+    }
+}
+
 impl<'a> Tenant<'a> {
     pub(super) fn new(
         host: &'a Host,
@@ -65,7 +71,16 @@ impl<'a> Tenant<'a> {
         canaries.retain(|canary| !canary.is_closed);
         let snippets = server_snippets(&mains);
         let is_closed = snippets.len() > PER_HOST_MAX || mains.iter().any(|main| main.closes_hosts);
-        let certificate = mains.iter().find_map(|main| main.access.certificate.clone());
+        // ingress-nginx ranks the Ingresses of one second the other way round, so the strictest counts.
+        let certificate = mains
+            .iter()
+            .filter_map(|main| {
+                Some((names::created(main.ingress), main.access.certificate.as_ref()?))
+            })
+            .min_by_key(|(created, wanted)| {
+                (*created, wanted.subject.is_none(), wanted.verify != Verify::On)
+            })
+            .map(|(_, wanted)| wanted.clone());
         let asks_clients = mains.iter().any(tls::asks_clients);
         for main in &mut mains {
             main.add_server_snippets(&snippets);
@@ -190,7 +205,7 @@ impl<'a> Tenant<'a> {
             self.mains.iter().flat_map(|main| self.entries(main, uses_regex, sources)).collect();
         self.add_canaries(&mut entries, sources);
         if uses_regex {
-            entries.sort_by_key(|entry| Reverse((entry.length, entry.rule.text)));
+            entries.sort_by_key(Entry::precedence);
         } else {
             widen(&mut entries, is_shared);
         }
@@ -235,7 +250,7 @@ impl<'a> Tenant<'a> {
         sources: &Sources<'_>,
     ) -> Option<Route> {
         let oldest = self.mains.first()?;
-        let (locations, guards) = locations::build(entries, oldest, is_shared)?;
+        let (locations, guards) = locations::build(entries, &self.mains, is_shared)?;
         let mut guards = guards.into_iter();
         let path = Path::Locations(Arc::new(locations));
         let mut route = route(oldest.ingress, served, path, guards.next()?, sources);

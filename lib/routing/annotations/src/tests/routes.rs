@@ -153,6 +153,30 @@ fn an_open_rule_lifts_no_guard_from_paths_that_it_misses_in_nginx() {
 }
 
 #[test]
+fn a_rule_that_inherits_guards_gets_an_event() {
+    for rule in ["/a%2fb", "/x//y", "/z/../s", r"/a\\b use-regex=true", "/a++ use-regex=true"] {
+        let problems = crate::problems(&ingresses(&format!("a/open h{rule}"))[0], None);
+        assert_eq!(problems.len(), 1, "{rule}");
+        assert!(problems[0].message.contains("also gets any guards"), "{rule}");
+    }
+}
+
+#[test]
+fn ingresses_of_one_second_keep_the_guard_that_nginx_would_take() {
+    for (open, guarded) in [
+        ("h/", "h/"),
+        ("h/a type=Exact", "h/a type=Exact"),
+        ("h/a use-regex=true", "h/a"),
+        ("h", "h"),
+        ("h", "h service="),
+    ] {
+        let both = format!("a/first {open} \n a/last {guarded} denylist-source-range=::/0");
+        check(&format!("{both} second=0"), "h/a first +guard");
+        check(&format!("{both} second=1"), "h/a first");
+    }
+}
+
+#[test]
 fn guards_reach_no_further_into_another_namespace_than_a_prefix_would() {
     let guard = "use-regex=true denylist-source-range=::/0";
     check(&format!("a/root h/ \n b/odd h/a|/ {guard}"), "h/x root");
