@@ -123,8 +123,10 @@ fn last_backup(
         return saved.context("this backup has no data for it; name another with --backup");
     }
     // `RESTORED_FROM` is outdated once the volume has had its own backup. A catalog entry or the
-    // `LAST_BACKUP` annotation shows that, even after the backup has expired.
-    let is_new = entry.is_none() && annotation(volume, LAST_BACKUP).is_none();
+    // `LAST_BACKUP` annotation shows that, even after the backup has expired. A lost catalog
+    // may have been the only proof.
+    let is_new =
+        entry.is_none() && !contents.has_lost_catalog && annotation(volume, LAST_BACKUP).is_none();
     volumes::source(volume, SOURCE)
         .or(saved)
         .or_else(|| volumes::source(volume, RESTORED_FROM).filter(|_| is_new))
@@ -136,7 +138,8 @@ fn explain_missing(volume: &str, contents: &BackupContents) -> String {
     let remedy = "Name one of `kontiki backup list` with --backup";
     match contents.rivals.get(volume) {
         Some(rival) => format!(
-            "its newest data may be in {rival}, whose catalog is or was unavailable. {remedy}"
+            "its newest data may be in {rival} or in the latest backup. Recover the other volumes \
+             first, and then choose with --backup; --dry-run shows the age of the data"
         ),
         None if contents.has_lost_catalog => {
             format!("its last backup is unknown while a catalog is unavailable. {remedy}")
@@ -402,6 +405,19 @@ mod tests {
         assert!(explain_missing("other", &contents).contains("delete the claim"));
         contents.has_lost_catalog = true;
         assert!(!explain_missing("other", &contents).contains("delete the claim"));
+    }
+
+    #[test]
+    fn the_source_of_a_restore_is_not_taken_past_a_lost_catalog() {
+        let time = jiff::Timestamp::UNIX_EPOCH;
+        let saved = Saved { repository: "r".into(), snapshot: "s".into(), time, size: 1 };
+        let source = serde_json::to_string(&Source::Backup(saved)).unwrap();
+        let volume = json!({"metadata": {"annotations": {RESTORED_FROM: source}}});
+        let volume = PersistentVolume::read(&volume).unwrap();
+        for has_lost_catalog in [false, true] {
+            let contents = BackupContents { has_lost_catalog, ..BackupContents::default() };
+            assert_eq!(last_backup(&volume, &contents, false).is_err(), has_lost_catalog);
+        }
     }
 
     #[test]

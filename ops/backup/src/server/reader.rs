@@ -70,6 +70,22 @@ pub(crate) enum Item {
     End,
 }
 
+impl Item {
+    /// Returns the item for a client of 0.3.0. That client has to stop at any doubt about a catalog,
+    /// because it would go on with older data or none.
+    fn without_warnings(self) -> Option<Item> {
+        match self {
+            Item::Warning(_) => None,
+            Item::LostCatalog(_) | Item::Rival { .. } => Some(Item::Failed(
+                "the newest data of some volumes is in doubt, as after the loss of a catalog; run \
+                 this command with kontiki 0.4.0 or later"
+                    .to_owned(),
+            )),
+            readable => Some(readable),
+        }
+    }
+}
+
 #[derive(Clone)]
 struct Reader {
     store: Store,
@@ -210,12 +226,9 @@ impl Reader {
             Some(backup) => Box::pin(self.read(backup, &query)).await,
             None => self.newest_entries().await,
         };
-        let is_readable = |item: &Item| {
-            query.flag("warnings")
-                || !matches!(item, Item::Warning(_) | Item::LostCatalog(_) | Item::Rival { .. })
-        };
+        let adapt = if query.flag("warnings") { Some } else { Item::without_warnings };
         match items {
-            Ok(items) => items.into_iter().filter(is_readable).chain([Item::End]).collect(),
+            Ok(items) => items.into_iter().filter_map(adapt).chain([Item::End]).collect(),
             Err(error) => vec![Item::Failed(format!("{error:#}"))],
         }
     }
@@ -339,7 +352,7 @@ impl Reader {
                 // Skipping an unreadable catalog could restore outdated data.
                 Err(error) => {
                     search.add_unknown(name);
-                    items.push(Item::LostCatalog(format!("{error:#}")));
+                    items.push(Item::LostCatalog(format!("{error:#}. Try again; if this lasts, volumes that were not saved since need --backup")));
                     break;
                 }
             };

@@ -12,7 +12,6 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use kontiki_raft::{Consistency, KeyRange, Op, Put, RangeRequest, Store, Txn};
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::server::{
@@ -125,20 +124,16 @@ fn mount_point(folder: &Path) -> io::Result<PathBuf> {
         }
         break;
     }
-    while !is_mount_point(&existing)? {
+    while !is_file_system_root(&existing)? {
         existing.pop();
     }
     Ok(existing)
 }
 
-fn is_mount_point(path: &Path) -> io::Result<bool> {
+fn is_file_system_root(path: &Path) -> io::Result<bool> {
     let Some(parent) = path.parent() else { return Ok(true) };
-    // A bind mount may have the same device as its parent. `statx` reports mount roots since Linux
-    // 5.8.
-    let status = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
-    let is_root =
-        status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
-    Ok(is_root || path.metadata()?.dev() != parent.metadata()?.dev())
+    // A bind mount may have the same device as its parent.
+    Ok(kontiki_raft::is_mount_point(path) || path.metadata()?.dev() != parent.metadata()?.dev())
 }
 
 #[cfg(test)]

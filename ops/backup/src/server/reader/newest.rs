@@ -83,7 +83,6 @@ impl NewestData {
         let mut items = Vec::new();
         for (volume, Candidate { mut entry, rival, .. }) in self.candidates {
             if let Some(rival) = rival {
-                // A client of 0.3.0 knows no rivals, but refuses an entry without data.
                 entry.saved = None;
                 items.push(Item::Rival { volume, backup: rival.to_string() });
             }
