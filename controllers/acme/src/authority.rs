@@ -178,8 +178,12 @@ async fn order(
             && challenge.status == ChallengeStatus::Pending
         {
             // A quick authority has the outcome of the validation in this very answer.
-            let answer = challenge.set_ready().await;
-            answer.with_context(|| not_validated(challenge.identifier()))?;
+            match challenge.set_ready().await {
+                refusal @ Err(Error::Api(_)) => {
+                    refusal.context(not_validated(challenge.identifier()))?
+                }
+                answer => answer?,
+            }
         }
     }
     let polled = order.poll_ready(&POLLING).await;
