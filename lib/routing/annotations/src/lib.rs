@@ -16,6 +16,7 @@ mod backends;
 mod canary;
 mod catalog;
 mod class;
+mod client_certificates;
 mod defaults;
 mod filters;
 pub mod guards;

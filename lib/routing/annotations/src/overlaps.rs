@@ -34,9 +34,10 @@ pub fn ambiguous_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
     report(ingress, served, |&Pair { own, other, neighbor, has_regex, has_own_regex }| {
         let is_same_namespace = neighbor.namespace() == ingress.namespace();
         let is_same_place = own.plain() == other.plain();
-        let is_ambiguous = if is_same_place && !is_same_namespace {
-            // `hidden_paths` reports this pair.
-            false
+        let is_ambiguous = if is_same_place {
+            // Age decides, and changes when Ingresses are copied to another cluster. `hidden_paths`
+            // reports the pairs from two namespaces.
+            is_same_namespace
         } else if has_regex {
             let own_stem = stem(own);
             let other_stem = stem(other);
@@ -47,7 +48,7 @@ pub fn ambiguous_paths(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
             let is_like_nginx = is_same_namespace && has_own_regex;
             !is_like_nginx && (overlaps || has_alternatives)
         } else {
-            is_same_namespace && is_same_place && own.path_and_type() != other.path_and_type()
+            false
         };
         is_ambiguous.then(|| {
             let risk = if has_regex { ", with only its own restrictions" } else { "" };

@@ -124,14 +124,9 @@ impl<'a> PathRule<'a> {
         normal_path(self.text) == self.text
     }
 
-    /// Returns why the requests of this rule also get the guards of the next rule that matches.
-    pub(crate) fn why_guards_are_inherited(&self, is_expression: bool) -> Option<String> {
-        if is_expression {
-            let alternatives = pcre::alternatives(self.text, pcre::Origin::Path);
-            return pcre::join(&alternatives).is_none().then(|| pcre::UNREADABLE.to_owned());
-        }
-        (!self.is_normalized())
-            .then(|| format!("nginx would not match it; write {}", quote(&normal_path(self.text))))
+    /// Whether it is unknown what the path matches in nginx if it is taken as an expression.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        pcre::join(&pcre::alternatives(self.text, pcre::Origin::Path)).is_none()
     }
 
     /// Describes how this expression affects the requests of other rules if it is guarded.

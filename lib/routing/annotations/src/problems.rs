@@ -4,11 +4,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kontiki_api::Object;
-use kontiki_routing::Host;
+use kontiki_routing::{Host, normal_path};
 
 use crate::{
     canary::is_canary,
-    names, paths,
+    client_certificates, names, paths, pcre,
     profile::Profile,
     reader::{Problem, Reader, quote},
     snippet::PER_HOST_MAX,
@@ -37,9 +37,12 @@ pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem>
         Some(Problem { reason: "InvalidPath", message })
     });
     let inheriting = paths::all(ingress).filter_map(|rule| {
-        let is_expression = profile.wants_regex(&rule);
-        let is_reported = is_expression && (restricts || rule.pattern().is_err());
-        let reason = rule.why_guards_are_inherited(is_expression).filter(|_| !is_reported)?;
+        let is_unreadable = !restricts && rule.is_unreadable() && rule.pattern().is_ok();
+        let as_expression = is_unreadable.then(|| pcre::UNREADABLE.to_owned());
+        let is_unmatched = !profile.wants_regex(&rule) && !rule.is_normalized();
+        let as_text = is_unmatched
+            .then(|| format!("nginx would not match it; write {}", quote(&normal_path(rule.text))));
+        let reason = as_expression.or(as_text)?;
         let path = quote(rule.text);
         let message =
             format!("path {path} also gets any guards of the next rule that matches: {reason}");
@@ -145,7 +148,23 @@ fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<Stri
         "clients are not asked for certificates, because the oldest Ingress is of another namespace \
          that has no auth-tls-secret"
     } else {
-        return None;
+        let own = mains().filter(|main| main.namespace() == namespace);
+        return certificate_conflict(profile, host, own);
     };
     Some(why.to_owned())
+}
+
+fn certificate_conflict<'a>(
+    profile: &Profile<'_>,
+    host: &Host,
+    mains: impl Iterator<Item = &'a Ingress>,
+) -> Option<String> {
+    profile.access.certificate.as_ref()?;
+    let mains: Vec<_> = mains.map(|main| Profile::read(main, None)).collect();
+    let shared = client_certificates::of_host(host, &mains)?;
+    let name = client_certificates::deviation(profile, &shared)?;
+    Some(format!(
+        "this Ingress's own {name} applies to its paths, where ingress-nginx would take that of \
+         the oldest Ingress; give both the same value, unless other clients are meant to pass"
+    ))
 }

@@ -106,7 +106,9 @@ fn has_tied_rules(entries: &[Entry<'_>]) -> bool {
     let mut owners = HashMap::new();
     entries.iter().filter(|entry| entry.rule.kind.is_some()).any(|entry| {
         let ingress = entry.profile.ingress;
-        let place = (names::created(ingress), entry.rule.text.trim_end_matches('/'));
+        let is_plain_exact = entry.pattern.is_none() && is_exact(entry);
+        let place =
+            (names::created(ingress), entry.rule.text.trim_end_matches('/'), is_plain_exact);
         *owners.entry(place).or_insert(ingress.name()) != ingress.name()
     })
 }
@@ -133,7 +135,6 @@ enum Form {
 
 /// Returns the entries that have a path, each with its form, the longest and then the oldest first.
 fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
-    let is_exact = |entry: &Entry<'_>| entry.rule.kind == Some("Exact");
     let with_path = || entries.iter().filter(|entry| entry.rule.kind.is_some());
     let known: HashSet<_> = with_path().map(|entry| (entry.rule.text, is_exact(entry))).collect();
     let form = |entry: &Entry<'_>| {
@@ -148,9 +149,15 @@ fn forms<'a, 'b>(entries: &'a [Entry<'b>]) -> Vec<(&'a Entry<'b>, Form)> {
     };
     let mut all: Vec<_> = with_path().map(|entry| (entry, form(entry))).collect();
     all.sort_by_key(|(entry, _)| {
-        (entry.precedence(), names::seniority_in_nginx(entry.profile.ingress))
+        // An exact rule comes before the exact location that a plain prefix gets.
+        let is_plain_prefix = entry.pattern.is_none() && !is_exact(entry);
+        (entry.precedence(), is_plain_prefix, names::seniority_in_nginx(entry.profile.ingress))
     });
     all
+}
+
+fn is_exact(entry: &Entry<'_>) -> bool {
+    entry.rule.kind == Some("Exact")
 }
 
 fn guard(entry: &Entry<'_>) -> Option<Action> {

@@ -13,7 +13,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kontiki_api::Object;
 use kontiki_routing::{
     Host, Kind, ListenerId, Match, ObjectKey, Path, Pattern, Route, Rule, Source,
-    access::{Access, Verify},
+    access::Access,
     action::{Action, Canary, Filter},
     listener::IngressTls,
 };
@@ -22,7 +22,7 @@ use super::{locations, widening};
 use crate::{
     access,
     backends::Sources,
-    class, names,
+    class, client_certificates, names,
     paths::{self, PathRule, Ranking},
     profile::Profile,
     snippet::{PER_HOST_MAX, Snippet},
@@ -71,31 +71,13 @@ impl<'a> Tenant<'a> {
         canaries.retain(|canary| !canary.is_closed);
         let snippets = server_snippets(&mains);
         let is_closed = snippets.len() > PER_HOST_MAX || mains.iter().any(|main| main.closes_hosts);
-        // ingress-nginx ranks the Ingresses of one second the other way round, so the strictest counts.
-        let certificate = mains
-            .iter()
-            .filter_map(|main| {
-                Some((names::created(main.ingress), main.access.certificate.as_ref()?))
-            })
-            .min_by_key(|(created, wanted)| {
-                (*created, wanted.subject.is_none(), wanted.verify != Verify::On)
-            })
-            .map(|(_, wanted)| wanted.clone());
+        let certificate = client_certificates::of_host(host, &mains);
         let asks_clients = mains.iter().any(tls::asks_clients);
         for main in &mut mains {
             main.add_server_snippets(&snippets);
             main.is_closed |= is_closed;
-            // The oldest Ingress's client certificate settings apply to the whole host. Unlike in
-            // ingress-nginx, a newer Ingress keeps its own settings if they require a certificate
-            // or a subject.
-            if main
-                .access
-                .certificate
-                .as_ref()
-                .is_none_or(|own| own.verify != Verify::On && own.subject.is_none())
-            {
-                main.access.certificate.clone_from(&certificate);
-            }
+            main.access.certificate =
+                certificate.as_ref().map(|shared| client_certificates::effective(main, shared));
         }
         Tenant { host, has_tls, asks_clients, mains, canaries }
     }
@@ -323,6 +305,8 @@ impl<'a> Tenant<'a> {
 
 /// Returns the distinct server snippets, oldest first, up to one more than a host may have.
 fn server_snippets(mains: &[Profile<'_>]) -> Vec<Snippet> {
+    let mut mains = Vec::from_iter(mains);
+    mains.sort_by_key(|main| names::seniority_in_nginx(main.ingress));
     let mut seen = HashSet::new();
     let different =
         mains.iter().filter(|main| main.server_text.is_some_and(|text| seen.insert(text)));

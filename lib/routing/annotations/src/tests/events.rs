@@ -167,6 +167,7 @@ fn paths_that_nginx_may_order_differently_are_reported() {
         ("a/open h/app\na/guard h/app/admin use-regex=true", &[0, 0]),
         ("a/open h/admin\nb/guard h/x[(]|/admin/x use-regex=true", &[1, 1]),
         ("a/old h/admin\na/twin h/admin/", &[1, 1]),
+        ("a/old h/admin\na/same h/admin", &[1, 1]),
         ("a/shop h/shop\nb/admin h/admin(/|$)(.*) use-regex=true", &[0, 0]),
         ("a/site h/\nb/admin h/admin", &[0, 0]),
     ] {

@@ -174,6 +174,9 @@ fn ingresses_of_one_second_keep_the_guard_that_nginx_would_take() {
         check(&format!("{both} second=0"), "h/a first +guard");
         check(&format!("{both} second=1"), "h/a first");
     }
+    let chart = "a/app h/a type=Exact \n a/private h/a second=0 denylist-source-range=::/0";
+    check(chart, "h/a app, h/a/b private guarded");
+    check(&format!("{chart} \n a/odd h/x//y"), "h/a app");
 }
 
 #[test]
@@ -280,6 +283,31 @@ fn client_certificates_guard_the_host_within_the_namespace() {
     check("a/off h/ auth-tls-verify-client=off \n a/on h/on auth-tls-secret=ca", "h/on on guarded");
     check(&all("b/ca"), "h/1 one closed, h/2 two closed, h/ guest");
     assert_eq!(handshake(&all("ca"), "h").client_authorities, Some(ObjectKey::new("a", "ca")));
+}
+
+#[test]
+fn own_settings_for_client_certificates_are_tightened_or_reported() {
+    let any_ca = "auth-tls-verify-client=optional_no_ca";
+    for (older, newer, expected, events) in [
+        ("auth-tls-match-cn=CN=a", "", "On CN=a", 0),
+        ("", &*format!("{any_ca} auth-tls-match-cn=CN=b"), "On CN=b", 0),
+        (any_ca, "auth-tls-verify-client=optional", "OptionalNoCa ", 0),
+        (any_ca, "auth-tls-verify-client=optional second=0", "Optional ", 0),
+        ("", &format!("{any_ca} second=0"), "On ", 0),
+        ("auth-tls-match-cn=CN=a", "auth-tls-match-cn=CN=b", "On CN=b", 1),
+        ("", "auth-tls-secret=other", "On ", 1),
+        ("", "auth-tls-verify-depth=2", "On ", 1),
+    ] {
+        let secret = "auth-tls-secret=ca";
+        let all = ingresses(&format!("a/one h/1 {secret} {older} \n a/two h/2 {secret} {newer}"));
+        let routes = site(&all, &Host::parse("h"), false).routes;
+        let access = routes[1].rules[0].action.access.as_ref().unwrap();
+        let wanted = access.certificate.as_ref().unwrap();
+        let subject = wanted.subject.as_ref().map_or("", |subject| subject.as_str());
+        assert_eq!(format!("{:?} {subject}", wanted.verify), expected, "{older}, {newer}");
+        let conflicts = crate::conflicts(&all[1], all.iter().map(|ingress| &**ingress));
+        assert_eq!(conflicts.len(), events, "{older}, {newer}");
+    }
 }
 
 #[test]
