@@ -24,7 +24,7 @@ use kontiki_routes::paths::VOLUME_FILES_PATH;
 use kontiki_transfer::state::{
     LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved, Source,
 };
-use kontiki_volumes::objects::{annotation, place};
+use kontiki_volumes::objects::{annotation, place, stored};
 
 use super::{
     contents::BackupContents,
@@ -142,7 +142,10 @@ fn explain_missing(volume: &str, contents: &BackupContents) -> String {
              first, and then choose with --backup; --dry-run shows the age of the data"
         ),
         None if contents.has_lost_catalog => {
-            format!("its last backup is unknown while a catalog is unavailable. {remedy}")
+            format!(
+                "its last backup is unknown while a catalog is unavailable. {remedy}; if none has \
+             the volume, repeat the `kontiki restore` that made it with --overwrite"
+            )
         }
         None => format!(
             "it has no backup, or the backup that this cluster was restored from has expired. \
@@ -322,6 +325,16 @@ impl Recovery {
         );
         let outcome = volumes::describe(target, &saved);
         let claim = label(volume);
+        let entry = self.contents.claims.iter().find(|entry| entry.volume == name);
+        let known = [entry.and_then(|entry| entry.saved.clone()), stored(volume, LAST_BACKUP)];
+        if self.arguments.backup.is_none()
+            && let Some(later) = known.iter().flatten().find(|other| other.time > saved.time)
+        {
+            Output.note(&format!(
+                "Warning: {claim} was also saved later, at {:.0}, to {}.",
+                later.time, later.repository
+            ));
+        }
         if self.arguments.dry_run {
             return Output.line(&format!("{claim} would be restored {outcome}"));
         }

@@ -25,7 +25,7 @@ pub(crate) struct Inventory {
     /// The backups for which a catalog was written, whether or not it is still there.
     pub(crate) cataloged: BTreeSet<Name>,
     pub(crate) pins: BTreeSet<Name>,
-    /// The backups that were taken because a repository was damaged.
+    /// The backups that were taken because a repository was damaged, or a volume was filled.
     pub(crate) extras: BTreeSet<Name>,
 }
 

@@ -352,7 +352,10 @@ impl Reader {
                 // Skipping an unreadable catalog could restore outdated data.
                 Err(error) => {
                     search.add_unknown(name);
-                    items.push(Item::LostCatalog(format!("{error:#}. Try again; if this lasts, volumes that were not saved since need --backup")));
+                    items.push(Item::LostCatalog(format!(
+                        "{error:#}. Try again; if this lasts, volumes that were not saved since \
+                         need --backup"
+                    )));
                     break;
                 }
             };

@@ -67,7 +67,7 @@ pub(super) struct CompletedBackup {
 enum Occasion {
     Schedule,
     Order,
-    Damage,
+    Extra,
 }
 
 impl Scheduler {
@@ -134,10 +134,10 @@ impl Scheduler {
         self.take_unscheduled(Occasion::Order).await
     }
 
-    /// Takes an extra backup after a repository was found damaged. It makes no regular backup
-    /// expire, because the older backups are needed most after damage.
+    /// Takes an extra backup after a repository was found damaged, or a volume was filled. It makes
+    /// no regular backup expire, because the older backups are needed most after damage.
     pub(super) async fn take_extra(&self) -> Result<CompletedBackup> {
-        self.take_unscheduled(Occasion::Damage).await
+        self.take_unscheduled(Occasion::Extra).await
     }
 
     async fn take_unscheduled(&self, occasion: Occasion) -> Result<CompletedBackup> {
@@ -261,7 +261,7 @@ impl Scheduler {
         let backup = self.contents.take(passphrase.clone()).await?;
         let upload = Upload::new(backup, passphrase.clone().filter(|_| encrypts_state)).await?;
         let new = upload.file;
-        if occasion == Occasion::Damage {
+        if occasion == Occasion::Extra {
             kontiki_repository::Objects::put(&**to, &extra_key(new.name), Bytes::new()).await?;
         }
         let recent = plan::recent(&stored, &new.name, self.interval);

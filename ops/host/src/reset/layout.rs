@@ -101,14 +101,17 @@ impl Layout {
         kontiki_kubelet::fencing::state_directory(Path::new("/run/kontiki"), &self.kubelet())
     }
 
-    /// The images of local volumes and of their snapshots.
+    /// The images of local volumes and of their snapshots, and the markers of missing images.
     pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
         let directory = self.kubelet().join("local-volumes");
         let snapshots = directory.join("snapshots");
         [directory, snapshots]
             .into_iter()
             .flat_map(|folder| names(&folder).into_iter().map(move |name| folder.join(name)))
-            .filter(|file| file.extension().is_some_and(|end| end == "img" || end == "moved"))
+            .filter(|file| match file.extension().and_then(|end| end.to_str()) {
+                Some("replaced") => !file.with_extension("img").exists(),
+                end => matches!(end, Some("img" | "moved")),
+            })
             .filter(|file| {
                 own_names::is_image(&file.file_name().unwrap_or_default().to_string_lossy())
             })

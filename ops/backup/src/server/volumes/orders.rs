@@ -94,7 +94,8 @@ async fn add_volumes(
     result.volumes = Some(entries.iter().filter(|entry| entry.error.is_none()).count());
     // An unsaved entry without a failure belongs to a claim that has since been deleted.
     for entry in entries.iter().filter(|entry| entry.error.is_some()) {
-        if let Some(failure) = failures.get(&entry.volume) {
+        let filling = entry.error.as_ref().filter(|_| plan::was_being_filled(entry));
+        if let Some(failure) = failures.get(&entry.volume).or(filling) {
             result.failures.push(format!("{}/{}: {failure}", entry.namespace, entry.claim));
         }
     }

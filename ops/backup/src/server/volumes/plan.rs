@@ -18,6 +18,9 @@ use kontiki_volumes::objects::{annotation, stored};
 use crate::server::{catalog, claims, name::Name};
 
 const NOT_ATTEMPTED: &str = "it was not saved for this backup";
+/// The error of an entry whose volume still waits for data in the backup's state. It is stored in
+/// catalogs, so the text must not change.
+const BEING_FILLED: &str = "its volume was being filled";
 const MESSAGE_CHARS_MAX: usize = 600;
 
 /// Formats an error for storage. Parts of the text come from nodes and hooks.
@@ -72,11 +75,12 @@ pub(super) fn catalog(
         };
         if claimed.insert(name) && claims::wanted_volume(claim).is_some() {
             let mut owners = claim.metadata.owner_references.iter().flatten();
+            let has_source = own_volume.is_some_and(|volume| annotation(*volume, SOURCE).is_some());
             entries.push(Entry {
                 namespace: claim.namespace().to_owned(),
                 claim: claim.name().to_owned(),
                 volume: name.to_owned(),
-                error: Some(NOT_ATTEMPTED.to_owned()),
+                error: Some(if has_source { BEING_FILLED } else { NOT_ATTEMPTED }.to_owned()),
                 ephemeral: owners.any(|owner| owner.kind == "Pod"),
                 ..start
             });
@@ -101,6 +105,12 @@ pub(super) fn catalog(
         is_needed && !claimed.contains(volume)
     });
     Catalog { complete: entries.is_empty(), claims: entries, deleted, ..empty() }
+}
+
+/// Whether a cluster that is restored from this entry's backup fills the volume from its source
+/// again. Newer data in that backup would then be ignored.
+pub(super) fn was_being_filled(entry: &Entry) -> bool {
+    entry.error.as_deref() == Some(BEING_FILLED)
 }
 
 /// Returns the candidates for deleted claims: the previous catalog's deleted claims, plus its
@@ -225,6 +235,23 @@ mod tests {
             });
             let deleted = new.deleted.iter().map(|_| "deleted".to_owned());
             assert_eq!(claims.chain(deleted).collect::<Vec<_>>().join(", "), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn only_the_backup_that_sees_a_source_is_marked_as_being_filled() {
+        let claim = json!({
+            "metadata": {"namespace": "shop", "name": "db", "uid": "own"},
+            "spec": {"volumeName": "old"},
+        });
+        let mut last = previous();
+        for has_source in [false, true, false] {
+            let mut volume = volume("old", "own");
+            let source = has_source.then(|| (SOURCE.to_owned(), String::new()));
+            volume.metadata.annotations.get_or_insert_default().extend(source);
+            let objects = objects(std::slice::from_ref(&claim), vec![volume]);
+            last.1 = catalog(BACKUP, Some(&last), &objects, MONTH, |_| false);
+            assert_eq!(was_being_filled(&last.1.claims[0]), has_source);
         }
     }
 

@@ -112,7 +112,9 @@ impl Save<'_> {
         let now = Timestamp::now();
         let may_name = Feature::BackupRetention.is_allowed_by(self.worker.store.cluster_version());
         let change = |name: Name, entry: &mut Entry| {
-            let is_awaited = self.ordered.contains(&name) && entry.error.is_some();
+            let is_awaited = self.ordered.contains(&name)
+                && entry.error.is_some()
+                && !plan::was_being_filled(entry);
             if name < self.backup && !is_awaited {
                 return;
             }

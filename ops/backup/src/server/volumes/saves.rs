@@ -55,6 +55,8 @@ pub(super) struct Saves<'a> {
     running: Mutex<BTreeSet<String>>,
     /// The backups that `kontiki backup now` waits for.
     ordered: watch::Sender<Vec<Name>>,
+    /// A lock that lets volumes which were filled together share one extra backup.
+    superseding: tokio::sync::Mutex<()>,
 }
 
 impl<'a> Saves<'a> {
@@ -65,6 +67,7 @@ impl<'a> Saves<'a> {
             attempts: watch::Sender::default(),
             running: Mutex::default(),
             ordered: watch::Sender::default(),
+            superseding: tokio::sync::Mutex::default(),
         }
     }
 
@@ -212,6 +215,10 @@ impl<'a> Saves<'a> {
         let outcome = match Box::pin(self.volume_of(entry)).await {
             Ok(None) => return Ok(()),
             Ok(Some(volume)) if is_held(&volume) => bail!(HELD),
+            Ok(Some(_)) if plan::was_being_filled(entry) => {
+                Box::pin(self.supersede(backup)).await?;
+                bail!("its volume was being filled, so the next backup gets its data");
+            }
             Ok(Some(volume)) => Box::pin(self.upload(backup, entry, &volume)).await,
             Err(error) => Err(error),
         };
@@ -223,6 +230,17 @@ impl<'a> Saves<'a> {
             _ => Box::pin(self.worker.alert(entry, "BackupFailed", &plan::message(&error))).await,
         }
         Err(error)
+    }
+
+    /// Takes an extra backup, unless `backup` already has a successor.
+    async fn supersede(&self, backup: Name) -> Result<()> {
+        let _alone = self.superseding.lock().await;
+        let ledger = &self.worker.ledger;
+        if ledger.current().is_some_and(|current| current.name == backup) {
+            let extra = self.worker.scheduler.take_extra().await?;
+            Box::pin(ledger.open(extra.name)).await?;
+        }
+        Ok(())
     }
 
     async fn upload(&self, backup: Name, entry: &Entry, volume: &PersistentVolume) -> Result<()> {
