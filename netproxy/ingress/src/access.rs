@@ -78,16 +78,11 @@ impl Gate {
     ) -> Result<Admitted, Denial> {
         let access = self.access.clone();
         if access.basic.is_some() != self.users.is_some()
-            || access.certificate.is_some() != self.authorities.is_some()
             || access.external.is_some() != self.external.is_some()
         {
-            let why = "a Secret or ConfigMap for authentication is missing or invalid";
-            return Err(fail(StatusCode::SERVICE_UNAVAILABLE, why, Cause::ObjectUnusable));
+            return Err(unusable_object());
         }
-        let headers = match access.certificate.as_ref().zip(self.authorities.as_ref()) {
-            Some((wanted, trusted)) => certificate::check(wanted, trusted, sent)?,
-            None => HeaderMap::new(),
-        };
+        let headers = self.check_certificate(sent)?;
         let count = |limits| self.counters.admit(limits, sent.client.ip, Instant::now());
         let slot = access.limits.as_ref().map_or(Ok(None), count);
         let slot = slot.map_err(|error| Box::new(error.response()))?;
@@ -104,6 +99,12 @@ impl Gate {
         }
         admitted.finish(denial.status(), denial.headers_mut());
         Err(denial)
+    }
+
+    /// Checks the client's certificate if one is asked for, and returns the headers for the pod.
+    pub(crate) fn check_certificate(&self, sent: &Variables<'_>) -> Result<HeaderMap, Denial> {
+        let Some(wanted) = &self.access.certificate else { return Ok(HeaderMap::new()) };
+        certificate::check(wanted, self.authorities.as_ref().ok_or_else(unusable_object)?, sent)
     }
 
     async fn satisfy(
@@ -177,6 +178,11 @@ impl Gate {
             other => Err(service_failure(&format!("its status is {}", other.as_u16()))),
         })
     }
+}
+
+fn unusable_object() -> Denial {
+    let why = "a Secret or ConfigMap for authentication is missing or invalid";
+    fail(StatusCode::SERVICE_UNAVAILABLE, why, Cause::ObjectUnusable)
 }
 
 fn service_failure(why: &str) -> Denial {

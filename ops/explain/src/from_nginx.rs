@@ -2,6 +2,7 @@
 //! installed ingress-nginx. The command is read-only and works on any Kubernetes cluster.
 
 mod controller;
+mod lost_guards;
 mod paths;
 mod report;
 mod settings;

@@ -1,8 +1,10 @@
 //! Shares the settings for client certificates among the Ingresses of one namespace and host.
 //!
 //! In ingress-nginx, those of the oldest Ingress replace all others. Here an Ingress that requires a
-//! certificate or a subject keeps what it names itself, and inherits the rest.
+//! certificate or a subject keeps its own, with the stricter mode, and the host's subject if it has
+//! none.
 
+use k8s_openapi::api::networking::v1::Ingress;
 use kontiki_routing::{
     Host,
     access::{ClientCertificate, Verify},
@@ -10,41 +12,88 @@ use kontiki_routing::{
 
 use crate::{names, paths, profile::Profile};
 
-/// Returns the settings for the whole host: those that ingress-nginx would take, but no weaker
-/// than those of the Ingress that is the oldest here.
-pub(crate) fn of_host(host: &Host, mains: &[Profile<'_>]) -> Option<ClientCertificate> {
-    let asking =
-        || mains.iter().filter_map(|main| Some((main.ingress, main.access.certificate.as_ref()?)));
-    let (_, oldest) = asking().min_by_key(|(ingress, _)| names::seniority(ingress))?;
-    let (_, of_nginx) = asking().min_by_key(|(ingress, _)| {
+/// The settings for a whole host.
+pub(crate) struct HostCertificates {
+    shared: ClientCertificate,
+    /// Whether the two [`oldest`] Ingresses name different Secrets.
+    is_secret_disputed: bool,
+    is_subject_disputed: bool,
+}
+
+/// Returns the oldest Ingress here, and the oldest in ingress-nginx, which skips pathless ones.
+pub(crate) fn oldest<'a, T: Copy>(
+    host: &Host,
+    asking: &[T],
+    ingress: impl Fn(T) -> &'a Ingress,
+) -> Option<[T; 2]> {
+    let here = asking.iter().min_by_key(|each| names::seniority(ingress(**each)))?;
+    let in_nginx = asking.iter().min_by_key(|each| {
+        let ingress = ingress(**each);
         let is_pathless = paths::rules_for_host(ingress, host).all(|rule| rule.kind.is_none());
         (is_pathless && *host != Host::Any, names::seniority_in_nginx(ingress))
     })?;
-    Some(tightened(of_nginx, oldest))
+    Some([*here, *in_nginx])
 }
 
-/// Returns the settings that apply to the rules of one Ingress.
-pub(crate) fn effective(profile: &Profile<'_>, of_host: &ClientCertificate) -> ClientCertificate {
-    match &profile.access.certificate {
-        Some(own) if own.verify == Verify::On || own.subject.is_some() => tightened(own, of_host),
-        _ => of_host.clone(),
+impl HostCertificates {
+    /// Combines the settings of the two [`oldest`] Ingresses. As in ingress-nginx, canaries count.
+    pub(crate) fn new(host: &Host, profiles: &[Profile<'_>]) -> Option<HostCertificates> {
+        let asking: Vec<_> = profiles
+            .iter()
+            .filter_map(|profile| Some((profile.ingress, profile.access.certificate.as_ref()?)))
+            .collect();
+        let [(_, here), (_, in_nginx)] = oldest(host, &asking, |(ingress, _)| ingress)?;
+        let depth = here.depth.min(in_nginx.depth);
+        let shared = ClientCertificate { depth, ..tightened(here, in_nginx) };
+        let other = tightened(in_nginx, here);
+        Some(HostCertificates {
+            is_secret_disputed: shared.secret != other.secret,
+            is_subject_disputed: shared.subject != other.subject,
+            shared,
+        })
     }
-}
 
-/// Returns the annotation by which an Ingress may admit clients that its host would refuse.
-pub(crate) fn deviation(
-    profile: &Profile<'_>,
-    of_host: &ClientCertificate,
-) -> Option<&'static str> {
-    let own = effective(profile, of_host);
-    if of_host.verify == Verify::Off {
-        None
-    } else if own.secret != of_host.secret {
-        Some("auth-tls-secret")
-    } else if of_host.subject.is_some() && own.subject != of_host.subject {
-        Some("auth-tls-match-cn")
-    } else {
-        (own.depth > of_host.depth).then_some("auth-tls-verify-depth")
+    /// Gives an Ingress the settings for its rules. It is closed if it would inherit a disputed
+    /// value, because either choice admits clients that the other refuses.
+    pub(crate) fn apply(&self, profile: &mut Profile<'_>) {
+        let own = profile.access.certificate.as_ref();
+        profile.is_closed |= self.is_secret_disputed && own.is_none_or(|own| own.secret.is_none());
+        profile.is_closed |=
+            self.is_subject_disputed && own.is_none_or(|own| own.subject.is_none());
+        profile.access.certificate = Some(self.effective(own));
+    }
+
+    fn effective(&self, own: Option<&ClientCertificate>) -> ClientCertificate {
+        let is_kept = |own: &&ClientCertificate| {
+            own.verify == Verify::On || own.subject.is_some() || self.is_secret_disputed
+        };
+        own.filter(is_kept).map_or_else(|| self.shared.clone(), |own| tightened(own, &self.shared))
+    }
+
+    /// Describes how an Ingress with these settings fares differently than in ingress-nginx.
+    pub(crate) fn conflict(&self, own: &ClientCertificate) -> Option<String> {
+        if self.is_secret_disputed || self.is_subject_disputed {
+            let name = if self.is_secret_disputed { "secret" } else { "match-cn" };
+            return Some(format!(
+                "its oldest Ingresses differ in auth-tls-{name}, so each keeps its own, and those \
+                 without one get 503; give all the same value"
+            ));
+        }
+        let own = self.effective(Some(own));
+        let shared = &self.shared;
+        let differences = [
+            (own.secret != shared.secret, "secret"),
+            (shared.subject.is_some() && own.subject != shared.subject, "match-cn"),
+            (own.depth != shared.depth, "verify-depth"),
+            (own.pass_to_backend != shared.pass_to_backend, "pass-certificate-to-upstream"),
+        ];
+        let (_, name) = differences.into_iter().find(|(differs, _)| *differs)?;
+        (shared.verify != Verify::Off).then(|| {
+            format!(
+                "this Ingress's own auth-tls-{name} applies to its paths, where ingress-nginx would \
+                 take that of the oldest Ingress; give both the same value, unless that is meant"
+            )
+        })
     }
 }
 

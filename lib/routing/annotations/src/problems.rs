@@ -8,7 +8,8 @@ use kontiki_routing::{Host, normal_path};
 
 use crate::{
     canary::is_canary,
-    client_certificates, names, paths, pcre,
+    client_certificates::{self, HostCertificates},
+    names, paths, pcre,
     profile::Profile,
     reader::{Problem, Reader, quote},
     snippet::PER_HOST_MAX,
@@ -148,23 +149,20 @@ fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<Stri
         "clients are not asked for certificates, because the oldest Ingress is of another namespace \
          that has no auth-tls-secret"
     } else {
-        let own = mains().filter(|main| main.namespace() == namespace);
-        return certificate_conflict(profile, host, own);
+        return certificate_conflict(profile, host, near);
     };
     Some(why.to_owned())
 }
 
-fn certificate_conflict<'a>(
-    profile: &Profile<'_>,
-    host: &Host,
-    mains: impl Iterator<Item = &'a Ingress>,
-) -> Option<String> {
-    profile.access.certificate.as_ref()?;
-    let mains: Vec<_> = mains.map(|main| Profile::read(main, None)).collect();
-    let shared = client_certificates::of_host(host, &mains)?;
-    let name = client_certificates::deviation(profile, &shared)?;
-    Some(format!(
-        "this Ingress's own {name} applies to its paths, where ingress-nginx would take that of \
-         the oldest Ingress; give both the same value, unless other clients are meant to pass"
-    ))
+fn certificate_conflict(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<String> {
+    let own = profile.access.certificate.as_ref()?;
+    let asks = |other: &&Ingress| {
+        other.namespace() == profile.ingress.namespace()
+            && paths::has_host(other, host)
+            && Reader::new(other).text("auth-tls-secret").is_some()
+    };
+    let asking: Vec<&Ingress> = near.iter().copied().filter(asks).collect();
+    // Only these two are read in full, because this runs for every Ingress of the host.
+    let oldest = client_certificates::oldest(host, &asking, |ingress| ingress)?;
+    HostCertificates::new(host, &oldest.map(|ingress| Profile::read(ingress, None)))?.conflict(own)
 }

@@ -188,7 +188,16 @@ impl<'a> Profile<'a> {
             filters.extend(self.filters.iter().cloned());
             filters.extend(self.location.filters_for(None));
         }
-        filters.iter().any(answers_all).then(|| Action { filters, ..Action::default() })
+        filters.iter().any(answers_all).then(|| self.answer(filters))
+    }
+
+    /// Returns an action that answers by its filters. Of the restrictions, nginx checks only the
+    /// client's certificate before a `return`.
+    pub(crate) fn answer(&self, filters: Vec<Filter>) -> Action {
+        let certificate = self.access.certificate.clone();
+        let access =
+            certificate.is_some().then(|| Arc::new(Access { certificate, ..Access::default() }));
+        Action { filters, access, ..Action::default() }
     }
 
     /// Whether the Ingress redirects all its requests to another address.

@@ -139,9 +139,10 @@ impl<'a> Pipeline<'a> {
         // names for the pod.
         self.hide_client_headers(&mut filtered.outgoing);
         self.hide_trailers(&mut body);
-        for filters in self.filters {
-            if let Some(response) = filtered.apply(filters)? {
-                return Ok(response);
+        for filter in self.filters.into_iter().flatten() {
+            if let Some(response) = filtered.apply(slice::from_ref(filter))? {
+                let is_return = matches!(filter, Filter::DirectResponse(_));
+                return Ok(if is_return { self.require_certificate(response) } else { response });
             }
         }
         body.check_size()?;
@@ -198,7 +199,7 @@ impl<'a> Pipeline<'a> {
                 if matches!(filter, Filter::DirectResponse(_))
                     && let Some(answer) = Filtered::new(self.sent).apply(slice::from_ref(filter))?
                 {
-                    return Ok(Some(answer));
+                    return Ok(Some(self.require_certificate(answer)));
                 }
             }
         }
@@ -215,6 +216,13 @@ impl<'a> Pipeline<'a> {
         }
         self.admitted = admitted;
         Ok(None)
+    }
+
+    /// Replaces the answer of a snippet with a refusal if the client lacks a required certificate.
+    fn require_certificate(&self, answer: Response<ClientBody>) -> Response<ClientBody> {
+        let mut gates = self.rules().filter_map(|rule| rule.gate.as_ref());
+        let refusal = gates.find_map(|gate| gate.check_certificate(&self.sent).err());
+        refusal.map_or(answer, |refusal| refusal.map(ClientBody::text))
     }
 
     /// Whether a guard of another namespace would read the credentials that are meant for this rule.

@@ -22,7 +22,9 @@ use super::{locations, widening};
 use crate::{
     access,
     backends::Sources,
-    class, client_certificates, names,
+    class,
+    client_certificates::HostCertificates,
+    names,
     paths::{self, PathRule, Ranking},
     profile::Profile,
     snippet::{PER_HOST_MAX, Snippet},
@@ -64,20 +66,23 @@ impl<'a> Tenant<'a> {
         has_tls: bool,
         classes: &'a [Arc<IngressClass>],
     ) -> Tenant<'a> {
-        let profiles =
-            ingresses.iter().map(|ingress| Profile::read(ingress, class::find(ingress, classes)));
+        let profiles: Vec<_> = ingresses
+            .iter()
+            .map(|ingress| Profile::read(ingress, class::find(ingress, classes)))
+            .collect();
+        let certificates = HostCertificates::new(host, &profiles);
+        let asks_clients = profiles.iter().any(tls::asks_clients);
         let (mut canaries, mut mains): (Vec<_>, Vec<_>) =
-            profiles.partition(|profile| profile.canary.is_some());
+            profiles.into_iter().partition(|profile| profile.canary.is_some());
         canaries.retain(|canary| !canary.is_closed);
         let snippets = server_snippets(&mains);
         let is_closed = snippets.len() > PER_HOST_MAX || mains.iter().any(|main| main.closes_hosts);
-        let certificate = client_certificates::of_host(host, &mains);
-        let asks_clients = mains.iter().any(tls::asks_clients);
         for main in &mut mains {
             main.add_server_snippets(&snippets);
             main.is_closed |= is_closed;
-            main.access.certificate =
-                certificate.as_ref().map(|shared| client_certificates::effective(main, shared));
+            if let Some(certificates) = &certificates {
+                certificates.apply(main);
+            }
         }
         Tenant { host, has_tls, asks_clients, mains, canaries }
     }
@@ -130,7 +135,7 @@ impl<'a> Tenant<'a> {
         let main = self.mains.iter().find(|main| main.server_text.is_some())?;
         let mut paths = main.server.locations().map(|pattern| Path::Ranked(pattern.clone(), 0));
         let filters = main.server.filters_for(None);
-        let action = Action { filters, closed: main.is_closed, ..Action::default() };
+        let action = Action { closed: main.is_closed, ..main.answer(filters) };
         let mut route = route(main.ingress, served, paths.next()?, action, sources);
         route.rules[0].matches.extend(paths.map(Match::from));
         // The matches above miss bytes that are not UTF-8, and a wildcard must not get such paths.

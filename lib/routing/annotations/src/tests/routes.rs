@@ -281,6 +281,11 @@ fn client_certificates_guard_the_host_within_the_namespace() {
     let all = |secret| format!("a/one h/1 \n a/two h/2 auth-tls-secret={secret} \n b/guest h/");
     check(&all("ca"), "h/1 one guarded, h/2 two guarded, h/ guest");
     check("a/off h/ auth-tls-verify-client=off \n a/on h/on auth-tls-secret=ca", "h/on on guarded");
+    check("a/main h/ \n a/new h/new canary=true auth-tls-secret=ca", "h/ main guarded");
+    for name in ["auth-tls-secret=", "auth-tls-secret=ca auth-tls-match-cn=CN="] {
+        let tie = format!("a/one h/1 {name}a \n a/two h/2 {name}b second=0 \n a/heir h/3");
+        check(&tie, "h/1 one guarded, h/2 two guarded, h/3 heir closed guarded");
+    }
     check(&all("b/ca"), "h/1 one closed, h/2 two closed, h/ guest");
     assert_eq!(handshake(&all("ca"), "h").client_authorities, Some(ObjectKey::new("a", "ca")));
 }

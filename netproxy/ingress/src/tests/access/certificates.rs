@@ -173,6 +173,21 @@ async fn the_whole_host_is_protected_on_every_connection() {
 }
 
 #[tokio::test]
+async fn a_snippet_answers_only_clients_with_a_certificate() {
+    let (world, authority) = protected(&[]).await;
+    let alice = party("alice", Some(&authority));
+    for (path, snippet) in [
+        ("/", ("configuration-snippet", "return 202 text;")),
+        ("/other", ("server-snippet", "return 202 text;")),
+        ("/other", ("server-snippet", "location = / { return 202 text; }")),
+    ] {
+        world.apply(rule("shop", "Prefix", path, &[SECRET, snippet])).await;
+        assert_eq!(visit(&world, &[]).await.0, 400, "{snippet:?}");
+        assert_eq!(visit(&world, &[&alice]).await.0, 202, "{snippet:?}");
+    }
+}
+
+#[tokio::test]
 async fn open_connections_follow_the_secret() {
     let (world, authority) = protected(&[SECRET]).await;
     let revoking = |name: &str| {
