@@ -24,6 +24,8 @@ pub(crate) struct Filtered<'a> {
     pub(crate) mirrors: Vec<(&'a Mirror, Outgoing)>,
     pub(crate) groups: Groups,
     sent: Variables<'a>,
+    /// Whether the `return` of a snippet has answered the request.
+    pub(crate) has_returned: bool,
 }
 
 /// The result of a filter, which contains a response if the request needs no backend.
@@ -32,7 +34,13 @@ type FilterResult = Result<Option<Response<ClientBody>>, ErrorResponse>;
 impl<'a> Filtered<'a> {
     pub(crate) fn new(sent: Variables<'a>) -> Filtered<'a> {
         let outgoing = Outgoing::new(&PodRequest::new(sent.head, sent.host, sent.client));
-        Filtered { outgoing, mirrors: Vec::new(), groups: Groups::default(), sent }
+        Filtered {
+            outgoing,
+            mirrors: Vec::new(),
+            groups: Groups::default(),
+            sent,
+            has_returned: false,
+        }
     }
 
     pub(crate) fn apply(&mut self, filters: &'a [Filter]) -> FilterResult {
@@ -50,6 +58,7 @@ impl<'a> Filtered<'a> {
         }
         for filter in filters {
             if let Some(response) = self.apply_one(filter)? {
+                self.has_returned = matches!(filter, Filter::DirectResponse(_));
                 return Ok(Some(response));
             }
             if let Some(host) = self.outgoing.head.headers.remove(header::HOST) {

@@ -139,9 +139,9 @@ impl<'a> Pipeline<'a> {
         // names for the pod.
         self.hide_client_headers(&mut filtered.outgoing);
         self.hide_trailers(&mut body);
-        for filter in self.filters.into_iter().flatten() {
-            if let Some(response) = filtered.apply(slice::from_ref(filter))? {
-                let is_return = matches!(filter, Filter::DirectResponse(_));
+        for filters in self.filters {
+            if let Some(response) = filtered.apply(filters)? {
+                let is_return = filtered.has_returned;
                 return Ok(if is_return { self.require_certificate(response) } else { response });
             }
         }
