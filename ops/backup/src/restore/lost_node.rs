@@ -325,16 +325,7 @@ impl Recovery {
         );
         let outcome = volumes::describe(target, &saved);
         let claim = label(volume);
-        let entry = self.contents.claims.iter().find(|entry| entry.volume == name);
-        let known = [entry.and_then(|entry| entry.saved.clone()), stored(volume, LAST_BACKUP)];
-        if self.arguments.backup.is_none()
-            && let Some(later) = known.iter().flatten().find(|other| other.time > saved.time)
-        {
-            Output.note(&format!(
-                "Warning: {claim} was also saved later, at {:.0}, to {}.",
-                later.time, later.repository
-            ));
-        }
+        self.warn_of_newer_data(volume, &saved).await;
         if self.arguments.dry_run {
             return Output.line(&format!("{claim} would be restored {outcome}"));
         }
@@ -362,6 +353,33 @@ impl Recovery {
         }
         self.filling.push(name.to_owned());
         Output.line(&format!("{claim} is restored {outcome}"))
+    }
+
+    async fn warn_of_newer_data(&self, volume: &PersistentVolume, saved: &Saved) {
+        let name = volume.name();
+        let claim = label(volume);
+        let entry = self.contents.claims.iter().find(|entry| entry.volume == name);
+        let known = [entry.and_then(|entry| entry.saved.clone()), stored(volume, LAST_BACKUP)];
+        if self.arguments.backup.is_none()
+            && let Some(later) = known.iter().flatten().find(|other| other.time > saved.time)
+        {
+            Output.note(&format!(
+                "Warning: {claim} was also saved later, at {:.0}, to {}.",
+                later.time, later.repository
+            ));
+        }
+        // A restored cluster does not know where a volume went after the backup.
+        let ready = self.storage.nodes.iter().filter(|node| is_true(&node.to_value(), "Ready"));
+        let answers = ready.map(|node| async move {
+            let answer = timeout(ANSWER_MAX, self.has_image(node.name(), volume)).await;
+            matches!(answer, Ok(Ok(true))).then(|| node.name())
+        });
+        for node in join_all(answers).await.into_iter().flatten() {
+            Output.note(&format!(
+                "Warning: {node} has a file {name}.img, with newer data of {claim} if the volume \
+                 went there after the backup. Keep that file."
+            ));
+        }
     }
 
     /// Deletes the claim's pods on the former node, so that their controllers replace them, and

@@ -35,6 +35,8 @@ const REST: Duration = Duration::from_hours(6);
 /// also counts as bulk.
 const BULK_BYTES: u64 = 1 << 30;
 const BULK_TIME: Duration = Duration::from_mins(10);
+/// The least time between extra backups for filled volumes, since each saves all volumes.
+const EXTRA_PAUSE: Duration = Duration::from_mins(15);
 const HELD: &str = "its volume is being filled or moved";
 
 /// The last attempt to save a volume.
@@ -55,8 +57,8 @@ pub(super) struct Saves<'a> {
     running: Mutex<BTreeSet<String>>,
     /// The backups that `kontiki backup now` waits for.
     ordered: watch::Sender<Vec<Name>>,
-    /// A lock that lets volumes which were filled together share one extra backup.
-    superseding: tokio::sync::Mutex<()>,
+    /// When an extra backup was last taken for a volume that had been filled.
+    last_extra: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl<'a> Saves<'a> {
@@ -67,7 +69,7 @@ impl<'a> Saves<'a> {
             attempts: watch::Sender::default(),
             running: Mutex::default(),
             ordered: watch::Sender::default(),
-            superseding: tokio::sync::Mutex::default(),
+            last_extra: tokio::sync::Mutex::default(),
         }
     }
 
@@ -215,10 +217,12 @@ impl<'a> Saves<'a> {
         let outcome = match Box::pin(self.volume_of(entry)).await {
             Ok(None) => return Ok(()),
             Ok(Some(volume)) if is_held(&volume) => bail!(HELD),
-            Ok(Some(_)) if plan::was_being_filled(entry) => {
-                Box::pin(self.supersede(backup)).await?;
-                bail!("its volume was being filled, so the next backup gets its data");
-            }
+            Ok(Some(_)) if plan::was_being_filled(entry) => match Box::pin(self.supersede(backup))
+                .await
+            {
+                Ok(()) => bail!("its volume was being filled, so the next backup gets its data"),
+                failure => failure,
+            },
             Ok(Some(volume)) => Box::pin(self.upload(backup, entry, &volume)).await,
             Err(error) => Err(error),
         };
@@ -232,12 +236,15 @@ impl<'a> Saves<'a> {
         Err(error)
     }
 
-    /// Takes an extra backup, unless `backup` already has a successor.
+    /// Takes an extra backup, unless `backup` already has a successor or the last one was too recent.
     async fn supersede(&self, backup: Name) -> Result<()> {
-        let _alone = self.superseding.lock().await;
+        let mut last_extra = self.last_extra.lock().await;
         let ledger = &self.worker.ledger;
-        if ledger.current().is_some_and(|current| current.name == backup) {
+        if ledger.current().is_some_and(|current| current.name == backup)
+            && last_extra.is_none_or(|time| time.elapsed() >= EXTRA_PAUSE)
+        {
             let extra = self.worker.scheduler.take_extra().await?;
+            *last_extra = Some(Instant::now());
             Box::pin(ledger.open(extra.name)).await?;
         }
         Ok(())
