@@ -31,13 +31,18 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Access {
 /// log in. The check uses the rule's path: using the request's path would expose the application
 /// behind the rule `/`.
 pub(crate) fn for_path(access: &mut Access, path: &str) {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/".contains(&byte);
-    let rest = path.strip_prefix("/.well-known/acme-challenge");
-    if rest.is_some_and(|rest| rest.bytes().all(is_plain)) {
+    if is_exempt(path) {
         access.basic = None;
         access.external = None;
         access.certificate = None;
     }
+}
+
+/// Whether a rule's path matches only ACME challenges, even as an expression.
+pub(crate) fn is_exempt(path: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/".contains(&byte);
+    let rest = path.strip_prefix("/.well-known/acme-challenge");
+    rest.is_some_and(|rest| rest.bytes().all(is_plain))
 }
 
 /// Returns the addresses and ranges of the first annotation in `names` that is set and valid.
@@ -72,7 +77,7 @@ fn basic(reader: &mut Reader<'_>) -> Option<BasicAuth> {
     })
 }
 
-fn certificate(reader: &mut Reader<'_>) -> Option<ClientCertificate> {
+pub(crate) fn certificate(reader: &mut Reader<'_>) -> Option<ClientCertificate> {
     let modes = [
         ("on", Verify::On),
         ("off", Verify::Off),

@@ -10,7 +10,7 @@ use kontiki_routing::{
     access::{ClientCertificate, Verify},
 };
 
-use crate::{names, paths, profile::Profile};
+use crate::{access, canary::is_canary, names, paths, profile::Profile};
 
 /// The settings for a whole host.
 pub(crate) struct HostCertificates {
@@ -20,13 +20,17 @@ pub(crate) struct HostCertificates {
     is_subject_disputed: bool,
 }
 
-/// Returns the oldest Ingress here, and the oldest in ingress-nginx, which skips pathless ones.
+/// Returns the oldest Ingress here, where canaries come last, and the oldest in ingress-nginx, where
+/// pathless ones do.
 pub(crate) fn oldest<'a, T: Copy>(
     host: &Host,
     asking: &[T],
     ingress: impl Fn(T) -> &'a Ingress,
 ) -> Option<[T; 2]> {
-    let here = asking.iter().min_by_key(|each| names::seniority(ingress(**each)))?;
+    let here = asking.iter().min_by_key(|each| {
+        let ingress = ingress(**each);
+        (is_canary(ingress), names::seniority(ingress))
+    })?;
     let in_nginx = asking.iter().min_by_key(|each| {
         let ingress = ingress(**each);
         let is_pathless = paths::rules_for_host(ingress, host).all(|rule| rule.kind.is_none());
@@ -53,14 +57,22 @@ impl HostCertificates {
         })
     }
 
-    /// Gives an Ingress the settings for its rules. It is closed if it would inherit a disputed
-    /// value, because either choice admits clients that the other refuses.
-    pub(crate) fn apply(&self, profile: &mut Profile<'_>) {
+    /// Gives an Ingress the settings for its rules.
+    pub(crate) fn apply(&self, host: &Host, profile: &mut Profile<'_>) {
+        profile.is_closed |= self.closes(host, profile);
+        profile.access.certificate = Some(self.effective(profile.access.certificate.as_ref()));
+    }
+
+    /// Whether an Ingress would inherit a disputed value, where either choice admits clients that
+    /// the other refuses. Rules for ACME challenges ask for no certificate.
+    fn closes(&self, host: &Host, profile: &Profile<'_>) -> bool {
         let own = profile.access.certificate.as_ref();
-        profile.is_closed |= self.is_secret_disputed && own.is_none_or(|own| own.secret.is_none());
-        profile.is_closed |=
-            self.is_subject_disputed && own.is_none_or(|own| own.subject.is_none());
-        profile.access.certificate = Some(self.effective(own));
+        let inherits = self.is_secret_disputed && own.is_none_or(|own| own.secret.is_none())
+            || self.is_subject_disputed && own.is_none_or(|own| own.subject.is_none());
+        let rules = || paths::rules_for_host(profile.ingress, host);
+        let is_solver =
+            || rules().next().is_some() && rules().all(|rule| access::is_exempt(rule.text));
+        inherits && !is_solver()
     }
 
     fn effective(&self, own: Option<&ClientCertificate>) -> ClientCertificate {
@@ -70,16 +82,18 @@ impl HostCertificates {
         own.filter(is_kept).map_or_else(|| self.shared.clone(), |own| tightened(own, &self.shared))
     }
 
-    /// Describes how an Ingress with these settings fares differently than in ingress-nginx.
-    pub(crate) fn conflict(&self, own: &ClientCertificate) -> Option<String> {
-        if self.is_secret_disputed || self.is_subject_disputed {
+    /// Describes how an Ingress fares differently than in ingress-nginx.
+    pub(crate) fn conflict(&self, host: &Host, profile: &Profile<'_>) -> Option<String> {
+        let own = profile.access.certificate.as_ref();
+        let is_disputed = self.is_secret_disputed || self.is_subject_disputed;
+        if is_disputed && own.is_some() || self.closes(host, profile) {
             let name = if self.is_secret_disputed { "secret" } else { "match-cn" };
             return Some(format!(
                 "its oldest Ingresses differ in auth-tls-{name}, so each keeps its own, and those \
                  without one get 503; give all the same value"
             ));
         }
-        let own = self.effective(Some(own));
+        let own = self.effective(own);
         let shared = &self.shared;
         let differences = [
             (own.secret != shared.secret, "secret"),

@@ -44,7 +44,7 @@ pub use defaults::is_default;
 pub use names::hosts;
 pub use overlaps::ambiguous_paths;
 pub use places::{Place, hidden_paths, places};
-pub use problems::{conflicts, may_conflict, problems};
+pub use problems::{all_conflicts, conflicts, may_conflict, problems};
 pub use reader::Problem;
 pub use references::{config_maps, default_backend, secrets};
 pub use site::{Site, site};

@@ -72,9 +72,15 @@ pub fn may_conflict(ingress: &Ingress) -> bool {
 /// Returns the problems that arise because other Ingresses use the same hosts. `served` has all
 /// Ingresses of the served classes.
 pub fn conflicts<'a>(ingress: &Ingress, served: impl Iterator<Item = &'a Ingress>) -> Vec<Problem> {
-    if !may_conflict(ingress) {
-        return Vec::new();
-    }
+    if may_conflict(ingress) { all_conflicts(ingress, served) } else { Vec::new() }
+}
+
+/// Like [`conflicts`], but also for an Ingress that only suffers from the annotations of others.
+/// This scans `served` for every Ingress, so Events leave it to the Ingresses that are the cause.
+pub fn all_conflicts<'a>(
+    ingress: &Ingress,
+    served: impl Iterator<Item = &'a Ingress>,
+) -> Vec<Problem> {
     let own = names::hosts(ingress);
     let near: Vec<&Ingress> = served
         .filter(|candidate| paths::hosts(candidate).any(|host| own.contains(&host)))
@@ -135,8 +141,10 @@ fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<Stri
     }
     let owner = tls::owner(host, mains())?;
     let owner_asks = || {
-        mains().any(|ingress| {
-            ingress.namespace() == owner && tls::asks_clients(&Profile::read(ingress, None))
+        near.iter().any(|ingress| {
+            ingress.namespace() == owner
+                && paths::has_host(ingress, host)
+                && tls::asks_clients(&Profile::read(ingress, None))
         })
     };
     let why = if profile.passes_tls && owner != namespace {
@@ -155,7 +163,6 @@ fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<Stri
 }
 
 fn certificate_conflict(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<String> {
-    let own = profile.access.certificate.as_ref()?;
     let asks = |other: &&Ingress| {
         other.namespace() == profile.ingress.namespace()
             && paths::has_host(other, host)
@@ -164,5 +171,6 @@ fn certificate_conflict(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -
     let asking: Vec<&Ingress> = near.iter().copied().filter(asks).collect();
     // Only these two are read in full, because this runs for every Ingress of the host.
     let oldest = client_certificates::oldest(host, &asking, |ingress| ingress)?;
-    HostCertificates::new(host, &oldest.map(|ingress| Profile::read(ingress, None)))?.conflict(own)
+    HostCertificates::new(host, &oldest.map(|ingress| Profile::read(ingress, None)))?
+        .conflict(host, profile)
 }

@@ -27,6 +27,7 @@ use crate::{
     names,
     paths::{self, PathRule, Ranking},
     profile::Profile,
+    reader::Reader,
     snippet::{PER_HOST_MAX, Snippet},
     tls,
 };
@@ -74,14 +75,22 @@ impl<'a> Tenant<'a> {
         let asks_clients = profiles.iter().any(tls::asks_clients);
         let (mut canaries, mut mains): (Vec<_>, Vec<_>) =
             profiles.into_iter().partition(|profile| profile.canary.is_some());
+        // Of a canary's restrictions, only client certificates act on its host.
+        let has_broken_canary = canaries.iter().any(|canary| {
+            let mut reader = Reader::new(canary.ingress);
+            access::certificate(&mut reader);
+            reader.closes_hosts && reader.text("auth-tls-secret").is_some()
+        });
         canaries.retain(|canary| !canary.is_closed);
         let snippets = server_snippets(&mains);
-        let is_closed = snippets.len() > PER_HOST_MAX || mains.iter().any(|main| main.closes_hosts);
+        let is_closed = has_broken_canary
+            || snippets.len() > PER_HOST_MAX
+            || mains.iter().any(|main| main.closes_hosts);
         for main in &mut mains {
             main.add_server_snippets(&snippets);
             main.is_closed |= is_closed;
             if let Some(certificates) = &certificates {
-                certificates.apply(main);
+                certificates.apply(host, main);
             }
         }
         Tenant { host, has_tls, asks_clients, mains, canaries }
