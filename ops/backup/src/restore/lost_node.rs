@@ -3,10 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     process::ExitCode,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use futures::future::join_all;
 use kontiki_api::{
     Object,
     k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod},
@@ -25,12 +27,15 @@ use kontiki_transfer::state::{
     LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved, Source,
 };
 use kontiki_volumes::objects::{annotation, place, stored};
+use tokio::time::timeout;
 
 use super::{
     contents::BackupContents,
     volumes::{self, Storage},
 };
 
+/// How long a node is waited for if it is asked only for a warning.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 #[derive(Args, Debug)]
