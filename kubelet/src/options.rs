@@ -159,6 +159,7 @@ pub struct Watched {
 
 impl Options {
     pub const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
+    pub const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 
     /// The defaults of Kubernetes for a node of this name and data directory.
     pub fn new(
@@ -210,7 +211,7 @@ impl Options {
             eviction_soft: Vec::new(),
             eviction_minimum_reclaim: Vec::new(),
             eviction_max_pod_grace_period: Duration::ZERO,
-            eviction_pressure_transition_period: Duration::from_secs(300),
+            eviction_pressure_transition_period: Options::PRESSURE_TRANSITION_PERIOD,
             eviction_monitoring_period: Duration::from_secs(10),
             volume_stats_agg_period: Duration::from_secs(60),
             image_gc_high_threshold_percent: 85,

@@ -202,7 +202,9 @@ impl Evictions {
         }
         // Another pod may have been evicted while these were measured.
         if !self.must_wait(met) {
-            self.evict(pod, eviction, met.threshold.signal.name());
+            let signal = met.threshold.signal;
+            self.context.state.record_eviction(signal, usage.total, met.observed.capacity);
+            self.evict(pod, eviction, signal.name());
         }
         true
     }

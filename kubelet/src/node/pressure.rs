@@ -15,9 +15,15 @@ use kontiki_kubelet_core::{
     spec::{PodExt, is_critical},
 };
 
-use crate::resources::{qos_class, quantity};
+use crate::{
+    options::Options,
+    resources::{qos_class, quantity},
+};
 
 const MEMORY_TAINT: &str = "node.kubernetes.io/memory-pressure";
+/// The default transition period of a disk that no pod has filled. The long period is there to keep
+/// such a pod from coming back at once.
+const SHORT_DISK_TRANSITION: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
@@ -165,6 +171,7 @@ pub type Observations = BTreeMap<Signal, Availability>;
 #[derive(Clone, Debug, Default)]
 pub struct Pressure {
     seen_at: BTreeMap<Condition, Timestamp>,
+    has_pod_filled_disk: bool,
 }
 
 impl Pressure {
@@ -177,9 +184,25 @@ impl Pressure {
         transition_period: Duration,
     ) -> bool {
         let before = self.conditions();
-        self.seen_at.retain(|_, seen| elapsed(*seen, now) < transition_period);
+        // A period that the user has chosen is kept.
+        let is_short =
+            transition_period == Options::PRESSURE_TRANSITION_PERIOD && !self.has_pod_filled_disk;
+        self.seen_at.retain(|condition, seen| {
+            let period = match condition {
+                Condition::Disk if is_short => SHORT_DISK_TRANSITION,
+                _ => transition_period,
+            };
+            elapsed(*seen, now) < period
+        });
         self.seen_at.extend(met.iter().map(|threshold| (threshold.signal.condition(), now)));
+        self.has_pod_filled_disk &= self.seen_at.contains_key(&Condition::Disk);
         before != self.conditions()
+    }
+
+    /// Records the usage of an evicted pod. It counts as a cause from one percent of the disk.
+    pub fn record_eviction(&mut self, signal: Signal, usage: u64, capacity: u64) {
+        self.has_pod_filled_disk |=
+            signal.condition() == Condition::Disk && usage >= capacity / 100;
     }
 
     pub fn conditions(&self) -> BTreeSet<Condition> {
@@ -293,11 +316,18 @@ mod tests {
         let (period, mut pressure) = (Duration::from_secs(300), Pressure::default());
         let disk = [Threshold::defaults()[1]];
         assert!(pressure.update(&disk, at(0), period), "the condition begins");
+        pressure.record_eviction(disk[0].signal, 10, 1000);
         assert!(!pressure.update(&disk, at(10), period), "the condition continues");
         assert!(!pressure.update(&[], at(309), period), "the transition period is not over");
         assert_eq!(pressure.conditions(), BTreeSet::from([Condition::Disk]));
         assert!(pressure.update(&[], at(310), period), "the transition period is over");
         assert!(pressure.conditions().is_empty());
+
+        pressure.update(&disk, at(400), period);
+        pressure.record_eviction(disk[0].signal, 9, 1000);
+        assert!(!pressure.update(&[], at(429), period));
+        assert!(!pressure.update(&[], at(430), period * 2), "the user has chosen a period");
+        assert!(pressure.update(&[], at(430), period), "no pod has filled the disk");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use kontiki_kubelet_core::StatusTrigger;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::pressure::{Condition, Pressure, Threshold};
+use super::pressure::{Condition, Pressure, Signal, Threshold};
 
 #[derive(Default)]
 pub struct NodeState {
@@ -62,6 +62,10 @@ impl NodeState {
         transition_period: Duration,
     ) -> bool {
         self.report(self.pressure.lock().update(met, now, transition_period))
+    }
+
+    pub(super) fn record_eviction(&self, signal: Signal, usage: u64, capacity: u64) {
+        self.pressure.lock().record_eviction(signal, usage, capacity);
     }
 
     pub fn pressure_conditions(&self) -> BTreeSet<Condition> {

@@ -162,6 +162,7 @@ async fn kill_pods(
     let missing = least - observed.available - expected;
     candidates.truncate(number_needed(candidates.iter().map(|(_, usage)| usage.total), missing));
     let kills = candidates.iter().map(async |(pod, usage)| {
+        context.state.record_eviction(SIGNAL, usage.total, observed.capacity);
         evictions.evict(pod, Eviction::under_pressure(message(&met, pod, usage)), SIGNAL.name());
         let cgroup = context.cgroups().pod(pod);
         let _ = spawn_blocking(move || cgroups::kill_processes(&cgroup)).await;
