@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 /// not start yet.
 type Prepared = BoxFuture<'static, Result<(), &'static str>>;
 type Prepare = dyn Fn(&Pod, &[IpAddr]) -> Prepared + Send + Sync;
+type AwaitServices = dyn Fn(&Pod) -> Prepared + Send + Sync;
 /// Ports with a `hostPort`, each with an address of its pod.
 type HostPorts = Vec<(IpAddr, ContainerPort)>;
 type Forwarded = BoxFuture<'static, Result<(), String>>;
@@ -28,6 +29,7 @@ type Withdraw = dyn Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync;
 #[derive(Clone, Default)]
 pub struct PodNetwork {
     prepare: Option<Arc<Prepare>>,
+    await_services: Option<Arc<AwaitServices>>,
     forward: Option<Arc<Forward>>,
     withdraw: Option<Arc<Withdraw>>,
 }
@@ -39,6 +41,14 @@ impl PodNetwork {
         prepare: impl Fn(&Pod, &[IpAddr]) -> Prepared + Send + Sync + 'static,
     ) -> PodNetwork {
         PodNetwork { prepare: Some(Arc::new(prepare)), ..PodNetwork::default() }
+    }
+
+    /// Sets the callback that waits until the node knows the Services that are older than a pod.
+    pub fn with_services(
+        self,
+        wait: impl Fn(&Pod) -> Prepared + Send + Sync + 'static,
+    ) -> PodNetwork {
+        PodNetwork { await_services: Some(Arc::new(wait)), ..self }
     }
 
     /// Sets the callback that receives the host ports of all pods whenever they may have changed.
@@ -60,6 +70,14 @@ impl PodNetwork {
 
     pub(crate) fn withdrawn(&self, pod: &Arc<Pod>) -> Option<Withdrawn> {
         self.withdraw.as_ref().and_then(|withdraw| withdraw(pod))
+    }
+
+    /// Waits for the Services that belong in a pod's environment variables.
+    pub(crate) async fn await_services(&self, pod: &Pod) -> Result<(), &'static str> {
+        match &self.await_services {
+            Some(wait) => wait(pod).await,
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn forwards_host_ports(&self) -> bool {

@@ -76,7 +76,9 @@ pub(crate) fn start(
     let is_free = move |revision, endpoints: &[SocketAddr]| {
         rules.is_free_of(revision, endpoints) && requests.is_free_of(revision, endpoints)
     };
-    let network = confirmations::connect(PodNetwork::new(prepare), &feed, is_free, &mut channels);
+    let view = feed.clone();
+    let network = PodNetwork::new(prepare).with_services(move |pod| view.caught_up(pod).boxed());
+    let network = confirmations::connect(network, &feed, is_free, &mut channels);
     let options = kontiki_kubelet::Options {
         pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),

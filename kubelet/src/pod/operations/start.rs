@@ -94,6 +94,13 @@ async fn try_start(
     let own_addresses = if pod.is_host_network() { &[][..] } else { &sandbox.addresses };
     let network = context.options.pod_network.prepare(pod, own_addresses);
     let image = images::ensure_all(pod_context, container).await?;
+    // A pod in the host's network starts even without the latest Services, because it may be what
+    // the node needs to reach the servers.
+    if let Err(reason) = context.options.pod_network.await_services(pod).await
+        && !pod.is_host_network()
+    {
+        return Err(Failure::network(reason.to_owned()));
+    }
     let created = |error: Error| Failure {
         reason: "CreateContainerError",
         event: Some("Failed"),
