@@ -21,6 +21,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kontiki_api::{Object, drain::Order, selector::labels};
+use kontiki_replacement::Obstacle;
 
 pub(crate) use self::replicationcontroller::ReplicationManager;
 use self::{claim::Claimed, replicated::Replicated};
@@ -107,10 +108,9 @@ fn refused_by_quota<T: Replicated>(cache: &ClusterCache, quota: Option<&ObjectMe
 
 /// Returns whether a quota has refused the last pod that was to be created.
 fn exceeds_quota<T: Replicated>(rs: &T) -> bool {
-    // The message is the only part of the condition that tells a quota from other refusals.
     let conditions = rs.status().conditions.unwrap_or_default();
     let mut messages = conditions.into_iter().filter_map(|condition| condition.message);
-    messages.any(|message| message.contains("exceeded quota"))
+    messages.any(|message| Obstacle::Quota.is_named_in(&message))
 }
 
 /// Plans the next writes of one ReplicaSet or ReplicationController.

@@ -16,6 +16,7 @@ use kontiki_api::{
     slim::{Container, Pod, PodSpec},
 };
 use kontiki_client::Interner;
+use kontiki_replacement::{ReplacementCause, ReplacementReason};
 
 use crate::{
     query::{Clause, NamespaceLabels, Namespaces, Query},
@@ -28,9 +29,6 @@ pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
 /// The controllers whose pods get a profile's `defaultConstraints`.
 pub const REPLICATING_KINDS: [&str; 3] = ["ReplicaSet", "ReplicationController", "StatefulSet"];
-
-/// The annotation in which a controller says why it has a pod replaced.
-const REPLACE_CAUSE: &str = "kontiki.dev/replace-cause";
 
 /// Namespace and name of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -188,7 +186,10 @@ impl PodInfo {
         let status = pod.status.as_ref();
         let controller =
             metadata.owner_references.iter().flatten().find(|o| o.controller == Some(true));
-        let cause = metadata.annotations.as_ref().and_then(|all| all.get(REPLACE_CAUSE));
+        let cause = metadata
+            .annotations
+            .as_ref()
+            .and_then(|all| ReplacementCause::parse(all.get(ReplacementCause::ANNOTATION)?));
         PodInfo {
             uid: pod.uid().into(),
             node_name: spec.node_name.as_deref().filter(|n| !n.is_empty()).map(Arc::from),
@@ -224,7 +225,7 @@ impl PodInfo {
                 .is_some_and(|phase| matches!(phase, "Succeeded" | "Failed")),
             deleting: pod.is_deleting(),
             is_lost: pod.is_deleting()
-                && cause.is_some_and(|cause| cause.starts_with("unreachable ")),
+                && cause.is_some_and(|cause| cause.reason == ReplacementReason::Unreachable),
             nominated: status
                 .and_then(|s| s.nominated_node_name.as_deref())
                 .filter(|name| !name.is_empty())

@@ -30,7 +30,7 @@ use crate::{
 const RESYNC: Duration = Duration::from_secs(300);
 /// Delay before a failed recount is repeated.
 const RETRY: Duration = Duration::from_millis(200);
-/// How often the namespaces with quotas are searched for deleted pods.
+/// Changes of pods are batched for this long before the deleted ones are searched for.
 const SWEEP: Duration = Duration::from_secs(1);
 
 /// The deleted pods of one namespace that still use quota.
@@ -84,6 +84,12 @@ fn sweep(caches: &Caches, deleted: &mut BTreeMap<String, DeletedPods>) -> Vec<St
     namespaces.into_iter().map(str::to_owned).collect()
 }
 
+/// Returns the time until the next deleted pod stops counting.
+fn until_next_expiry(deleted: &BTreeMap<String, DeletedPods>) -> Option<Duration> {
+    let next = deleted.values().flat_map(|pods| pods.expiries.values()).min()?;
+    Some(next.duration_since(Timestamp::now()).try_into().unwrap_or_default())
+}
+
 /// Recounts quota usage during one leader term.
 pub(crate) async fn lead(
     state: Arc<ServerState>,
@@ -94,6 +100,7 @@ pub(crate) async fn lead(
         return std::future::pending().await;
     };
     let mut changed = quotas.cache.subscribe();
+    let mut pod_changes = state.caches.builtin("", "pods").cache.subscribe();
     // The schedule of full recounts spans leader terms, because otherwise short terms would never
     // reach a recount.
     let into_interval = Duration::from_secs(server_started.elapsed().as_secs() % RESYNC.as_secs());
@@ -111,18 +118,27 @@ pub(crate) async fn lead(
             full = tokio::time::Instant::now() + RESYNC;
         }
         if tokio::time::Instant::now() >= next_sweep {
+            pod_changes.mark_unchanged();
             due_namespaces.extend(sweep(&state.caches, &mut deleted));
             next_sweep = tokio::time::Instant::now() + SWEEP;
+        } else {
+            // A new quota needs a sweep of its namespace, even if no pod changes.
+            pod_changes.mark_changed();
         }
         let done = recount_changed(&state, fence, everything, &due_namespaces, settled).await;
         if done {
             settled = seen;
             due_namespaces.clear();
         }
-        let next_due = if quotas.cache.is_empty() { full } else { full.min(next_sweep) };
-        let wake = if done { next_due } else { tokio::time::Instant::now() + RETRY };
+        let sweep_due = async {
+            tokio::time::sleep_until(next_sweep).await;
+            let limit = until_next_expiry(&deleted).unwrap_or(RESYNC);
+            let _ = tokio::time::timeout(limit, pod_changes.changed()).await;
+        };
+        let wake = if done { full } else { tokio::time::Instant::now() + RETRY };
         tokio::select! { biased;
         _ = changed.changed() => {}
+        () = sweep_due, if !quotas.cache.is_empty() => {}
         () = tokio::time::sleep_until(wake) => {}
         }
     }

@@ -20,8 +20,9 @@ use kontiki_api::{
 };
 use kontiki_client::Interner;
 use kontiki_json::{Value, json};
+pub use kontiki_replacement::{ReplacementCause, ReplacementReason};
 
-pub use self::relocation::{NodeConstraints, ReplacementCause, ReplacementReason};
+pub use self::relocation::NodeConstraints;
 use super::{PodOfJob, PodRequests, PodStatus};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";

@@ -133,7 +133,8 @@ pub(super) fn plan(
         Some(_) => {
             let message = format!("Marking for deletion Pod {key}");
             let note = EventNote::normal(&**pod, "TaintManagerEviction", message);
-            return evict(pod, "Taint manager: deleting due to NoExecute taint", note, context);
+            let message = "Taint manager: deleting due to NoExecute taint";
+            return evict(pod, Action::delete, message, note, context);
         }
     };
     let Some(options) = early.filter(|_| taints::is_unreachable(node)) else {
@@ -155,7 +156,11 @@ pub(super) fn plan(
         if can_run_elsewhere(cache, pod, replicas.as_ref(), context.now) {
             let message = format!("Deleting the pod because node {} is unreachable", node.name());
             let note = EventNote::warning(&**pod, "EarlyEviction", message.as_str());
-            return evict(pod, &message, note, context);
+            // A terminating pod holds its quota, and its node cannot confirm that it has ended.
+            let holds_quota =
+                replicas.is_some_and(|replicas| replicas.waits_for_quota(context.now));
+            let delete = if holds_quota { Action::delete_now } else { Action::delete };
+            return evict(pod, delete, &message, note, context);
         }
         plan.because("no other node has taken its place yet");
     }
@@ -252,11 +257,17 @@ fn bound_at(pod: &CachedPod) -> Option<Timestamp> {
     scheduled.or(created).map(|time| time.0)
 }
 
-fn evict(pod: &CachedPod, message: &str, note: EventNote, context: Context<'_>) -> Plan {
+fn evict(
+    pod: &CachedPod,
+    delete: fn(Target) -> Action,
+    message: &str,
+    note: EventNote,
+    context: Context<'_>,
+) -> Plan {
     let mut plan = Plan::default();
     let marked = pods::disrupted(pod, "DeletionByTaintManager", message, context.now);
     plan.then(Action::update_status(pod, &marked));
-    let delete = Action::delete(Target::from_object(pod).any_version());
-    plan.then([delete.note(note).counted(Count::TaintEviction)]);
+    let deletion = delete(Target::from_object(pod).any_version());
+    plan.then([deletion.note(note).counted(Count::TaintEviction)]);
     plan
 }

@@ -33,7 +33,7 @@ pub(crate) struct Replicas<'a> {
     pub(crate) desired: usize,
     pub(crate) active: Vec<&'a CachedPod>,
     /// Whether a quota has refused the last pod that was to be created.
-    pub(crate) exceeds_quota: bool,
+    exceeds_quota: bool,
 }
 
 impl<'a> Replicas<'a> {
@@ -53,6 +53,11 @@ impl<'a> Replicas<'a> {
             active: owned.filter(|pod| pods::is_active(pod)).collect(),
             exceeds_quota: exceeds_quota(owner),
         })
+    }
+
+    /// Returns whether a pod is missing because a quota has refused it.
+    pub(crate) fn waits_for_quota(&self, now: Timestamp) -> bool {
+        self.exceeds_quota && self.active.len() < self.desired_with_surge(now)
     }
 
     /// Returns the number of pods that the controller aims at, with the requested replacements.

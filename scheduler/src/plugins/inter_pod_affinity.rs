@@ -1,6 +1,8 @@
 //! InterPodAffinity: affinity and anti-affinity to existing pods, and anti-affinity of existing
 //! pods to the new one.
 
+use kontiki_replacement::Obstacle;
+
 use super::{FilterPlugin, Normalize, Plugin, PreFilter, PreScore, ScorePlugin};
 use crate::{
     filter_status::{FilterStatus, Reason},
@@ -100,12 +102,12 @@ impl FilterPlugin for InterPodAffinity {
             };
             if anti_affinity_counts.iter().any(taken) {
                 return FilterStatus::unschedulable(Reason::new(
-                    "node(s) didn't match pod anti-affinity rules",
+                    Obstacle::OwnAntiAffinity.phrase(),
                 ));
             }
             if existing_anti_affinity.iter().any(taken) {
                 return FilterStatus::unschedulable(Reason::new(
-                    "node(s) didn't satisfy existing pods anti-affinity rules",
+                    Obstacle::OthersAntiAffinity.phrase(),
                 ));
             }
             FilterStatus::Fits

@@ -4,6 +4,8 @@
 
 use std::sync::LazyLock;
 
+use kontiki_replacement::Obstacle;
+
 use super::{
     FilterPlugin, Normalize, Plugin, PreFilter, PreScore, ScorePlugin, UNRANKED,
     node_affinity::selects, taint_toleration::untolerated,
@@ -55,7 +57,7 @@ impl FilterPlugin for PodTopologySpread {
                 let skew = counted.by_domain[domain] + counted.own - counted.lowest;
                 if skew > counted.constraint.max_skew {
                     return FilterStatus::unschedulable(Reason::new(
-                        "node(s) didn't match pod topology spread constraints",
+                        Obstacle::TopologySpread.phrase(),
                     ));
                 }
             }

@@ -1,58 +1,13 @@
-//! What decides whether a pod may be replaced on another node, and why it is being replaced.
+//! What decides whether a pod may be replaced on another node.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSelector};
 use kontiki_api::{
-    Object, meta,
+    Object,
     selector::{NodeTerm, labels},
     slim,
 };
-
-/// Why a controller has requested a pod's replacement. The requests of a drain have no cause.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplacementCause {
-    pub reason: ReplacementReason,
-    /// The node that the reason is about.
-    pub node: String,
-    /// The time of the first request. Pods that are older cannot be the replacement.
-    pub since: Timestamp,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplacementReason {
-    /// The pod's node is unreachable.
-    Unreachable,
-    /// The pod is to move to a node that has returned.
-    Spread,
-}
-
-impl ReplacementCause {
-    /// The annotation that holds the cause, as in `unreachable w1 2026-01-02T03:04:05Z`.
-    pub const ANNOTATION: &str = "kontiki.dev/replace-cause";
-
-    pub(super) fn parse(text: &str) -> Option<ReplacementCause> {
-        let (reason, rest) = text.split_once(' ')?;
-        let (node, since) = rest.split_once(' ')?;
-        let reason = match reason {
-            "unreachable" => ReplacementReason::Unreachable,
-            "spread" => ReplacementReason::Spread,
-            _ => return None,
-        };
-        Some(ReplacementCause { reason, node: node.to_owned(), since: meta::parse_time(since)? })
-    }
-}
-
-impl fmt::Display for ReplacementCause {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let reason = match self.reason {
-            ReplacementReason::Unreachable => "unreachable",
-            ReplacementReason::Spread => "spread",
-        };
-        write!(formatter, "{reason} {} {}", self.node, meta::time(self.since))
-    }
-}
 
 /// A pod's node selector and required node affinity.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -6,6 +6,7 @@
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::LabelSelector};
 use kontiki_api::{Object, selector::labels, taints};
+use kontiki_replacement::Obstacle;
 
 use super::node_of;
 use crate::{
@@ -65,15 +66,17 @@ pub(super) fn blocks_replacement(
         others.any(|other| shares_domain(cache, other, node, &exclusive_keys))
     };
     let mut candidates = cache.nodes.iter().filter(|node| accepts(node, pod) && !is_taken(node));
-    if replicas.exceeds_quota && replicas.active.len() < replicas.desired_with_surge(now) {
+    if replicas.waits_for_quota(now) {
         return candidates.next().is_some();
     }
 
     let mut blocking_keys: Vec<&str> = Vec::new();
-    if is_unschedulable_by(replicas, "anti-affinity") {
+    if is_unschedulable_by(replicas, Obstacle::OwnAntiAffinity)
+        || is_unschedulable_by(replicas, Obstacle::OthersAntiAffinity)
+    {
         blocking_keys.extend(&exclusive_keys);
     }
-    if is_unschedulable_by(replicas, "topology spread") {
+    if is_unschedulable_by(replicas, Obstacle::TopologySpread) {
         let constraints = spec.topology_spread_constraints.iter().flatten().filter(|constraint| {
             constraint.when_unsatisfiable == "DoNotSchedule"
                 && selects_pod(constraint.label_selector.as_ref())
@@ -86,11 +89,11 @@ pub(super) fn blocks_replacement(
 }
 
 /// Returns whether the scheduler names this rule among its reasons for not binding a replica.
-fn is_unschedulable_by(replicas: &Replicas<'_>, rule: &str) -> bool {
+fn is_unschedulable_by(replicas: &Replicas<'_>, rule: Obstacle) -> bool {
     let unbound = replicas.active.iter().filter(|pod| pod.bound_node().is_none());
     unbound
         .filter_map(|pod| pods::condition(pod, "PodScheduled")?.message.as_deref())
-        .any(|message| message.contains(rule))
+        .any(|message| rule.is_named_in(message))
 }
 
 /// Returns whether a node has the same value as the pod's node for one of the topology keys.

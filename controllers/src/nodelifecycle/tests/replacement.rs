@@ -68,6 +68,8 @@ fn a_pod_that_uses_up_the_quota_goes_first() {
         let mut timeline = Timeline::new(lines);
         timeline.refusal = Some(refusal);
         assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{lines} {refusal}");
+        let is_gone = timeline.fake.cache.pods.get(&key("p")).is_none();
+        assert_eq!(is_gone, expected == QUICK, "{lines} {refusal}");
     }
 }
 
@@ -80,11 +82,11 @@ fn a_pod_goes_first_if_that_frees_its_domain_for_another_node() {
     term["whenUnsatisfiable"] = json!("DoNotSchedule");
     let spread = json!({"topologySpreadConstraints": [term]});
     for (spec, zone, message, expected) in [
-        (&exclusive, "a", "didn't match pod anti-affinity rules", QUICK),
-        (&exclusive, "b", "didn't match pod anti-affinity rules", UPSTREAM),
+        (&exclusive, "a", "1 node(s) didn't match pod anti-affinity rules", QUICK),
+        (&exclusive, "b", "1 node(s) didn't match pod anti-affinity rules", UPSTREAM),
         (&exclusive, "a", "Insufficient cpu", UPSTREAM),
-        (&spread, "a", "didn't match pod topology spread constraints", QUICK),
-        (&spread, "b", "didn't match pod topology spread constraints", UPSTREAM),
+        (&spread, "a", "1 node(s) didn't match pod topology spread constraints", QUICK),
+        (&spread, "b", "1 node(s) didn't match pod topology spread constraints", UPSTREAM),
     ] {
         let fields = json!({"spec": {"template": {"spec": spec}}});
         let mut timeline = Timeline::new(&format!(

@@ -3,6 +3,7 @@
 use kontiki_api::meta;
 use kontiki_command::object::{condition, is_true, items, text};
 use kontiki_json::Value;
+use kontiki_replacement::{ReplacementCause, ReplacementReason};
 
 use super::{
     claim, container,
@@ -71,8 +72,9 @@ pub(super) fn explain(facts: &Facts, pod: &Value) -> Explanation {
 
 /// Returns whether a replacement was requested because the pod's node is lost, as it still is.
 fn awaits_replacement(facts: &Facts, pod: &Value) -> bool {
-    let cause = meta::annotation(pod, "kontiki.dev/replace-cause");
-    cause.is_some_and(|cause| cause.starts_with("unreachable "))
+    let cause =
+        meta::annotation(pod, ReplacementCause::ANNOTATION).and_then(ReplacementCause::parse);
+    cause.is_some_and(|cause| cause.reason == ReplacementReason::Unreachable)
         && !node::outage(facts, text(&pod["spec"]["nodeName"])).is_empty()
 }
 
