@@ -17,6 +17,7 @@ mod clients;
 mod components;
 mod controller_history;
 mod damage;
+mod early_agent;
 mod foundation;
 mod manifests;
 mod services;
@@ -39,11 +40,12 @@ use kontiki_host::preflight;
 use kontiki_membership::{
     join::state::{DataDirectory, Origin},
     pod_network,
-    server::{bootstrap, bootstrap::Prepared, rotation, tokens},
+    server::{bootstrap::Prepared, operations, rotation, tokens},
     servers,
 };
 use kontiki_netproxy::announce::{self, departure::Departure, reports};
 use kontiki_pki::ServerIdentities;
+use kontiki_raft::Start;
 use kontiki_routes::paths::PREFIX;
 use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
@@ -68,8 +70,7 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     if config.with_agent {
         metrics_ports::serve_node(&config.common, &tasks)?;
     }
-    let Some(prepared) =
-        signals.unless_stopped(&tasks, bootstrap::prepare(&config, &directory)).await?
+    let Some(prepared) = early_agent::prepare(&config, &directory, &tasks, &mut signals).await?
     else {
         return Ok(());
     };
@@ -113,17 +114,44 @@ struct Running {
     base: BaseServer,
     api: ApiServer,
     liveness: Liveness,
+    is_feed_behind: watch::Receiver<bool>,
     component_tasks: Tasks,
     has_vip: bool,
     departure: Departure,
 }
 
 /// The `host:port` addresses of the servers, with and without this server.
+#[derive(Clone)]
 struct ServerLists {
-    all: watch::Receiver<Vec<String>>,
-    others: watch::Receiver<Vec<String>>,
+    /// The address at which this machine reaches this server.
+    local: String,
+    all: watch::Sender<Vec<String>>,
+    others: watch::Sender<Vec<String>>,
     /// The same servers as `others`, in the form that a client takes.
     fallback: ServerList,
+}
+
+impl ServerLists {
+    fn new(config: &Server, own: SocketAddr) -> ServerLists {
+        // Behind NAT a machine may not reach its own advertised address.
+        let local = if config.bind_address.is_unspecified() {
+            SocketAddr::from((Ipv4Addr::LOCALHOST, config.api_port)).to_string()
+        } else {
+            own.to_string()
+        };
+        ServerLists {
+            all: watch::Sender::new(vec![local.clone()]),
+            others: watch::Sender::default(),
+            fallback: ServerList::new(Vec::new()),
+            local,
+        }
+    }
+
+    fn set_others(&self, others: Vec<String>) {
+        self.all.send_replace(others.iter().chain([&self.local]).cloned().collect());
+        self.fallback.update(others.clone());
+        self.others.send_replace(others);
+    }
 }
 
 impl Running {
@@ -147,7 +175,7 @@ impl Running {
             .context("cannot start the API server")?;
         kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
         kontiki_confirmation_server::serve(&api);
-        kontiki_feed_server::start(&api, &base.api_tasks);
+        let is_feed_behind = kontiki_feed_server::start(&api, &base.store, &base.api_tasks);
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
@@ -156,7 +184,8 @@ impl Running {
         services::start(config, &prepared.state, &mut base, &api, tasks)?;
         metrics_ports::serve_components(&config.common, &api, &tls, &base.api_tasks)?;
         let liveness = Liveness::start(&base.store, api.agents(), &base.api_tasks);
-        liveness.follow_nodes(api.node_names(), &base.api_tasks);
+        let node_changes = api.caches().builtin("", "nodes").cache.subscribe();
+        liveness.follow_nodes(api.node_names(), node_changes, &base.api_tasks);
         api.serve(listener, tls, &base.api_tasks);
         if let Some(vip) = config.vip {
             vip::start(vip, config.api_port, &base.store, &component_tasks).await?;
@@ -165,14 +194,64 @@ impl Running {
             base,
             api,
             liveness,
+            is_feed_behind,
             component_tasks,
             has_vip: config.vip.is_some(),
             departure: Departure::default(),
         })
     }
 
-    /// Joins the store's members, starts the components, and creates the first tokens.
+    /// Starts serving, and starts the agent. The agent comes first if the server is slow to start.
     async fn go_live(
+        &self,
+        config: &Server,
+        directory: &DataDirectory,
+        prepared: &Prepared,
+    ) -> Result<()> {
+        let lists = ServerLists::new(config, self.base.api_address);
+        let (starting, is_starting) = watch::channel(true);
+        let mut serving = Box::pin(async {
+            self.start_serving(config, directory, prepared).await?;
+            self.follow_servers(directory, prepared, lists.clone());
+            starting.send_replace(false);
+            anyhow::Ok(())
+        });
+        if !config.with_agent {
+            return serving.await;
+        }
+        tokio::select! { biased;
+            outcome = &mut serving => {
+                outcome?;
+                self.start_node(config, prepared, lists.clone(), is_starting)
+            }
+            others = Box::pin(self.wait_for_others(prepared)) => {
+                lists.set_others(others?);
+                self.start_node(config, prepared, lists.clone(), is_starting)?;
+                serving.await
+            }
+        }
+    }
+
+    /// Returns the other servers when the agent is to start with them.
+    async fn wait_for_others(&self, prepared: &Prepared) -> Result<Vec<String>> {
+        tokio::time::sleep(early_agent::START_WAIT).await;
+        let known = if prepared.rejoin.start != Start::Join {
+            // After a restore, the saved list still names the servers of the former cluster.
+            operations::servers(&self.base.store.members())
+        } else if prepared.rejoin.replaced.is_empty() {
+            // A new server has no pods, and may yet be refused.
+            Vec::new()
+        } else {
+            prepared.state.servers.clone()
+        };
+        let roots = prepared.secrets.cluster.roots();
+        let tls = tls::renewable_client_config(&roots, &self.base.identities.node, &[b"h2"])?;
+        let connect = |list| Client::remote_with(list, tls);
+        Ok(early_agent::wait_for_others(known, self.base.api_address, connect).await)
+    }
+
+    /// Joins the store's members, starts the components, and creates the first tokens.
+    async fn start_serving(
         &self,
         config: &Server,
         directory: &DataDirectory,
@@ -206,44 +285,28 @@ impl Running {
             let initial = prepared.state.cluster.pod_network;
             pod_network::check_flag(own_client(&self.api), initial, given, tasks);
         }
-        let servers = self.follow_servers(config, directory, prepared);
-        if config.with_agent {
-            self.start_node(config, prepared, servers)?;
-        }
         Ok(())
     }
 
     /// Keeps the list of servers in the data directory and in the administrator's kubeconfig current.
-    fn follow_servers(
-        &self,
-        config: &Server,
-        directory: &DataDirectory,
-        prepared: &Prepared,
-    ) -> ServerLists {
-        let client = own_client(&self.api);
+    fn follow_servers(&self, directory: &DataDirectory, prepared: &Prepared, lists: ServerLists) {
         let mut server_list = self.base.server_list(directory, prepared);
-        let own = self.base.api_address.to_string();
-        let (others, followed) = watch::channel(Vec::new());
-        // Behind NAT a machine may not reach its own advertised address.
-        let local = if config.bind_address.is_unspecified() {
-            SocketAddr::from((Ipv4Addr::LOCALHOST, config.api_port)).to_string()
-        } else {
-            own.clone()
-        };
-        let (all, all_followed) = watch::channel(vec![local.clone()]);
-        let fallback = ServerList::new(Vec::new());
-        let lists = ServerLists { all: all_followed, others: followed, fallback: fallback.clone() };
-        servers::follow(client, &self.component_tasks, move |found| {
-            others.send_replace(found.iter().filter(|server| **server != own).cloned().collect());
-            all.send_replace(others.borrow().iter().chain([&local]).cloned().collect());
-            fallback.update(others.borrow().clone());
+        let own = self.base.api_address;
+        servers::follow(own_client(&self.api), &self.component_tasks, move |found| {
+            lists.set_others(early_agent::without(found.clone(), own));
             server_list.update(found)
         });
-        lists
     }
 
-    /// Starts the worker, which uses the API of this process while that has a quorum.
-    fn start_node(&self, config: &Server, prepared: &Prepared, lists: ServerLists) -> Result<()> {
+    /// Starts the worker, which uses the API of this process while that is ready, has a quorum and
+    /// keeps up with it.
+    fn start_node(
+        &self,
+        config: &Server,
+        prepared: &Prepared,
+        lists: ServerLists,
+        is_starting: watch::Receiver<bool>,
+    ) -> Result<()> {
         let name = prepared.state.node_name.clone();
         let identity = node::NodeIdentity {
             serving: self.base.identities.kubelet.clone(),
@@ -258,21 +321,28 @@ impl Running {
         let own = self.client(&format!("system:node:{}", identity.name), &["system:nodes"]);
         let credentials = self.base.identities.node.clone();
         let tls = tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?;
+        let faults = vec![is_starting, self.base.store.isolation(), self.is_feed_behind.clone()];
         let client = own.with_fallback(Fallback {
             client: Client::remote_with(lists.fallback.clone(), tls.clone()),
             servers: lists.fallback,
-            is_isolated: self.base.store.isolation(),
+            is_isolated: early_agent::any_of(faults, &self.component_tasks),
         });
         let servers = reports::Servers {
             own: Some(own),
-            others: lists.others,
+            others: lists.others.subscribe(),
             departure: self.departure.clone(),
             drain_time: config.common.ingress.drain.time(),
             tls,
         };
         let channels =
             node::start(&config.common, &identity, &client, servers, &self.component_tasks);
-        tunnels::start(&identity, credentials, lists.all, channels, &self.component_tasks)
+        tunnels::start(
+            &identity,
+            credentials,
+            lists.all.subscribe(),
+            channels,
+            &self.component_tasks,
+        )
     }
 
     fn client(&self, user: &str, groups: &[&str]) -> Client {

@@ -207,7 +207,7 @@ fn can_add_family(members: usize, version: u32) -> bool {
 
 /// Returns the addresses of `--node-ip`, or else the advertised address plus this host's address in
 /// the cluster's other family.
-async fn node_addresses(
+pub(super) async fn node_addresses(
     config: &Server,
     cluster: &ClusterSettings,
     advertised: IpAddr,

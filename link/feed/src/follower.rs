@@ -27,9 +27,13 @@ use crate::{
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// How often a node whose server is behind looks for a current one.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after all servers were unavailable, as during an election.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 /// How often to retry the feed while the server's release does not have it.
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// How long an open stream may be silent before it counts as stale and is reopened.
+/// How long an open stream may be silent before it is reopened, unless its server names a limit.
 const SILENCE_MAX: Duration = wire::PROGRESS_INTERVAL.saturating_add(Duration::from_secs(10));
 
 static RECEIVED: LazyLock<IntCounter> = LazyLock::new(|| {
@@ -50,8 +54,8 @@ enum Ended {
     Invalid(#[from] Invalid),
     #[error("the server has closed the stream")]
     Closed,
-    #[error("the server has sent nothing for {SILENCE_MAX:?}")]
-    Silent,
+    #[error("the server has sent nothing for {0:?}")]
+    Silent(Duration),
 }
 
 impl Feed {
@@ -68,6 +72,8 @@ impl Feed {
             tasks: tasks.clone(),
             subscribed: BTreeSet::new(),
             watches: None,
+            is_server_behind: false,
+            silence_max: SILENCE_MAX,
         };
         // The loop is vital: without it, the node would look healthy with frozen rules. Its handlers
         // also keep caches that only a new process rebuilds.
@@ -82,6 +88,8 @@ struct Follower {
     subscribed: BTreeSet<SetId>,
     /// The informers that stand in for the feed.
     watches: Option<Tasks>,
+    is_server_behind: bool,
+    silence_max: Duration,
 }
 
 impl Follower {
@@ -119,35 +127,45 @@ impl Follower {
     }
 
     /// Replaces the previous stream with a new stream. Returns the open stream when the
-    /// subscription has to change.
+    /// subscription or the server has to change.
     async fn follow(&mut self, former: Option<Body>) -> Result<Body, Ended> {
         let client =
             if former.is_some() { self.client.without_retries() } else { self.client.clone() };
-        let error = match self.open(&client).await {
+        let error = match self.open(&client, former.is_some()).await {
             Ok(body) => {
                 drop(former);
+                self.silence_max = SILENCE_MAX;
                 return self.read(body, None).await;
             }
             Err(error) => error,
         };
-        // While an overloaded server rejects new streams, the previous stream keeps endpoints
-        // current.
-        let (Some(body), Some(wait)) = (former, error.retry_after()) else {
+        // While servers reject new streams because they are overloaded or behind, the previous
+        // stream goes on delivering changes.
+        let wait = error.retry_after().or(match error {
+            _ if self.is_server_behind => Some(SEARCH_INTERVAL),
+            Error::Api { code: 503, .. } => Some(UNAVAILABLE_PAUSE),
+            _ => None,
+        });
+        let (Some(body), Some(wait)) = (former, wait) else {
             return Err(error.into());
         };
         tracing::debug!("keeping the former stream of the feed for {wait:?}: {error}");
-        self.set_current();
+        self.update_lag();
         self.read(body, Some(Instant::now() + wait.max(RETRY_FIRST))).await
     }
 
-    async fn open(&mut self, client: &Client) -> Result<Body, Error> {
+    async fn open(&mut self, client: &Client, needs_current: bool) -> Result<Body, Error> {
         // This stream satisfies all requests to reopen that were made so far.
         std::pin::pin!(self.feed.reopen.notified()).enable();
         let wanted = self.feed.wanted.lock().clone();
         self.subscribe(wanted);
         let known = self.feed.position.borrow().sets.clone();
-        let subscription =
-            Subscription { since: self.feed.revision(), missing: &self.subscribed - &known, known };
+        let subscription = Subscription {
+            since: self.feed.revision(),
+            missing: &self.subscribed - &known,
+            known,
+            needs_current,
+        };
         client
             .open(Method::POST, wire::PATH, Some(("application/json", wire::line(&subscription))))
             .await
@@ -161,8 +179,8 @@ impl Follower {
         self.subscribed = sets;
     }
 
-    /// Applies frames until the deadline `until` or, if it is `None`, until the subscription has to
-    /// change. Returns the stream at a frame boundary.
+    /// Applies frames until the deadline `until` or, if it is `None`, until the subscription or the
+    /// server has to change. Returns the stream at a frame boundary.
     async fn read(&mut self, mut body: Body, until: Option<Instant>) -> Result<Body, Ended> {
         let mut frames = Frames::default();
         let mut has_frame = until.is_some();
@@ -174,6 +192,7 @@ impl Follower {
             let due = async {
                 match until {
                     Some(until) => sleep_until(until).await,
+                    None if self.is_server_behind => {}
                     None => self.feed.reopen.notified().await,
                 }
             };
@@ -181,22 +200,30 @@ impl Follower {
                 biased;
                 () = due, if may_leave => return Ok(body),
                 next = body.frame() => next.ok_or(Ended::Closed)??,
-                () = sleep(SILENCE_MAX) => return Err(Ended::Silent),
+                () = sleep(self.silence_max) => return Err(Ended::Silent(self.silence_max)),
             };
             let mut chunk = next.into_data().unwrap_or_default();
             RECEIVED.inc_by(chunk.len() as u64);
             while let Some((header, records)) = frames.next(&mut chunk)? {
                 self.stop_watches().await;
+                self.is_server_behind = header.is_behind;
+                if let Some(seconds) = header.silence_max {
+                    self.silence_max = Duration::from_secs(seconds.into());
+                }
                 self.apply(header, &records)?;
-                self.set_current();
+                self.update_lag();
                 has_frame = true;
             }
         }
     }
 
-    fn set_current(&self) {
-        self.feed.lag.end();
-        self.feed.lag.begin_after(SILENCE_MAX);
+    fn update_lag(&self) {
+        if self.is_server_behind {
+            self.feed.lag.begin();
+        } else {
+            self.feed.lag.end();
+            self.feed.lag.begin_after(self.silence_max);
+        }
     }
 
     fn apply(&self, header: Header, records: &[u8]) -> Result<(), Invalid> {

@@ -47,7 +47,7 @@ pub struct Feed {
     pub own_node: Store<Node>,
     pub own_pods: Store<Pod>,
     pub size: ClusterSize,
-    /// How long the node has been without a stream that delivers frames.
+    /// How long the node has been without a stream that delivers current frames.
     pub lag: Lag,
     pub(crate) name: String,
     pub(crate) role: Role,
@@ -107,7 +107,7 @@ impl Feed {
         }
     }
 
-    /// Waits until the node has the policies that were written before the node received the pod.
+    /// Waits until the node has the policies and Services that were written before it got the pod.
     pub fn caught_up(&self, pod: &Pod) -> impl Future<Output = Result<(), &'static str>> + use<> {
         // The minimum is needed because restoring a backup can put the pod's revision below its
         // arrival revision.

@@ -13,8 +13,8 @@ use serde_json::value::RawValue;
 use crate::slice::{Edit, EndpointSlice};
 
 pub const PATH: &str = kontiki_api::FEED_PATH;
-/// How often a node is told the current revision, so that its position stays within the log of any
-/// other server.
+/// The longest time until a node is told the current revision, so that its position stays within
+/// the log of any other server.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,6 +26,9 @@ pub struct Subscription {
     pub known: BTreeSet<SetId>,
     /// Further sets that the node needs.
     pub missing: BTreeSet<SetId>,
+    /// Whether a server that is behind is to refuse at once, because the node still has a stream.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_current: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +47,13 @@ pub struct Header {
     /// The sets that this frame contains in full.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub complete: Vec<SetId>,
+    /// Whether the server lacks changes that the cluster made several seconds ago.
+    #[serde(rename = "behind", skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind: bool,
+    /// The seconds without a frame after which this stream counts as broken from now on. Servers of
+    /// release 0.3.0 do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence_max: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

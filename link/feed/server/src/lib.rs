@@ -8,6 +8,7 @@
 //! Records depend only on the store's history, so all servers produce the same records and nothing
 //! has to be stored.
 
+mod delay;
 mod hub;
 mod lines;
 mod log;
@@ -22,11 +23,20 @@ use std::sync::Arc;
 
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_raft::Store;
+use tokio::sync::watch;
 
-/// Serves the feed on the API's port.
-pub fn start(api: &ApiServer, tasks: &Tasks) {
+/// Serves the feed on the API's port. Returns whether the feed is behind the cluster.
+pub fn start(api: &ApiServer, store: &Store, tasks: &Tasks) -> watch::Receiver<bool> {
     let shared = Arc::new(source::Shared::default());
     kontiki_routes::mount(api, kontiki_feed::wire::PATH, streams::Streams::new(shared.clone()));
+    let is_behind = shared.is_behind.subscribe();
+    tasks.spawn_loop(TaskKind::vital("delay of the feed"), {
+        let store = store.clone();
+        let caches = api.caches();
+        let shared = shared.clone();
+        async move { delay::check_periodically(&store, &caches, &shared).await }
+    });
     let caches = api.caches();
     // The loop is vital: if it stopped, nodes would stay connected to this server and keep using
     // stale endpoints and policies.
@@ -35,4 +45,5 @@ pub fn start(api: &ApiServer, tasks: &Tasks) {
         // The caches have ended, because this member may not serve any more.
         std::future::pending().await
     });
+    is_behind
 }

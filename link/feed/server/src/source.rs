@@ -34,6 +34,8 @@ const RESOURCES: [(Kind, &str, &str); 6] = [
 ];
 const ROOT_CA: &str = "kube-root-ca.crt";
 const TRIM_INTERVAL: Duration = Duration::from_secs(15);
+/// How many pods are listed between two updates of the hub.
+const PODS_PER_STEP: usize = 128;
 
 /// The hub, shared by the task that updates it and the streams that read it.
 #[derive(Default)]
@@ -41,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) hub: RwLock<Hub>,
     /// Changes when there may be something to send.
     pub(crate) changed: watch::Sender<()>,
+    pub(crate) is_behind: watch::Sender<bool>,
     revision: watch::Sender<u64>,
     demand: Notify,
 }
@@ -115,23 +118,15 @@ impl Source<'_> {
         let mut hub = self.list().await?;
         self.step(&mut hub)?;
         *shared.hub.write() = hub;
+        shared.changed.send_replace(());
         let mut trims = interval(TRIM_INTERVAL);
-        let mut head = None;
         trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let needs_pods = {
-                let mut hub = shared.hub.write();
-                self.step(&mut hub)?;
-                shared.revision.send_replace(hub.revision);
-                if head.replace(hub.log.head()) != head {
-                    shared.changed.send_replace(());
-                }
-                hub.peers.needs_pods()
-            };
+            self.publish(shared)?;
+            let needs_pods = shared.hub.read().peers.needs_pods();
             match (needs_pods, self.all.iter().any(|changes| changes.kind.is_none())) {
                 (true, false) => {
-                    self.list_pods().await?;
-                    head = None;
+                    self.list_pods(shared).await?;
                     continue;
                 }
                 (false, true) => {
@@ -148,6 +143,19 @@ impl Source<'_> {
             }
             consume_budget().await;
         }
+    }
+
+    /// Advances the shared hub, and wakes the streams if it has new records or sets.
+    fn publish(&mut self, shared: &Shared) -> Result<(), Expired> {
+        let mut hub = shared.hub.write();
+        let head = hub.log.head();
+        let has_new_sets = self.listed.is_some();
+        self.step(&mut hub)?;
+        shared.revision.send_replace(hub.revision);
+        if has_new_sets || hub.log.head() != head {
+            shared.changed.send_replace(());
+        }
+        Ok(())
     }
 
     async fn changed(&self) {
@@ -182,18 +190,31 @@ impl Source<'_> {
         Ok(hub)
     }
 
-    async fn list_pods(&mut self) -> Result<(), Expired> {
-        let (changes, snapshot) = Changes::open(self.caches, None, "", "pods");
-        self.all.push(changes);
+    /// Lists the pods for the first policy. Nodes get all other changes meanwhile.
+    async fn list_pods(&mut self, shared: &Shared) -> Result<(), Expired> {
+        let (mut changes, snapshot) = Changes::open(self.caches, None, "", "pods");
         let mut pods = Pods::default();
-        for object in snapshot.index.walk("", "") {
+        for (count, object) in snapshot.index.walk("", "").enumerate() {
             if let Some(pod) = pod(&object) {
                 pods.add(&object.key, &pod, object.revision.0);
             }
-            self.keep_up().await?;
+            if count % PODS_PER_STEP == 0 {
+                changes.take()?;
+                self.publish(shared)?;
+            }
+            consume_budget().await;
         }
         let _ = self.caches.wait_for(snapshot.revision).await;
-        self.listed = Some((pods, snapshot.revision.0));
+        // The log has moved on and takes no older records, so the list has to catch up first.
+        let revision = self.caches.revision();
+        changes.take()?;
+        let due = changes.early.partition_point(|event| event.revision <= revision);
+        for event in changes.early.drain(..due) {
+            let current = (!event.deleted).then_some(&*event.object).and_then(pod);
+            pods.set(&event.object.key, current.as_ref(), event.revision.0);
+        }
+        self.all.push(changes);
+        self.listed = Some((pods, revision.0));
         Ok(())
     }
 

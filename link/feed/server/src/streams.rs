@@ -22,11 +22,16 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{hub::Frame, source::Shared};
+use crate::{delay, hub::Frame, source::Shared};
 
 /// The minimum lifetime of a stream. Like a watch, a stream lasts a random time of up to twice
 /// this. The node then has to reconnect, so its credentials are checked again.
 const LIFETIME_MIN: Duration = Duration::from_mins(30);
+/// The time between empty frames grows with the cluster, so that they cost little.
+const PROGRESS_INTERVAL_PER_NODE: Duration = Duration::from_millis(30);
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(3);
+/// The least time by which a frame may be late before its node gives the stream up.
+const LATENESS_MIN: Duration = Duration::from_secs(4);
 
 static FULL_STATES: LazyLock<IntCounter> = LazyLock::new(|| {
     register_int_counter!(
@@ -81,7 +86,12 @@ impl Handler for Streams {
             self.shared.passed(state.catch_up().await?.0).await;
             Ok(())
         };
-        let outcome = end.run_until_cancelled(current).await;
+        let outcome = tokio::select! { biased;
+            () = delay::until_refusal(&self.shared, subscription.needs_current) => {
+                return Err(Status::not_ready("this server is behind the cluster".to_owned(), 1));
+            }
+            outcome = end.run_until_cancelled(current) => outcome,
+        };
         outcome.unwrap_or_else(|| {
             Err(Status::not_ready("this server is stopping or has no quorum".to_owned(), 1))
         })?;
@@ -93,6 +103,8 @@ impl Handler for Streams {
             subscription,
             pacer: Pacer::default(),
             has_more: true,
+            sent_behind: false,
+            sent_silence_max: None,
             progress_at: Instant::now(),
             ends_at: Instant::now() + LIFETIME_MIN.mul_f64(1.0 + rand::random::<f64>()),
         };
@@ -111,6 +123,8 @@ struct Node {
     subscription: Subscription,
     pacer: Pacer,
     has_more: bool,
+    sent_behind: bool,
+    sent_silence_max: Option<u16>,
     /// The time after which a frame is sent even if it is empty.
     progress_at: Instant,
     ends_at: Instant,
@@ -125,17 +139,25 @@ impl Node {
                 self.pacer.wait(ClusterSize::batch_interval_for(self.nodes.len())).await;
             }
             self.changed.mark_unchanged();
-            let Frame { header, shared, records, has_more } =
+            let Frame { mut header, shared, records, has_more } =
                 self.shared.hub.read().frame(&mut self.subscription);
             self.has_more = has_more;
             let is_empty = header.bytes == 0 && !header.is_full_state && header.outdated.is_empty();
-            if is_empty && Instant::now() < self.progress_at {
+            header.is_behind = *self.shared.is_behind.borrow();
+            if is_empty && header.is_behind == self.sent_behind && Instant::now() < self.progress_at
+            {
                 continue;
+            }
+            self.sent_behind = header.is_behind;
+            let interval = progress_interval(self.nodes.len());
+            let silence_max = u16::try_from(silence_max(interval).as_secs()).ok();
+            if self.sent_silence_max != silence_max {
+                self.sent_silence_max = silence_max;
+                header.silence_max = silence_max;
             }
             // If more frames follow, the next frame is sent even if it is empty, because new pods
             // wait for its revision.
-            self.progress_at =
-                Instant::now() + if has_more { Duration::ZERO } else { PROGRESS_INTERVAL };
+            self.progress_at = Instant::now() + if has_more { Duration::ZERO } else { interval };
             if !header.is_full_state {
                 return Some(vec![[line(&header), records].concat().into()]);
             }
@@ -144,5 +166,26 @@ impl Node {
             return Some([line(&header).into()].into_iter().chain(shared).chain(sets).collect());
         }
         None
+    }
+}
+
+fn progress_interval(nodes: usize) -> Duration {
+    let interval = PROGRESS_INTERVAL_PER_NODE * u32::try_from(nodes).unwrap_or(u32::MAX);
+    interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL)
+}
+
+fn silence_max(progress_interval: Duration) -> Duration {
+    progress_interval + LATENESS_MIN.max(progress_interval / 3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_allowed_silence_grows_with_the_cluster() {
+        let seconds =
+            [1, 100, 500, 5000].map(|nodes| silence_max(progress_interval(nodes)).as_secs());
+        assert_eq!(seconds, [7, 7, 20, 40]);
     }
 }

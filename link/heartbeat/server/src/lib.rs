@@ -47,14 +47,15 @@ impl Liveness {
         Liveness { observation, verdicts, impaired }
     }
 
-    /// Reads the names of all Nodes regularly, so that a node that has never sent a heartbeat
-    /// becomes overdue too.
+    /// Reads the names of all Nodes now and after `changes`, so that a node that has never sent a
+    /// heartbeat becomes overdue too.
     pub fn follow_nodes(
         &self,
         list: impl Fn() -> BTreeSet<String> + Send + 'static,
+        changes: watch::Receiver<u64>,
         tasks: &Tasks,
     ) {
-        spawn(tasks, "names of nodes", self.observation.clone().follow_nodes(list));
+        spawn(tasks, "names of nodes", self.observation.clone().follow_nodes(list, changes));
     }
 
     /// Tells agents whether this server runs the node lifecycle controller. Kubernetes' controller

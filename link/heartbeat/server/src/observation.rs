@@ -16,14 +16,14 @@ use kontiki_heartbeat::{
 use kontiki_raft::{Member, Store};
 use kontiki_tunnel::{Channel, ChannelError};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
 use crate::{fencing::Fencing, metrics};
 
 /// Flow control slows down a node that exceeds its heartbeat rate by this factor.
 const RATE_FACTOR_MAX: u32 = 10;
-/// How often the names of Nodes are read.
-const LIST_EVERY: Duration = Duration::from_secs(1);
+/// Changes of Nodes are batched for this long, because each batch reads all names.
+const LIST_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Observation {
     store: Store,
@@ -124,7 +124,11 @@ impl Observation {
     }
 
     /// Keeps the names of Nodes current until the future is dropped.
-    pub(crate) async fn follow_nodes(self: Arc<Self>, list: impl Fn() -> BTreeSet<String>) {
+    pub(crate) async fn follow_nodes(
+        self: Arc<Self>,
+        list: impl Fn() -> BTreeSet<String>,
+        mut changes: watch::Receiver<u64>,
+    ) {
         let mut known = BTreeSet::new();
         loop {
             let names = list();
@@ -132,7 +136,10 @@ impl Observation {
                 self.observer.lock().set_nodes(&names, Instant::now());
                 known = names;
             }
-            sleep(LIST_EVERY).await;
+            sleep(LIST_PAUSE).await;
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
         }
     }
 }

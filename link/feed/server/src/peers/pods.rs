@@ -12,7 +12,7 @@ use kontiki_netproxy::policy::{LabelText, NamedPort, PodInfo};
 /// The properties that the pods of a workload share, so that a selector is matched once for all of
 /// them.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct Group {
+pub(crate) struct Group {
     pub(super) namespace: String,
     pub(super) labels: LabelText,
     pub(super) ports: Box<[NamedPort]>,
@@ -39,7 +39,7 @@ impl Pods {
 
     /// Adds, updates or removes a pod. Returns each address whose owner changed, with the old and
     /// the new owner.
-    pub(super) fn set(
+    pub(crate) fn set(
         &mut self,
         key: &str,
         pod: Option<&PodInfo>,

@@ -40,7 +40,11 @@ async fn verdicts_follow_the_heartbeats_while_a_member_hangs_and_after_an_electi
     assert_eq!(unknown.await, Err(AskError::Unknown));
     // The third server knows no Nodes, like a witness, and the second server never reports.
     for server in &cluster.servers[..2] {
-        server.liveness.follow_nodes(|| BTreeSet::from(["old".to_owned()]), &server.tasks);
+        server.liveness.follow_nodes(
+            || BTreeSet::from(["old".to_owned()]),
+            watch::channel(0).1,
+            &server.tasks,
+        );
     }
     cluster.servers[1].store.answer("heartbeats", |_, _| pending());
     let (heartbeats, agent) = cluster.start_agent(cluster.addresses());
@@ -52,7 +56,7 @@ async fn verdicts_follow_the_heartbeats_while_a_member_hangs_and_after_an_electi
     cluster.until_overdue(&["old"]).await;
 
     let Server { liveness, tasks, store, .. } = &cluster.servers[2];
-    liveness.follow_nodes(|| BTreeSet::from(["old".to_owned()]), tasks);
+    liveness.follow_nodes(|| BTreeSet::from(["old".to_owned()]), watch::channel(0).1, tasks);
     agent.stop().await;
     store.move_leadership(Some(store.id())).await.unwrap();
     cluster.until_overdue(&["n1", "old"]).await;
