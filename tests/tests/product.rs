@@ -9,6 +9,7 @@ mod controllers;
 mod custom_scale;
 mod demonstration;
 mod envtest;
+mod expired_agent;
 mod informers;
 mod manifests;
 mod manifests_dir;

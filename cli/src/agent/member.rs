@@ -13,6 +13,7 @@ use kontiki_membership::{
     join::state::DataDirectory,
     servers,
 };
+use kontiki_upgrade::Process;
 use tokio::sync::watch;
 
 use super::node::NodeIdentity;
@@ -46,7 +47,7 @@ pub(super) async fn join(
         state.servers = found;
         directory.save_state(&state)
     });
-    Renewal::new(&node, &addresses, &client).keep(announced, tasks)?;
+    Renewal::new(config, &node, &addresses, &client, restart).keep(announced, tasks)?;
 
     let identity = NodeIdentity {
         size,
@@ -59,4 +60,11 @@ pub(super) async fn join(
         store_dir: None,
     };
     Ok(Member { identity, client, credentials: node.client, servers: followed })
+}
+
+/// Restarts the agent. Its pods go on.
+fn restart() {
+    if let Some(process) = Process::current() {
+        process.start_again();
+    }
 }

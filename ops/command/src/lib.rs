@@ -3,6 +3,7 @@
 
 pub mod duration;
 mod failure;
+pub mod node_certificate;
 pub mod object;
 pub mod output;
 pub mod render;

@@ -2,6 +2,7 @@
 
 pub mod bootstrap;
 pub mod certificates;
+mod client_certificate;
 pub mod fixed;
 mod health;
 pub mod membership;

@@ -9,9 +9,10 @@ use kontiki_base::{backoff::Backoff, pki::LEAF_LIFETIME};
 /// The longest sleep between checks of the time. A server that started with its clock far behind has
 /// expired certificates from the moment the clock is corrected.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Shortest and longest time between failed attempts. A third of the lifetime is left for them.
+/// Shortest and longest time between failed attempts. The longest is short, because a node whose
+/// certificates expired during an outage is out of service until its next attempt.
 const RETRY_MIN: Duration = Duration::from_secs(10);
-const RETRY_MAX: Duration = Duration::from_secs(3600);
+const RETRY_MAX: Duration = Duration::from_secs(20);
 
 /// When to renew a certificate that is valid from `made` to `ends`.
 pub fn due(made: Timestamp, ends: Timestamp) -> Timestamp {
@@ -113,8 +114,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failed_renewal_is_retried_before_expiry() {
-        let attempts = renewals(30 * HOUR, 30 * HOUR, &[1, 2, 3]).await;
-        assert_eq!(attempts, [20, 20, 20, 20]);
+        let attempts = renewals(30 * HOUR, 30 * HOUR, &Vec::from_iter(1..100)).await;
+        assert_eq!(attempts, [20; 100]);
     }
 
     #[tokio::test(start_paused = true)]

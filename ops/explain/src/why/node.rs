@@ -1,7 +1,10 @@
 //! Why a node is not ready, or gets no pods.
 
 use kontiki_api::{meta, taints::UNREACHABLE};
-use kontiki_command::object::{condition, is_true, items, text};
+use kontiki_command::{
+    node_certificate,
+    object::{condition, is_true, items, text},
+};
 use kontiki_heartbeat::Fault;
 use kontiki_json::Value;
 
@@ -67,6 +70,11 @@ fn is_unreachable(node: &Value) -> bool {
 fn not_ready(facts: &Facts, node: &Value) -> Option<Cause> {
     let name = meta::name(node);
     let ready = condition(node, "Ready").unwrap_or(&Value::Null);
+    let is_silent = ready["status"] != "True" || is_unreachable(node);
+    if is_silent && node_certificate::has_expired(node, facts.now) {
+        let message = format!("the certificate of node {name} has expired");
+        return Some(Cause::new(message, node_certificate::REMEDY));
+    }
     match text(&ready["status"]) {
         "True" if is_unreachable(node) => Some(Cause::new(
             format!("node {name} answers neither the servers nor other nodes"),

@@ -302,6 +302,12 @@ fn services_nodes_deletions_and_other_kinds_are_explained() {
             "is not ready | ...reports no runtime",
         ),
         (
+            &[
+                r#"is: Node/a, metadata: {annotations: {kontiki.dev/certificates: '{"expires":1}'}}"#,
+            ],
+            "is not ready | the certificate of node a has expired",
+        ),
+        (
             &[&format!("is: Pod/web, spec: {{nodeName: a}}, {}", deleted("")), LOST_NODE, LEASE],
             "is being deleted | node/a: ...stopped reporting",
         ),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use jiff::{SignedDuration, Timestamp};
-use kontiki_command::render::some_of;
+use kontiki_command::{node_certificate, render::some_of};
 use rustix::fs::{Mode, OFlags};
 
 use super::{
@@ -222,12 +222,14 @@ fn certificate(path: &Path, pem: &str, now: Timestamp) -> Option<Finding> {
             "restore it from a backup or another server",
         ));
     };
-    let remedy = match path.ends_with("ca.crt") {
-        true => "check this host's clock; replace the CA with `kontiki rotate`",
-        false => {
-            "check this host's clock, and the log for why it is not renewed; an agent gets a new one with --token"
-        }
+    let action = if path.ends_with("ca.crt") {
+        "replace the CA with `kontiki rotate`"
+    } else if end < now && path.ends_with("kubelet-client.crt") {
+        node_certificate::REMEDY
+    } else {
+        "start Kontiki, which renews it, or read in its log why it does not"
     };
+    let remedy = format!("check this host's clock; {action}");
     if end < now {
         return Some(Finding::error(format!("{name} expired on {end}"), remedy));
     }

@@ -7,6 +7,7 @@ use kontiki_api::{
     local_volumes::SELECTED_NODE, meta, pod_network::DROPPED_CONDITION, taints::UNREACHABLE,
 };
 use kontiki_command::{
+    node_certificate,
     object::{condition, is_true, items, text},
     render::{count, some_of},
 };
@@ -160,6 +161,7 @@ pub(super) struct Nodes {
     /// Seconds since each node's last heartbeat, whose time is by the node's clock.
     heartbeats: BTreeMap<String, i64>,
     not_ready: Groups,
+    expired: Groups,
     pressure: Groups,
     versions: Groups,
     clocks: Groups,
@@ -171,13 +173,14 @@ pub(super) struct Nodes {
 impl Nodes {
     /// `version` is the response of `/version`.
     pub(super) fn new(version: &Value, now: Timestamp) -> Nodes {
-        let [not_ready, pressure, versions, clocks, dropped] = Default::default();
+        let [not_ready, expired, pressure, versions, clocks, dropped] = Default::default();
         let version = text(&version["gitVersion"]).to_owned();
         Nodes {
             version,
             now,
             heartbeats: BTreeMap::new(),
             not_ready,
+            expired,
             pressure,
             versions,
             clocks,
@@ -196,6 +199,9 @@ impl Nodes {
 
     pub(super) fn add(&mut self, node: &Value) {
         if !is_true(node, "Ready") {
+            if node_certificate::has_expired(node, self.now) {
+                return self.expired.add("with an expired certificate", node);
+            }
             return self.not_ready.add("not ready", node);
         }
         // A lost machine gets this taint within seconds, long before its condition changes.
@@ -233,6 +239,7 @@ impl Nodes {
     pub(super) fn findings(&self) -> Vec<Finding> {
         [
             self.not_ready.findings(Finding::error, None),
+            self.expired.findings(Finding::error, Some(node_certificate::REMEDY)),
             self.dropped.findings(Finding::error, self.dropped_remedy.as_deref()),
             self.pressure.warnings(),
             self.versions.findings(Finding::warning, Some("finish the upgrade")),
@@ -320,9 +327,13 @@ mod tests {
             "{kind: Node, metadata: {name: f}, status: {conditions: [{type: Ready, status: 'True'}]}, \
              spec: {taints: [{key: node.kubernetes.io/not-ready, value: stale-rules}]}}",
         ));
+        nodes.add(&yaml(
+            r#"{kind: Node, metadata: {name: g, annotations: {kontiki.dev/certificates: '{"expires":1}'}}}"#,
+        ));
         let expected = "error: 2 nodes not ready: b, c\n\
                         error: 1 node unreachable: e\n\
                         error: 1 node with stale rules for Services and policies: f\n\
+                        error: 1 node with an expired certificate: g\n\
                         warning: 1 node at v1, and the server at v2: d\n\
                         warning: 1 node with a clock ahead of the server's: d";
         assert_eq!(lines(&nodes.findings()), expected);

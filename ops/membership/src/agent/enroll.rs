@@ -2,13 +2,15 @@
 
 use std::net::IpAddr;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use kontiki_base::{
     pki::signing_request,
     tls::{Credentials, Identity, Roots},
 };
+use kontiki_command::node_certificate::REMEDY;
 use kontiki_config::{ClusterSettings, Common, own_addresses, present_addresses};
+use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_pki::Directory;
 use kontiki_routes::paths::JOIN_AGENT_PATH;
 
@@ -87,12 +89,12 @@ pub async fn enroll(config: &Common, directory: &DataDirectory) -> Result<Node> 
             check(config, directory, &pki, &state)?;
             match unusable(&pki, &state, Timestamp::now())? {
                 None => state,
-                Some(problem) => join_again(config, directory, &pki, &state, &problem).await?,
+                Some(problem) => join_again(config, &pki, &state, &problem).await?,
             }
         }
         None => {
             let host = config.join.as_deref().context(NEEDS_CLUSTER)?;
-            join(config, host, directory, &pki).await?
+            join(config, host, &pki).await?
         }
     };
     let (client, serving) = pki.node()?.context("the node's certificates are gone")?;
@@ -143,38 +145,34 @@ fn unusable(pki: &Directory, state: &State, now: Timestamp) -> Result<Option<Str
 }
 
 /// Gets new certificates with the token when the old ones have expired. Pods and data are kept.
-async fn join_again(
+pub(super) async fn join_again(
     config: &Common,
-    directory: &DataDirectory,
     pki: &Directory,
     state: &State,
     problem: &str,
 ) -> Result<State> {
-    if config.token.is_none() {
-        bail!(
-            "{problem}; start the agent once with --token TOKEN, from `agent-token` in a server's \
-             data folder, to have new ones signed: its pods and its data stay"
-        );
-    }
+    ensure!(config.token.is_some(), "{problem}; if this host's clock is right, {REMEDY}");
+    let servers = servers_to_ask(&state.servers, config.join.as_deref());
+    ensure!(!servers.is_empty(), "{problem}, and no server is known; give --join HOST");
     tracing::warn!("{problem}: joining again with the token");
-    let hosts =
-        config.join.as_ref().map_or_else(|| state.servers.clone(), |host| vec![host.clone()]);
-    let mut failure = anyhow!("{problem}, and no server is known; give --join HOST");
-    for host in hosts {
-        match join(config, &host, directory, pki).await {
+    let mut failures = Vec::new();
+    for server in servers {
+        match join(config, &server, pki).await {
             Ok(state) => return Ok(state),
-            Err(error) => failure = error,
+            Err(error) => failures.push(format!("{error:#}")),
         }
     }
-    Err(failure)
+    bail!("{problem}, and joining again has failed: {}", failures.join(". "))
 }
 
-async fn join(
-    config: &Common,
-    host: &str,
-    directory: &DataDirectory,
-    pki: &Directory,
-) -> Result<State> {
+/// Returns the server of `--join`, and then the saved ones, because it may be gone by now.
+fn servers_to_ask(saved: &[String], join: Option<&str>) -> Vec<String> {
+    let given = join.map(|host| with_port(host, API_PORT));
+    let others = saved.iter().filter(|server| Some(*server) != given.as_ref());
+    given.iter().chain(others).cloned().collect()
+}
+
+async fn join(config: &Common, host: &str, pki: &Directory) -> Result<State> {
     // Which address families the node needs depends on the cluster.
     let addresses = match &config.node_ip {
         Some(given) => given.addresses().to_vec(),
@@ -185,7 +183,7 @@ async fn join(
     let (serving_request, serving_key) = signing_request()?;
     let request = AgentRequest {
         node_name: config.node_name.clone(),
-        node_secret: Some(holder::secret(&directory.path)?),
+        node_secret: Some(holder::secret(&config.data_dir)?),
         addresses,
         client_request,
         serving_request,
@@ -211,7 +209,20 @@ async fn join(
         cluster: reply.cluster,
         servers: reply.servers,
     };
-    directory.save_state(&state)?;
+    state.save(&config.data_dir)?;
     tracing::info!("joined the cluster of {host} as node {}", config.node_name);
     Ok(state)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_known_server_is_asked_once() {
+        let saved = ["a:6443", "b:6443"].map(str::to_owned);
+        assert_eq!(servers_to_ask(&saved, None), saved);
+        assert_eq!(servers_to_ask(&saved, Some("b")), ["b:6443", "a:6443"]);
+        assert_eq!(servers_to_ask(&saved, Some("c:1")), ["c:1", "a:6443", "b:6443"]);
+    }
 }

@@ -11,14 +11,22 @@ use kontiki_base::{
     tls::{Credentials, Identity, Roots},
 };
 use kontiki_client::Client;
-use kontiki_pki::{Directory, renewal};
+use kontiki_command::node_certificate::REMEDY;
+use kontiki_config::Common;
+use kontiki_pki::{Directory, renewal, token::Token};
 use kontiki_routes::paths::RENEW_PATH;
 use tokio::sync::watch;
 
-use super::{enroll::Node, rotation, rotation::Followed};
-use crate::join::wire::{
-    AgentReply, AgentRequest,
-    rotation::{AgentReport, Announcement},
+use super::{
+    enroll::{self, Node},
+    rotation::{self, CA, Followed},
+};
+use crate::join::{
+    state::State,
+    wire::{
+        AgentReply, AgentRequest,
+        rotation::{AgentReport, Announcement},
+    },
 };
 
 /// Renews the certificates of a running node. Open connections keep the old ones; servers close them
@@ -30,10 +38,20 @@ pub struct Renewal {
     serving: Credentials,
     pki: Directory,
     api: Client,
+    config: Common,
+    restart: fn(),
 }
 
 impl Renewal {
-    pub fn new(node: &Node, addresses: &[IpAddr], api: &Client) -> Renewal {
+    /// `restart` is called once expired certificates are replaced, because servers refuse every
+    /// request on the connections that were opened with them.
+    pub fn new(
+        config: &Common,
+        node: &Node,
+        addresses: &[IpAddr],
+        api: &Client,
+        restart: fn(),
+    ) -> Renewal {
         Renewal {
             name: node.name.clone(),
             addresses: addresses.to_vec(),
@@ -41,6 +59,8 @@ impl Renewal {
             serving: node.serving.clone(),
             pki: node.pki.clone(),
             api: api.clone(),
+            config: config.clone(),
+            restart,
         }
     }
 
@@ -89,17 +109,44 @@ impl Renewal {
         if let Some(announcement) = announcement {
             self.trust(announcement.serial, &announcement.ca)?;
         }
+        let end = kontiki_pki::expiry(&self.client.identity().chain_pem)?;
+        if end < Timestamp::now() {
+            let joined = Box::pin(self.join_again(end)).await;
+            joined.inspect_err(|_| super::metrics::count_renewal_error())?;
+        }
         let wanted = announcement.map_or(0, |announcement| announcement.certificates_serial);
         let is_outdated = || anyhow::Ok(Followed::load(&self.pki)?.certificates_serial < wanted);
         let has_moved =
             !kontiki_pki::names_all(&self.serving.identity().chain_pem, &self.addresses)?;
-        let due = renewal::due_of_found(&self.client.identity().chain_pem)?;
+        // The serving certificate is the older one if the agent crashed while it saved them.
+        let due = renewal::due_of_found(&self.client.identity().chain_pem)?
+            .min(renewal::due_of_found(&self.serving.identity().chain_pem)?);
         if due > Timestamp::now() && !has_moved && !is_outdated()? {
             return Ok(due);
         }
         let due = self.renew().await.inspect_err(|_| super::metrics::count_renewal_error())?;
         ensure!(!is_outdated()?, "the server that signed them has not followed the rotation yet");
         Ok(due)
+    }
+
+    /// Replaces certificates that have expired while the agent ran, which only a token allows.
+    async fn join_again(&self, end: Timestamp) -> Result<()> {
+        let problem = format!("the certificate of node {} expired on {end}", self.name);
+        if let Some(token) = &self.config.token {
+            // Whoever has the key of a retired CA could pose as a server to such a token.
+            let trusted = kontiki_pki::fingerprints(&Roots::load(&self.pki.file(CA))?)?;
+            ensure!(
+                trusted.contains(&token.parse::<Token>()?.ca_fingerprint),
+                "{problem}, and its token is older than the cluster's CA; {REMEDY}"
+            );
+        }
+        let state = State::load(&self.config.data_dir)?.context("the node's state is gone")?;
+        enroll::join_again(&self.config, &self.pki, &state, &problem).await?;
+        (self.restart)();
+        let (client, serving) = self.pki.node()?.context("the node's certificates are gone")?;
+        self.client.replace(client)?;
+        self.serving.replace(serving)?;
+        Ok(())
     }
 
     fn trust(&self, serial: u64, ca: &str) -> Result<()> {

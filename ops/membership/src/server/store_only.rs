@@ -9,7 +9,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
-use kontiki_access::authn::{ClusterCredential, certificate};
+use kontiki_access::authn::ClusterCredential;
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, response};
 use kontiki_base::{
@@ -18,13 +18,14 @@ use kontiki_base::{
     pki::fingerprint,
     tasks::{TaskKind, Tasks},
     tls,
-    tls::{ClientCertificates, Credentials, Roots},
+    tls::{ClientCertificates, Credentials, Roots, peer::PeerCertificates},
 };
 use kontiki_pki::token::{Role, Token};
 use kontiki_routes::paths::PREFIX;
+use rustls::pki_types::UnixTime;
 use tokio::net::TcpListener;
 
-use super::operations::Operations;
+use super::{client_certificate, operations::Operations};
 
 /// Size of a request's body.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -81,17 +82,17 @@ impl Endpoint {
 }
 
 impl https::Serve for Endpoint {
-    /// The user of the certificate, which the handshake has verified.
-    type Connection = Option<UserInfo>;
+    /// The client's certificates, which the handshake has verified.
+    type Connection = Option<PeerCertificates>;
     type Body = Body;
 
-    fn connected(&self, peer: Peer) -> Option<UserInfo> {
-        certificate::user_of(peer.certificates?.0.first()?)
+    fn connected(&self, peer: Peer) -> Option<PeerCertificates> {
+        peer.certificates
     }
 
     async fn handle(
         self: Arc<Self>,
-        shown: Option<UserInfo>,
+        certificates: Option<PeerCertificates>,
         request: Request<RequestBody>,
     ) -> Response<Body> {
         match request.uri().path() {
@@ -109,6 +110,7 @@ impl https::Serve for Endpoint {
             path if path.starts_with(PREFIX) => {}
             _ => return response::status(&Status::no_such_resource()),
         }
+        let shown = client_certificate::user(certificates.as_ref(), UnixTime::now());
         let credential = match shown {
             Some(_) => ClusterCredential::Certificate,
             None => ClusterCredential::BootstrapToken,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anyhow::Result;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, request::Parts};
-use kontiki_access::authn::certificate;
 use kontiki_api::{
     Status,
     user::{MASTERS, UserInfo},
@@ -20,9 +19,10 @@ use kontiki_base::{
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, forbidden, paths::PREFIX};
 use kontiki_tunnel::server::Agents;
 use prometheus::TextEncoder;
+use rustls::pki_types::UnixTime;
 use tokio::net::TcpListener;
 
-use super::{operations::Operations, rotation};
+use super::{client_certificate, operations::Operations, rotation};
 
 /// The maximum number of concurrent connections, sized for nodes, servers and a few operators.
 const CONNECTIONS_MAX: usize = 1024;
@@ -60,7 +60,7 @@ impl Endpoint {
         mut parts: Parts,
     ) -> HandlerResult {
         let store = &self.operations.store;
-        let user = certificates.as_ref().and_then(|chain| certificate::user_of(chain.0.first()?));
+        let user = client_certificate::user(certificates.as_ref(), UnixTime::now());
         match (parts.uri.path(), &user) {
             ("/readyz", _)
                 if !store.is_ready() || store.is_isolated() || store.may_serve().is_err() =>

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
+pub use kontiki_command::node_certificate::REPORT_ANNOTATION;
 use kontiki_pki::keyring::Progress;
 use serde::{Deserialize, Serialize};
-
-/// Annotation of an agent's Node with its [`AgentReport`].
-pub const REPORT_ANNOTATION: &str = "kontiki.dev/certificates";
 
 /// A step of a rotation.
 #[derive(Clone, Serialize, Deserialize)]
@@ -103,7 +101,7 @@ pub(crate) struct ServerReport {
     pub problem: Option<String>,
 }
 
-/// What an agent says of its certificates.
+/// What an agent says of its certificates, in [`REPORT_ANNOTATION`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AgentReport {
     /// The serial of the cluster's secrets under which they were issued.
