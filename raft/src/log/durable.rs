@@ -75,6 +75,11 @@ impl Durable {
         });
     }
 
+    /// The index of the last durable entry.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.mark.borrow().saturating_sub(1)
+    }
+
     /// Waits until the entry at `index` is durable. `false` if the log is gone.
     pub(crate) async fn wait_for(&self, index: u64) -> bool {
         let mut mark = self.mark.subscribe();

@@ -75,7 +75,7 @@ impl HealthMetrics {
             )?,
             stalled_members: register_int_gauge!(
                 "kontiki_store_stalled_members",
-                "Number of members that lack committed entries and receive none; 0 except on the leader."
+                "Number of members that lack log entries and receive none; 0 except on the leader."
             )?,
             corrupt: register_int_gauge!(
                 "kontiki_store_corrupt",

@@ -13,7 +13,7 @@ use crate::{
     types::{Member, MemberId, Revision},
 };
 
-/// How long a member that is behind may apply nothing before it counts as stalled.
+/// How long a member that is behind may stand still before it counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 /// How often such a member is asked meanwhile.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ pub struct MemberReport {
     /// The newest cluster version that the member supports.
     pub version: u32,
     pub term: u64,
-    /// The index of its last entry.
+    /// The index of the last entry on its disk.
     pub last_index: u64,
     /// The index of the last entry that it has applied.
     pub applied_index: u64,
@@ -90,13 +90,13 @@ impl Store {
             join_all(members.iter().map(|member| self.0.request_member_state(member.id)));
         let greetings = greetings.await;
         let last = greetings.iter().flatten().map(|greeting| greeting.progress.last_index).max();
-        let furthest =
-            greetings.iter().flatten().map(|greeting| greeting.progress.next_index).max();
+        let front = Front::new(
+            greetings.iter().flatten().map(|greeting| (greeting.member, &greeting.progress)),
+        );
         let statuses = members.into_iter().zip(greetings).map(|(member, greeting)| async move {
-            let next_index = greeting.as_ref().ok().map(|greeting| greeting.progress.next_index);
-            let is_stalled = match next_index {
-                Some(index) if next_index < furthest => self.0.stays_at(member.id, index).await,
-                _ => false,
+            let is_stalled = match &greeting {
+                Ok(greeting) => self.0.is_stalled(member.id, &greeting.progress, front).await,
+                Err(_) => false,
             };
             MemberStatus {
                 is_stalled,
@@ -179,10 +179,46 @@ fn report(greeting: HelloResponse, last: u64) -> MemberReport {
     }
 }
 
+/// How far the most advanced members have come.
+#[derive(Clone, Copy, Default)]
+struct Front {
+    /// The first entry that no member has applied.
+    next_index: u64,
+    /// The term and the last entry of the newest leader. Other members may have longer logs, whose
+    /// entries nobody has to take.
+    leader_log: (u64, u64),
+}
+
+impl Front {
+    fn new<'a>(reports: impl Iterator<Item = (MemberId, &'a MemberProgress)>) -> Front {
+        let mut front = Front::default();
+        for (member, progress) in reports {
+            front.next_index = front.next_index.max(progress.next_index);
+            if progress.leader == Some(member) {
+                front.leader_log = front.leader_log.max((progress.term, progress.last_index));
+            }
+        }
+        front
+    }
+
+    /// Whether a member was behind at its report `before`, and has come no closer by `now`.
+    fn stays_ahead(self, before: &MemberProgress, now: &MemberProgress) -> bool {
+        let (term, last_index) = self.leader_log;
+        let is_behind = now.next_index < self.next_index;
+        // If the quorum needs this member, nobody applies anything, and only the logs differ.
+        let appends_nothing =
+            now.term <= term && now.last_index < last_index && now.last_index == before.last_index;
+        now.next_index <= before.next_index && (is_behind || appends_nothing)
+    }
+}
+
 impl Inner {
-    /// Whether the member does not apply the entry `next_index` within [`STALLED_AFTER`].
-    async fn stays_at(&self, member: MemberId, next_index: u64) -> bool {
-        let has_moved = |greeting: HelloResponse| greeting.progress.next_index > next_index;
+    /// Whether the member is behind, and comes no closer within [`STALLED_AFTER`].
+    async fn is_stalled(&self, member: MemberId, before: &MemberProgress, front: Front) -> bool {
+        if !front.stays_ahead(before, before) {
+            return false;
+        }
+        let has_moved = |greeting: HelloResponse| !front.stays_ahead(before, &greeting.progress);
         let moved = async {
             while !self.request_member_state(member).await.is_ok_and(has_moved) {
                 sleep(ASK_EVERY).await;
@@ -213,13 +249,48 @@ impl Inner {
             progress: MemberProgress {
                 release: env!("CARGO_PKG_VERSION").to_owned(),
                 term,
-                last_index,
+                // Raft also counts entries that a hanging disk has not written.
+                last_index: last_index.min(self.log.durable().last_index()),
                 next_index: applied.next_index,
                 revision: applied.revision,
                 disk_bytes: self.state.db().disk_bytes(),
                 leader: self.leadership.borrow().leader,
             },
             addresses: self.peers.addresses(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn progress([term, last_index, next_index]: [u64; 3]) -> MemberProgress {
+        MemberProgress {
+            release: String::new(),
+            term,
+            last_index,
+            next_index,
+            revision: Revision(1),
+            disk_bytes: 0,
+            leader: Some(MemberId(1)),
+        }
+    }
+
+    #[test]
+    fn member_is_stalled_also_if_nothing_commits_without_it() {
+        let leader = progress([2, 9, 6]);
+        let deposed = progress([2, 20, 6]);
+        let front = Front::new([(MemberId(1), &leader), (MemberId(2), &deposed)].into_iter());
+        for (case, before, now, expected) in [
+            ("has all entries", [2, 9, 6], [2, 9, 6], false),
+            ("appends nothing", [2, 5, 6], [2, 5, 6], true),
+            ("appends", [2, 5, 6], [2, 6, 6], false),
+            ("is in a later term", [3, 5, 6], [3, 5, 6], false),
+            ("applies nothing", [2, 5, 3], [2, 9, 3], true),
+            ("applies", [2, 5, 3], [2, 5, 4], false),
+        ] {
+            assert_eq!(front.stays_ahead(&progress(before), &progress(now)), expected, "{case}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Counts the members that lack committed entries and receive none.
+//! Counts the members that lack entries of the leader and receive none.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Inner;
 
-/// The members that lack committed entries, each with the index of the last entry that it has.
+/// The members that lack entries, each with the index of the last entry that it has.
 pub(super) type MembersBehind = BTreeMap<u64, Option<u64>>;
 
 impl Inner {
@@ -17,8 +17,9 @@ impl Inner {
         let raft = raft.borrow_watched();
         let mut stalled = 0;
         for (member, matched) in raft.replication.iter().flatten() {
-            if *matched < raft.last_applied {
-                let index = matched.map(|id| id.index);
+            let index = matched.map(|id| id.index);
+            // Uncommitted entries count too: nothing commits if the quorum needs this member.
+            if index < raft.last_log_index {
                 stalled += i64::from(before.get(member) == Some(&index));
                 behind.insert(*member, index);
             }
