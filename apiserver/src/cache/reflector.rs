@@ -8,7 +8,7 @@ use kontiki_base::{CancellationToken, backoff::Backoff};
 use kontiki_raft::types::{
     KeyRange, KeyValue, Revision, WatchBatch, WatchEvent, WatchEventKind, WatchRequest,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::{Caches, Resource, contents::CachedObjects, custom, event::Event, object::Object};
 use crate::{
@@ -81,9 +81,10 @@ async fn follow(
         *position = Some(from);
         let mut changes = watch(storage, from).await?;
         caches.current.send_if_modified(|passed| advance(passed, from));
-        let mut trimmed = Instant::now();
+        let mut trims = interval_at(Instant::now() + TRIM_EVERY, TRIM_EVERY);
+        trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let batch = changes.next().await?;
+            let batch = next_batch(&mut *changes, caches, &mut trims).await?;
             let revision = batch.revision;
             for definition in apply(caches, batch) {
                 let swapped = custom::swap(caches, storage, &definition, revision).await;
@@ -93,12 +94,6 @@ async fn follow(
                 }
                 swapped?;
             }
-            // Leases are renewed all the time, so there is always a next batch.
-            if trimmed.elapsed() >= TRIM_EVERY {
-                caches.resources.iter().for_each(|resource| resource.cache.trim());
-                caches.custom.trim();
-                trimmed = Instant::now();
-            }
             *position = Some(revision.max(position.unwrap_or_default()));
             caches.current.send_if_modified(|passed| advance(passed, revision));
         }
@@ -107,6 +102,25 @@ async fn follow(
     match outcome {
         Ok(never) => match never {},
         Err(error) => error,
+    }
+}
+
+/// Waits for the next changes, and drops old events meanwhile: an idle cluster rarely writes.
+async fn next_batch(
+    changes: &mut dyn WatchStream,
+    caches: &Caches,
+    trims: &mut Interval,
+) -> Result<WatchBatch, BackendError> {
+    // This future outlives the ticks, because dropping it could lose a batch that is being decrypted.
+    let mut next = changes.next();
+    loop {
+        tokio::select! { biased;
+            _ = trims.tick() => {
+                caches.resources.iter().for_each(|resource| resource.cache.trim());
+                caches.custom.trim();
+            }
+            batch = &mut next => return batch,
+        }
     }
 }
 
