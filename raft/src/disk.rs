@@ -7,6 +7,7 @@
 pub(crate) mod damage;
 pub(crate) mod database;
 pub(crate) mod directory;
+pub(crate) mod in_place;
 pub(crate) mod latency;
 pub(crate) mod own_files;
 pub(crate) mod space;

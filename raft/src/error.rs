@@ -54,6 +54,13 @@ pub enum Error {
     /// The member's files are corrupt or missing, so it has forgotten what it had acknowledged.
     #[error("cannot use the data folder {}: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
+    /// The directory belongs to a member that was removed before this start.
+    #[error(
+        "cannot use the data folder {}: {reason}; to join again as a new member, start with an \
+         empty folder",
+        path.display()
+    )]
+    RemovedEarlier { path: PathBuf, member: MemberId, reason: String },
     /// The disk failed, or its data is corrupt.
     #[error("storage failed")]
     Storage(#[source] io::Error),

@@ -92,11 +92,6 @@ impl MemberIdentity {
         bootstrap: bool,
         versions: Versions,
     ) -> io::Result<MemberIdentity> {
-        if let Some(reason) = log.read_meta(REMOVAL)? {
-            return Err(io::Error::other(format!(
-                "{reason}; to join again as a new member, start with an empty folder"
-            )));
-        }
         let mut stored = log
             .read_meta(IDENTITY)?
             .unwrap_or_else(|| StoredIdentity { member: random_member(), cluster: None });
@@ -174,6 +169,12 @@ pub(crate) fn new_identity(log: &LogStore, cluster: ClusterIdentity) -> io::Resu
 pub(crate) fn stored_identity(log: &LogStore) -> io::Result<Option<(MemberId, ClusterIdentity)>> {
     let stored = log.read_meta(IDENTITY)?;
     Ok(stored.and_then(|stored| Some((stored.member, stored.cluster?))))
+}
+
+/// The member that a log belongs to and why it was removed, if it was.
+pub(crate) fn stored_removal(log: &LogStore) -> io::Result<Option<(MemberId, String)>> {
+    let member = log.read_meta(IDENTITY)?.map(|stored| stored.member);
+    Ok(member.zip(log.read_meta(REMOVAL)?))
 }
 
 /// Never 0, which stands for no member. Random, so that no id is used twice.

@@ -50,7 +50,11 @@ mod store;
 mod watch;
 mod watch_hub;
 
-pub use disk::{directory::is_mount_point, own_files::is_store_entry};
+pub use disk::{
+    directory::is_mount_point,
+    in_place::{DAMAGE_MARK, is_replacement_entry},
+    own_files::{is_store_entry, is_store_file},
+};
 pub use error::{CommandError, Error};
 pub use identity::{DATA_LEVEL, FIRST_RANDOM_GENERATION, PROTOCOL_VERSION};
 pub use kontiki_base::Fence;

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use anyhow::{Context, Result, bail};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_membership::server::rejoin::Rejoin;
-use kontiki_raft::{Error, Store};
+use kontiki_raft::{Error, MemberId, Store};
 use kontiki_upgrade::{Process, signals::Signals};
 use tokio::time::timeout;
 
@@ -16,6 +16,9 @@ use tokio::time::timeout;
 /// be opened. The wait is limited because they may need its vote, which it can give again after a
 /// restart.
 const QUORUM_MAX: Duration = Duration::from_secs(10);
+
+/// What is wrong with the store of a member whose successor is lost.
+const SET_BACK: &str = "the disk was set back to a member that this server has already replaced";
 
 /// Damage that a running store has found.
 #[derive(Debug)]
@@ -27,10 +30,21 @@ impl fmt::Display for DamageFound {
     }
 }
 
-/// If the store is damaged, adds that fact to the error of a running server.
+/// The removal of a running store's member.
+#[derive(Debug)]
+struct MemberRemoved(MemberId);
+
+impl fmt::Display for MemberRemoved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "member {} has stopped", self.0)
+    }
+}
+
+/// If the store is damaged or its member removed, adds that fact to the error of a running server.
 pub(super) fn explain(outcome: Result<()>, store: &Store) -> Result<()> {
     match store.damage() {
         Some(damage) => outcome.context(DamageFound(damage)),
+        None if store.removal_reason().is_some() => outcome.context(MemberRemoved(store.id())),
         None => outcome,
     }
 }
@@ -46,6 +60,7 @@ pub(super) async fn rejoin_after(
     {
         (Some(Error::Damaged { reason, .. }), _) => (reason.clone(), Duration::MAX),
         (_, Some(DamageFound(damage))) => (damage.clone(), QUORUM_MAX),
+        _ if is_set_back(&error, rejoin, signals).await => (SET_BACK.to_owned(), QUORUM_MAX),
         _ => return Err(error),
     };
     tracing::error!("{error:#}");
@@ -59,14 +74,35 @@ pub(super) async fn rejoin_after(
     }
 }
 
-/// Rejoins if this member's state differs from the majority's. The member keeps voting until the
-/// other members no longer need it.
+/// Whether `error` reports a removed member that this server has replaced itself.
+async fn is_set_back(error: &anyhow::Error, rejoin: &Rejoin, signals: &mut Signals) -> bool {
+    let member = match (error.downcast_ref::<Error>(), error.downcast_ref::<MemberRemoved>()) {
+        (Some(Error::RemovedEarlier { member, .. }), _) | (_, Some(MemberRemoved(member))) => {
+            *member
+        }
+        _ => return false,
+    };
+    let question = async { Ok(timeout(QUORUM_MAX, rejoin.has_lost_successor(member)).await?) };
+    matches!(signals.unless_stopped(&Tasks::new(), question).await, Ok(Some(true)))
+}
+
+/// Rejoins if this member's state differs from the majority's, or if the machine was set back with
+/// its memory. A member that differs keeps voting until the other members no longer need it.
 pub(super) fn rejoin_if_corrupt(store: &Store, rejoin: &Arc<Rejoin>, tasks: &Tasks) {
     let store = store.clone();
     let rejoin = rejoin.clone();
     let shutdown = tasks.shutdown();
     let watch = Box::pin(async move {
-        let Error::CorruptMember { reason } = store.wait_not_serving().await else { return };
+        let reason = match store.wait_not_serving().await {
+            Error::CorruptMember { reason } => reason,
+            // A store that is not ready yet ends the server, which leads to `rejoin_after`.
+            Error::Removed { .. }
+                if store.is_ready() && rejoin.has_lost_successor(store.id()).await =>
+            {
+                SET_BACK.to_owned()
+            }
+            _ => return,
+        };
         if let Err(refusal) = restart(&rejoin, &reason).await {
             tracing::error!("this server does not join again: {refusal:#}");
         }

@@ -29,17 +29,6 @@ pub(super) fn sibling(directory: &Path, what: &str) -> PathBuf {
     directory.with_added_extension(what)
 }
 
-/// A path next to `directory` that does not exist yet.
-pub(super) fn unused(directory: &Path, what: &str) -> io::Result<PathBuf> {
-    let mut candidate = sibling(directory, what);
-    let mut number = 1;
-    while candidate.try_exists()? {
-        number += 1;
-        candidate = sibling(directory, &format!("{what}-{number}"));
-    }
-    Ok(candidate)
-}
-
 /// Removes a directory if it exists.
 pub(super) fn remove(directory: &Path) -> io::Result<()> {
     match fs::remove_dir_all(directory) {
@@ -107,10 +96,15 @@ pub(super) fn sync_all(directory: &Path) -> io::Result<()> {
     }
 }
 
+/// Whether `path` is no mount point. A link to one can be renamed.
+pub(super) fn can_be_renamed(path: &Path) -> bool {
+    path.is_symlink() || !is_mount_point(path)
+}
+
 /// Fails if `store` is a mount point, which [`replace`] cannot rename. `remedy` says how to run the
 /// command without the mount.
 pub(super) fn refuse_mount_point(store: &Path, remedy: &str) -> Result<(), BackupError> {
-    if store.is_symlink() || !is_mount_point(store) {
+    if can_be_renamed(store) {
         return Ok(());
     }
     let reason = format!(

@@ -16,6 +16,7 @@ use openraft::{
 
 use super::{BackupError, Restored, directory, restore};
 use crate::{
+    disk::{directory::unused, in_place},
     identity::{ClusterIdentity, stored_identity},
     log::LogStore,
     mvcc::record::Header,
@@ -51,8 +52,9 @@ pub struct Survivor {
     pub revision: Revision,
 }
 
-/// Reads the status of a stopped member's store.
+/// Reads the status of a stopped member's store. An interrupted recovery is completed first.
 pub fn survey(store: &Path) -> Result<Survivor, BackupError> {
+    in_place::finish(store).map_err(BackupError::store(store))?;
     if !store.join("log").is_dir() || !store.join("state").is_dir() {
         let reason = "it has none; specify the data folder of a server".to_owned();
         return Err(BackupError::Store { path: store.to_owned(), reason });
@@ -114,8 +116,16 @@ pub fn recover(
     store: &Path,
     name: &str,
 ) -> Result<(Restored, Option<PathBuf>), BackupError> {
-    directory::refuse_mount_point(store, "run this again, adding that folder with --from")?;
-    let fresh = directory::sibling(store, "recovering");
+    if !in_place::PARTS.iter().all(|part| directory::can_be_renamed(&store.join(part))) {
+        // With mounts inside it, the directory can be replaced only as a whole.
+        directory::refuse_mount_point(store, "run this again, adding that folder with --from")?;
+    }
+    let is_mounted = !directory::can_be_renamed(store);
+    let fresh = if is_mounted {
+        store.join(in_place::BUILDING)
+    } else {
+        directory::sibling(store, "recovering")
+    };
     directory::remove(&fresh).map_err(BackupError::io("remove", &fresh))?;
     let unusable = BackupError::store(&survivor.store);
     copy(&survivor.store, &fresh, survivor.last_index).map_err(&unusable)?;
@@ -123,11 +133,15 @@ pub fn recover(
     let restored = restore::perform(&fresh, before, name).map_err(&unusable)?;
     let failed = BackupError::io("write", store);
     let replace = || -> io::Result<Option<PathBuf>> {
+        if is_mounted {
+            return in_place::replace(store);
+        }
         directory::replace(&fresh, store)?;
         if !fresh.try_exists()? {
             return Ok(None);
         }
-        let keep = directory::unused(store, &format!("generation-{}", survivor.generation))?;
+        let keep =
+            unused(&directory::sibling(store, &format!("generation-{}", survivor.generation)))?;
         fs::rename(&fresh, &keep)?;
         Ok(Some(keep))
     };

@@ -3,7 +3,7 @@
 use std::{
     fs::{self},
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use kontiki_base::fs::sync_directory;
@@ -29,6 +29,18 @@ pub(crate) fn create(directory: &Path) -> io::Result<()> {
     }
     let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
     sync_directory(above)
+}
+
+/// Returns `path`, with a number appended if it exists already.
+pub(crate) fn unused(path: &Path) -> io::Result<PathBuf> {
+    let mut candidate = path.to_owned();
+    let mut number = 1;
+    while candidate.try_exists()? {
+        number += 1;
+        path.clone_into(&mut candidate);
+        candidate.as_mut_os_string().push(format!("-{number}"));
+    }
+    Ok(candidate)
 }
 
 #[cfg(test)]

@@ -47,8 +47,12 @@ pub(crate) fn is_database(path: &Path) -> io::Result<bool> {
 
 /// Whether the store has made this entry of its folder `log` or `state`, or of a database there.
 pub fn is_store_entry(path: &Path) -> io::Result<bool> {
-    let is_mark = matches!(finished_name(path), "CURRENT.new" | "SYNCED");
-    Ok(is_mark || is_of_database(path) || is_database(path)?)
+    Ok(is_store_file(path) || is_database(path)?)
+}
+
+/// Whether the store gives this name to a file in those folders.
+pub fn is_store_file(path: &Path) -> bool {
+    matches!(finished_name(path), "CURRENT.new" | "SYNCED") || is_of_database(path)
 }
 
 /// Removes the files of a database, and its directory unless that has other entries.

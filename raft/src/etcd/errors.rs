@@ -82,6 +82,7 @@ impl From<Error> for EtcdError {
             Error::Declined { .. } => TOO_FEW_STARTED,
             Error::DataDirectory { .. }
             | Error::Damaged { .. }
+            | Error::RemovedEarlier { .. }
             | Error::Storage(_)
             | Error::Listen { .. } => CORRUPT,
         }

@@ -55,6 +55,7 @@ impl Store {
         let alarms = [opened.log.alarm(), opened.state.db().alarm()];
         let runtime = environment.runtime()?;
         let callers = CallerRuntime::new(runtime.is_some().then(Handle::current));
+        let election_max = options.timing.election_max;
         let starting = start(environment, options, opened, callers, tasks.clone());
         let started = match &runtime {
             Some(runtime) => {
@@ -71,6 +72,9 @@ impl Store {
                     TaskKind::vital("watch hub"),
                     inner.state.watch_hub().clone().run(tasks.shutdown()),
                 );
+                // This runs here too, because a hanging disk can block all of Raft's threads.
+                let isolation = super::isolation::run(inner.clone(), election_max);
+                tasks.spawn_loop(TaskKind::vital("isolation"), isolation);
                 Ok(Store(inner))
             }
             Err(error) => {
@@ -107,6 +111,7 @@ fn prepare(
     let unusable = |error: io::Error| unusable(directory, &error);
     crate::disk::directory::create(directory).map_err(unusable)?;
     space::wait_to_start(directory);
+    crate::disk::in_place::finish(directory).map_err(unusable)?;
     let log = disks.open_log(directory).map_err(unusable)?;
     let stored = identity::stored_identity(&log).map_err(unusable)?;
     if let Some((member, _)) = stored
@@ -127,6 +132,9 @@ fn prepare(
     let (state, machine, entry) = state::from_db(directory, state).map_err(unusable)?;
     if !was_member && entry.log_id.is_some() {
         return Err(lost());
+    }
+    if let Some((member, reason)) = identity::stored_removal(&log).map_err(unusable)? {
+        return Err(Error::RemovedEarlier { path: directory.to_owned(), member, reason });
     }
     let identity =
         MemberIdentity::load(&log, start == Start::Bootstrap, versions).map_err(unusable)?;
@@ -307,10 +315,6 @@ fn start_maintenance(inner: &Arc<Inner>, options: &Options, tasks: &Tasks) {
     tasks.spawn(TaskKind::vital("state's disk"), stop_on_corruption(alarm, tasks.shutdown()));
     let probe = health::SpaceProbe::new(options.data_dir.clone(), &options.tuning);
     let lease = options.timing.election_max;
-    let (isolation, shutdown) = (super::isolation::run(inner.clone(), lease), tasks.shutdown());
-    tasks.spawn_infallible(TaskKind::vital("isolation"), async move {
-        shutdown.run_until_cancelled(isolation).await;
-    });
     tasks.spawn_infallible(
         TaskKind::vital("health"),
         health::run(inner.clone(), probe, lease, tasks.shutdown()),

@@ -106,6 +106,18 @@ async fn election_timeouts_narrow_when_the_disk_has_recovered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn member_whose_disk_blocks_raft_sends_its_clients_away() {
+    let lab = Lab::new();
+    let mut members = three(&lab).await;
+    leader_first(&mut members).await;
+    members[1].must("ready").await;
+    members[1].must("trap log.append=sleep:3600000;peer.serve=sleep:3600000").await;
+    members[0].must("put a x").await;
+    eventually("it notices", async || members[1].must("isolated").await == "true").await;
+    members.remove(1).kill().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leader_with_a_hanging_disk_is_replaced() {
     let lab = Lab::new();
     let mut members = three(&lab).await;

@@ -1,6 +1,6 @@
 //! A server whose store is damaged or lost joins again by itself.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_tests::{cluster::Cluster, eventually, server::Server};
@@ -82,6 +82,43 @@ async fn server_waits_for_a_quorum_and_stays_out_once_it_is_removed() -> Result<
     three.start()?;
     assert!(!three.ended().await?.success());
     logged(three, "this server was removed from its cluster").await
+}
+
+/// Makes the folder `to` a copy of `from`.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    fs::remove_dir_all(to)?;
+    let status = Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status()?;
+    ensure!(status.success(), "cannot copy {}", from.display());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_that_is_set_back_to_a_replaced_member_joins_unless_it_was_removed() -> Result<()> {
+    let mut cluster = Cluster::start_store().await?;
+    let [one, _, three] = &mut cluster.servers[..] else { unreachable!("there are three") };
+    let original = settled(three).await?;
+    three.kill()?;
+    let snapshot = tempfile::tempdir()?;
+    copy(&three.data_dir(), snapshot.path())?;
+    damage(&three.data_dir())?;
+    three.start_ready().await?;
+    let successor = settled(three).await?;
+
+    three.kill()?;
+    copy(snapshot.path(), &three.data_dir())?;
+    three.start_ready().await?;
+    assert!(![original, successor].contains(&settled(three).await?));
+
+    three.kill()?;
+    one.kontiki(&["member", "remove", "three"])?.success()?;
+    copy(snapshot.path(), &three.data_dir())?;
+    for message in ["was removed from its cluster", "start with an empty folder"] {
+        three.start()?;
+        assert!(!three.ended().await?.success());
+        logged(three, message).await?;
+    }
+    assert!(!three.data_dir().join("store.damaged").exists());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -276,7 +276,7 @@ mod tests {
             ("data/lock", true),
             ("data/cluster.json", false),
             ("data/pki/ca.key", false),
-            ("data/store/log/1.sst", false),
+            ("data/store/log/000001.sst", false),
             ("data/store/lost+found/1", true),
             ("data/kubelet/pods/1/etc-hosts", false),
             ("data/kubelet/seccomp/profile.json", true),
@@ -308,7 +308,7 @@ mod tests {
             "kubelet/plugins/kubernetes.io/csi/data",
             "kubelet/pod-logs/default_web_0123456789abcdef0123456789abcdef/0.log",
             "kubelet/pods/0123456789abcdef0123456789abcdef/etc-hosts",
-            "store/log/LOG.old.17",
+            "store/log/LOG.old.1767225600000000",
             "store/snapshots/000002.tmp/000012.sst",
             "store/state/000001/OPTIONS-000007",
             "store/state/CURRENT",
@@ -389,7 +389,7 @@ mod tests {
             ("manifests/pod.yaml", POD),
             ("pki/admin.key.old", ""),
             ("programs/0123456789abcdef/bin/runc", ""),
-            ("store/log/1.log", ""),
+            ("store/log/000001.log", ""),
         ];
         let foreign = [
             ("images/photos.tar", ""),

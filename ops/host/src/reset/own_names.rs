@@ -1,5 +1,9 @@
 //! The names that any release gives to the entries below `kubelet` and `store`.
 
+use std::path::Path;
+
+use kontiki_raft::{DAMAGE_MARK, is_replacement_entry, is_store_file};
+
 const KUBELET: &[&str] = &[
     "cni",
     "containerd",
@@ -33,14 +37,9 @@ const CONTAINERD: &[&str] = &[
     "runsc.toml",
     "state",
 ];
-const STORE: &[&str] = &["DAMAGE", "log", "snapshots", "state"];
-/// The entries without a number that RocksDB and the store create in a database's directory.
-const DATABASE: &[&str] =
-    &["CURRENT", "CURRENT.new", "IDENTITY", "LOCK", "LOG", "SYNCED", "examined"];
+const STORE: &[&str] = &[DAMAGE_MARK, "log", "snapshots", "state"];
 /// The length of a static pod's uid. Other uids are longer.
 const UID_LENGTH_MIN: usize = 32;
-/// A log file with this many digits is named after a date. RocksDB's numbers stay far lower.
-const DATE_DIGITS: usize = 8;
 
 /// Returns the test for Kontiki's entries in `directory`, which is relative to the data directory.
 /// Returns `None` if all its entries are Kontiki's. `is_shared` means that a mount or a link below
@@ -68,10 +67,8 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
             |name| name.rsplit_once('_').is_some_and(|(_, uid)| is_pod_uid(uid))
         }
         ["kubelet", "pods"] if is_shared => is_pod_uid,
-        ["store"] => |name| STORE.contains(&finished(name)),
-        ["store", "snapshots" | "state"] => {
-            |name| is_numbered(name, "") || DATABASE.contains(&finished(name))
-        }
+        ["store"] => |name| STORE.contains(&finished(name)) || is_replacement_entry(name),
+        ["store", "snapshots" | "state"] => is_among_databases,
         ["store", "log"] => is_of_database,
         ["store", "snapshots" | "state", name] if is_numbered(name, "") => is_of_database,
         _ => return None,
@@ -109,11 +106,12 @@ fn is_of_volume(name: &str, prefix: &str) -> bool {
 }
 
 fn is_of_database(name: &str) -> bool {
-    let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
-    if extension == "log" && stem.len() >= DATE_DIGITS {
-        return false;
-    }
-    DATABASE.contains(&finished(name))
-        || ["LOG.old.", "MANIFEST-", "OPTIONS-"].iter().any(|prefix| is_numbered(name, prefix))
-        || is_numbered(stem, "") && matches!(finished(extension), "blob" | "dbtmp" | "log" | "sst")
+    is_store_file(Path::new(name)) || is_store_file(Path::new(finished(name)))
+}
+
+/// Returns whether a name is that of a database, or of a file beside the databases. Numbered files
+/// exist only inside a database.
+fn is_among_databases(name: &str) -> bool {
+    let has_number = name.bytes().any(|byte| byte.is_ascii_digit());
+    if has_number { is_numbered(name, "") } else { is_of_database(name) }
 }

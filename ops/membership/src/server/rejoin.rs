@@ -182,6 +182,15 @@ impl Rejoin {
         Ok(())
     }
 
+    /// Waits for a quorum, and returns whether it still lists a later member of this server that
+    /// does not respond. Then `removed` was replaced by this server itself, whose disk has since
+    /// been set back. A server that an operator has removed has no such member.
+    pub async fn has_lost_successor(&self, removed: MemberId) -> bool {
+        let has_others = self.other_servers().is_ok_and(|servers| !servers.is_empty());
+        let removed = removed.to_string();
+        has_others && !self.former_members(&Record::default(), Some(&removed)).await.is_empty()
+    }
+
     /// Removes this server's former members from the cluster; `id` is its new member ID. This also
     /// covers a server that has lost its whole data directory and rejoined with a token.
     pub(super) async fn remove_former_members(&self, id: &str) -> Result<()> {

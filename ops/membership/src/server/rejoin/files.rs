@@ -16,7 +16,7 @@ use kontiki_base::fs::sync_directory;
 const STORE: &str = "store";
 const KEPT: &str = "store.damaged";
 /// The marker file, which describes the damage.
-const MARK: &str = "DAMAGE";
+const MARK: &str = kontiki_raft::DAMAGE_MARK;
 
 pub(super) fn is_marked(data: &Path) -> bool {
     data.join(STORE).join(MARK).exists()
