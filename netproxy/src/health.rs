@@ -32,6 +32,7 @@ pub(crate) const WRITE_ALLOWANCE: Duration = Duration::from_secs(5);
 pub struct Health {
     times: Mutex<Times>,
     work: Arc<WorkTracker>,
+    ignores_stale_rules: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,8 +43,8 @@ struct Times {
 }
 
 impl Health {
-    pub fn new(work: Arc<WorkTracker>) -> Health {
-        Health { times: Mutex::default(), work }
+    pub fn new(work: Arc<WorkTracker>, ignores_stale_rules: bool) -> Health {
+        Health { times: Mutex::default(), work, ignores_stale_rules }
     }
 
     /// Records that a change is pending since `since`.
@@ -64,7 +65,8 @@ impl Health {
         let times = *self.times.lock();
         let waits = |since| instant.saturating_duration_since(since);
         let is_late = times.queued.is_some_and(|since| waits(since) > QUEUED_MAX);
-        let is_healthy = times.updated.is_some() && !is_late && !self.work.has_stale_rules();
+        let is_stale = is_late || self.work.has_stale_rules();
+        let is_healthy = times.updated.is_some() && (!is_stale || self.ignores_stale_rules);
         let updated = times.updated.unwrap_or(Timestamp::UNIX_EPOCH);
         let text = format!(r#"{{"lastUpdated": "{updated}","currentTime": "{now}"}}"#);
         (is_healthy, text)

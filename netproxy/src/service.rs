@@ -77,7 +77,7 @@ impl Service {
             policies.set_dns(options.dns_addresses.clone());
         }
         let observed = Arc::new(Observed::new(&options.node_name));
-        let health = Arc::new(Health::new(options.work.clone()));
+        let health = Arc::new(Health::new(options.work.clone(), options.ignores_stale_rules));
         let lag = Lag::default();
         lag.begin();
         options.work.add_rule_lag(&feed.lag);

@@ -8,6 +8,8 @@
 pub enum Mutation {
     /// A retried proposal is applied again.
     ApplyTwice,
+    /// The verdict on a missing node is passed on the leader's node instead.
+    BlameLeader,
     /// A write of a Service takes its node ports without checking that they are still free.
     DoubleAllocatePort,
     /// An eviction is granted without being recorded in its budget.
@@ -24,8 +26,14 @@ pub enum Mutation {
     IgnoreMassLoss,
     /// The renewal of a lease is acknowledged and has no effect.
     IgnoreRenewal,
+    /// A node with stale rules keeps its addresses of the pool.
+    KeepStaleAddress,
+    /// Rules that were stale never count as current again.
+    KeepTaint,
     /// A member drops the last entries of its log when it starts.
     LoseLogTail,
+    /// Port 10256 reports a node with stale rules as healthy.
+    PassHealthCheck,
     /// The last two events in a response of the etcd API change places.
     ReorderEvents,
     /// A watch of the etcd API resumes ten revisions early.
@@ -42,6 +50,8 @@ pub enum Mutation {
     SkipFsync,
     /// Fencing stops no pods.
     SkipGuard,
+    /// An impaired node is not tainted, so it gets new pods.
+    SkipTaint,
     /// A leader serves reads without confirming its leadership.
     StaleRead,
     /// A witness takes the leadership after a change of the leader, and keeps it.
@@ -64,6 +74,7 @@ impl Mutation {
             LazyLock::new(|| std::env::var("KONTIKI_MUTATION").ok());
         let name = match self {
             Mutation::ApplyTwice => "apply-twice",
+            Mutation::BlameLeader => "blame-leader",
             Mutation::DoubleAllocatePort => "double-allocate-port",
             Mutation::IgnoreBudget => "ignore-budget",
             Mutation::IgnoreCompare => "ignore-compare",
@@ -72,7 +83,10 @@ impl Mutation {
             Mutation::IgnoreProbes => "ignore-probes",
             Mutation::IgnoreMassLoss => "ignore-mass-loss",
             Mutation::IgnoreRenewal => "ignore-renewal",
+            Mutation::KeepStaleAddress => "keep-stale-address",
+            Mutation::KeepTaint => "keep-taint",
             Mutation::LoseLogTail => "lose-log-tail",
+            Mutation::PassHealthCheck => "pass-health-check",
             Mutation::ReorderEvents => "reorder-events",
             Mutation::RepeatEvent => "repeat-event",
             Mutation::ShareLock => "share-lock",
@@ -81,6 +95,7 @@ impl Mutation {
             Mutation::SkipFence => "skip-fence",
             Mutation::SkipFsync => "skip-fsync",
             Mutation::SkipGuard => "skip-guard",
+            Mutation::SkipTaint => "skip-taint",
             Mutation::StaleRead => "stale-read",
             Mutation::WitnessLeads => "witness-leads",
         };

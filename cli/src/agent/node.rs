@@ -215,6 +215,7 @@ fn proxy_options(config: &Common, identity: &NodeIdentity) -> kontiki_netproxy::
         wireguard_key: config.data_dir.join("wireguard.key"),
         may_roll_back: config.may_roll_back,
         work: identity.heartbeats.report_work(),
+        ignores_stale_rules: kontiki_raft::mutations::Mutation::PassHealthCheck.is_on(),
         ..kontiki_netproxy::Options::default()
     }
 }

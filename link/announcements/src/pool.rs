@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Request;
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_netproxy::announce::{AnnouncementReport, leader::Nodes};
-use kontiki_raft::Store;
+use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, json};
 use parking_lot::Mutex;
 
@@ -29,9 +29,12 @@ impl Announcements {
 impl Handler for Announcements {
     async fn handle(&self, _: Route, user: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
         let name = calling_node(user)?;
-        let report: AnnouncementReport = decode(request)?;
+        let mut report: AnnouncementReport = decode(request)?;
         if report.offered.len().max(report.held.len()).max(report.leaving.len()) > ADDRESSES_MAX {
             return Err(Status::bad_request(format!("more than {ADDRESSES_MAX} addresses")));
+        }
+        if Mutation::KeepStaleAddress.is_on() {
+            report.rules_age_ms = None;
         }
         let term = self.store.leadership().borrow().fence.map(|fence| fence.term);
         json(&self.nodes.lock().handle_report(name, report, term, Instant::now()))

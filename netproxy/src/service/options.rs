@@ -40,6 +40,8 @@ pub struct Options {
     pub may_roll_back: bool,
     /// Tells the node's heartbeats how current the rules are.
     pub work: Arc<WorkTracker>,
+    /// A deliberate bug for the chaos suite: health checks pass although the rules are stale.
+    pub ignores_stale_rules: bool,
 }
 
 impl Options {
@@ -73,6 +75,7 @@ impl Default for Options {
             wireguard_key: PathBuf::from("wireguard.key"),
             may_roll_back: false,
             work: Arc::default(),
+            ignores_stale_rules: false,
         }
     }
 }

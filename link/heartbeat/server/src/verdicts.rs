@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use kontiki_base::tasks::{OnDrop, Tasks};
 use kontiki_heartbeat::{
-    ImpairedNodes, MissingNodes,
+    ImpairedNodes, Impairment, MissingNodes,
     detector::{Received, Report, TICK, judge, judge_work},
 };
 use kontiki_raft::{MemberId, Store, mutations::Mutation};
@@ -136,6 +136,15 @@ async fn fetch(store: Store, member: u64, question: Bytes) -> Option<Received> {
             suspect.lost_by_peer = true;
         }
     }
+    if Mutation::BlameLeader.is_on()
+        && let Some((_, suspect)) = report.suspects.pop_first()
+    {
+        let leader = store.members().into_iter().find(|member| member.id == store.id())?;
+        report.suspects.insert(leader.name, suspect);
+    }
+    if Mutation::SkipTaint.is_on() {
+        report.impaired.clear();
+    }
     Some(Received { member, asked, report })
 }
 
@@ -165,6 +174,11 @@ fn publish(verdicts: &watch::Sender<MissingNodes>, current: MissingNodes) {
 }
 
 fn publish_impaired(impaired: &watch::Sender<ImpairedNodes>, current: ImpairedNodes) {
+    if Mutation::KeepTaint.is_on()
+        && impaired.borrow().values().any(|found| found.contains(&Impairment::StaleRules))
+    {
+        return;
+    }
     metrics::set(&metrics::IMPAIRED, current.len());
     if *impaired.borrow() != current {
         impaired.send_replace(current);
