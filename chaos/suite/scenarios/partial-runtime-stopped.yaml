@@ -5,5 +5,5 @@ workers: 1
 server-agents: true
 steps:
   - [{fault: containerd-pause, target: worker, seconds: 40, expect: contained}]
-  - [{fault: containerd-pause, target: follower, seconds: 25, expect: contained}]
-  - [{fault: containerd-pause, target: leader, seconds: 25, expect: contained}]
+  - [{fault: containerd-pause, target: follower, seconds: 40, expect: contained}]
+  - [{fault: containerd-pause, target: leader, seconds: 40, expect: contained}]

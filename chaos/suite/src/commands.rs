@@ -25,8 +25,9 @@ use crate::{
 };
 
 /// The deliberate bugs of a binary with failpoints.
-const MUTATIONS: [&str; 20] = [
+const MUTATIONS: [&str; 25] = [
     "apply-twice",
+    "blame-leader",
     "double-allocate-port",
     "ignore-budget",
     "ignore-compare",
@@ -35,7 +36,10 @@ const MUTATIONS: [&str; 20] = [
     "ignore-mass-loss",
     "ignore-probes",
     "ignore-renewal",
+    "keep-stale-address",
+    "keep-taint",
     "lose-log-tail",
+    "pass-health-check",
     "reorder-events",
     "repeat-event",
     "share-lock",
@@ -44,6 +48,7 @@ const MUTATIONS: [&str; 20] = [
     "skip-fence",
     "skip-fsync",
     "skip-guard",
+    "skip-taint",
     "stale-read",
     "witness-leads",
 ];
@@ -79,7 +84,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Args)]
-#[command(group(ArgGroup::new("what").required(true).args(["scenarios", "all", "partial", "random"])))]
+#[command(group(ArgGroup::new("what").required(true).args(["scenarios", "all", "partial", "pairs", "random"])))]
 pub(crate) struct Selection {
     /// Names of scenarios, or their files
     #[arg(value_name = "SCENARIO")]
@@ -90,6 +95,9 @@ pub(crate) struct Selection {
     /// Run all scenarios named partial-*
     #[arg(long)]
     partial: bool,
+    /// Run random pairs of faults for at least so long, and check for leaks
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| duration_up_to(text, 24))]
+    pairs: Option<Duration>,
     /// Generate the steps from the seed
     #[arg(long)]
     random: bool,
@@ -100,10 +108,10 @@ pub(crate) struct Selection {
     #[arg(long, value_name = "N", default_value = "1")]
     runs: std::num::NonZeroU16,
     /// Length of a random run, roughly
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, conflicts_with_all = ["scenarios", "all", "partial"])]
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, conflicts_with_all = ["scenarios", "all", "partial", "pairs"])]
     duration: Duration,
     /// Length of every fault [default: the scenario's]
-    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "random")]
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["pairs", "random"])]
     fault_duration: Option<Duration>,
     /// Number of servers [default: the scenario's, or 3]
     #[arg(long, value_name = "N")]
@@ -165,13 +173,18 @@ impl Selection {
             |name: &&str| if name.starts_with("partial-") { self.partial } else { self.all };
         names.extend(BUILT_IN.iter().map(|(name, _)| *name).filter(is_selected));
         names.extend(self.random.then_some("random"));
+        names.extend(self.pairs.map(|_| "pairs"));
         let first = u64::from(self.seed.unwrap_or_else(rand::random));
         let seeds = (first..).take(self.runs.get().into());
         seeds.flat_map(|seed| names.iter().map(move |name| self.plan(name, seed))).collect()
     }
 
     fn plan(&self, name: &str, seed: u64) -> Result<Plan> {
-        let mut scenario = if self.random { Scenario::default() } else { Scenario::load(name)? };
+        let mut scenario = match self.pairs {
+            Some(duration) => Scenario::pairs(seed, duration),
+            None if self.random => Scenario::default(),
+            None => Scenario::load(name)?,
+        };
         scenario.servers = self.servers.unwrap_or(scenario.servers);
         scenario.workers = self.workers.unwrap_or(scenario.workers);
         scenario.load = self.load.unwrap_or(scenario.load);
@@ -306,7 +319,7 @@ fn list() -> Result<()> {
     let mut out = stdout().lock();
     writeln!(out, "Scenarios:")?;
     for (name, _) in BUILT_IN {
-        writeln!(out, "  {name:<23} {}", Scenario::load(name)?.description)?;
+        writeln!(out, "  {name:<24} {}", Scenario::load(name)?.description)?;
     }
     writeln!(out, "\nFaults, with their targets:")?;
     for fault in faults::all() {
@@ -341,7 +354,11 @@ fn cancelled_by_signals() -> Result<CancellationToken> {
 
 /// The history is kept in memory, which limits the length of a run.
 fn duration(text: &str) -> Result<Duration, String> {
+    duration_up_to(text, 1)
+}
+
+fn duration_up_to(text: &str, hours: i64) -> Result<Duration, String> {
     let duration = kontiki_api::duration::parse(text)?;
-    let is_valid = (1..=3600).contains(&duration.as_secs());
-    is_valid.then(|| duration.unsigned_abs()).ok_or_else(|| "use 1s to 1h".to_owned())
+    let is_valid = (1..=hours * 3600).contains(&duration.as_secs());
+    is_valid.then(|| duration.unsigned_abs()).ok_or_else(|| format!("use 1s to {hours}h"))
 }

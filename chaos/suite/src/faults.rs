@@ -11,6 +11,7 @@ mod bit_rot;
 mod bridge_partition;
 mod busy_cores;
 mod certificate_rotation;
+mod certificates_expired;
 mod client_partition;
 mod clock_day;
 mod clock_drift;
@@ -132,6 +133,8 @@ pub(crate) const GENERAL: &[Fault] = &[
 /// The faults that need `expect: contained`.
 const PARTIAL: &[Fault] = &[
     api_port_cut::FAULT,
+    certificates_expired::FAULT,
+    certificates_expired::WITH_TOKEN,
     clock_day::FAULT,
     clock_day::BEHIND,
     disk_frozen::FAULT,
@@ -223,6 +226,30 @@ impl Fault {
         let never =
             [busy_cores::FAULT, failpoint::FAULT, rollouts::FAULT, rollouts::WITH_LAG, wait::FAULT];
         never.iter().all(|fault| fault.name != self.name)
+    }
+
+    /// Returns whether the fault can be one of two with `expect: contained`.
+    pub(crate) fn can_pair(&self) -> bool {
+        // The first also hits a server that is not its target, and the second adds a pod of its own.
+        let unsuitable = [bridge_partition::FAULT.name, out_of_memory::FAULT.name];
+        matches!(self.scope, Scope::Host | Scope::Network) && !unsuitable.contains(&self.name)
+    }
+
+    /// Returns whether the fault loses or delays some packets of a node whose heartbeats go on.
+    pub(crate) fn is_lossy(&self) -> bool {
+        let lossy = [
+            bandwidth::FAULT,
+            conntrack_full::FAULT,
+            delay::FAULT,
+            link_flap::FAULT,
+            packet_loss::FAULT,
+            slow_link::FAULT,
+        ];
+        lossy.iter().any(|fault| fault.name == self.name)
+    }
+
+    pub(crate) fn sets_disk_back(&self) -> bool {
+        self.effects.contains(&Effect::MemberSetBack)
     }
 
     /// Returns the effects that the fault excuses. A fault on servers that are not nodes does not

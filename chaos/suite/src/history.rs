@@ -6,6 +6,7 @@ mod objects;
 mod outage;
 #[cfg(test)]
 pub(crate) mod text;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ pub(crate) use self::{
     keys::{Api, Delivery, Item, Items, Operation, Outcome, Request, Revision, Watch},
     objects::{Node, Objects, Pod, Service},
     outage::{Expect, Outage, failure_periods},
+    usage::{Resource, Usage},
 };
 
 /// Time since the start of the run.
@@ -82,6 +84,8 @@ pub(crate) struct History {
     /// Requests to the Service, by the path that they took.
     pub(crate) probes: BTreeMap<String, Vec<Probe>>,
     pub(crate) node_health: Vec<NodeHealth>,
+    /// The usage before each step and after the last, if the scenario checks for leaks.
+    pub(crate) usage: Vec<Usage>,
     /// The UIDs of the pods that the light workloads have asked to delete.
     pub(crate) deleted_pods: BTreeSet<String>,
     /// How many records the StatefulSet had on its volume.

@@ -13,6 +13,7 @@ mod finalizers;
 mod identities;
 mod isolation;
 mod jobs;
+mod leaks;
 mod leases;
 mod linearizability;
 mod liveness;
@@ -63,6 +64,7 @@ pub(crate) const ALL: &[Invariant] = &[
     liveness::INVARIANT,
     processes::INVARIANT,
     disks::INVARIANT,
+    leaks::INVARIANT,
 ];
 
 /// A property of histories.

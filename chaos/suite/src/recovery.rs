@@ -91,7 +91,7 @@ fn all_ready(objects: &Objects, history: &History) -> Result<()> {
     ensure!(nodes == workers, "{nodes} of {workers} nodes are ready");
     if history.has_partial_faults {
         for node in &objects.nodes {
-            ensure!(!node.is_impaired, "{} has the taint not-ready", node.name);
+            ensure!(!node.is_impaired, "{} has the taint not-ready or disk-pressure", node.name);
         }
         // Only a node whose kubelet and runtime work again removes its deleted pods.
         for pod in &objects.pods {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::summary::Summary;
 use crate::{
-    history::{History, Injected, Outage, Seconds},
+    history::{Expect, History, Injected, Outage, Seconds},
     invariants::{self, Invariant, Violation},
     run::Plan,
 };
@@ -19,6 +19,8 @@ use crate::{
 /// The maximum number of violations reported per invariant. Later ones mostly follow from the
 /// first.
 const VIOLATIONS_MAX: usize = 5;
+/// The maximum in a run with partial faults, whose steps are judged one by one.
+const PARTIAL_VIOLATIONS_MAX: usize = 500;
 
 /// The values are exit codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -81,11 +83,13 @@ impl<'a> Report<'a> {
         error: Option<anyhow::Error>,
         replay: String,
     ) -> Report<'a> {
+        let violations_max =
+            if history.has_partial_faults { PARTIAL_VIOLATIONS_MAX } else { VIOLATIONS_MAX };
         let check = |Invariant { name, description, observations, check }: &Invariant| {
             let mut violations = check(history);
             let violation_count = violations.len();
             violations.sort_by(|a, b| a.at.total_cmp(&b.at));
-            violations.truncate(VIOLATIONS_MAX);
+            violations.truncate(violations_max);
             Checked {
                 name,
                 description,
@@ -108,7 +112,11 @@ impl<'a> Report<'a> {
                 .filter_map(|other| other.recovery);
             Some((fault.as_str(), Percentiles::new(times)?))
         });
-        let measured = faults.iter().filter(|fault| fault.expect.is_some());
+        let contained = history.contained_steps();
+        let measured = faults
+            .iter()
+            .filter(|fault| fault.expect.is_some_and(|expect| expect != Expect::Contained))
+            .chain(&contained);
         let (error, operations) =
             (error.map(|error| format!("{error:#}")), history.operations.len());
         Report {
@@ -146,10 +154,12 @@ impl fmt::Display for Report<'_> {
             faults.len()
         )?;
         self.outages.iter().try_for_each(|outage| writeln!(f, "  {outage}"))?;
+        let shown = if self.plan.scenario.layout().has_partial_faults { usize::MAX } else { 1 };
         for Checked { name, violation_count, violations, .. } in &self.invariants {
-            let Some(Violation { at, message, evidence }) = violations.first() else { continue };
-            writeln!(f, "  {name}, at {at:.1} s (1 of {violation_count}): {message}")?;
-            evidence.iter().try_for_each(|line| writeln!(f, "    {line}"))?;
+            for (number, Violation { at, message, evidence }) in (1..).zip(violations).take(shown) {
+                writeln!(f, "  {name}, at {at:.1} s ({number} of {violation_count}): {message}")?;
+                evidence.iter().try_for_each(|line| writeln!(f, "    {line}"))?;
+            }
         }
         self.error.iter().try_for_each(|error| writeln!(f, "  ended early: {error}"))
     }

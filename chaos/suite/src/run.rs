@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cleanup,
     faults::{self, Fault, Injection, Target},
-    history::{Effect, History, Injected, Workloads},
+    history::{Effect, History, Injected, Seconds, Workloads},
     recovery::recovered,
     scenario::{Planned, Scenario},
     testbed::{Options, Testbed, bounded, cluster_builder, preload},
@@ -87,10 +87,16 @@ fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     testbed.progress.log("the workloads are running");
     let mut random = StdRng::seed_from_u64(plan.seed);
     for step in &plan.scenario.steps {
+        if plan.scenario.check_leaks {
+            workloads::usage::record(testbed)?;
+        }
         testbed.sleep(Duration::from_secs(1))?;
         execute_step(testbed, step, &mut random)?;
         testbed
             .until("hashes of all members", || testbed.runtime.block_on(record_hashes(testbed)))?;
+    }
+    if plan.scenario.check_leaks {
+        workloads::usage::record_last(testbed)?;
     }
     Ok(())
 }
@@ -108,19 +114,44 @@ fn settle(testbed: &Testbed) -> Result<()> {
 fn execute_step(testbed: &Testbed, step: &[Planned], seeds: &mut StdRng) -> Result<()> {
     let leader = &testbed.until("a leader", || testbed.leader())?;
     let mut records = vec![Injected::default(); step.len()];
-    let injected = thread::scope(|scope| {
-        let threads = step.iter().zip(&mut records).map(|(planned, record)| {
-            let random = StdRng::from_rng(seeds);
-            scope.spawn(move || inject(testbed, planned, leader, random, record))
-        });
-        Vec::from_iter(threads)
-            .into_iter()
-            .try_for_each(|thread| thread.join().expect("faults do not panic"))
-    });
+    let mut choices = Vec::new();
+    let mut faulty = Vec::new();
+    for planned in step {
+        let mut random = StdRng::from_rng(seeds);
+        let hosts = choose_hosts(testbed, planned, leader, &mut random);
+        faulty.extend_from_slice(&hosts);
+        choices.push((planned, hosts, random));
+    }
+    faulty.dedup();
+    let inject_all = || {
+        thread::scope(|scope| {
+            let threads =
+                choices.into_iter().zip(&mut records).map(|((planned, hosts, random), record)| {
+                    scope.spawn(move || inject(testbed, planned, hosts, random, record))
+                });
+            Vec::from_iter(threads)
+                .into_iter()
+                .try_for_each(|thread| thread.join().expect("faults do not panic"))
+        })
+    };
+    let is_partial = step.iter().any(Planned::is_partial);
+    let injected = if is_partial {
+        workloads::pool::move_address(testbed, &faulty[0])?;
+        workloads::churn::during(testbed, &faulty, inject_all)
+    } else {
+        inject_all()
+    };
     let ended = testbed.now();
-    let recovered =
-        injected.and_then(|()| testbed.until("recovery", || recovered(&testbed.history(), ended)));
-    let recovered = recovered.and_then(|at| settle(testbed).map(|()| at));
+    let recovered = injected.and_then(|()| match until_recovered(testbed, ended) {
+        Err(error) if is_partial && !testbed.options.interrupted.is_cancelled() => {
+            // The violation is recorded. A reboot gives the remaining steps a chance to run.
+            testbed.progress.log(&format!("{error:#}; rebooting {}", faulty.join(", ")));
+            testbed.power_off(&faulty)?;
+            faulty.iter().try_for_each(|host| testbed.power_on(host))?;
+            until_recovered(testbed, testbed.now())
+        }
+        outcome => outcome,
+    });
     faults::combine_effects(&mut records, testbed.voters());
     let (recovery, settled) = (recovered.as_ref().ok().map(|at| at - ended), testbed.now());
     testbed.history().faults.extend(records.into_iter().map(|record| Injected {
@@ -132,30 +163,28 @@ fn execute_step(testbed: &Testbed, step: &[Planned], seeds: &mut StdRng) -> Resu
     Ok(())
 }
 
+/// Waits until the next step can begin, and returns the time at which everything worked again.
+fn until_recovered(testbed: &Testbed, since: Seconds) -> Result<Seconds> {
+    let at = testbed.until("recovery", || recovered(&testbed.history(), since))?;
+    settle(testbed).map(|()| at)
+}
+
 fn inject(
     testbed: &Testbed,
     planned: &Planned,
-    leader: &str,
-    mut random: StdRng,
+    hosts: Vec<String>,
+    random: StdRng,
     record: &mut Injected,
 ) -> Result<()> {
     let Planned { fault: name, target, seconds, after, expect, .. } = planned;
     let fault = faults::find(name)?;
-    let hosts = choose_hosts(testbed, planned, leader, &mut random);
     testbed.sleep(Duration::from_secs((*after).into()))?;
     let is_partial = planned.is_partial();
-    if is_partial {
-        workloads::pool::move_address(testbed, &hosts[0])?;
-    }
     testbed.progress.log(&format!("{name}: {target} ({}), {seconds} s", hosts.join(", ")));
     let (began, duration) = (testbed.now(), Duration::from_secs((*seconds).into()));
     let mut injection =
         Injection { testbed, hosts: &hosts, duration, is_partial, random, details: Vec::new() };
-    let outcome = if is_partial {
-        workloads::churn::during(testbed, &hosts, || (fault.inject)(&mut injection))
-    } else {
-        (fault.inject)(&mut injection)
-    };
+    let outcome = (fault.inject)(&mut injection);
     let hits_node = hosts.iter().any(|host| testbed.nodes.contains(host));
     let details = injection.details;
     let mut effects = fault.effects_on(*target, hits_node);

@@ -1,5 +1,7 @@
 //! A scenario is a cluster and steps of faults: built in, from a file, or generated from a seed.
 
+mod pairs;
+
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Result, ensure};
@@ -47,6 +49,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "no-faults",
     "node-faults",
     "node-resources",
+    "partial-all-expired",
     "partial-all-off",
     "partial-api-port",
     "partial-api-port-worker",
@@ -55,6 +58,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "partial-disk-frozen",
     "partial-disk-full",
     "partial-disk-late",
+    "partial-disk-late-worker",
     "partial-disk-read-only",
     "partial-disk-set-back",
     "partial-disks-late",
@@ -120,6 +124,8 @@ pub(crate) struct Scenario {
     pub(crate) load: u16,
     /// Watchers of ConfigMaps in addition to the usual ones.
     pub(crate) watchers: usize,
+    /// Whether memory, open files, mounts and rules have to end where they began.
+    pub(crate) check_leaks: bool,
     /// The faults of a step begin together. The next step begins when the cluster has recovered.
     pub(crate) steps: Vec<Vec<Planned>>,
 }
@@ -136,6 +142,7 @@ impl Default for Scenario {
             workloads: Workloads::All,
             load: 100,
             watchers: 0,
+            check_leaks: false,
             steps: Vec::new(),
         }
     }
@@ -255,6 +262,7 @@ impl Scenario {
                 !self.server_agents && !self.witness,
                 "server-agents and witness need `workloads: requests`"
             );
+            ensure!(!self.check_leaks, "check-leaks needs `workloads: requests`");
         } else {
             let nodes = workers + self.layout().servers_with_agent.len();
             ensure!(nodes >= 2, "these workloads need two nodes; add workers");
@@ -270,6 +278,11 @@ impl Scenario {
     }
 
     fn validate_step(&self, step: &[Planned]) -> Result<()> {
+        if let [first, second] = step
+            && step.iter().any(Planned::is_partial)
+        {
+            pairs::validate(first, second)?;
+        }
         let mut taken: Vec<((&Scope, bool), &Vec<String>)> = Vec::new();
         for planned in step {
             let Planned { fault: name, target, hosts, expect, .. } = planned;
@@ -280,7 +293,7 @@ impl Scenario {
                     self.workloads == Workloads::Requests && self.server_agents && !self.witness,
                     "`expect: contained` needs `workloads: requests`, server-agents and no witness"
                 );
-                ensure!(step.len() == 1, "`expect: contained` needs a step of its own");
+                ensure!(step.len() <= 2, "`expect: contained` allows two faults in a step");
             } else {
                 ensure!(!fault.is_only_partial(), "{name} needs `expect: contained`");
             }
@@ -307,6 +320,7 @@ impl Scenario {
             };
             ensure!(
                 *scope == Scope::Request
+                    || planned.is_partial()
                     || taken.iter().all(|(other, hosts)| *other != slot || is_apart(hosts)),
                 "{name}: a step has at most one fault each of servers, workers and the network"
             );

@@ -33,6 +33,9 @@ use crate::history::{History, RESTORE_INCREMENT, Seconds};
 /// The data directory of a server, on its own disk.
 pub(crate) const DATA_DIR: &str = "/var/lib/kontiki/data";
 
+/// The port on which a node answers the health checks of load balancers.
+pub(crate) const HEALTH_PORT: u16 = 10256;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a run needs besides its scenario.

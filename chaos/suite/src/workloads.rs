@@ -17,6 +17,7 @@ mod probes;
 mod registers;
 pub(crate) mod services;
 pub(crate) mod steady;
+pub(crate) mod usage;
 mod watchers;
 
 use std::{sync::Arc, time::Duration};

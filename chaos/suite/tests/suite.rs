@@ -67,8 +67,9 @@ fn the_cluster_survives_a_partition_a_crash_and_a_power_loss() -> Result<()> {
     let run = directory.path().join("chaos-reports/smoke-1");
     for invariant in report(&run)?["invariants"].as_array().unwrap() {
         // These invariants have scenarios of their own.
-        let is_unused = ["containment", "failover", "staleness", "verdicts", "witness", "writers"]
-            .contains(&invariant["name"].as_str().unwrap());
+        let is_unused =
+            ["containment", "failover", "leaks", "staleness", "verdicts", "witness", "writers"]
+                .contains(&invariant["name"].as_str().unwrap());
         assert_eq!(invariant["observations"] == 0, is_unused, "{invariant}");
     }
     let expected = json!({
@@ -108,6 +109,8 @@ fn wrong_arguments_are_explained_before_anything_starts() -> Result<()> {
         ("run fire", 2, "fire is neither a scenario"),
         ("run worker-lost --workers 0", 2, "needs workers"),
         ("run --random --duration 0s", 2, "use 1s to 1h"),
+        ("run --pairs 25h", 2, "use 1s to 24h"),
+        ("run --pairs 2h --binary absent", 2, "find absent"),
         ("run smoke --binary absent", 2, "find absent"),
         ("run failpoints --binary /bin/true", 2, "needs a binary with failpoints"),
         ("run mixed-releases --binary /bin/true", 2, "give --upgrade-from"),

@@ -1,9 +1,14 @@
 //! The additional checks of `ci --full`: the slow checks, and all black-box tests against the
 //! release binary.
 
-use std::{fs, path::Path, process::Command, time::SystemTime};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    time::SystemTime,
+};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::{downloads, linting, tests, timings::Timings};
 use crate::{
@@ -21,6 +26,18 @@ const BLACK_BOX: &str =
 const OTHER_S3_SERVERS: &str = "binary(black_box) & test(/^backups::s3::servers::(minio|rclone)/)";
 const REGRESSIONS: &str = "chaos/suite/regressions";
 const FUZZ_SECONDS: u64 = 10;
+/// Deliberate bugs, each with its scenario and with words of the violation that it has to cause.
+const MUTATIONS: [[&str; 3]; 7] = [
+    ["blame-leader", "partial-paused-worker", "which had no fault"],
+    ["ignore-heartbeats", "partial-paused-worker", "or the pool failed for"],
+    ["keep-stale-address", "partial-stale-worker", "held an address of the pool"],
+    ["keep-taint", "partial-stale-worker", "has the taint not-ready"],
+    ["pass-health-check", "partial-stale-worker", "passed the health check"],
+    ["skip-fsync", "partial-all-off", "linearizability, at"],
+    ["skip-taint", "partial-stale-worker", "got the new pod"],
+];
+/// A run can miss a bug that depends on a race.
+const MUTATION_SEEDS: u32 = 3;
 
 /// Runs the release checks. They reuse the test binaries, chaos suite and load generators that the
 /// merge checks have built.
@@ -79,6 +96,14 @@ pub(super) fn run(
         let debug = Profile::Dev.binary(environment, "kontiki");
         run_command(chaos(environment, &debug).args(["failpoints", "--load=20"]))
     })?;
+    timings
+        .step("partial faults", || run_command(chaos(environment, &product).arg("--partial")))?;
+    timings.step("pairs of faults", || {
+        run_command(chaos(environment, &product).args(["--pairs=10m", "--seed=1"]))
+    })?;
+    timings.step("chaos mutations", || {
+        MUTATIONS.into_iter().try_for_each(|row| find_mutation(environment, row))
+    })?;
     timings.step("chaos regressions", || {
         for (file, seed) in regressions(&environment.root)? {
             run_command(chaos(environment, &product).arg(file).arg(format!("--seed={seed}")))?;
@@ -130,6 +155,25 @@ fn chaos(environment: &Environment, product: &Path) -> Command {
     let mut command = Command::new(Profile::Dev.binary(environment, "kontiki-chaos"));
     command.arg("run").arg("--binary").arg(product).current_dir(&environment.root);
     command
+}
+
+/// Fails unless a scenario reports the violation that a deliberate bug has to cause.
+fn find_mutation(environment: &Environment, row: [&str; 3]) -> Result<()> {
+    let [mutation, scenario, violation] = row;
+    let debug = Profile::Dev.binary(environment, "kontiki");
+    for seed in 1..=MUTATION_SEEDS {
+        let mut command = chaos(environment, &debug);
+        command.args([scenario, "--mutation", mutation, &format!("--seed={seed}")]);
+        let output = command.stderr(Stdio::inherit()).output().context("start kontiki-chaos")?;
+        let report = String::from_utf8_lossy(&output.stdout);
+        say(&report);
+        if output.status.code() == Some(1) && report.contains(violation) {
+            return Ok(());
+        }
+    }
+    bail!(
+        "{scenario} has not reported {violation:?} for the mutation {mutation}; see chaos-reports"
+    )
 }
 
 /// Returns the path of each chaos regression scenario, with the seed from its file name.

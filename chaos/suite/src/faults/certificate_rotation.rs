@@ -63,7 +63,7 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
 }
 
 /// The time until the certificates of a server expire.
-fn remainder(testbed: &Testbed, server: &str) -> Result<Duration> {
+pub(super) fn remainder(testbed: &Testbed, server: &str) -> Result<Duration> {
     let chain = fs::read_to_string(testbed.path(server, DATA_DIR)?.join("pki/admin.crt"))?;
     let validity = Validity::from_certificate(&tls::certificates(&chain)?[0]);
     let end = validity.context("admin.crt is no certificate")?.not_after;

@@ -1,26 +1,45 @@
-//! Reboots a server, which starts before the disk of its store is mounted.
+//! Reboots a host, which starts before a server's store or a worker's data folder is mounted.
+
+use std::{fs, time::Duration};
 
 use anyhow::Result;
 
-use super::{Fault, Injection, SERVERS, Scope};
+use super::{ANY_HOSTS, Fault, Injection, Scope};
 use crate::{history::Effect, testbed::disk};
 
 pub(super) const FAULT: Fault = Fault {
     name: "disk-late",
-    description: "after a reboot, the store's folder is empty until its disk is mounted",
-    scope: Scope::Cluster,
-    targets: SERVERS,
+    description: "after a reboot, the store or a worker's data folder is empty until it is mounted",
+    scope: Scope::Host,
+    targets: ANY_HOSTS,
     effects: &[Effect::Exits, Effect::NoQuorum],
     inject,
 };
 
+/// A worker without its data folder cannot report its dead pods, so the servers have to notice the
+/// reboot. Hosts of the lab would be back within a second, sooner than real machines.
+const WORKER_BOOT_TIME: Duration = Duration::from_secs(5);
+
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     fault.testbed.power_off(fault.hosts)?;
+    if !fault.testbed.is_server(&fault.hosts[0]) {
+        fault.testbed.sleep(WORKER_BOOT_TIME)?;
+    }
     fault.each(|testbed, host| {
+        // An earlier fault of this kind may have left files below the mount point.
+        fs::remove_dir_all(testbed.lab().host(host)?.disk().join("var-lib-kontiki"))?;
         testbed.lab().power_on(host)?;
-        disk::mount(testbed, host)?;
+        if testbed.is_server(host) {
+            disk::mount(testbed, host)?;
+        }
         testbed.start(host)
     })?;
     fault.hold()?;
-    fault.each(disk::mount_store)
+    fault.each(|testbed, host| {
+        if testbed.is_server(host) {
+            disk::mount_store(testbed, host)
+        } else {
+            disk::mount(testbed, host)
+        }
+    })
 }

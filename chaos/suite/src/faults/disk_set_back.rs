@@ -12,7 +12,7 @@ use crate::{history::Effect, testbed::disk};
 pub(super) const FAULT: Fault = Fault {
     name: "disk-set-back",
     description: "the host reboots with the disk that it had when the fault began",
-    scope: Scope::Cluster,
+    scope: Scope::Host,
     targets: ONE_HOST,
     effects: &[Effect::Exits, Effect::MemberSetBack],
     inject,

@@ -1,6 +1,9 @@
 //! What a fault is given: its hosts, its duration and its share of the seed.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use anyhow::{Context, Result};
 use rand::{rngs::StdRng, seq::IndexedRandom};
@@ -106,6 +109,9 @@ impl<'a> Injection<'a> {
     /// Holds nftables rules on the lab's bridge, whose ports are named as their hosts. `$targets`
     /// are the fault's hosts, `$servers` the other servers.
     pub(super) fn hold_rules(&self, rules: &str) -> Result<()> {
+        // Each fault has a table of its own, because the two of a pair may both hold rules.
+        static TABLES: AtomicU32 = AtomicU32::new(0);
+        let name = format!("chaos{}", TABLES.fetch_add(1, Ordering::Relaxed));
         let set = |hosts: &[String]| format!("{{ {} }}", hosts.join(", "));
         let mut servers = self.other_servers();
         servers.extend(self.testbed.witness.clone().filter(|host| !self.hosts.contains(host)));
@@ -113,12 +119,12 @@ impl<'a> Injection<'a> {
         let chain =
             |hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules}; }}\n");
         let table = format!(
-            "table bridge chaos {{ {} }}",
+            "table bridge {name} {{ {} }}",
             ["input", "forward", "output"].map(chain).concat()
         );
         let lan = self.testbed.lab().lan();
         lan.run(&["nft", &table])?;
         self.hold()?;
-        lan.run(&["nft", "delete table bridge chaos"]).map(drop)
+        lan.run(&["nft", "delete table bridge", &name]).map(drop)
     }
 }

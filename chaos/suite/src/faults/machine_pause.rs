@@ -8,7 +8,7 @@ use crate::history::Effect;
 pub(super) const FAULT: Fault = Fault {
     name: "machine-pause",
     description: "all processes stop and the host answers no packet, then it continues",
-    scope: Scope::Cluster,
+    scope: Scope::Host,
     targets: ONE_HOST,
     effects: &[Effect::NoQuorum],
     inject,

@@ -26,6 +26,10 @@ impl Target {
         matches!(self, Target::Worker | Target::Workers)
     }
 
+    pub(crate) fn is_one_host(self) -> bool {
+        matches!(self, Target::Leader | Target::Follower | Target::Worker)
+    }
+
     /// Chooses the hosts for this target. `candidates` are the workers for a worker target, and the
     /// servers otherwise.
     pub(crate) fn resolve(

@@ -15,6 +15,11 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
+    /// Returns whether a pod is moving to spread replicas, which costs it or its replacement.
+    pub(crate) fn is_spreading(&self) -> bool {
+        self.pods.iter().any(|pod| pod.is_spreading)
+    }
+
     /// The ready pods of an app.
     pub(crate) fn ready<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a Pod> {
         self.pods.iter().filter(move |pod| pod.app == app && pod.is_ready)
@@ -26,7 +31,7 @@ pub(crate) struct Node {
     pub(crate) name: String,
     /// Whether the node is ready and not tainted as unreachable.
     pub(crate) is_ready: bool,
-    /// Whether the node has the taint `not-ready`, which a Ready node gets while it is impaired.
+    /// Whether the node has the taint `not-ready` or `disk-pressure`, which a Ready node can have.
     pub(crate) is_impaired: bool,
     pub(crate) allocatable_millicores: i64,
 }
@@ -46,6 +51,8 @@ pub(crate) struct Pod {
     /// Ready, and not being deleted.
     pub(crate) is_ready: bool,
     pub(crate) is_deleting: bool,
+    /// Whether the pod is being replaced in order to spread replicas.
+    pub(crate) is_spreading: bool,
     /// Succeeded or failed.
     pub(crate) is_terminal: bool,
 }

@@ -4,7 +4,7 @@ use std::{fmt, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
-use super::{History, Injected, Objects, Probe, Seconds};
+use super::{Effect, History, Injected, Objects, Probe, Seconds};
 
 /// A response that is slower than this counts as a failure. A request to a lost pod may succeed
 /// when TCP tries again, which is after a second at the earliest.
@@ -12,6 +12,8 @@ const PATIENCE: Seconds = 1.0;
 /// Failures that are at most this far apart belong to one period, because a node with one wrong
 /// endpoint still answers most requests.
 const FAILURE_GAP_MAX: Seconds = 3.0;
+/// A pause in writes that is shorter than this may be an election, and shows no loss of the quorum.
+const ELECTION_MAX: Seconds = 5.0;
 
 impl Probe {
     fn has_failed(&self) -> bool {
@@ -140,6 +142,29 @@ impl fmt::Display for Outage {
 }
 
 impl History {
+    /// Returns the steps with `expect: contained`. The two faults of a pair are merged into one.
+    pub(crate) fn contained_steps(&self) -> Vec<Injected> {
+        let mut steps: Vec<Injected> = Vec::new();
+        for fault in self.expecting(&[Expect::Contained]) {
+            let Some(step) = steps.last_mut().filter(|step| fault.began < step.settled) else {
+                steps.push(fault.clone());
+                continue;
+            };
+            step.fault = format!("{} and {}", step.fault, fault.fault);
+            step.hosts.extend_from_slice(&fault.hosts);
+            step.effects.extend(&fault.effects);
+            step.began = step.began.min(fault.began);
+            step.ended = step.ended.max(fault.ended);
+        }
+        steps
+    }
+
+    /// Returns whether a fault was allowed to cost the quorum, and writes did stop.
+    pub(crate) fn has_lost_quorum(&self, fault: &Injected) -> bool {
+        fault.effects.contains(&Effect::NoQuorum)
+            && self.longest_write_pause(fault.began, fault.settled) >= ELECTION_MAX
+    }
+
     /// Returns the faults with one of these expectations.
     pub(crate) fn expecting(&self, wanted: &[Expect]) -> Vec<&Injected> {
         let is_wanted = |fault: &&Injected| {

@@ -1,7 +1,7 @@
 //! Checks that a partial fault spares the other nodes, and that the cluster heals by itself.
 
 use super::{Invariant, Violation};
-use crate::history::{Effect, Expect, History, Injected, Outage, Pod, Seconds};
+use crate::history::{Expect, History, Injected, Outage, Pod, Seconds};
 
 pub(crate) const INVARIANT: Invariant = Invariant {
     name: "containment",
@@ -15,7 +15,7 @@ const RECOVERY_MAX: Seconds = 60.0;
 
 fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for fault in history.expecting(&[Expect::Contained]) {
+    for fault in &history.contained_steps() {
         violations.extend(failed_requests(history, fault));
         violations.extend(deleted_pods(history, fault));
         // A cluster that never recovers is reported by `liveness`.
@@ -28,7 +28,7 @@ fn check(history: &History) -> Vec<Violation> {
 }
 
 fn failed_requests(history: &History, fault: &Injected) -> Option<Violation> {
-    if fault.effects.contains(&Effect::NoQuorum) {
+    if history.has_lost_quorum(fault) {
         return None;
     }
     let outage = Outage::new(history, fault);
@@ -43,16 +43,21 @@ fn failed_requests(history: &History, fault: &Injected) -> Option<Violation> {
 }
 
 fn deleted_pods(history: &History, fault: &Injected) -> Vec<Violation> {
+    // A pod that its kubelet evicts is not deleted, but ends.
+    let is_active = |pod: &Pod| !pod.is_deleting && !pod.is_terminal;
     let has_to_stay = |pod: &&Pod| {
         let is_on_healthy_node = !pod.node.is_empty() && !fault.hosts.contains(&pod.node);
-        is_on_healthy_node && !pod.is_deleting && !history.deleted_pods.contains(&pod.uid)
+        is_on_healthy_node && is_active(pod) && !history.deleted_pods.contains(&pod.uid)
     };
     let mut violations = Vec::new();
     for lists in history.objects.windows(2).filter(|lists| fault.overlaps(lists[1].at, lists[1].at))
     {
+        if lists[0].is_spreading() {
+            continue;
+        }
         let after = &lists[1];
         for Pod { name, uid, node, .. } in lists[0].pods.iter().filter(has_to_stay) {
-            if !after.pods.iter().any(|pod| pod.uid == *uid && !pod.is_deleting) {
+            if !after.pods.iter().any(|pod| pod.uid == *uid && is_active(pod)) {
                 let message = format!("pod {name} was deleted on {node}, which had no fault");
                 violations.push(Violation::new(after.at, message));
             }
@@ -65,7 +70,10 @@ fn deleted_pods(history: &History, fault: &Injected) -> Vec<Violation> {
 mod tests {
     use super::*;
     use crate::{
-        history::text::{failures, outage},
+        history::{
+            Effect,
+            text::{failures, outage, parse},
+        },
         invariants::assert_finds,
     };
 
@@ -101,6 +109,31 @@ mod tests {
         assert_finds(&INVARIANT, &history, "deleted on s1");
         history.deleted_pods.insert("s1".into());
         assert_finds(&INVARIANT, &history, "");
+    }
+
+    #[test]
+    fn a_pod_may_move_to_spread_replicas() {
+        let mut history = contained();
+        history.faults[0].hosts = vec!["s3".into()];
+        history.objects.iter_mut().for_each(|objects| objects.pods[0].is_spreading = true);
+        assert_finds(&INVARIANT, &history, "");
+    }
+
+    #[test]
+    fn both_hosts_of_a_pair_are_faulty() {
+        let mut history = contained();
+        history.probes.insert("NodePort of w1".into(), failures(1..=50));
+        history.faults.push(Injected { hosts: vec!["w1".into()], ..history.faults[0].clone() });
+        assert_finds(&INVARIANT, &history, "");
+    }
+
+    #[test]
+    fn faults_of_a_majority_excuse_nothing_while_writes_succeed() {
+        let mut history = contained();
+        history.probes.insert("NodePort of s2".into(), failures(1..=50));
+        history.faults[0].effects = vec![Effect::NoQuorum];
+        history.operations = parse(&["put a 7 -> 2"; 60].join("; ")).operations;
+        assert_finds(&INVARIANT, &history, "for 49.0 s");
     }
 
     #[test]

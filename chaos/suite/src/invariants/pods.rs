@@ -40,6 +40,9 @@ fn check(history: &History) -> Vec<Violation> {
                     .push(Violation::new(after.at, format!("node {} is not ready", node.name)));
             }
         }
+        if before.is_spreading() {
+            continue;
+        }
         for pod in STEADY.iter().flat_map(|app| before.ready(app)) {
             let what = match after.pods.iter().find(|now| now.uid == pod.uid) {
                 None => "is gone",

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::{Invariant, Violation};
-use crate::history::{Effect, Expect, History, Injected, Seconds, failure_periods};
+use crate::history::{Expect, History, Injected, Seconds, failure_periods};
 
 pub(crate) const INVARIANT: Invariant = Invariant {
     name: "staleness",
@@ -23,12 +23,12 @@ const END_MARGIN: Seconds = 1.0;
 /// Refused rules have to make a node stale in this time, or the run has checked nothing.
 const STALE_AFTER: Seconds = 80.0;
 /// The faults during which no server may be able to tell a node that it is behind.
-const WITHOUT_SERVERS: [&str; 2] = ["api-port-cut", "partition"];
+const WITHOUT_SERVERS: [&str; 3] = ["api-port-cut", "clock-jump", "partition"];
 
 fn faulty_nodes(history: &History) -> impl Iterator<Item = (&Injected, &String)> {
     let faults = history.expecting(&[Expect::Contained]).into_iter();
     faults
-        .filter(|fault| !fault.effects.contains(&Effect::NoQuorum))
+        .filter(|fault| !history.has_lost_quorum(fault))
         .flat_map(|fault| fault.hosts.iter().map(move |node| (fault, node)))
 }
 
@@ -53,7 +53,11 @@ fn check(history: &History) -> Vec<Violation> {
             let message = format!("{node} never fell {LAG_MAX} s behind, so nothing was checked");
             violations.push(Violation::new(fault.began, message));
         }
-        let can_be_told = !WITHOUT_SERVERS.contains(&fault.fault.as_str());
+        let can_be_told = !history.faults.iter().any(|other| {
+            WITHOUT_SERVERS.contains(&other.fault.as_str())
+                && other.hosts.contains(node)
+                && other.overlaps(fault.began, fault.ended)
+        });
         for period in periods {
             let mut report = |at, problem: &str| {
                 let message = format!("{node} was {LAG_MAX} s behind and {problem}");

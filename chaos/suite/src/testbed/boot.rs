@@ -38,13 +38,13 @@ pub(crate) struct Layout {
 pub(crate) fn cluster_builder(layout: &Layout, binary: &Path) -> Builder {
     let ports = format!("--service-node-port-range={}-{}", NODE_PORTS.start(), NODE_PORTS.end());
     let pool = format!("--load-balancer-pool={POOL_ADDRESS}-{POOL_ADDRESS}");
-    Cluster::builder()
+    let builder = Cluster::builder()
         .binary(binary)
         .servers(layout.servers)
         .workers(layout.workers)
         .agents_on(&layout.servers_with_agent.iter().map(String::as_str).collect::<Vec<_>>())
-        .server_flags(&["--service-cidr=10.43.0.0/27", &format!("--data-dir={DATA_DIR}"), &ports])
-        .server_flags(layout.has_partial_faults.then_some(pool.as_str()).as_slice())
+        .server_flags(&["--service-cidr=10.43.0.0/27", &format!("--data-dir={DATA_DIR}"), &ports]);
+    if layout.has_partial_faults { builder.server_flags(&[&pool]).own_disks() } else { builder }
 }
 
 impl Testbed {

@@ -1,10 +1,13 @@
 //! Clients of single servers. They never fail over, so the history says which server responded.
 
-use std::{collections::BTreeMap, fs, net::IpAddr, sync::OnceLock, time::Duration};
+use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, sync::OnceLock, time::Duration};
 
 use anyhow::{Context, Result};
 use http::Method;
-use kontiki_base::tls::{Identity, Roots};
+use kontiki_base::{
+    pki::{AUTHORITY_LIFETIME, Authority, CertificateRequest},
+    tls::{Identity, Roots},
+};
 use kontiki_client::{Client, ConnectOptions, ServerList, client::Reply};
 use kontiki_json::Value;
 use kontiki_lab::cluster::API_PORT;
@@ -32,17 +35,36 @@ pub(crate) async fn bounded<T, E: Into<anyhow::Error>>(
     tokio::time::timeout(REQUEST_TIMEOUT, request).await.context("no response")?.map_err(Into::into)
 }
 
+/// Issues a certificate that is still valid when those of the hosts have expired.
+fn issue_lasting(pki: &Path, user: &str, group: Option<&str>) -> Result<Identity> {
+    let read = |name| fs::read_to_string(pki.join(name));
+    let authority = Authority { certificate_pem: read("ca.crt")?, key_pem: read("ca.key")? };
+    let request = CertificateRequest::client(user, group);
+    Ok(authority.issue(&CertificateRequest { lifetime: AUTHORITY_LIFETIME, ..request })?)
+}
+
 impl Testbed {
     /// Reads the administrator's credentials. The credentials that are read first are used for the
     /// whole run.
     pub(super) fn load_credentials(&self, server: &str) -> Result<()> {
         let pki = self.path(server, DATA_DIR)?.join("pki");
-        let file = |name: &str| fs::read(pki.join("store").join(name));
-        let store =
-            ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file("ca.crt")?)).identity(
-                tonic::transport::Identity::from_pem(file("client.crt")?, file("client.key")?),
-            );
-        let admin = Identity::load(&pki.join("admin.crt"), &pki.join("admin.key"))?;
+        let (store_client, admin) = if self.has_partial_faults {
+            (
+                issue_lasting(&pki.join("store"), "root", None)?,
+                issue_lasting(&pki, "admin", Some("system:masters"))?,
+            )
+        } else {
+            (
+                Identity::load(&pki.join("store/client.crt"), &pki.join("store/client.key"))?,
+                Identity::load(&pki.join("admin.crt"), &pki.join("admin.key"))?,
+            )
+        };
+        let store = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(fs::read(pki.join("store/ca.crt"))?))
+            .identity(tonic::transport::Identity::from_pem(
+                store_client.chain_pem,
+                store_client.key_pem,
+            ));
         let roots = Roots::load(&pki.join("ca.crt"))?;
         self.clients.credentials.get_or_init(|| (roots, admin, store));
         Ok(())
@@ -53,11 +75,18 @@ impl Testbed {
         if let Some(client) = self.clients.kubernetes.lock().get(&(address, connection)) {
             return Ok(client.clone());
         }
-        let (roots, admin, _) = self.clients.credentials.get().context("no credentials")?.clone();
-        let servers = ServerList::new(vec![format!("{address}:{API_PORT}")]);
-        let client = Client::remote(ConnectOptions { servers, roots, identity: Some(admin) })?;
+        let admin = self.clients.credentials.get().context("no credentials")?.1.clone();
+        let client = self.kubernetes_as(server, admin)?;
         self.clients.kubernetes.lock().insert((address, connection), client.clone());
         Ok(client)
+    }
+
+    /// Returns a new client that presents this certificate.
+    pub(crate) fn kubernetes_as(&self, server: &str, identity: Identity) -> Result<Client> {
+        let address = self.lab().host(server)?.address();
+        let roots = self.clients.credentials.get().context("no credentials")?.0.clone();
+        let servers = ServerList::new(vec![format!("{address}:{API_PORT}")]);
+        Ok(Client::remote(ConnectOptions { servers, roots, identity: Some(identity) })?)
     }
 
     pub(crate) async fn etcd(

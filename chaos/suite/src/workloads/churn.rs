@@ -41,7 +41,10 @@ async fn run(testbed: &Testbed, faulty: &[String]) {
             if faulty.contains(&pod.node) {
                 !pod.is_deleting && testbed.now() - began > SPARED_FOR
             } else {
-                pod.is_ready && healthy_replicas > 1
+                // Deleting the pod of a node that is wrongly marked as lost would hide its eviction.
+                let is_node_ready =
+                    objects.nodes.iter().any(|node| node.name == pod.node && node.is_ready);
+                is_node_ready && pod.is_ready && healthy_replicas > 1
             }
         };
         let oldest = objects.pods.iter().filter(may_go).min_by_key(|pod| first_seen[&pod.uid]);

@@ -92,7 +92,8 @@ pub(super) fn node(node: &Value) -> Node {
     Node {
         name: text(&node["metadata"]["name"]),
         is_ready: is_ready(&node["status"]) && !has_taint("node.kubernetes.io/unreachable"),
-        is_impaired: has_taint("node.kubernetes.io/not-ready"),
+        is_impaired: has_taint("node.kubernetes.io/not-ready")
+            || has_taint("node.kubernetes.io/disk-pressure"),
         allocatable_millicores: millicores(&node["status"]["allocatable"]),
     }
 }
@@ -110,6 +111,8 @@ pub(super) fn pod(pod: &Value) -> Pod {
         restarts: status["containerStatuses"][0]["restartCount"].as_u64().unwrap_or(0),
         is_ready: is_ready(status) && metadata["deletionTimestamp"].is_null(),
         is_deleting: !metadata["deletionTimestamp"].is_null(),
+        is_spreading: text(&metadata["annotations"]["kontiki.dev/replace-cause"])
+            .contains("spread"),
         is_terminal: status["phase"] == "Succeeded" || status["phase"] == "Failed",
     }
 }

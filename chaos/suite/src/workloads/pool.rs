@@ -16,12 +16,11 @@ use kontiki_lab::prober;
 use super::{Client, NAMESPACE, probes, steady};
 use crate::{
     history::NodeHealth,
-    testbed::{POOL_ADDRESS, Testbed},
+    testbed::{HEALTH_PORT, POOL_ADDRESS, Testbed},
 };
 
 const PATH: &str = "Pool address";
 const SERVICE_PORT: u16 = 8000;
-const HEALTH_PORT: u16 = 10256;
 const REQUEST_INTERVAL_MILLISECONDS: u64 = 100;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,9 +34,12 @@ pub(super) fn clients(testbed: &Arc<Testbed>) -> Result<Vec<Client>> {
 /// Moves the address to a node, so that a fault of that node hits it.
 pub(crate) fn move_address(testbed: &Testbed, node: &str) -> Result<()> {
     let began = testbed.now();
-    let objects = testbed.history().objects.last().cloned().unwrap_or_default();
-    let pod = objects.ready("web").find(|pod| pod.node == node);
-    let name = &pod.with_context(|| format!("{node} has no ready pod"))?.name;
+    let name = &testbed.until("a pod to move the address to", || {
+        steady::spread(testbed)?;
+        let objects = testbed.history().objects.last().cloned().unwrap_or_default();
+        let pod = objects.ready("web").find(|pod| pod.node == node);
+        Ok(pod.with_context(|| format!("{node} has no ready pod"))?.name.clone())
+    })?;
     let labels = json!({ "node": node });
     let labelled = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": labels } });
     apply(testbed, &format!("{NAMESPACE}/pods/{name}"), &labelled)?;

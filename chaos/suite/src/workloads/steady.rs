@@ -84,6 +84,11 @@ async fn request(testbed: &Testbed, target: SocketAddr, options: &prober::Option
 /// two, one is deleted so that a later call can succeed.
 pub(crate) fn spread(testbed: &Testbed) -> Result<()> {
     let objects = testbed.history().objects.last().cloned().context("pods were not listed")?;
+    // Pods that a kubelet has evicted stay listed. They are not recorded as deleted by the suite,
+    // which would excuse their eviction.
+    for pod in objects.pods.iter().filter(|pod| pod.is_terminal && !pod.is_deleting) {
+        testbed.runtime.block_on(request_deletion(testbed, &testbed.servers[0], pod))?;
+    }
     if let Some(Pod { name, node, .. }) = objects.pods.iter().find(|pod| !pod.is_ready) {
         bail!("{name} on {node:?} is not ready or is terminating");
     }
@@ -100,6 +105,10 @@ pub(crate) fn spread(testbed: &Testbed) -> Result<()> {
 pub(super) async fn delete_pod(testbed: &Testbed, server: &str, pod: &Pod) -> Result<()> {
     // The pod is recorded first, because a request without a response may still delete it.
     testbed.history().deleted_pods.insert(pod.uid.clone());
+    request_deletion(testbed, server, pod).await
+}
+
+async fn request_deletion(testbed: &Testbed, server: &str, pod: &Pod) -> Result<()> {
     let path = format!("{NAMESPACE}/pods/{}", pod.name);
     testbed.send(server, Method::DELETE, &path, &json!({})).await.map(drop)
 }
