@@ -20,8 +20,8 @@ pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 360
 /// Validity of certificates that authorities sign: one year, as kubeadm does.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// New authorities are valid from this long ago: clocks of a cluster may differ.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);
+/// New authorities are valid from this long ago: a host whose clock is a day behind must accept them.
+const CLOCK_TOLERANCE: Duration = Duration::from_hours(48);
 
 /// Why a certificate could not be made or read.
 #[derive(Debug, thiserror::Error)]
