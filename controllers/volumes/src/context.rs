@@ -1,5 +1,7 @@
 //! Work that runs only on the leading server, and its context for one term.
 
+use std::sync::Arc;
+
 use anyhow::Result;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -21,6 +23,8 @@ pub struct Context {
     pub volumes: Store<PersistentVolume>,
     /// The term's tasks, which are told to stop when the term ends.
     pub tasks: Tasks,
+    /// Returns the generation of the store, once the cluster version allows it to be recorded.
+    pub generation: Arc<dyn Fn() -> Option<u64> + Send + Sync>,
 }
 
 #[async_trait]
@@ -90,6 +94,12 @@ impl Leader {
         let options = ListOptions::default().labels(NODE_LABEL);
         let volumes = Informer::start::<PersistentVolume>(self.client(), options, &tasks);
         volumes.synced().await;
-        Context { client: term.client, nodes: self.nodes.clone(), volumes, tasks }
+        let store = self.store.clone();
+        let generation = Arc::new(move || {
+            Feature::BackupRetention
+                .is_allowed_by(store.cluster_version())
+                .then(|| store.generation())
+        });
+        Context { client: term.client, nodes: self.nodes.clone(), volumes, tasks, generation }
     }
 }

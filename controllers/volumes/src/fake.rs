@@ -90,7 +90,16 @@ impl Fake {
         let volumes =
             Informer::start::<PersistentVolume>(self.client(), ListOptions::default(), &tasks);
         volumes.synced().await;
-        (Context { client: self.client(), nodes, volumes, tasks }, lines)
+        (
+            Context {
+                client: self.client(),
+                nodes,
+                volumes,
+                tasks,
+                generation: std::sync::Arc::new(|| None),
+            },
+            lines,
+        )
     }
 
     pub(crate) async fn wait<T: Object>(&self, name: &str, holds: fn(&Value) -> bool) {

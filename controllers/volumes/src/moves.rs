@@ -111,7 +111,8 @@ async fn step(cx: &Context, source: &str, failing_since: &mut Option<Instant>) -
         *failing_since = None;
     }
     let limit = if plan::is_copying(&group) { FAILING_MAX } else { FAILING_STOPPED_MAX };
-    let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() > limit;
+    let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() > limit
+        && !group.iter().any(|moving| moving.is_restored(cx));
     if step != Step::Transfer || !(is_overdue || error.is::<MoveRejected>()) {
         return Err(error);
     }

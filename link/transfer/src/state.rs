@@ -63,13 +63,16 @@ pub struct Move {
     /// phase, which it writes together with the volume's node.
     #[serde(default)]
     pub cancel: bool,
+    /// The generation of the store that began the switch, from cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
 }
 
 impl Move {
     pub fn request(from: &str, to: &str, force: bool) -> Move {
         let from = from.to_owned();
         let to = to.to_owned();
-        Move { from, to, phase: Phase::Copying, force, cancel: false }
+        Move { from, to, phase: Phase::Copying, force, cancel: false, generation: None }
     }
 }
 

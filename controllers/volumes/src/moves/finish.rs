@@ -132,7 +132,7 @@ async fn clear_target(cx: &Context, moving: &Moving) -> Result<()> {
     // into an image.
     cx.nodes.run(to, Task::Remove(File::Incoming(name.clone())), &|_| ()).await?;
     // Before the switch, an image on the target is not from this move.
-    if *phase == Phase::Returning {
+    if *phase == Phase::Returning && !moving.is_restored(cx) {
         cx.nodes.run(to, Task::Remove(File::Image(name)), &|_| ()).await?;
     }
     Ok(())

@@ -6,7 +6,7 @@ use kontiki_api::Object;
 use kontiki_client::Client;
 use kontiki_transfer::state::{MOVE, Move, PROGRESS, Phase};
 
-use crate::objects;
+use crate::{context::Context, objects};
 
 pub(super) const ACTIVITY: &str = "move";
 const CONFLICTS_MAX: u32 = 8;
@@ -35,6 +35,12 @@ impl Moving {
 
     pub(super) fn is_cancelled(&self) -> bool {
         self.state.cancel || self.state.phase == Phase::Returning || self.volume.is_deleting()
+    }
+
+    /// Whether the switch began before the store was restored. The move may have ended since, and
+    /// then the target has the newest data.
+    pub(super) fn is_restored(&self, cx: &Context) -> bool {
+        self.state.generation.is_some() && self.state.generation != (cx.generation)()
     }
 
     pub(super) async fn enter(

@@ -72,8 +72,11 @@ fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
         if let Some(phase) = state.split_whitespace().next() {
             let force = !state.ends_with("unforced");
             let cancel = state.ends_with("cancel");
-            let state =
-                json!({"from": "s", "to": to, "phase": phase, "force": force, "cancel": cancel});
+            let generation = state.contains("restored").then_some(1);
+            let state = json!({
+                "from": "s", "to": to, "phase": phase, "force": force, "cancel": cancel,
+                "generation": generation,
+            });
             annotations[MOVE] = json!(state.to_string());
         }
         api.put("/api/v1/persistentvolumes", json!({
@@ -115,8 +118,10 @@ async fn outcome(to: &str, states: [&str; 2], files: &str) -> (String, String) {
         .boxed()
     });
     let volumes = Informer::start(api.client(), ListOptions::default(), &tasks);
-    let cx = Context { client: api.client(), nodes, volumes, tasks };
-    tokio::time::timeout(FAILING_MAX * 2, work(&cx, "s".to_owned())).await.unwrap();
+    let cx =
+        Context { client: api.client(), nodes, volumes, tasks, generation: Arc::new(|| Some(2)) };
+    let ended = tokio::time::timeout(FAILING_MAX * 2, work(&cx, "s".to_owned())).await;
+    let waits = if ended.is_ok() { "" } else { " waits" };
     cx.tasks.stop().await;
     let volumes = api.list("persistentvolumes");
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -124,7 +129,7 @@ async fn outcome(to: &str, states: [&str; 2], files: &str) -> (String, String) {
         volumes.iter().map(|volume| text(&volume["metadata"]["labels"][NODE_LABEL])).collect();
     let files = Vec::from_iter(files.lock().unwrap().clone()).join(" ");
     let error = text(&volumes[0]["metadata"]["annotations"][PROGRESS]);
-    (format!("{nodes} {files} {}", api.list("pods").len()), error)
+    (format!("{nodes} {files} {}{waits}", api.list("pods").len()), error)
 }
 
 #[tokio::test(start_paused = true)]
@@ -147,6 +152,8 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Returning", "Switching"], half, returned, ""),
         ("t", ["Switching", "Switching"], "s/a.img s/b.img t/a.img", returned, "newer data"),
         ("unreachable", ["Switching", "Switching"], "s/a.moved s/b.img", returned, "no route"),
+        ("unreachable", ["Switching restored"; 2], "s/a.moved", "unreachableunreachable s/a.moved 1 waits", "no route"),
+        ("t", ["Switching restored cancel"; 2], half, "ss s/a.img s/b.img t/a.img 0", ""),
         ("unreachable", ["Copying", ""], start, stayed, "no route"),
         ("t", ["Copying unforced", ""], start, stayed, "--force"),
         ("tainted", ["Copying", ""], start, stayed, "the taint gpu"),

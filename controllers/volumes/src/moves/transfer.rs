@@ -109,7 +109,9 @@ impl Attempt<'_> {
             pods::check(client, group, &pods).await?;
         }
         for moving in group.iter_mut() {
-            moving.enter(client, Phase::Switching, Some(&node)).await?;
+            let generation = moving.state.generation.or((self.cx.generation)());
+            let state = Move { phase: Phase::Switching, generation, ..moving.state.clone() };
+            moving.write(client, state, Some(&node)).await?;
         }
         pods::evict_from(client, group, &from).await?;
         self.barrier.wait().await;

@@ -120,7 +120,10 @@ fn last_backup(
 ) -> Result<Saved> {
     if let Some(text) = annotation(volume, MOVE) {
         let Move { from, phase, .. } = serde_json::from_str(text).context(MOVE)?;
-        ensure!(phase != Phase::Switching, "its data is still on {from}; wait for its move to end");
+        ensure!(
+            phase != Phase::Switching,
+            "its data is still on {from}; wait for its move to end, or cancel it"
+        );
     }
     let entry = contents.claims.iter().find(|entry| entry.volume == volume.name());
     let saved = entry.and_then(|entry| entry.saved.clone());
@@ -157,6 +160,21 @@ fn explain_missing(volume: &str, contents: &BackupContents) -> String {
              {remedy}, or delete the claim to start with an empty volume"
         ),
     }
+}
+
+/// Fails if a volume that has no image on its running node may still get one.
+fn refuse_busy(volume: &PersistentVolume) -> Result<()> {
+    let name = volume.name();
+    ensure!(
+        annotation(volume, MOVE).is_none(),
+        "it has no image here, but is being moved; see `kontiki volume list`. If neither node has \
+         {name}.img or {name}.moved, run `kubectl annotate pv {name} {MOVE}-`, and then this again"
+    );
+    ensure!(
+        annotation(volume, SOURCE).is_none() || volumes::source(volume, SOURCE).is_some(),
+        "it has no image yet, and waits for a snapshot or another volume; see `kontiki volume list`"
+    );
+    Ok(())
 }
 
 /// Returns the name to show for a volume: the name of its claim, if it has a claim.
@@ -236,19 +254,17 @@ impl Recovery {
         for volume in self.storage.volumes.iter().filter(|volume| volumes::node_of(volume) == node)
         {
             let (namespace, _) = volumes::claim_of(volume).unwrap_or_default();
-            // On a running node, a missing image is not lost if the volume is being moved, or is
-            // being filled from a source other than a backup.
-            let is_busy = annotation(volume, MOVE).is_some()
-                || annotation(volume, SOURCE).is_some()
-                    && volumes::source(volume, SOURCE).is_none();
-            if !self.is_wanted(volume) || is_busy && !self.is_gone {
+            if !self.is_wanted(volume) {
                 continue;
             }
             let has_image =
                 if self.is_gone { Ok(false) } else { self.has_image(node, volume).await };
             match has_image {
                 Ok(true) => {}
-                Ok(false) => lost.entry(namespace.to_owned()).or_default().push(volume.clone()),
+                Ok(false) => match refuse_busy(volume) {
+                    Err(error) if !self.is_gone => failures.push((label(volume), error)),
+                    _ => lost.entry(namespace.to_owned()).or_default().push(volume.clone()),
+                },
                 Err(error) => failures.push((label(volume), error)),
             }
         }
