@@ -312,6 +312,7 @@ mod tests {
             "store/snapshots/000002.tmp/000012.sst",
             "store/state/000001/OPTIONS-000007",
             "store/state/CURRENT",
+            "store/store.previous/log/CURRENT",
         ];
         let foreign = [
             "kubelet/backups/monday",
@@ -329,6 +330,8 @@ mod tests {
             "store/log/20260101.log",
             "store/log/pg_wal/1",
             "store/snapshots/202601/1.jpg",
+            "store/store.previous/log/notes",
+            "store.generation-1/notes",
         ];
         for disks in [&DISKS[..], &["kubelet"]] {
             let root = tempfile::tempdir().unwrap();

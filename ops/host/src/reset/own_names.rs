@@ -45,7 +45,15 @@ const UID_LENGTH_MIN: usize = 32;
 /// Returns `None` if all its entries are Kontiki's. `is_shared` means that a mount or a link below
 /// the data directory leads there.
 pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool> {
-    Some(match Vec::from_iter(directory.split('/'))[..] {
+    let mut parts = Vec::from_iter(directory.split('/'));
+    // A store that was replaced has taken the files of others with it.
+    if parts[0].starts_with("store.generation-") {
+        parts[0] = "store";
+    }
+    if parts[0] == "store" {
+        parts.retain(|part| !is_replacement_entry(part));
+    }
+    Some(match parts[..] {
         ["kubelet"] => |name| KUBELET.contains(&finished(name)) || is_numbered(name, "format-"),
         ["kubelet", "cni"] if is_shared => |name| matches!(name, "bin" | "data" | "net.d"),
         ["kubelet", "containerd"] => |name| CONTAINERD.contains(&finished(name)),
