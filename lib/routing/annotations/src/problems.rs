@@ -72,12 +72,27 @@ pub fn may_conflict(ingress: &Ingress) -> bool {
 /// Returns the problems that arise because other Ingresses use the same hosts. `served` has all
 /// Ingresses of the served classes.
 pub fn conflicts<'a>(ingress: &Ingress, served: impl Iterator<Item = &'a Ingress>) -> Vec<Problem> {
-    if may_conflict(ingress) { all_conflicts(ingress, served) } else { Vec::new() }
+    if may_conflict(ingress) { find_conflicts(ingress, served) } else { Vec::new() }
 }
 
 /// Like [`conflicts`], but also for an Ingress that only suffers from the annotations of others.
-/// This scans `served` for every Ingress, so Events leave it to the Ingresses that are the cause.
-pub fn all_conflicts<'a>(
+/// This reads all neighbors of every Ingress, so Events go only to the Ingresses that are the cause.
+pub fn all_conflicts(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
+    let mut problems = find_conflicts(ingress, served.iter().copied());
+    let closing = served.iter().find(|other| {
+        other.namespace() == ingress.namespace()
+            && other.name() != ingress.name()
+            && paths::hosts(other).any(|host| paths::has_host(ingress, &host))
+            && Profile::read(other, None).closes_neighbors()
+    });
+    problems.extend(closing.map(|other| Problem {
+        reason: "HostConflict",
+        message: format!("the Ingress {} closes their host, so requests get 503", other.name()),
+    }));
+    problems
+}
+
+fn find_conflicts<'a>(
     ingress: &Ingress,
     served: impl Iterator<Item = &'a Ingress>,
 ) -> Vec<Problem> {

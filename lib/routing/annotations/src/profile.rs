@@ -137,6 +137,17 @@ impl<'a> Profile<'a> {
         }
     }
 
+    /// Whether the namespace's other Ingresses for its hosts are closed too. Of a canary's
+    /// restrictions, only client certificates act on them.
+    pub(crate) fn closes_neighbors(&self) -> bool {
+        if self.canary.is_none() {
+            return self.closes_hosts;
+        }
+        let mut reader = Reader::new(self.ingress);
+        access::certificate(&mut reader);
+        reader.closes_hosts && reader.text("auth-tls-secret").is_some()
+    }
+
     /// Applies the server snippets of the host, which are ordered oldest first.
     pub(crate) fn add_server_snippets(&mut self, snippets: &[Snippet]) {
         let Some((oldest, younger)) = snippets.split_first() else { return };

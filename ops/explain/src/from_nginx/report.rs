@@ -102,7 +102,7 @@ fn changes(
     served: &[&Ingress],
 ) -> Vec<String> {
     let mut problems = kontiki_annotations::problems(object, Some(class));
-    problems.extend(kontiki_annotations::all_conflicts(object, served.iter().copied()));
+    problems.extend(kontiki_annotations::all_conflicts(object, served));
     problems.extend(kontiki_annotations::hidden_paths(object, served));
     problems.extend(kontiki_annotations::ambiguous_paths(object, served));
     let mut changes: Vec<String> = problems.into_iter().map(|problem| problem.message).collect();

@@ -27,7 +27,6 @@ use crate::{
     names,
     paths::{self, PathRule, Ranking},
     profile::Profile,
-    reader::Reader,
     snippet::{PER_HOST_MAX, Snippet},
     tls,
 };
@@ -72,20 +71,13 @@ impl<'a> Tenant<'a> {
             .map(|ingress| Profile::read(ingress, class::find(ingress, classes)))
             .collect();
         let certificates = HostCertificates::new(host, &profiles);
+        let has_unenforced_guard = profiles.iter().any(Profile::closes_neighbors);
         let asks_clients = profiles.iter().any(tls::asks_clients);
         let (mut canaries, mut mains): (Vec<_>, Vec<_>) =
             profiles.into_iter().partition(|profile| profile.canary.is_some());
-        // Of a canary's restrictions, only client certificates act on its host.
-        let has_broken_canary = canaries.iter().any(|canary| {
-            let mut reader = Reader::new(canary.ingress);
-            access::certificate(&mut reader);
-            reader.closes_hosts && reader.text("auth-tls-secret").is_some()
-        });
         canaries.retain(|canary| !canary.is_closed);
         let snippets = server_snippets(&mains);
-        let is_closed = has_broken_canary
-            || snippets.len() > PER_HOST_MAX
-            || mains.iter().any(|main| main.closes_hosts);
+        let is_closed = has_unenforced_guard || snippets.len() > PER_HOST_MAX;
         for main in &mut mains {
             main.add_server_snippets(&snippets);
             main.is_closed |= is_closed;

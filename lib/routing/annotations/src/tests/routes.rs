@@ -282,14 +282,17 @@ fn client_certificates_guard_the_host_within_the_namespace() {
     check(&all("ca"), "h/1 one guarded, h/2 two guarded, h/ guest");
     check("a/off h/ auth-tls-verify-client=off \n a/on h/on auth-tls-secret=ca", "h/on on guarded");
     check("a/main h/ \n a/new h/new canary=true auth-tls-secret=ca", "h/ main guarded");
-    check("a/main h/ \n a/new h/ canary=true auth-tls-secret=b/ca", "h/ main closed");
+    let broken_canary = "a/main h/ \n a/new h/ canary=true auth-tls-secret=b/ca";
+    check(broken_canary, "h/ main closed");
+    let both = ingresses(broken_canary);
+    assert_eq!(crate::all_conflicts(&both[0], &[&both[0], &both[1]]).len(), 1);
     let older_canary = "a/blue h/1 canary=true auth-tls-secret=a \n a/one h/1 auth-tls-secret=b";
     check(&format!("{older_canary} \n a/heir h/3"), "h/3 heir closed guarded");
     for name in ["auth-tls-secret=", "auth-tls-secret=ca auth-tls-match-cn=CN="] {
         let tie = format!("a/one h/1 {name}a \n a/two h/2 {name}b second=0 \n a/heir h/3");
         check(&tie, "h/1 one guarded, h/2 two guarded, h/3 heir closed guarded");
         let all = ingresses(&tie);
-        assert_eq!(crate::all_conflicts(&all[2], all.iter().map(|ingress| &**ingress)).len(), 1);
+        assert_eq!(crate::all_conflicts(&all[2], &[&all[0], &all[1], &all[2]]).len(), 1);
         let challenge = "h/.well-known/acme-challenge/token";
         check(&format!("{tie} \n a/solver {challenge}"), &format!("{challenge} solver"));
     }
