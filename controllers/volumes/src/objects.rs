@@ -173,3 +173,14 @@ pub(crate) fn selects(selector: Option<&NodeSelector>, node: &Node) -> bool {
         terms.any(|term| term.matches(node.name(), &node.metadata.labels))
     })
 }
+
+/// The taint by which an administrator confirms that a node is off.
+pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+pub fn is_out_of_service(node: &Node) -> bool {
+    node.spec
+        .iter()
+        .flat_map(|spec| &spec.taints)
+        .flatten()
+        .any(|taint| taint.key == OUT_OF_SERVICE)
+}

@@ -37,10 +37,10 @@ impl Moving {
         self.state.cancel || self.state.phase == Phase::Returning || self.volume.is_deleting()
     }
 
-    /// Whether the switch began before the store was restored. The move may have ended since, and
-    /// then the target has the newest data.
+    /// Whether the switch may have begun before the store was restored. If the move has ended
+    /// since, the target has the newest data.
     pub(super) fn is_restored(&self, cx: &Context) -> bool {
-        self.state.generation.is_some() && self.state.generation != (cx.generation)()
+        self.state.phase != Phase::Copying && self.state.generation != (cx.generation)()
     }
 
     pub(super) async fn enter(

@@ -72,7 +72,7 @@ fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
         if let Some(phase) = state.split_whitespace().next() {
             let force = !state.ends_with("unforced");
             let cancel = state.ends_with("cancel");
-            let generation = state.contains("restored").then_some(1);
+            let generation = if state.contains("restored") { 1 } else { 2 };
             let state = json!({
                 "from": "s", "to": to, "phase": phase, "force": force, "cancel": cancel,
                 "generation": generation,
@@ -109,7 +109,7 @@ async fn outcome(to: &str, states: [&str; 2], files: &str) -> (String, String) {
     let nodes = Nodes::with(move |node| {
         let (files, tasks) = shared.clone();
         async move {
-            ensure!(node != "unreachable", "no route");
+            ensure!(node != "unreachable" && node != "unknown", "no route");
             let up = tokio::io::duplex(4096);
             let down = tokio::io::duplex(4096);
             tasks.spawn(TaskKind::logged("kubelet"), kubelet(node, files, Link::new(down.0, up.1)));
@@ -153,6 +153,7 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Switching", "Switching"], "s/a.img s/b.img t/a.img", returned, "newer data"),
         ("unreachable", ["Switching", "Switching"], "s/a.moved s/b.img", returned, "no route"),
         ("unreachable", ["Switching restored"; 2], "s/a.moved", "unreachableunreachable s/a.moved 1 waits", "no route"),
+        ("unknown", ["Switching restored"; 2], "s/a.moved s/b.img", returned, "no route"),
         ("t", ["Switching restored cancel"; 2], half, "ss s/a.img s/b.img t/a.img 0", ""),
         ("unreachable", ["Copying", ""], start, stayed, "no route"),
         ("t", ["Copying unforced", ""], start, stayed, "--force"),

@@ -108,8 +108,8 @@ impl Attempt<'_> {
             objects::check_node(&node, &specs)?;
             pods::check(client, group, &pods).await?;
         }
-        for moving in group.iter_mut() {
-            let generation = moving.state.generation.or((self.cx.generation)());
+        for moving in group.iter_mut().filter(|moving| moving.state.phase == Phase::Copying) {
+            let generation = (self.cx.generation)();
             let state = Move { phase: Phase::Switching, generation, ..moving.state.clone() };
             moving.write(client, state, Some(&node)).await?;
         }

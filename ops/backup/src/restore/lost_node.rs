@@ -16,7 +16,7 @@ use kontiki_api::{
 };
 use kontiki_client::{DeleteOptions, ListOptions, ObjectKey, Patch};
 use kontiki_command::{
-    object::{is_true, items},
+    object::is_true,
     output::Output,
     render::count,
     session::{Accept, ConnectionArguments, Session},
@@ -26,7 +26,7 @@ use kontiki_routes::paths::VOLUME_FILES_PATH;
 use kontiki_transfer::state::{
     LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved, Source,
 };
-use kontiki_volumes::objects::{annotation, place, stored};
+use kontiki_volumes::objects::{OUT_OF_SERVICE, annotation, is_out_of_service, place, stored};
 use tokio::time::timeout;
 
 use super::{
@@ -36,7 +36,6 @@ use super::{
 
 /// How long a node is waited for if it is asked only for a warning.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 #[derive(Args, Debug)]
 pub struct Recover {
@@ -101,10 +100,9 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
 fn is_gone(node: Option<&Node>) -> Result<bool> {
     let Some(node) = node else { return Ok(true) };
     let name = node.name();
-    let node = node.to_value();
-    let is_out = items(&node["spec"]["taints"]).iter().any(|taint| taint["key"] == OUT_OF_SERVICE);
+    let is_out = is_out_of_service(node);
     ensure!(
-        is_out || is_true(&node, "Ready"),
+        is_out || is_true(&node.to_value(), "Ready"),
         "{name} is not ready, and may come back with its data. If it is gone for good, run `kontiki \
          delete node {name}`, or give it the taint {OUT_OF_SERVICE}"
     );
@@ -120,10 +118,7 @@ fn last_backup(
 ) -> Result<Saved> {
     if let Some(text) = annotation(volume, MOVE) {
         let Move { from, phase, .. } = serde_json::from_str(text).context(MOVE)?;
-        ensure!(
-            phase != Phase::Switching,
-            "its data is still on {from}; wait for its move to end, or cancel it"
-        );
+        ensure!(phase != Phase::Switching, "its data is still on {from}; wait for its move to end");
     }
     let entry = contents.claims.iter().find(|entry| entry.volume == volume.name());
     let saved = entry.and_then(|entry| entry.saved.clone());
@@ -167,8 +162,9 @@ fn refuse_busy(volume: &PersistentVolume) -> Result<()> {
     let name = volume.name();
     ensure!(
         annotation(volume, MOVE).is_none(),
-        "it has no image here, but is being moved; see `kontiki volume list`. If neither node has \
-         {name}.img or {name}.moved, run `kubectl annotate pv {name} {MOVE}-`, and then this again"
+        "it has no image here, but is being moved; see `kontiki volume list`. If the move is stuck, \
+         copy {name}.img or {name}.moved from the other node to this one, as {name}.img. If neither \
+         node has such a file, run `kubectl annotate pv {name} {MOVE}-`, and then this again"
     );
     ensure!(
         annotation(volume, SOURCE).is_none() || volumes::source(volume, SOURCE).is_some(),
