@@ -145,7 +145,8 @@ impl<'a> Profile<'a> {
         }
         let mut reader = Reader::new(self.ingress);
         access::certificate(&mut reader);
-        reader.closes_hosts && reader.text("auth-tls-secret").is_some()
+        (reader.closes_hosts || self.access.certificate.is_none())
+            && reader.text("auth-tls-secret").is_some()
     }
 
     /// Applies the server snippets of the host, which are ordered oldest first.
