@@ -11,7 +11,7 @@ use kontiki_base::{
 use kontiki_command::node_certificate::REMEDY;
 use kontiki_config::{ClusterSettings, Common, own_addresses, present_addresses};
 use kontiki_kubeconfig::{API_PORT, with_port};
-use kontiki_pki::Directory;
+use kontiki_pki::{Directory, token::Token};
 use kontiki_routes::paths::JOIN_AGENT_PATH;
 
 use super::rotation::{CA, Followed};
@@ -151,7 +151,13 @@ pub(super) async fn join_again(
     state: &State,
     problem: &str,
 ) -> Result<State> {
-    ensure!(config.token.is_some(), "{problem}; if this host's clock is right, {REMEDY}");
+    let Some(token) = &config.token else {
+        bail!("{problem}; if this host's clock is right, {REMEDY}");
+    };
+    ensure!(
+        !is_of_retired_ca(&token.parse()?, pki)?,
+        "{problem}, and its token is older than the cluster's CA; {REMEDY}"
+    );
     let servers = servers_to_ask(&state.servers, config.join.as_deref());
     ensure!(!servers.is_empty(), "{problem}, and no server is known; give --join HOST");
     tracing::warn!("{problem}: joining again with the token");
@@ -163,6 +169,16 @@ pub(super) async fn join_again(
         }
     }
     bail!("{problem}, and joining again has failed: {}", failures.join(". "))
+}
+
+/// Whether the token names a CA that this node no longer trusts. Whoever has the key of that CA
+/// could pose as a server to such a token.
+fn is_of_retired_ca(token: &Token, pki: &Directory) -> Result<bool> {
+    if !pki.file(CA).exists() {
+        return Ok(false);
+    }
+    let trusted = kontiki_pki::fingerprints(&Roots::load(&pki.file(CA))?)?;
+    Ok(!trusted.contains(&token.ca_fingerprint))
 }
 
 /// Returns the server of `--join`, and then the saved ones, because it may be gone by now.
@@ -216,7 +232,23 @@ async fn join(config: &Common, host: &str, pki: &Directory) -> Result<State> {
 
 #[cfg(test)]
 mod tests {
+    use kontiki_base::pki::Authority;
+
     use super::*;
+
+    #[test]
+    fn token_is_accepted_until_its_ca_is_retired() {
+        let data = tempfile::tempdir().unwrap();
+        let pki = Directory::new(data.path());
+        let [old, new] = ["old", "new"].map(|name| Authority::generate(name).unwrap());
+        let token = Token::generate(&old.fingerprint().unwrap());
+        assert!(!is_of_retired_ca(&token, &pki).unwrap());
+        kontiki_files::create_private_directory(&pki.file("")).unwrap();
+        kontiki_files::write_private(&pki.file(CA), &old.certificate_pem).unwrap();
+        assert!(!is_of_retired_ca(&token, &pki).unwrap());
+        Followed::save_roots(&pki, 1, &Roots { pem: new.certificate_pem }).unwrap();
+        assert!(is_of_retired_ca(&token, &pki).unwrap());
+    }
 
     #[test]
     fn every_known_server_is_asked_once() {

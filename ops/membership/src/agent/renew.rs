@@ -11,15 +11,14 @@ use kontiki_base::{
     tls::{Credentials, Identity, Roots},
 };
 use kontiki_client::Client;
-use kontiki_command::node_certificate::REMEDY;
 use kontiki_config::Common;
-use kontiki_pki::{Directory, renewal, token::Token};
+use kontiki_pki::{Directory, renewal};
 use kontiki_routes::paths::RENEW_PATH;
 use tokio::sync::watch;
 
 use super::{
     enroll::{self, Node},
-    rotation::{self, CA, Followed},
+    rotation::{self, Followed},
 };
 use crate::join::{
     state::State,
@@ -132,14 +131,6 @@ impl Renewal {
     /// Replaces certificates that have expired while the agent ran, which only a token allows.
     async fn join_again(&self, end: Timestamp) -> Result<()> {
         let problem = format!("the certificate of node {} expired on {end}", self.name);
-        if let Some(token) = &self.config.token {
-            // Whoever has the key of a retired CA could pose as a server to such a token.
-            let trusted = kontiki_pki::fingerprints(&Roots::load(&self.pki.file(CA))?)?;
-            ensure!(
-                trusted.contains(&token.parse::<Token>()?.ca_fingerprint),
-                "{problem}, and its token is older than the cluster's CA; {REMEDY}"
-            );
-        }
         let state = State::load(&self.config.data_dir)?.context("the node's state is gone")?;
         enroll::join_again(&self.config, &self.pki, &state, &problem).await?;
         (self.restart)();
