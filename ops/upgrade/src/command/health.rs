@@ -7,8 +7,8 @@ use kontiki_membership::join::wire::MemberStatusList;
 
 use super::plan::Direction;
 
-/// Fails unless the store can do without one member. A stalled member does not prevent going back,
-/// because the new binary may be what stalls it.
+/// Fails unless the store can do without one member. A stalled member does not prevent its own going
+/// back, because the new binary may be what stalls it. See [`needs_stalled_vote`] for the others.
 pub(super) fn check_members(list: &MemberStatusList, direction: Direction) -> Result<()> {
     if let Some(lost) = list.members.iter().find(|one| !one.reachable) {
         let problem = lost.problem.as_deref().unwrap_or("no reason is known");
@@ -21,6 +21,12 @@ pub(super) fn check_members(list: &MemberStatusList, direction: Direction) -> Re
     }
     ensure!(list.members.iter().any(|one| one.leader), "the store has no leader");
     Ok(())
+}
+
+/// Whether the restart of this server has to wait, because another one is stalled and it is not.
+pub(super) fn needs_stalled_vote(list: &MemberStatusList, server: &str) -> bool {
+    let stalled = || list.members.iter().filter(|status| status.stalled);
+    stalled().next().is_some() && stalled().all(|status| status.member.name != server)
 }
 
 /// Fails if a pod that was ready has been restarted or is not ready any more. Pods may also complete,
@@ -102,6 +108,15 @@ mod tests {
                 check_pods(&[pod(before)], &[pod(now)]).err().map(|failure| failure.to_string());
             assert_eq!(found.unwrap_or_default(), failure, "{before} -> {now}");
         }
+    }
+
+    #[test]
+    fn only_a_stalled_server_restarts_while_one_is_stalled() {
+        let names = ["s1", "s2", "s3"];
+        let mut list = members(&names);
+        assert_eq!(names.map(|name| needs_stalled_vote(&list, name)), [false; 3]);
+        list.members[2].stalled = true;
+        assert_eq!(names.map(|name| needs_stalled_vote(&list, name)), [true, true, false]);
     }
 
     #[test]

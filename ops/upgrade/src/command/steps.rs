@@ -169,15 +169,21 @@ impl Steps<'_> {
     async fn take_back(&self, mut pending: Vec<Host>) -> Result<()> {
         let mut problems = Vec::new();
         while !pending.is_empty() {
-            let members = self.cluster.healthy_members(Direction::Back).await;
+            let mut members = self.cluster.healthy_members(Direction::Back).await;
             let leader = members.as_ref().ok().and_then(plan::leader);
             // A stalled server precedes the other servers, whose restarts need its vote.
+            let must_wait = |host: &Host| {
+                host.role == Role::Server
+                    && members
+                        .as_ref()
+                        .is_ok_and(|list| health::needs_stalled_vote(list, &host.name))
+            };
             pending.sort_by_key(|host| {
-                let mut statuses = members.iter().flat_map(|list| &list.members);
-                let is_stalled =
-                    statuses.any(|status| status.stalled && status.member.name == host.name);
-                (plan::rank(host, Direction::Back, leader.as_deref()), !is_stalled)
+                (must_wait(host), plan::rank(host, Direction::Back, leader.as_deref()))
             });
+            if must_wait(&pending[0]) {
+                members = self.cluster.healthy_members(Direction::Forward).await;
+            }
             let cluster_version = members.as_ref().map_or(0, |members| members.cluster_version);
             // The restart of a server could leave the store without a majority.
             if let (Role::Server, Err(problem)) = (pending[0].role, members) {
