@@ -22,7 +22,7 @@ const PRESSURES: [(&str, &str); 4] = [
 ];
 
 pub(super) fn explain(facts: &Facts, node: &Value) -> Explanation {
-    let mut causes: Vec<Cause> = not_ready(facts, node).into_iter().collect();
+    let mut causes = outage_causes(facts, node);
     for (kind, remedy) in PRESSURES.into_iter().filter(|(kind, _)| is_true(node, kind)) {
         let details = condition(node, kind).map(reason_and_message);
         causes.push(Cause::new(format!("it has the condition {kind}"), remedy).with(details));
@@ -54,7 +54,7 @@ pub(super) fn explain(facts: &Facts, node: &Value) -> Explanation {
 /// Why the pods of a node are not looked after; nothing if it is ready or cannot be read.
 pub(super) fn outage(facts: &Facts, node: &str) -> Vec<Cause> {
     match facts.get(NODES, "", node) {
-        Lookup::Found(node) => through(&name(node), not_ready(facts, node).into_iter().collect()),
+        Lookup::Found(node) => through(&name(node), outage_causes(facts, node)),
         Lookup::Missing => vec![Cause::new(
             format!("its node {node} does not exist"),
             "correct spec.nodeName; pods of a deleted node are removed within minutes",
@@ -67,14 +67,19 @@ fn is_unreachable(node: &Value) -> bool {
     items(&node["spec"]["taints"]).iter().any(|taint| taint["key"] == UNREACHABLE)
 }
 
+fn outage_causes(facts: &Facts, node: &Value) -> Vec<Cause> {
+    let Some(cause) = not_ready(facts, node) else { return Vec::new() };
+    if !node_certificate::has_expired(node, facts.now) {
+        return vec![cause];
+    }
+    // The certificate may have expired only because the node has been down for another reason.
+    let message = format!("the certificate of node {} has expired", meta::name(node));
+    vec![Cause::new(message, node_certificate::REMEDY), cause]
+}
+
 fn not_ready(facts: &Facts, node: &Value) -> Option<Cause> {
     let name = meta::name(node);
     let ready = condition(node, "Ready").unwrap_or(&Value::Null);
-    let is_silent = ready["status"] != "True" || is_unreachable(node);
-    if is_silent && node_certificate::has_expired(node, facts.now) {
-        let message = format!("the certificate of node {name} has expired");
-        return Some(Cause::new(message, node_certificate::REMEDY));
-    }
     match text(&ready["status"]) {
         "True" if is_unreachable(node) => Some(Cause::new(
             format!("node {name} answers neither the servers nor other nodes"),

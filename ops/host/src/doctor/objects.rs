@@ -200,7 +200,7 @@ impl Nodes {
     pub(super) fn add(&mut self, node: &Value) {
         if !is_true(node, "Ready") {
             if node_certificate::has_expired(node, self.now) {
-                return self.expired.add("with an expired certificate", node);
+                self.expired.add("with an expired certificate", node);
             }
             return self.not_ready.add("not ready", node);
         }
@@ -330,7 +330,7 @@ mod tests {
         nodes.add(&yaml(
             r#"{kind: Node, metadata: {name: g, annotations: {kontiki.dev/certificates: '{"expires":1}'}}}"#,
         ));
-        let expected = "error: 2 nodes not ready: b, c\n\
+        let expected = "error: 3 nodes not ready: b, c, g\n\
                         error: 1 node unreachable: e\n\
                         error: 1 node with stale rules for Services and policies: f\n\
                         error: 1 node with an expired certificate: g\n\
