@@ -238,11 +238,11 @@ impl Running {
         let known = if prepared.rejoin.start != Start::Join {
             // After a restore, the saved list still names the servers of the former cluster.
             operations::servers(&self.base.store.members())
-        } else if prepared.rejoin.replaced.is_empty() {
+        } else if prepared.rejoin.is_under_way {
+            prepared.state.servers.clone()
+        } else {
             // A new server has no pods, and may yet be refused.
             Vec::new()
-        } else {
-            prepared.state.servers.clone()
         };
         let roots = prepared.secrets.cluster.roots();
         let tls = tls::renewable_client_config(&roots, &self.base.identities.node, &[b"h2"])?;

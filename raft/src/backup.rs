@@ -171,7 +171,7 @@ pub fn restore(
     store: &Path,
     name: &str,
 ) -> Result<(Inspection, Restored), BackupError> {
-    directory::refuse_mount_point(store, "run this again")?;
+    directory::refuse_mount_point(store)?;
     if directory::has_entries(store).map_err(BackupError::io("look into", store))? {
         return Err(BackupError::Store {
             path: store.to_owned(),

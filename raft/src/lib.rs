@@ -52,7 +52,7 @@ mod watch_hub;
 
 pub use disk::{
     directory::is_mount_point,
-    in_place::{DAMAGE_MARK, is_replacement_entry},
+    in_place::{DAMAGE_MARK, is_being_replaced, is_replacement_entry},
     own_files::{is_store_entry, is_store_file},
 };
 pub use error::{CommandError, Error};

@@ -4,7 +4,7 @@
 //! started beside an open store later changes to its own server. One that is started while the
 //! store's disk is missing cannot do that, so the process restarts when the disk is there.
 
-use std::{future::pending, net::SocketAddr, time::Duration};
+use std::{future::pending, net::SocketAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result};
 use futures::future::select_all;
@@ -18,11 +18,15 @@ use kontiki_config::Server;
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_membership::{
     join::state::DataDirectory,
-    server::bootstrap::{self, Prepared},
+    server::{
+        bootstrap::{self, Prepared},
+        certificates,
+        rejoin::mounts,
+    },
     servers,
 };
 use kontiki_netproxy::announce::{departure::Departure, reports};
-use kontiki_pki::{ServerIdentities, ServerNames};
+use kontiki_pki::ServerNames;
 use kontiki_upgrade::{Process, signals::Signals};
 use tokio::{
     sync::watch,
@@ -48,10 +52,9 @@ pub(super) async fn prepare(
 ) -> Result<Option<Prepared>> {
     let mut preparing =
         Box::pin(signals.unless_stopped(tasks, bootstrap::prepare(config, directory)));
-    // With a store at hand, a preparation that is merely slow would restart the process for ever.
-    let store = directory.path.join("store");
-    let has_store = ["log/CURRENT", "state/CURRENT"].iter().all(|file| store.join(file).exists());
-    let may_wait = config.with_agent && !has_store && directory.state()?.is_some();
+    // With all disks mounted, a preparation that is merely slow would restart the process for ever.
+    let lacks_disk = !mounts::missing(&directory.path)?.is_empty();
+    let may_wait = config.with_agent && lacks_disk && directory.state()?.is_some();
     let Some(process) = Process::current().filter(|process| may_wait && !process.is_on_trial())
     else {
         return preparing.await;
@@ -59,7 +62,10 @@ pub(super) async fn prepare(
     let agent_tasks = tasks.child();
     let departure = Departure::default();
     tokio::select! { biased;
-        prepared = &mut preparing => return prepared,
+        prepared = &mut preparing => {
+            foundation::drain(&agent_tasks).await;
+            return prepared;
+        }
         started = Box::pin(start_alone(config, directory, &departure, &agent_tasks)) => started?,
     }
     let outcome = preparing.await;
@@ -93,8 +99,8 @@ async fn start_alone(
         addresses: addresses.clone(),
         domain: state.cluster.cluster_domain.clone(),
     };
-    let identities = ServerIdentities::issue(&secrets, &names)?;
     let roots = secrets.cluster.roots();
+    let identities = certificates::issue_without_store(secrets, names, tasks)?;
     let tls = tls::renewable_client_config(&roots, &identities.node, &[b"h2"])?;
     let connect = |list| Client::remote_with(list, tls.clone());
     let own = SocketAddr::new(advertised, config.api_port);
@@ -108,7 +114,9 @@ async fn start_alone(
         serving: identities.kubelet.clone(),
         roots,
         cluster: state.cluster,
-        store_dir: Some(config.common.data_dir.join("store")),
+        // The empty path is on no disk, so no pod is killed to make room for the absent store.
+        // `None` would make this a plain agent, which follows upgrade orders.
+        store_dir: Some(PathBuf::new()),
         size: list.size.clone(),
     };
     let client = connect(list.clone());

@@ -6,8 +6,11 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use kontiki_command::{output::Output, render::columns};
 use kontiki_files::DATA_DIR;
-use kontiki_membership::join::state::{DataDirectory, Origin, State};
-use kontiki_raft::{backup, backup::Survivor};
+use kontiki_membership::{
+    join::state::{DataDirectory, Origin, State},
+    server::rejoin::mounts,
+};
+use kontiki_raft::{backup, backup::Survivor, is_being_replaced};
 
 use crate::server::line;
 
@@ -30,20 +33,31 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         bail!("{} is not the data folder of a server", directory.path.display());
     };
     let own = directory.path.join("store");
-    let survivors = survey(&own, &arguments.from)?;
+    // A disk that is mounted later would hide the recovered store.
+    for part in ["log", "state"] {
+        kontiki_config::fstab::refuse_unmounted(&own.join(part))?;
+    }
+    let stores = stores(&own, &arguments.from);
+    let was_interrupted = stores.iter().any(|store| is_being_replaced(store));
+    let survivors = survey(&stores)?;
     let Some(chosen) = backup::most_advanced(&survivors)?.cloned() else {
         bail!("nothing survived in {}", own.display());
     };
     report(&survivors, &chosen)?;
     if !arguments.yes {
+        let unchanged = if was_interrupted { "nothing else" } else { "nothing" };
         bail!(
-            "nothing was changed; make sure that the other servers are never started again, and run \
-             this again with --yes"
+            "{unchanged} was changed; make sure that the other servers are never started again, \
+             and run this again with --yes"
         );
     }
     let (recovered, kept) = backup::recover(&chosen, &own, &state.node_name)?;
     line::record_fork(&directory.path, chosen.generation, false, &recovered)?;
     clear_servers(&mut state, &directory)?;
+    // The recovery has succeeded even if `member.json` is damaged.
+    if let Err(error) = mounts::record_current(&directory.path) {
+        Output.note(&format!("The server may wait for a former disk of its store: {error:#}"));
+    }
     if let Some(kept) = kept {
         Output.note(&format!(
             "The previous store is kept in {}; delete it once the cluster works.",
@@ -62,16 +76,24 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     ))
 }
 
-/// Reads the state of all directories. Unreadable ones are skipped if others are readable.
-fn survey(own: &Path, from: &[PathBuf]) -> Result<Vec<Survivor>> {
-    let stores = [own.to_path_buf()].into_iter().chain(from.iter().map(|directory| {
+/// Returns the server's own store, and then those of `--from`.
+fn stores(own: &Path, from: &[PathBuf]) -> Vec<PathBuf> {
+    let others = from.iter().map(|directory| {
         let store = directory.join("store");
         if store.is_dir() { store } else { directory.clone() }
-    }));
+    });
+    [own.to_path_buf()].into_iter().chain(others).collect()
+}
+
+/// Reads the state of all stores. Unreadable ones are skipped if others are readable.
+fn survey(stores: &[PathBuf]) -> Result<Vec<Survivor>> {
     let mut survivors = Vec::new();
     let mut problem = None;
     for store in stores {
-        match backup::survey(&store) {
+        if is_being_replaced(store) {
+            Output.note(&format!("Completing an interrupted recovery in {}.", store.display()));
+        }
+        match backup::survey(store) {
             Ok(survivor) => survivors.push(survivor),
             Err(error) => {
                 Output.note(&format!("skipped: {error}"));

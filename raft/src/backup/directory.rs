@@ -101,18 +101,16 @@ pub(super) fn can_be_renamed(path: &Path) -> bool {
     path.is_symlink() || !is_mount_point(path)
 }
 
-/// Fails if `store` is a mount point, which [`replace`] cannot rename. `remedy` says how to run the
-/// command without the mount.
-pub(super) fn refuse_mount_point(store: &Path, remedy: &str) -> Result<(), BackupError> {
+/// Fails if `store` is a mount point, which [`replace`] cannot rename.
+pub(super) fn refuse_mount_point(store: &Path) -> Result<(), BackupError> {
     if can_be_renamed(store) {
         return Ok(());
     }
-    let reason = format!(
-        "it is a mount point, which cannot be replaced. Comment it out in /etc/fstab, mount its \
-         disk at another folder instead, and {remedy}. Before the server starts, move any `log` \
-         and `state` off that disk, move the new ones onto it, and mount it as before"
-    );
-    Err(BackupError::Store { path: store.to_owned(), reason })
+    let reason = "it is a mount point, which cannot be replaced. Comment it out in /etc/fstab, \
+                  mount its disk at another folder instead, and run this again. Before the server \
+                  starts, move any `log` and `state` off that disk, move the new ones onto it, \
+                  and mount it as before";
+    Err(BackupError::Store { path: store.to_owned(), reason: reason.to_owned() })
 }
 
 /// Replaces `directory` by `fresh` atomically. The previous contents are then at `fresh`.
@@ -155,10 +153,10 @@ mod tests {
     fn mount_point_is_refused_but_a_link_to_one_is_not() {
         let root = tempfile::tempdir().unwrap();
         let store = root.path().join("store");
-        refuse_mount_point(Path::new("/proc"), "").unwrap_err();
-        refuse_mount_point(root.path(), "").unwrap();
-        refuse_mount_point(&store, "").unwrap();
+        refuse_mount_point(Path::new("/proc")).unwrap_err();
+        refuse_mount_point(root.path()).unwrap();
+        refuse_mount_point(&store).unwrap();
         std::os::unix::fs::symlink("/proc", &store).unwrap();
-        refuse_mount_point(&store, "").unwrap();
+        refuse_mount_point(&store).unwrap();
     }
 }

@@ -116,9 +116,8 @@ pub fn recover(
     store: &Path,
     name: &str,
 ) -> Result<(Restored, Option<PathBuf>), BackupError> {
-    if !in_place::PARTS.iter().all(|part| directory::can_be_renamed(&store.join(part))) {
-        // With mounts inside it, the directory can be replaced only as a whole.
-        directory::refuse_mount_point(store, "run this again, adding that folder with --from")?;
+    for part in in_place::PARTS {
+        refuse_mounted_part(&store.join(part))?;
     }
     let is_mounted = !directory::can_be_renamed(store);
     let fresh = if is_mounted {
@@ -147,6 +146,19 @@ pub fn recover(
     };
     let kept = replace().map_err(failed)?;
     Ok((restored, kept))
+}
+
+/// Fails if a disk is mounted at this part of a store. The mount would move away with the previous
+/// store, and hide the recovered part after the next boot.
+fn refuse_mounted_part(part: &Path) -> Result<(), BackupError> {
+    if directory::can_be_renamed(part) {
+        return Ok(());
+    }
+    let reason = "it is a mount point, which cannot be replaced. Copy the whole `store` to another \
+                  folder, unmount this disk, comment it out in /etc/fstab, and run this again, \
+                  adding the copy with --from. Before the server starts, replace the store's \
+                  files on that disk with the new ones, and mount it as before";
+    Err(BackupError::Store { path: part.to_owned(), reason: reason.to_owned() })
 }
 
 /// Copies the state of a stopped store and applies its log to the copy, up to an index.
@@ -207,6 +219,13 @@ mod tests {
         let with = [all[2].clone(), restored];
         assert_eq!(most_advanced(&with).unwrap().unwrap().store, Path::new("d"));
         assert_eq!(most_advanced(&[]).unwrap(), None);
+    }
+
+    #[test]
+    fn mounted_part_is_refused_with_a_remedy() {
+        let error = refuse_mounted_part(Path::new("/proc")).unwrap_err().to_string();
+        assert!(error.contains("adding the copy with --from"), "{error}");
+        refuse_mounted_part(tempfile::tempdir().unwrap().path()).unwrap();
     }
 
     #[test]

@@ -29,12 +29,13 @@ pub fn is_replacement_entry(name: &str) -> bool {
     matches!(name, BUILDING | COMPLETE | PREVIOUS) || matches!(numbered, Some((PREVIOUS, _)))
 }
 
+/// Whether a replacement was interrupted, so that the next opening or survey completes it.
+pub fn is_being_replaced(store: &Path) -> bool {
+    store.join(COMPLETE).exists()
+}
+
 /// Replaces the store by the one in [`BUILDING`]. Returns where the previous one is kept.
 pub(crate) fn replace(store: &Path) -> io::Result<Option<PathBuf>> {
-    // With this mark, the next start would set the new store aside.
-    if store.join(DAMAGE_MARK).try_exists()? {
-        fs::remove_file(store.join(DAMAGE_MARK))?;
-    }
     rename(&store.join(BUILDING), &store.join(COMPLETE))?;
     finish(store)
 }
@@ -44,6 +45,11 @@ pub(crate) fn finish(store: &Path) -> io::Result<Option<PathBuf>> {
     let complete = store.join(COMPLETE);
     if !complete.try_exists()? {
         return Ok(None);
+    }
+    // With this mark, the next start would set the new store aside.
+    if store.join(DAMAGE_MARK).try_exists()? {
+        fs::remove_file(store.join(DAMAGE_MARK))?;
+        sync_directory(store)?;
     }
     let previous = complete.join(PREVIOUS);
     for part in PARTS {
@@ -94,6 +100,8 @@ mod tests {
         let store = root.path();
         write_store(store, "1");
         fs::write(store.join(DAMAGE_MARK), "").unwrap();
+        replace(store).unwrap_err();
+        assert!(store.join(DAMAGE_MARK).exists());
         for (old, new, name) in [("1", "2", "store.previous"), ("2", "3", "store.previous-2")] {
             write_store(&store.join(BUILDING), new);
             assert_eq!(finish(store).unwrap(), None);
@@ -123,7 +131,10 @@ mod tests {
             for (from, to) in &steps[..done] {
                 fs::rename(store.join(from), store.join(to)).unwrap();
             }
+            fs::write(store.join(DAMAGE_MARK), "").unwrap();
+            assert!(is_being_replaced(store));
             finish(store).unwrap();
+            assert!(!is_being_replaced(store) && !store.join(DAMAGE_MARK).exists());
             assert_eq!(read_store(store), ["new"; 2], "{done}");
             assert_eq!(read_store(&store.join(PREVIOUS)), ["old"; 2], "{done}");
         }

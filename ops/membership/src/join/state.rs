@@ -65,8 +65,10 @@ impl DataDirectory {
     /// Creates the directory if necessary, and locks it.
     pub fn open(path: &Path) -> Result<DataDirectory> {
         // This check comes first, because even the lock file would hide that the mount point is
-        // empty.
-        kontiki_config::fstab::refuse_unmounted(&path.join("store"))?;
+        // empty. A server that knows its store's disk waits for it later, with its agent running.
+        if !crate::server::rejoin::mounts::is_awaited(path, "store") {
+            kontiki_config::fstab::refuse_unmounted(&path.join("store"))?;
+        }
         kontiki_files::create_private_directory(path)?;
         let lock_path = path.join(LOCK);
         let lock = File::create(&lock_path)

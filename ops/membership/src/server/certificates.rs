@@ -118,6 +118,26 @@ impl Certificates {
     }
 }
 
+/// Issues certificates for the agent of a server without a store, and renews them in the background.
+/// They follow no rotation, because servers get rotated keys from their store.
+pub fn issue_without_store(
+    secrets: Secrets,
+    server: ServerNames,
+    tasks: &Tasks,
+) -> Result<ServerIdentities> {
+    let identities = ServerIdentities::issue(&secrets, &server)?;
+    let first = due(&identities)?;
+    let in_use = identities.clone();
+    let renew = Arc::new(move || {
+        in_use.replace(&ServerIdentities::issue(&secrets, &server)?)?;
+        due(&in_use)
+    });
+    tasks.spawn_permanent("certificate renewal", renew, move |renew, _| async move {
+        renewal::keep(Timestamp::now, first, || ready(renew())).await;
+    });
+    Ok(identities)
+}
+
 fn due(identities: &ServerIdentities) -> Result<Timestamp> {
     Ok(renewal::due(Timestamp::now(), kontiki_pki::expiry(&identities.api.identity().chain_pem)?))
 }

@@ -12,7 +12,7 @@
 
 mod files;
 mod folders;
-pub(super) mod mounts;
+pub mod mounts;
 mod record;
 mod standing;
 
@@ -64,6 +64,8 @@ const fn backoff() -> Backoff {
 pub struct Rejoin {
     /// How Raft starts if the store is empty.
     pub start: Start,
+    /// Whether this server has set its store aside, and was not a member again at its start.
+    pub is_under_way: bool,
     /// The former members of this server, whose stores may return with a late disk.
     pub replaced: Vec<MemberId>,
     directory: PathBuf,
@@ -102,6 +104,7 @@ impl Rejoin {
         let advertised = config.advertised(&state.cluster)?;
         Ok(Rejoin {
             start,
+            is_under_way: matches!(record.phase, Phase::SetAside | Phase::Adding),
             replaced: replaced.map(MemberId).collect(),
             directory,
             folders_at_start,

@@ -19,7 +19,9 @@ const KEPT: &str = "store.damaged";
 const MARK: &str = kontiki_raft::DAMAGE_MARK;
 
 pub(super) fn is_marked(data: &Path) -> bool {
-    data.join(STORE).join(MARK).exists()
+    let store = data.join(STORE);
+    // During a replacement the mark is that of the previous store, and the next opening removes it.
+    store.join(MARK).exists() && !kontiki_raft::is_being_replaced(&store)
 }
 
 /// Deletes the previous `store.damaged`.
@@ -118,6 +120,9 @@ mod tests {
         write("store/state/photos/LOG");
         delete_kept(data.path()).unwrap();
         mark(data.path(), "a checksum differs").unwrap();
+        fs::create_dir(path("store/store.recovered")).unwrap();
+        assert!(!is_marked(data.path()));
+        fs::remove_dir(path("store/store.recovered")).unwrap();
         write("store.damaged/log/moved");
         assert!(is_marked(data.path()));
         set_aside(data.path()).unwrap();

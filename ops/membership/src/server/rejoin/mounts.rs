@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use kontiki_raft::{backup, is_mount_point};
-use tokio::{task::spawn_blocking, time::sleep};
+use kontiki_raft::is_mount_point;
+use tokio::time::sleep;
 
 use super::{
     LOOK_EVERY,
@@ -18,14 +18,27 @@ pub(super) fn list(data: &Path) -> Vec<String> {
     folders.filter(|folder| is_mount_point(&data.join(folder))).map(str::to_owned).collect()
 }
 
-/// Waits until the recorded mount points are mounted. A store that is there without them has been
-/// moved, recovered or restored, and is used at once.
+/// Returns the recorded mount points that are not mounted, relative to the data directory.
+pub fn missing(data: &Path) -> Result<Vec<String>> {
+    let mut folders = Record::load(data)?.mounts;
+    folders.retain(|folder| !is_mount_point(&data.join(folder)));
+    Ok(folders)
+}
+
+/// Whether a server would wait for a disk at `folder` of its data directory.
+pub fn is_awaited(data: &Path, folder: &str) -> bool {
+    missing(data).is_ok_and(|folders| folders.iter().any(|awaited| awaited == folder))
+}
+
+/// Records where a recovered store is, so that the server does not wait for a former disk.
+pub fn record_current(data: &Path) -> Result<()> {
+    Record::update(data, |record| record.mounts = list(data))
+}
+
+/// Waits until the recorded mount points are mounted. A store that is there without them does not
+/// end the wait, because it may be an old copy that the disk has been hiding.
 pub(in crate::server) async fn wait(data: &Path) -> Result<()> {
-    let record = Record::load(data)?;
-    for folder in record.mounts.iter().map(|folder| data.join(folder)) {
-        if is_mount_point(&folder) || has_current_store(data, &record).await? {
-            continue;
-        }
+    for folder in missing(data)?.iter().map(|folder| data.join(folder)) {
         tracing::warn!(
             "waiting until a disk is mounted at {}, where the store was; to go on without that \
              disk, remove `mounts` from {} and restart the server",
@@ -37,17 +50,6 @@ pub(in crate::server) async fn wait(data: &Path) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Whether there is a store whose member has not been replaced.
-async fn has_current_store(data: &Path, record: &Record) -> Result<bool> {
-    let store = data.join("store");
-    // The survey would create a log in a bare mount point.
-    if !store.join("log/CURRENT").exists() {
-        return Ok(false);
-    }
-    let survey = spawn_blocking(move || backup::survey(&store)).await?;
-    Ok(survey.is_ok_and(|found| !record.replaced.contains(&found.member.to_string())))
 }
 
 #[cfg(test)]
@@ -75,5 +77,21 @@ mod tests {
         std::os::unix::fs::symlink("/proc", &store).unwrap();
         assert_eq!(list(data), ["store"]);
         waiting.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn store_under_a_mount_point_is_used_only_after_a_recovery() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path();
+        fs::create_dir_all(data.join("store/log")).unwrap();
+        fs::write(data.join("store/log/CURRENT"), "").unwrap();
+        Record::update(data, |record| record.mounts.push("store".to_owned())).unwrap();
+        assert!(is_awaited(data, "store"));
+        assert!(!is_awaited(data, "kubelet/local-volumes"));
+        timeout(Duration::from_millis(10), wait(data)).await.unwrap_err();
+
+        record_current(data).unwrap();
+        assert!(!is_awaited(data, "store"));
+        wait(data).await.unwrap();
     }
 }
