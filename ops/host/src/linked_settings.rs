@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use kontiki_config::fstab;
+use kontiki_membership::server::rejoin::mounts;
 
 use crate::listing::names;
 
@@ -24,7 +25,10 @@ pub fn check(config: Option<&Path>, data_dir: &Path) -> Result<()> {
     let drop_ins = drop_ins(config);
     fstab::refuse_unmounted(&drop_ins)?;
     for folder in fstab::DATA_FOLDERS {
-        fstab::refuse_unmounted(&data_dir.join(folder))?;
+        // A server that knows its store's disk waits for it later, with its agent running.
+        if !mounts::is_awaited(data_dir, folder) {
+            fstab::refuse_unmounted(&data_dir.join(folder))?;
+        }
     }
     let links = drop_ins.ancestors().filter(|path| path.is_symlink());
     let (empty, filled): (Vec<&Path>, Vec<&Path>) = links.partition(|link| names(link).is_empty());
