@@ -73,6 +73,7 @@ impl Feed {
             subscribed: BTreeSet::new(),
             watches: None,
             is_server_behind: false,
+            was_refused: false,
             silence_max: SILENCE_MAX,
         };
         // The loop is vital: without it, the node would look healthy with frozen rules. Its handlers
@@ -89,6 +90,8 @@ struct Follower {
     /// The informers that stand in for the feed.
     watches: Option<Tasks>,
     is_server_behind: bool,
+    /// Whether no server has granted the last request for a stream.
+    was_refused: bool,
     silence_max: Duration,
 }
 
@@ -131,7 +134,9 @@ impl Follower {
     async fn follow(&mut self, former: Option<Body>) -> Result<Body, Ended> {
         let client =
             if former.is_some() { self.client.without_retries() } else { self.client.clone() };
-        let error = match self.open(&client, former.is_some()).await {
+        let opened = self.open(&client, former.is_some()).await;
+        self.was_refused = opened.is_err();
+        let error = match opened {
             Ok(body) => {
                 drop(former);
                 self.silence_max = SILENCE_MAX;
@@ -154,18 +159,17 @@ impl Follower {
         self.read(body, Some(Instant::now() + wait.max(RETRY_FIRST))).await
     }
 
-    async fn open(&mut self, client: &Client, needs_current: bool) -> Result<Body, Error> {
+    async fn open(&mut self, client: &Client, has_stream: bool) -> Result<Body, Error> {
         // This stream satisfies all requests to reopen that were made so far.
         std::pin::pin!(self.feed.reopen.notified()).enable();
         let wanted = self.feed.wanted.lock().clone();
         self.subscribe(wanted);
         let known = self.feed.position.borrow().sets.clone();
-        let subscription = Subscription {
-            since: self.feed.revision(),
-            missing: &self.subscribed - &known,
-            known,
-            needs_current,
-        };
+        let missing = &self.subscribed - &known;
+        // Once all servers have refused, one that is behind will do for what the node lacks.
+        let needs_current = !self.was_refused || has_stream && missing.is_empty();
+        let subscription =
+            Subscription { since: self.feed.revision(), missing, known, needs_current };
         client
             .open(Method::POST, wire::PATH, Some(("application/json", wire::line(&subscription))))
             .await

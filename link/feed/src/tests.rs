@@ -181,6 +181,8 @@ async fn a_node_lags_with_a_server_that_is_behind_or_silent_and_looks_for_anothe
     let feed = Feed::new("n", Default::default(), Role::Applies, Default::default());
     feed.start(&client, &Tasks::new());
     let behind = |revision| line(&Header { revision, is_behind: true, ..Header::default() });
+    let (asked, _) = answer(&mut opened, 503, b"").await;
+    assert!(asked.needs_current);
     let (asked, kept) = answer(&mut opened, 200, &behind(5)).await;
     assert!(!asked.needs_current);
     let (asked, _) = answer(&mut opened, 503, b"").await;
@@ -188,10 +190,11 @@ async fn a_node_lags_with_a_server_that_is_behind_or_silent_and_looks_for_anothe
     kept.unbounded_send(behind(6).into()).unwrap();
     sleep(Duration::from_secs(3)).await;
     assert_eq!(feed.revision(), 6, "late changes are better than none");
-    assert_eq!(feed.lag.elapsed().as_secs(), 3);
+    assert!(feed.lag.elapsed().as_secs() >= 3);
 
     let current = Header { revision: 9, silence_max: Some(7), ..Header::default() };
-    let (_, stream) = answer(&mut opened, 200, &line(&current)).await;
+    let (asked, stream) = answer(&mut opened, 200, &line(&current)).await;
+    assert!(asked.needs_current, "the kept stream has all sets");
     assert_eq!(feed.lag.elapsed(), Duration::ZERO);
     sleep(Duration::from_secs(9)).await;
     assert_eq!(feed.lag.elapsed().as_secs(), 2);

@@ -26,7 +26,7 @@ pub struct Subscription {
     pub known: BTreeSet<SetId>,
     /// Further sets that the node needs.
     pub missing: BTreeSet<SetId>,
-    /// Whether a server that is behind is to refuse at once, because the node still has a stream.
+    /// Whether a server that is behind is to refuse at once, so that the node tries another one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_current: bool,
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use kontiki_apiserver::cache::Caches;
+use kontiki_feed::wire::Subscription;
 use kontiki_raft::Store;
 use tokio::time::{sleep, timeout};
 
@@ -49,13 +50,15 @@ async fn check(shared: &Shared, caught_up: impl Future<Output = ()>) {
     shared.changed.send_replace(());
 }
 
-/// Returns when a node that waits for a new stream is to try another server. A node without any
-/// stream waits longer, because late changes are better than none.
-pub(crate) async fn until_refusal(shared: &Shared, needs_current: bool) {
-    if !needs_current {
+/// Waits until a new stream is to stop waiting for a hub that is behind. Returns whether the node
+/// gets the stream anyway, because late changes are better than none.
+pub(crate) async fn grants_late_stream(shared: &Shared, subscription: &Subscription) -> bool {
+    if !subscription.needs_current {
         sleep(DELAY_MAX).await;
     }
     let _ = shared.is_behind.subscribe().wait_for(|is_behind| *is_behind).await;
+    // A hub that is empty or behind the node would take changes back.
+    !subscription.needs_current && *shared.revision.borrow() >= subscription.since.max(1)
 }
 
 #[cfg(test)]
@@ -65,12 +68,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_is_behind_while_changes_take_too_long_to_reach_its_hub() {
         let shared = Shared::default();
+        shared.revision.send_replace(7);
         for (seconds, expected) in [(4, false), (6, true), (60, true), (0, false)] {
             check(&shared, sleep(Duration::from_secs(seconds))).await;
             assert_eq!(*shared.is_behind.borrow(), expected, "{seconds}");
-            for (needs_current, wait) in [(true, Duration::ZERO), (false, DELAY_MAX * 2)] {
-                let refusal = timeout(wait, until_refusal(&shared, needs_current)).await;
-                assert_eq!(refusal.is_ok(), expected, "{seconds} {needs_current}");
+            for (needs_current, since, is_granted) in
+                [(true, 7, false), (false, 0, true), (false, 7, true), (false, 8, false)]
+            {
+                let subscription = Subscription { since, needs_current, ..Subscription::default() };
+                let wait = if needs_current { Duration::ZERO } else { DELAY_MAX * 2 };
+                let answer = timeout(wait, grants_late_stream(&shared, &subscription)).await.ok();
+                assert_eq!(answer, expected.then_some(is_granted), "{seconds} {subscription:?}");
             }
         }
     }
