@@ -117,8 +117,8 @@ pub struct Options {
     pub eviction_minimum_reclaim: Vec<Threshold>,
     /// The longest grace period of a pod that is evicted because of a soft threshold.
     pub eviction_max_pod_grace_period: Duration,
-    /// How long a pressure condition stays after the last threshold was met.
-    pub eviction_pressure_transition_period: Duration,
+    /// How long a pressure condition stays after the last threshold was met, if the user says so.
+    pub eviction_pressure_transition_period: Option<Duration>,
     /// The longest time between two checks of the eviction thresholds.
     pub eviction_monitoring_period: Duration,
     /// How often the disk usage of pods with a limit is measured.
@@ -211,7 +211,7 @@ impl Options {
             eviction_soft: Vec::new(),
             eviction_minimum_reclaim: Vec::new(),
             eviction_max_pod_grace_period: Duration::ZERO,
-            eviction_pressure_transition_period: Options::PRESSURE_TRANSITION_PERIOD,
+            eviction_pressure_transition_period: None,
             eviction_monitoring_period: Duration::from_secs(10),
             volume_stats_agg_period: Duration::from_secs(60),
             image_gc_high_threshold_percent: 85,

@@ -137,7 +137,7 @@ impl Evictions {
                 // forever.
                 let collects = signal.condition() == Condition::Disk
                     && collected_at.is_none_or(|at| now - at > POD_CLEANUP_TIMEOUT);
-                if collects && self.collect_garbage().await {
+                if collects && self.collect_garbage(first.observed.capacity).await {
                     collected_at = Some(Instant::now());
                     not_before.insert(Condition::Disk, Instant::now() + period);
                 } else if !self.evict_first(first).await {
@@ -150,7 +150,7 @@ impl Evictions {
 
     /// Raises the conditions of `met` and of a full disk, and ends those that were last met more
     /// than `period` ago.
-    fn update_conditions(&self, met: &[Met], period: Duration) {
+    fn update_conditions(&self, met: &[Met], period: Option<Duration>) {
         let full_disk = *self.full_disk.lock();
         let met: Vec<Threshold> = met.iter().chain(&full_disk).map(|met| met.threshold).collect();
         if self.context.state.update_pressure(&met, Timestamp::now(), period) {
@@ -175,12 +175,15 @@ impl Evictions {
     }
 
     /// Removes dead containers and unused images. Returns whether there were any.
-    async fn collect_garbage(&self) -> bool {
+    async fn collect_garbage(&self, disk_capacity: u64) -> bool {
         let had_containers = clean_up::remove_dead_containers(&self.context, None).await;
         let freed = self.context.images.remove_unused(u64::MAX).await.unwrap_or_else(|error| {
             tracing::warn!("cannot remove unused images: {}", error_chain(&error));
             0
         });
+        if freed > disk_capacity / 100 {
+            self.context.state.record_disk_suspect();
+        }
         had_containers || freed > 0
     }
 
@@ -204,6 +207,9 @@ impl Evictions {
         if !self.must_wait(met) {
             let signal = met.threshold.signal;
             self.context.state.record_eviction(signal, usage.total, met.observed.capacity);
+            if signal.condition() == Condition::Disk && full_disk::has_unmeasured_volumes(pod) {
+                self.context.state.record_disk_suspect();
+            }
             self.evict(pod, eviction, signal.name());
         }
         true

@@ -172,6 +172,8 @@ pub type Observations = BTreeMap<Signal, Availability>;
 pub struct Pressure {
     seen_at: BTreeMap<Condition, Timestamp>,
     has_pod_filled_disk: bool,
+    /// When the last disk pressure ended. It is forgotten after the long period without another.
+    disk_relieved_at: Option<Timestamp>,
 }
 
 impl Pressure {
@@ -181,13 +183,18 @@ impl Pressure {
         &mut self,
         met: &[Threshold],
         now: Timestamp,
-        transition_period: Duration,
+        transition_period: Option<Duration>,
     ) -> bool {
         let before = self.conditions();
         // A period that the user has chosen is kept.
-        let is_short =
-            transition_period == Options::PRESSURE_TRANSITION_PERIOD && !self.has_pod_filled_disk;
+        let is_short = transition_period.is_none() && !self.has_pod_filled_disk;
+        let transition_period = transition_period.unwrap_or(Options::PRESSURE_TRANSITION_PERIOD);
+        if !before.contains(&Condition::Disk) {
+            self.disk_relieved_at.take_if(|ended| elapsed(*ended, now) >= transition_period);
+        }
         self.seen_at.retain(|condition, seen| {
+            // The clock may have been set back.
+            *seen = now.min(*seen);
             let period = match condition {
                 Condition::Disk if is_short => SHORT_DISK_TRANSITION,
                 _ => transition_period,
@@ -195,7 +202,12 @@ impl Pressure {
             elapsed(*seen, now) < period
         });
         self.seen_at.extend(met.iter().map(|threshold| (threshold.signal.condition(), now)));
-        self.has_pod_filled_disk &= self.seen_at.contains_key(&Condition::Disk);
+        if !self.seen_at.contains_key(&Condition::Disk) {
+            self.has_pod_filled_disk = false;
+            if before.contains(&Condition::Disk) {
+                self.disk_relieved_at = Some(now);
+            }
+        }
         before != self.conditions()
     }
 
@@ -203,6 +215,12 @@ impl Pressure {
     pub fn record_eviction(&mut self, signal: Signal, usage: u64, capacity: u64) {
         self.has_pod_filled_disk |=
             signal.condition() == Condition::Disk && usage >= capacity / 100;
+    }
+
+    /// Records that a pod may have filled the disk by its image or an unmeasured volume. That
+    /// counts as a cause only if the pressure has returned, because most such pods are innocent.
+    pub fn record_suspect(&mut self) {
+        self.has_pod_filled_disk |= self.disk_relieved_at.is_some();
     }
 
     pub fn conditions(&self) -> BTreeSet<Condition> {
@@ -313,7 +331,9 @@ mod tests {
 
     #[test]
     fn pressure_condition_stays_for_the_transition_period() {
-        let (period, mut pressure) = (Duration::from_secs(300), Pressure::default());
+        let period = None;
+        let chosen = Some(Options::PRESSURE_TRANSITION_PERIOD);
+        let mut pressure = Pressure::default();
         let disk = [Threshold::defaults()[1]];
         assert!(pressure.update(&disk, at(0), period), "the condition begins");
         pressure.record_eviction(disk[0].signal, 10, 1000);
@@ -326,8 +346,19 @@ mod tests {
         pressure.update(&disk, at(400), period);
         pressure.record_eviction(disk[0].signal, 9, 1000);
         assert!(!pressure.update(&[], at(429), period));
-        assert!(!pressure.update(&[], at(430), period * 2), "the user has chosen a period");
+        assert!(!pressure.update(&[], at(430), chosen), "the user has chosen a period");
         assert!(pressure.update(&[], at(430), period), "no pod has filled the disk");
+
+        for (start, seconds) in [(1000, 30), (1100, 300), (2000, 30)] {
+            pressure.update(&disk, at(start), period);
+            pressure.record_suspect();
+            assert!(!pressure.update(&[], at(start + seconds - 1), period), "{start}");
+            assert!(pressure.update(&[], at(start + seconds), period), "{start}");
+        }
+
+        pressure.update(&disk, at(86_400), period);
+        assert!(!pressure.update(&[], at(0), period));
+        assert!(pressure.update(&[], at(30), period), "the clock was set back");
     }
 
     #[test]
@@ -347,7 +378,7 @@ mod tests {
         };
         let under = |signal: usize| {
             let mut pressure = Pressure::default();
-            pressure.update(&[Threshold::defaults()[signal]], at(0), Duration::from_secs(1));
+            pressure.update(&[Threshold::defaults()[signal]], at(0), None);
             pressure
         };
         let (memory, disk) = (under(0), under(1));

@@ -59,13 +59,17 @@ impl NodeState {
         &self,
         met: &[Threshold],
         now: Timestamp,
-        transition_period: Duration,
+        transition_period: Option<Duration>,
     ) -> bool {
         self.report(self.pressure.lock().update(met, now, transition_period))
     }
 
     pub(super) fn record_eviction(&self, signal: Signal, usage: u64, capacity: u64) {
         self.pressure.lock().record_eviction(signal, usage, capacity);
+    }
+
+    pub(super) fn record_disk_suspect(&self) {
+        self.pressure.lock().record_suspect();
     }
 
     pub fn pressure_conditions(&self) -> BTreeSet<Condition> {

@@ -96,6 +96,8 @@ fn resources(options: &Options) -> Value {
 }
 
 fn eviction(options: &Options) -> Value {
+    let transition_period =
+        options.eviction_pressure_transition_period.unwrap_or(Options::PRESSURE_TRANSITION_PERIOD);
     let soft = options.eviction_soft.iter();
     let periods = soft.clone().map(|one| (one.threshold.signal.name(), format(one.grace_period)));
     json!({
@@ -104,7 +106,7 @@ fn eviction(options: &Options) -> Value {
         "evictionSoftGracePeriod": periods.collect::<Value>(),
         "evictionMinimumReclaim": thresholds(&options.eviction_minimum_reclaim),
         "evictionMaxPodGracePeriod": options.eviction_max_pod_grace_period.as_secs(),
-        "evictionPressureTransitionPeriod": format(options.eviction_pressure_transition_period),
+        "evictionPressureTransitionPeriod": format(transition_period),
         "volumeStatsAggPeriod": format(options.volume_stats_agg_period),
     })
 }

@@ -26,7 +26,7 @@ settings! {
         /// How much more than its threshold is freed of a resource, as in nodefs.available=1Gi
         eviction_minimum_reclaim: Vec<String>, "SIGNAL=AMOUNT";
         /// How long a pressure condition of a node lasts after the pressure has ended
-        eviction_pressure_transition_period: Duration, "TIME", default "5m";
+        eviction_pressure_transition_period: Duration, "TIME", prose "5m";
         /// Percentage of the images' disk in use above which unused images are removed
         image_gc_high_threshold: u32, "PERCENT", default "85";
         /// Percentage of it down to which they are removed
@@ -42,7 +42,7 @@ pub struct Eviction {
     soft: Vec<SoftThreshold>,
     minimum_reclaim: Vec<Threshold>,
     max_pod_grace_period: Duration,
-    transition_period: Duration,
+    transition_period: Option<Duration>,
     image_high_percent: u32,
     image_low_percent: u32,
     image_age_min: Duration,
@@ -72,7 +72,7 @@ impl Eviction {
             max_pod_grace_period: Duration::from_secs(
                 settings.eviction_max_pod_grace_period().into(),
             ),
-            transition_period: settings.eviction_pressure_transition_period(),
+            transition_period: settings.eviction_pressure_transition_period,
             image_high_percent: high,
             image_low_percent: low,
             image_age_min: settings.minimum_image_ttl_duration(),

@@ -79,7 +79,7 @@ pub(super) async fn guard(evictions: &Evictions) {
         *evictions.full_disk.lock() = is_full.then(|| below_minimum(disk, least));
         if is_full {
             // This loop sees no other signals, so it ends no condition.
-            evictions.update_conditions(&[], Duration::MAX);
+            evictions.update_conditions(&[], Some(Duration::MAX));
         }
         if disk.available + expected < least {
             let freed = kill_pods(evictions, disk, least, expected).await;
@@ -163,6 +163,9 @@ async fn kill_pods(
     candidates.truncate(number_needed(candidates.iter().map(|(_, usage)| usage.total), missing));
     let kills = candidates.iter().map(async |(pod, usage)| {
         context.state.record_eviction(SIGNAL, usage.total, observed.capacity);
+        if has_unmeasured_volumes(pod) {
+            context.state.record_disk_suspect();
+        }
         evictions.evict(pod, Eviction::under_pressure(message(&met, pod, usage)), SIGNAL.name());
         let cgroup = context.cgroups().pod(pod);
         let _ = spawn_blocking(move || cgroups::kill_processes(&cgroup)).await;
@@ -183,7 +186,7 @@ fn number_needed(usages: impl Iterator<Item = u64>, mut missing: u64) -> usize {
 }
 
 /// Whether a pod can write to volumes that may be on this disk, and that an eviction does not free.
-fn has_unmeasured_volumes(pod: &Pod) -> bool {
+pub(super) fn has_unmeasured_volumes(pod: &Pod) -> bool {
     let is_writable = |name: &str| {
         let containers = pod.init_containers().iter().chain(&pod.pod_spec().containers);
         containers.into_iter().any(|one| {
