@@ -12,6 +12,7 @@ use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, ObjectKey};
 use kontiki_json::{Value, json};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::spec::PodExt;
 
@@ -108,6 +109,18 @@ pub struct Token {
     /// When to renew it.
     pub refresh_at: Timestamp,
     pub expires_at: Timestamp,
+    /// The time of `refresh_at` on the monotonic clock.
+    refresh_deadline: Instant,
+}
+
+impl Token {
+    /// Brings the renewal forward if the wall clock was set back. The wall clock still counts,
+    /// because the monotonic clock stands still while a machine is suspended.
+    fn adjusted_to(self, now: Timestamp) -> Token {
+        let remaining = self.refresh_deadline.saturating_duration_since(Instant::now());
+        let refresh_at = self.refresh_at.min(now.checked_add(remaining).unwrap_or(now));
+        Token { refresh_at, ..self }
+    }
 }
 
 pub struct Tokens {
@@ -126,7 +139,7 @@ impl Tokens {
     pub async fn get(&self, wanted: &PodTokenRequest) -> Result<Token, Error> {
         let now = Timestamp::now();
         let known = self.cached.lock().get(&wanted.key).cloned();
-        match known {
+        match known.map(|token| token.adjusted_to(now)) {
             Some(token) if token.refresh_at > now => Ok(token),
             Some(token) if token.expires_at > now => match self.request(wanted, now).await {
                 Ok(newer) => Ok(newer),
@@ -180,12 +193,24 @@ fn read(response: &[u8], requested: SignedDuration, now: Timestamp) -> Result<To
         SignedDuration::from_secs(lifetime.as_secs() * 4 / 5).clamp(RETRY_DELAY, TOKEN_AGE_MAX)
     };
     let refresh_at = now.checked_add(renew_after).unwrap_or(expires_at);
-    Ok(Token { token, refresh_at, expires_at })
+    let refresh_deadline = Instant::now() + renew_after.unsigned_abs();
+    Ok(Token { token, refresh_at, expires_at, refresh_deadline })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_that_is_set_back_does_not_postpone_a_renewal() {
+        let hour = SignedDuration::from_hours(1);
+        let issued = Timestamp::UNIX_EPOCH + hour * 24;
+        let expires = (issued + hour).to_string();
+        let response = json!({ "status": { "token": "t", "expirationTimestamp": expires } });
+        let token = read(response.to_string().as_bytes(), hour, issued).unwrap();
+        tokio::time::advance(hour.unsigned_abs() / 2).await;
+        assert_eq!(token.adjusted_to(Timestamp::UNIX_EPOCH).refresh_at.as_second(), 1080);
+    }
 
     #[test]
     fn tokens_of_a_server_with_a_wrong_clock_are_renewed_soon() {

@@ -53,6 +53,8 @@ const EXIT_POLL_MAX: Duration = Duration::from_millis(500);
 const PULL_RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 const VOLUME_RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(122));
 const START_RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// A wall clock that loses this much between two syncs was set back.
+const CLOCK_SETBACK_MIN: Duration = Duration::from_secs(5);
 /// A container that failed for this reason is retried at once when the pod changes.
 const CONFIG_ERROR: &str = "CreateContainerConfigError";
 
@@ -85,6 +87,8 @@ pub struct Worker {
     pending_since: Option<Instant>,
     runtime_retry: Backoff,
     stop_retry: Option<Failure>,
+    /// The time of the last sync on both clocks.
+    synced_at: (Timestamp, Instant),
 }
 
 impl Worker {
@@ -112,6 +116,7 @@ impl Worker {
             pending_since,
             runtime_retry: Backoff::new(Duration::from_millis(100), Duration::from_secs(10)),
             stop_retry: None,
+            synced_at: (operations::now(), Instant::now()),
         }
     }
 
@@ -209,6 +214,7 @@ impl Worker {
         self.drop_stale_probe_results(&runtime);
         self.state.holds_claims = self.context.claims.has_pod(self.pod.uid());
         let now = operations::now();
+        self.follow_clock(now);
         let state = self.state.clone();
         let pod = with_deletion_deferred(&self.context, &self.pod, &state);
         let plan = lifecycle::plan(PlanInput { pod: &pod, runtime: &runtime, state: &state, now });
@@ -233,6 +239,32 @@ impl Worker {
             next = next.min(Instant::now() + elapsed(now, time));
         }
         NextSync::At(next_poll.map_or(next, |next_poll| next.min(next_poll)))
+    }
+
+    /// Keeps a wall clock that was set back from postponing tokens, retries and kills.
+    fn follow_clock(&mut self, now: Timestamp) {
+        let (time, instant) = std::mem::replace(&mut self.synced_at, (now, Instant::now()));
+        let setback = elapsed(now, time.checked_add(instant.elapsed()).unwrap_or(now));
+        if setback < CLOCK_SETBACK_MIN {
+            return;
+        }
+        // A refresh that is under way may still return times of the former clock.
+        self.needs_volume_refresh = true;
+        let state = &mut self.state;
+        let volume_failure = match &mut state.volumes {
+            Volumes::Failed(failure) => Some(failure),
+            Volumes::Pending | Volumes::Ready => None,
+        };
+        let failures = state
+            .failures
+            .values_mut()
+            .chain(&mut state.sandbox_failure)
+            .chain(volume_failure)
+            .chain(&mut self.stop_retry);
+        let times = failures.map(|failure| &mut failure.at);
+        for time in times.chain(&mut state.stopping_since).chain(&mut self.mounted.refresh_at) {
+            *time = time.checked_sub(setback).unwrap_or(now);
+        }
     }
 
     fn retry_runtime(&mut self, error: &crate::runtime::Error) -> NextSync {

@@ -108,7 +108,8 @@ pub(super) fn start(input: PlanInput<'_>, container: &Container, plan: &mut PodP
         && let Some(backoff) = state.backoffs.get(name)
     {
         let until = backoff.retry_at(ended.finished_at.unwrap_or(ended.created_at));
-        if until > now {
+        // A wait beyond the limit means that the clock was set back after the container ended.
+        if until > now && until.duration_since(now).unsigned_abs() <= crate::pod::backoff::LIMIT {
             let message = format!(
                 "back-off {} restarting failed container={name} pod={}",
                 kontiki_api::duration::format(Duration::from_secs(backoff.delay.as_secs())),

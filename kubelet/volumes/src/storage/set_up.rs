@@ -27,6 +27,8 @@ use crate::{
 
 /// How long a pod waits for the attach-detach controller before it reports that, as in Kubernetes.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(123);
+/// No volume asks for a refresh this far ahead, unless the clock has been set back since.
+const REFRESH_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// Sets up all volumes of a pod that have storage and that its containers use. Those in `current`
 /// are kept until they have to be refreshed.
@@ -39,7 +41,7 @@ pub(crate) async fn set_up_all(
     let now = Timestamp::now();
     let is_current = |volume: &Volume| {
         let mounted = current.get(&volume.name);
-        mounted.is_some_and(|mounted| mounted.refresh_at.is_none_or(|time| time > now))
+        mounted.is_some_and(|mounted| !is_refresh_due(mounted.refresh_at, now))
     };
     let wanted = pod.pod_spec().volumes.iter().flatten();
     let wanted = wanted
@@ -118,12 +120,18 @@ fn mounted(volume: &StorageVolume, ready: Ready) -> MountedVolume {
     }
 }
 
+fn is_refresh_due(refresh_at: Option<Timestamp>, now: Timestamp) -> bool {
+    refresh_at.is_some_and(|time| {
+        time <= now || time.duration_since(now).unsigned_abs() > REFRESH_WAIT_MAX
+    })
+}
+
 /// Returns an earlier set-up of the volume if it is still valid. Block volumes are always set up
 /// again, because their devices may have changed.
 fn still_ready(manager: &VolumeManager, known: &Use) -> Option<Ready> {
     let Record { volume, ready, is_mounted, boot_id, .. } = &known.record;
     let ready = ready.clone().filter(|_| !volume.is_block() && !known.is_torn_down)?;
-    let is_due = ready.refresh_at.is_some_and(|time| time <= Timestamp::now());
+    let is_due = is_refresh_due(ready.refresh_at, Timestamp::now());
     let is_there = *boot_id == manager.options.boot_id
         && (!is_mounted || filesystem::is_mount_point(&ready.path).unwrap_or(false));
     (is_there && !is_due).then_some(ready)
