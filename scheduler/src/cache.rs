@@ -14,6 +14,8 @@ use std::{
     time::Duration,
 };
 
+use kontiki_api::taints::UNREACHABLE;
+
 use crate::{
     devices::plan::DevicePlan,
     node::NodeAttributes,
@@ -64,6 +66,15 @@ impl SchedulerCache {
             NodeChange::None => {}
             NodeChange::Added(slot) | NodeChange::Changed(slot) => {
                 self.changes.nodes.insert(slot);
+                // The node's taints decide whether these pods count as lost.
+                let pods = self.snapshot.node(slot).pods.iter();
+                let evicted: Vec<_> = pods
+                    .filter(|pod| pod.is_evicted_early && pod.node_name.is_some())
+                    .cloned()
+                    .collect();
+                for pod in evicted {
+                    self.set_placed(pod);
+                }
             }
         }
     }
@@ -80,10 +91,16 @@ impl SchedulerCache {
     }
 
     /// Adds or updates a pod that the watch shows on a node.
-    pub fn set_placed(&mut self, pod: Arc<PodInfo>) {
+    pub fn set_placed(&mut self, mut pod: Arc<PodInfo>) {
         self.end_assumption(&pod.key);
         self.remove_nomination(&pod);
         let node = pod.node_name.clone().expect("a placed pod names its node");
+        if pod.is_evicted_early {
+            Arc::make_mut(&mut pod).is_lost = self
+                .snapshot
+                .node_named(&node)
+                .is_none_or(|node| node.taints().iter().any(|taint| taint.key == UNREACHABLE));
+        }
         let former = self.snapshot.pod(&pod.key);
         let unchanged = former.is_some_and(|former| {
             former.uid == pod.uid
@@ -295,6 +312,20 @@ mod tests {
 
     fn taken(cache: &SchedulerCache) -> i64 {
         cache.snapshot.node(0).requested.milli_cpu
+    }
+
+    #[test]
+    fn an_evicted_pod_is_lost_only_while_its_node_is_unreachable() {
+        let mut cache = cache();
+        let mut evicted = pod("a", 0, Some("n"));
+        Arc::make_mut(&mut evicted).is_evicted_early = true;
+        cache.set_placed(evicted.clone());
+        for (key, is_lost) in [(UNREACHABLE, true), ("other", false)] {
+            let spec = json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
+            let node = Node::from_value(json!({"metadata": {"name": "n"}, "spec": spec})).unwrap();
+            cache.set_node("n", Arc::new(NodeAttributes::new(&node)));
+            assert_eq!(cache.snapshot.pod(&evicted.key).unwrap().is_lost, is_lost, "{key}");
+        }
     }
 
     #[test]

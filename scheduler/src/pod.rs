@@ -161,8 +161,10 @@ pub struct PodInfo {
     pub terminal: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
-    /// Whether it was evicted early from an unreachable node. Such a pod stays listed until the node
-    /// returns, so affinity rules ignore it, or it would block its own replacement.
+    /// Whether it was evicted early from an unreachable node.
+    pub is_evicted_early: bool,
+    /// Whether it was evicted early and its node has not returned. It stays listed until then, so
+    /// affinity rules ignore it, or it would block its own replacement.
     pub is_lost: bool,
     /// Its nominated node, after a preemption.
     pub nominated: Option<Arc<str>>,
@@ -190,6 +192,8 @@ impl PodInfo {
             .annotations
             .as_ref()
             .and_then(|all| ReplacementCause::parse(all.get(ReplacementCause::ANNOTATION)?));
+        let is_evicted_early = pod.is_deleting()
+            && cause.is_some_and(|cause| cause.reason == ReplacementReason::Unreachable);
         PodInfo {
             uid: pod.uid().into(),
             node_name: spec.node_name.as_deref().filter(|n| !n.is_empty()).map(Arc::from),
@@ -224,8 +228,8 @@ impl PodInfo {
                 .and_then(|s| s.phase.as_deref())
                 .is_some_and(|phase| matches!(phase, "Succeeded" | "Failed")),
             deleting: pod.is_deleting(),
-            is_lost: pod.is_deleting()
-                && cause.is_some_and(|cause| cause.reason == ReplacementReason::Unreachable),
+            is_evicted_early,
+            is_lost: is_evicted_early,
             nominated: status
                 .and_then(|s| s.nominated_node_name.as_deref())
                 .filter(|name| !name.is_empty())

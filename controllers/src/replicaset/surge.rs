@@ -11,6 +11,7 @@ use k8s_openapi::api::{apps::v1::ReplicaSet, core::v1::ReplicationController};
 use kontiki_api::{
     Object,
     drain::{ANNOTATION, Order, Replacement},
+    quantity::Quantity,
 };
 use kontiki_json::{Value, json};
 
@@ -32,7 +33,8 @@ pub(crate) struct Replicas<'a> {
     /// `spec.replicas`.
     pub(crate) desired: usize,
     pub(crate) active: Vec<&'a CachedPod>,
-    /// Whether a quota has refused the last pod that was to be created.
+    /// Whether a quota has refused the last pod that was to be created, and would admit it in
+    /// place of another.
     exceeds_quota: bool,
 }
 
@@ -51,11 +53,11 @@ impl<'a> Replicas<'a> {
         Some(Replicas {
             desired: replicas(owner),
             active: owned.filter(|pod| pods::is_active(pod)).collect(),
-            exceeds_quota: exceeds_quota(owner),
+            exceeds_quota: exceeds_quota(owner) && !is_quota_overdrawn(owner),
         })
     }
 
-    /// Returns whether a pod is missing because a quota has refused it.
+    /// Returns whether a pod is missing for which the deletion of another frees enough quota.
     pub(crate) fn waits_for_quota(&self, now: Timestamp) -> bool {
         self.exceeds_quota && self.active.len() < self.desired_with_surge(now)
     }
@@ -65,6 +67,19 @@ impl<'a> Replicas<'a> {
         let requests = self.active.iter().filter(|pod| is_requested(pod, now)).count();
         self.desired + requests.min(self.desired)
     }
+}
+
+/// Returns whether the quota that refused a pod was lowered below its usage. The amounts come from
+/// the refusal, because only the metadata of quotas is cached.
+fn is_quota_overdrawn<T: Replicated>(owner: &T) -> bool {
+    let amount = |entry: &str| Quantity::parse(entry.split_once('=')?.1).ok();
+    let conditions = owner.status().conditions.unwrap_or_default();
+    let messages = conditions.iter().filter_map(|condition| condition.message.as_deref());
+    messages
+        .filter_map(|message| message.split_once(", used: ")?.1.split_once(", limited: "))
+        .flat_map(|(used, limits)| used.split(',').zip(limits.split(',')))
+        .filter_map(|(used, limit)| amount(used).zip(amount(limit)))
+        .any(|(used, limit)| used > limit)
 }
 
 /// Returns whether a pod has a request to be replaced first that holds at the given time.

@@ -62,6 +62,8 @@ fn a_pod_that_uses_up_the_quota_goes_first() {
     let tied = r#"pod p node=n0 ready owner=web-a {"spec": {"nodeSelector": {"usb": "yes"}}}"#;
     for (lines, refusal, expected) in [
         ("", "exceeded quota: q", QUICK),
+        ("", "exceeded quota: q, used: cpu=900m,pods=2, limited: cpu=1,pods=2", QUICK),
+        ("", "exceeded quota: q, used: cpu=900m,pods=3, limited: cpu=1,pods=2", UPSTREAM),
         (tied, "exceeded quota: q", UPSTREAM),
         ("", "denied by a webhook", UPSTREAM),
     ] {
