@@ -147,7 +147,8 @@ async fn attempt(cx: &Context, group: &mut [Moving], volumes: &[PersistentVolume
                 if transfer::exists(cx, to, file).await? {
                     let remedy = format!(
                         "move it out of its directory of local volumes, and keep it. After a restore \
-                         it may be the newest data; then copy it to node {}",
+                         it may be the newest data; then copy it to node {}, where it must get this name \
+                         only once it is complete",
                         moving.state.from
                     );
                     return Err(

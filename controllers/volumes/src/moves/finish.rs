@@ -15,7 +15,11 @@ use kontiki_transfer::{
 };
 use tokio::time::sleep;
 
-use super::{pods, record::Moving, transfer::exists};
+use super::{
+    pods,
+    record::Moving,
+    transfer::{exists, length},
+};
 use crate::{context::Context, objects};
 
 /// How long to wait for the scheduler to see that a volume is back on its source node.
@@ -37,10 +41,15 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
         }
         if both_exist {
             let name = moving.name().to_owned();
-            let has_image = exists(cx, &to, File::Image(name.clone())).await?;
-            ensure!(has_image, "node {to} has lost the image; node {from} keeps {name}.moved");
-            let removed = cx.nodes.run(&from, Task::Remove(File::Moved(name)), &|_| ()).await;
-            removed.context("the volume has moved, but its old copy is not removed yet")?;
+            let new = length(cx, &to, File::Image(name.clone())).await?;
+            ensure!(new.is_some(), "node {to} has lost the image; node {from} keeps {name}.moved");
+            let removed = async {
+                // An administrator may be copying the image by hand.
+                let old = length(cx, &from, File::Moved(name.clone())).await?;
+                ensure!(new >= old, "{name}.img on node {to} is shorter; copy it there again");
+                cx.nodes.run(&from, Task::Remove(File::Moved(name.clone())), &|_| ()).await
+            };
+            removed.await.context("the volume has moved, but its old copy is not removed yet")?;
         }
         moving.end(client).await?;
         tracing::info!(volume = moving.name(), "moved from node {from} to node {to}");
@@ -131,8 +140,9 @@ async fn clear_target(cx: &Context, moving: &Moving) -> Result<()> {
     // The incoming file is removed first, so that a session that is still running cannot turn it
     // into an image.
     cx.nodes.run(to, Task::Remove(File::Incoming(name.clone())), &|_| ()).await?;
-    // Before the switch, an image on the target is not from this move.
-    if *phase == Phase::Returning && !moving.is_restored(cx) {
+    // Before the switch, an image on the target is not from this move. Without a generation, it is
+    // unknown whether a restore has brought the move back.
+    if *phase == Phase::Returning && moving.state.generation.is_some() && !moving.is_restored(cx) {
         cx.nodes.run(to, Task::Remove(File::Image(name)), &|_| ()).await?;
     }
     Ok(())

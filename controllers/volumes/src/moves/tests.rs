@@ -19,7 +19,7 @@ use kontiki_transfer::{
 use super::*;
 use crate::nodes::Nodes;
 
-/// The files on all nodes, as `NODE/FILE`.
+/// The files on all nodes, as `NODE/FILE`. With `NODE/short`, the files of that node are shorter.
 type Files = Arc<Mutex<BTreeSet<String>>>;
 
 async fn kubelet(node: String, files: Files, mut link: Link) -> std::io::Result<()> {
@@ -29,6 +29,8 @@ async fn kubelet(node: String, files: Files, mut link: Link) -> std::io::Result<
     let path = |file: File| format!("{node}/{}", file.path().unwrap());
     let add = |file: File| files.lock().unwrap().insert(path(file));
     let remove = |file: File| files.lock().unwrap().remove(&path(file));
+    let is_short = files.lock().unwrap().contains(&format!("{node}/short"));
+    let length = if is_short { 1 } else { 2 };
     let exists = match task {
         Task::Inspect(file) => files.lock().unwrap().contains(&path(file)),
         Task::Remove(file) => remove(file),
@@ -47,7 +49,7 @@ async fn kubelet(node: String, files: Files, mut link: Link) -> std::io::Result<
         other => panic!("{other:?}"),
     };
     link.sender
-        .message(&Message::Done(Outcome { size: exists.then_some(1), ..Outcome::default() }))
+        .message(&Message::Done(Outcome { size: exists.then_some(length), ..Outcome::default() }))
         .await
 }
 
@@ -149,6 +151,7 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Cleaning", "Switching cancel"], "s/b.moved t/a.img t/b.img", arrived, ""),
         ("t", ["Copying", "Copying cancel"], "s/a.img s/b.img t/a.incoming", stayed, ""),
         ("t", ["Switching", "Switching cancel"], half, returned, ""),
+        ("t", ["Cleaning"; 2], "s/a.moved t/a.img t/short", "tt s/a.moved t/a.img t/short 1 waits", "shorter"),
         ("t", ["Returning", "Switching"], half, returned, ""),
         ("t", ["Switching", "Switching"], "s/a.img s/b.img t/a.img", returned, "newer data"),
         ("unreachable", ["Switching", "Switching"], "s/a.moved s/b.img", returned, "no route"),

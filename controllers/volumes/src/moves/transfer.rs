@@ -62,7 +62,11 @@ pub(super) async fn run(cx: &Context, group: &mut [Moving]) -> Result<bool> {
 }
 
 pub(super) async fn exists(cx: &Context, node: &str, file: File) -> Result<bool> {
-    Ok(cx.nodes.run(node, Task::Inspect(file), &|_| ()).await?.size.is_some())
+    Ok(length(cx, node, file).await?.is_some())
+}
+
+pub(super) async fn length(cx: &Context, node: &str, file: File) -> Result<Option<u64>> {
+    Ok(cx.nodes.run(node, Task::Inspect(file), &|_| ()).await?.size)
 }
 
 impl Attempt<'_> {

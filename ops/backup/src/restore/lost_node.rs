@@ -147,7 +147,8 @@ fn explain_missing(volume: &str, contents: &BackupContents) -> String {
         None if contents.has_lost_catalog => {
             format!(
                 "its last backup is unknown while a catalog is unavailable. {remedy}; if none has \
-             the volume, repeat the `kontiki restore` that made it with --overwrite"
+                 the volume, repeat the `kontiki restore` that made it with `--only pvc/CLAIM \
+                 --overwrite`, which gives up all writes since"
             )
         }
         None => format!(
@@ -163,8 +164,9 @@ fn refuse_busy(volume: &PersistentVolume) -> Result<()> {
     ensure!(
         annotation(volume, MOVE).is_none(),
         "it has no image here, but is being moved; see `kontiki volume list`. If the move is stuck, \
-         copy {name}.img or {name}.moved from the other node to this one, as {name}.img. If neither \
-         node has such a file, run `kubectl annotate pv {name} {MOVE}-`, and then this again"
+         copy {name}.img or {name}.moved from the other node to this one under another name, and \
+         rename it to {name}.img once it is complete. If neither node has such a file, run \
+         `kubectl annotate pv {name} {MOVE}-`, and then this again"
     );
     ensure!(
         annotation(volume, SOURCE).is_none() || volumes::source(volume, SOURCE).is_some(),
