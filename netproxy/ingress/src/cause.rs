@@ -75,7 +75,7 @@ impl Cause {
             Cause::RuleStatus => "a snippet answers with this status; remove its `return`",
             Cause::RestrictionNotEnforced => {
                 "a restriction of access is not understood, or is another namespace's; \
-                 correct what the other Events or the status name"
+                 correct what the status or the Events of the host's Ingresses name"
             }
             Cause::ObjectUnusable => {
                 "a Secret or ConfigMap that an annotation names is missing or invalid; create or \

@@ -93,19 +93,24 @@ impl HostCertificates {
                  without one get 503; give all the same value"
             ));
         }
-        let own = self.effective(own);
         let shared = &self.shared;
+        let inherits_subject = own?.subject.is_none() && shared.subject.is_some();
+        let remark = if inherits_subject { ", whose auth-tls-match-cn still applies" } else { "" };
+        let own = self.effective(own);
         let differences = [
+            (own.verify != shared.verify, "verify-client"),
             (own.secret != shared.secret, "secret"),
-            (shared.subject.is_some() && own.subject != shared.subject, "match-cn"),
+            (own.subject != shared.subject, "match-cn"),
             (own.depth != shared.depth, "verify-depth"),
             (own.pass_to_backend != shared.pass_to_backend, "pass-certificate-to-upstream"),
         ];
-        let (_, name) = differences.into_iter().find(|(differs, _)| *differs)?;
-        (shared.verify != Verify::Off).then(|| {
+        let differing = differences.into_iter().filter(|(differs, _)| *differs);
+        let names: Vec<_> = differing.map(|(_, name)| format!("auth-tls-{name}")).collect();
+        (!names.is_empty()).then(|| {
             format!(
-                "this Ingress's own auth-tls-{name} applies to its paths, where ingress-nginx would \
-                 take that of the oldest Ingress; give both the same value, unless that is meant"
+                "this Ingress keeps its own {} for its paths, where ingress-nginx would follow the \
+                 oldest Ingress{remark}; give both the same values, unless that is meant",
+                names.join(" and ")
             )
         })
     }

@@ -25,7 +25,7 @@ pub(super) fn remarks(ingress: &Ingress, served: &[&Ingress]) -> Vec<String> {
         ] {
             if is_lost && annotation(other, name).is_some_and(|value| !value.is_empty()) {
                 remarks.push(format!(
-                    "the {name} of {}/{} will not cover this Ingress; it needs its own",
+                    "the {name} of {}/{} will not cover this Ingress; only its own counts",
                     other.namespace(),
                     other.name()
                 ));
@@ -40,7 +40,7 @@ fn annotation<'a>(ingress: &'a Ingress, name: &str) -> Option<&'a str> {
     Some(ingress.metadata.annotations.as_ref()?.get(&key)?.trim())
 }
 
-fn hosts(ingress: &Ingress) -> impl Iterator<Item = &str> {
+pub(super) fn hosts(ingress: &Ingress) -> impl Iterator<Item = &str> {
     let rules = ingress.spec.iter().flat_map(|spec| &spec.rules).flatten();
     rules.map(|rule| rule.host.as_deref().unwrap_or_default())
 }

@@ -2,11 +2,18 @@
 
 use kontiki_api::k8s_openapi::api::networking::v1::Ingress;
 
+use super::lost_guards::hosts;
+
 /// Returns a remark for each such rule of an Ingress.
-pub(super) fn remarks(ingress: &Ingress) -> Vec<String> {
-    let has_expressions = ingress.metadata.annotations.iter().flatten().any(|(key, value)| {
-        key.ends_with("/rewrite-target") || key.ends_with("/use-regex") && value == "true"
-    });
+pub(super) fn remarks(ingress: &Ingress, served: &[&Ingress]) -> Vec<String> {
+    // Any Ingress of a host turns all its paths into expressions.
+    let sharing = served
+        .iter()
+        .filter(|other| hosts(other).any(|host| hosts(ingress).any(|own| own == host)));
+    let has_expressions =
+        sharing.flat_map(|other| &other.metadata.annotations).flatten().any(|(key, value)| {
+            key.ends_with("/rewrite-target") || key.ends_with("/use-regex") && value == "true"
+        });
     let rules = ingress.spec.iter().flat_map(|spec| &spec.rules).flatten();
     let paths = rules.flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
     let remark = |path: &str| {

@@ -106,7 +106,7 @@ fn changes(
     problems.extend(kontiki_annotations::hidden_paths(object, served));
     problems.extend(kontiki_annotations::ambiguous_paths(object, served));
     let mut changes: Vec<String> = problems.into_iter().map(|problem| problem.message).collect();
-    changes.extend(super::paths::remarks(object));
+    changes.extend(super::paths::remarks(object, served));
     changes.extend(super::lost_guards::remarks(object, served));
     if ingress::class(object).is_none() {
         changes.push("it has no class, so it will not be served".to_owned());

@@ -305,7 +305,8 @@ fn own_settings_for_client_certificates_are_tightened_or_reported() {
     let any_ca = "auth-tls-verify-client=optional_no_ca";
     for (older, newer, expected, events) in [
         ("auth-tls-match-cn=CN=a", "", "On CN=a", 0),
-        ("", &*format!("{any_ca} auth-tls-match-cn=CN=b"), "On CN=b", 0),
+        ("", &*format!("{any_ca} auth-tls-match-cn=CN=b"), "On CN=b", 1),
+        (any_ca, "", "On ", 1),
         (any_ca, "auth-tls-verify-client=optional", "OptionalNoCa ", 0),
         (any_ca, "auth-tls-verify-client=optional second=0", "Optional ", 0),
         ("", &format!("{any_ca} second=0"), "On ", 0),
