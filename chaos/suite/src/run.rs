@@ -86,6 +86,9 @@ fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     testbed.history().began = testbed.now();
     testbed.progress.log("the workloads are running");
     let mut random = StdRng::seed_from_u64(plan.seed);
+    if plan.scenario.check_leaks {
+        warm_up(testbed)?;
+    }
     for step in &plan.scenario.steps {
         if plan.scenario.check_leaks {
             workloads::usage::record(testbed)?;
@@ -161,6 +164,16 @@ fn execute_step(testbed: &Testbed, step: &[Planned], seeds: &mut StdRng) -> Resu
     }));
     testbed.progress.log(&format!("recovered after {:.1} s", recovered? - ended));
     Ok(())
+}
+
+/// Makes the changes of a step without its faults, so that caches and histories are full before the
+/// first measurement.
+fn warm_up(testbed: &Testbed) -> Result<()> {
+    /// Servers keep five minutes of changes for watches.
+    const WARM_UP: Duration = Duration::from_mins(6);
+    testbed.nodes.iter().try_for_each(|node| workloads::pool::move_address(testbed, node))?;
+    workloads::churn::during(testbed, &[], || testbed.sleep(WARM_UP))?;
+    until_recovered(testbed, testbed.now()).map(drop)
 }
 
 /// Waits until the next step can begin, and returns the time at which everything worked again.
