@@ -140,6 +140,10 @@ fn last_backup(
 fn explain_missing(volume: &str, contents: &BackupContents) -> String {
     let remedy = "Name one of `kontiki backup list` with --backup";
     match contents.rivals.get(volume) {
+        Some(rival) if contents.has_lost_catalog => format!(
+            "its newest data may be in {rival}. Put the unavailable catalog back, or recover the \
+             other volumes first, and then name a backup with --backup"
+        ),
         Some(rival) => format!(
             "its newest data may be in {rival} or in the latest backup. Recover the other volumes \
              first, and then choose with --backup; --dry-run shows the age of the data"
@@ -383,7 +387,7 @@ impl Recovery {
             && let Some(later) = known.iter().flatten().find(|other| other.time > saved.time)
         {
             Output.note(&format!(
-                "Warning: {claim} was also saved later, at {:.0}, to {}.",
+                "Warning: {claim} has another backup with the later date {:.0}, in {}.",
                 later.time, later.repository
             ));
         }

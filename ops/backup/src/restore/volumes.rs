@@ -79,8 +79,13 @@ pub(super) fn uses(pod: &Pod, claim: &str) -> bool {
 }
 
 pub(super) fn describe(node: &str, saved: &Saved) -> String {
-    let age = age(saved.time, Timestamp::now());
-    format!("on {node} from the backup of {:.0}, {age} old", saved.time)
+    let now = Timestamp::now();
+    let remark = if saved.time.duration_since(now).as_secs() > 1 {
+        "which is in the future, so a clock is or was wrong".to_owned()
+    } else {
+        format!("{} old", age(saved.time.min(now), now))
+    };
+    format!("on {node} from the backup of {:.0}, {remark}", saved.time)
 }
 
 pub(super) async fn wait_for_data(session: &Session, name: &str) -> Result<()> {
