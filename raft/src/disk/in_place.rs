@@ -25,7 +25,7 @@ pub(crate) const PARTS: [&str; 2] = ["log", "state"];
 
 /// Whether a replacement creates an entry of this name in the store's directory.
 pub fn is_replacement_entry(name: &str) -> bool {
-    let numbered = name.split_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
+    let numbered = name.split_once('-').filter(|(_, number)| number.parse::<u8>().is_ok());
     matches!(name, BUILDING | COMPLETE | PREVIOUS) || matches!(numbered, Some((PREVIOUS, _)))
 }
 

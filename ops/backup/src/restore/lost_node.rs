@@ -118,7 +118,11 @@ fn last_backup(
 ) -> Result<Saved> {
     if let Some(text) = annotation(volume, MOVE) {
         let Move { from, phase, .. } = serde_json::from_str(text).context(MOVE)?;
-        ensure!(phase != Phase::Switching, "its data is still on {from}; wait for its move to end");
+        ensure!(
+            phase != Phase::Switching,
+            "its data is still on {from}; wait for its move to end. If both nodes are gone, run \
+             `kontiki volume recover {from}` in a minute"
+        );
     }
     let entry = contents.claims.iter().find(|entry| entry.volume == volume.name());
     let saved = entry.and_then(|entry| entry.saved.clone());

@@ -313,6 +313,8 @@ mod tests {
             "store/state/000001/OPTIONS-000007",
             "store/state/CURRENT",
             "store/store.previous/log/CURRENT",
+            "store.damaged/DAMAGE",
+            "store.generation-1-2/log/CURRENT",
         ];
         let foreign = [
             "kubelet/backups/monday",
@@ -331,7 +333,11 @@ mod tests {
             "store/log/pg_wal/1",
             "store/snapshots/202601/1.jpg",
             "store/store.previous/log/notes",
+            "store/store.previous-20260101/log/CURRENT",
+            "store.damaged/log/notes",
             "store.generation-1/notes",
+            "store.generation-1.keep/log/CURRENT",
+            "store.generation-1-20260101/log/CURRENT",
         ];
         for disks in [&DISKS[..], &["kubelet"]] {
             let root = tempfile::tempdir().unwrap();

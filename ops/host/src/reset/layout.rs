@@ -124,6 +124,7 @@ pub(super) fn is_ours(name: &str) -> bool {
     const NAMES: &[&str] = &[
         "admin.kubeconfig",
         "agent-token",
+        "backup.reading",
         "cis-audit",
         "cluster.json",
         "etcdctl.env",
@@ -142,7 +143,6 @@ pub(super) fn is_ours(name: &str) -> bool {
         "restored-tokens",
         "server-token",
         "store",
-        "store.damaged",
         "store.recovering",
         "store.restoring",
         "store.saving",
@@ -150,9 +150,8 @@ pub(super) fn is_ours(name: &str) -> bool {
         "wireguard.key",
         "wireguard.next",
     ];
-    // `kontiki recover` keeps the earlier store.
-    name.starts_with("store.generation-")
-        || name.starts_with("backup.reading")
+    own_names::is_former_store(name)
+        || name.starts_with("backup.reading-")
         || name == kontiki_bundle::DIRECTORY
         || NAMES.contains(&name.strip_suffix(".partial").unwrap_or(name))
 }

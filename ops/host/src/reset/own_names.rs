@@ -47,7 +47,7 @@ const UID_LENGTH_MIN: usize = 32;
 pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool> {
     let mut parts = Vec::from_iter(directory.split('/'));
     // A store that was replaced has taken the files of others with it.
-    if parts[0].starts_with("store.generation-") {
+    if is_former_store(parts[0]) {
         parts[0] = "store";
     }
     if parts[0] == "store" {
@@ -81,6 +81,14 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
         ["store", "snapshots" | "state", name] if is_numbered(name, "") => is_of_database,
         _ => return None,
     })
+}
+
+/// Returns whether a name is that of a store that a rejoin or `kontiki recover` has set aside.
+pub(super) fn is_former_store(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix("store.generation-") else { return name == "store.damaged" };
+    // A larger count is rather the date of an administrator's copy.
+    let (generation, count) = rest.split_once('-').unwrap_or((rest, "1"));
+    generation.parse::<u64>().is_ok() && count.parse::<u8>().is_ok()
 }
 
 /// Returns whether a name is that of a volume's or snapshot's image, or of its mount point.
