@@ -232,7 +232,12 @@ fn report(
     let warn = |reason, message: String| EventNote::warning(ingress, reason, message);
     let note = |problem: annotations::Problem| warn(problem.reason, problem.message);
     plan.notes.extend(annotations::problems(ingress, Some(class)).into_iter().map(note));
-    let mut conflicts = annotations::conflicts(ingress, served(cache, |_| true));
+    let binding = annotations::binding(class);
+    let alike = cache.ingress_classes.iter().filter(|other| annotations::binding(other) == binding);
+    let alike: BTreeSet<&str> = alike.map(|other| other.name()).collect();
+    let is_bound_alike =
+        |other: &Ingress| ingress::class(other).is_some_and(|name| alike.contains(name));
+    let mut conflicts = annotations::conflicts(ingress, served(cache, |_| true), &is_bound_alike);
     conflicts.extend(hidden_paths(cache, ingress, class));
     let mut missing: Vec<EventNote> = conflicts.into_iter().map(note).collect();
     if let Some(name) = annotations::default_backend(ingress)

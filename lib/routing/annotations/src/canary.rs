@@ -10,7 +10,7 @@ use kontiki_routing::{
 use crate::{reader::Reader, values};
 
 pub(crate) fn is_canary(ingress: &Ingress) -> bool {
-    Reader::new(ingress).flag("canary") == Some(true)
+    crate::reader::is_set(ingress, "canary") && Reader::new(ingress).flag("canary") == Some(true)
 }
 
 /// Which requests a canary takes.

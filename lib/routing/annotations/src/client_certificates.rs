@@ -48,7 +48,8 @@ impl HostCertificates {
             .collect();
         let [(_, here), (_, in_nginx)] = oldest(host, &asking, |(ingress, _)| ingress)?;
         let depth = here.depth.min(in_nginx.depth);
-        let shared = ClientCertificate { depth, ..tightened(here, in_nginx) };
+        let pass_to_backend = here.pass_to_backend || in_nginx.pass_to_backend;
+        let shared = ClientCertificate { depth, pass_to_backend, ..tightened(here, in_nginx) };
         let other = tightened(in_nginx, here);
         Some(HostCertificates {
             is_secret_disputed: shared.secret != other.secret,

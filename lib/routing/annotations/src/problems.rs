@@ -11,7 +11,7 @@ use crate::{
     client_certificates::{self, HostCertificates},
     names, paths, pcre,
     profile::Profile,
-    reader::{Problem, Reader, quote},
+    reader::{Problem, Reader, is_set, quote},
     snippet::PER_HOST_MAX,
     tls,
 };
@@ -70,15 +70,19 @@ pub fn may_conflict(ingress: &Ingress) -> bool {
 }
 
 /// Returns the problems that arise because other Ingresses use the same hosts. `served` has all
-/// Ingresses of the served classes.
-pub fn conflicts<'a>(ingress: &Ingress, served: impl Iterator<Item = &'a Ingress>) -> Vec<Problem> {
-    if may_conflict(ingress) { find_conflicts(ingress, served) } else { Vec::new() }
+/// Ingresses of the served classes, and `is_bound_alike` says whose class has the same binding.
+pub fn conflicts<'a>(
+    ingress: &Ingress,
+    served: impl Iterator<Item = &'a Ingress>,
+    is_bound_alike: &dyn Fn(&Ingress) -> bool,
+) -> Vec<Problem> {
+    if may_conflict(ingress) { find_conflicts(ingress, served, is_bound_alike) } else { Vec::new() }
 }
 
 /// Like [`conflicts`], but also for an Ingress that only suffers from the annotations of others.
 /// This reads all neighbors of every Ingress, so Events go only to the Ingresses that are the cause.
 pub fn all_conflicts(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
-    let mut problems = find_conflicts(ingress, served.iter().copied());
+    let mut problems = find_conflicts(ingress, served.iter().copied(), &|_| true);
     let closing = served.iter().find(|other| {
         other.namespace() == ingress.namespace()
             && other.name() != ingress.name()
@@ -95,6 +99,7 @@ pub fn all_conflicts(ingress: &Ingress, served: &[&Ingress]) -> Vec<Problem> {
 fn find_conflicts<'a>(
     ingress: &Ingress,
     served: impl Iterator<Item = &'a Ingress>,
+    is_bound_alike: &dyn Fn(&Ingress) -> bool,
 ) -> Vec<Problem> {
     let own = names::hosts(ingress);
     let near: Vec<&Ingress> = served
@@ -102,8 +107,9 @@ fn find_conflicts<'a>(
         .collect();
     let profile = Profile::read(ingress, None);
     let hosts: BTreeSet<Host> = paths::hosts(ingress).collect();
+    let alike: Vec<&Ingress> = near.iter().copied().filter(|other| is_bound_alike(other)).collect();
     let of_rules =
-        hosts.into_iter().filter_map(|host| Some((on_host(&profile, &host, &near)?, host)));
+        hosts.into_iter().filter_map(|host| Some((on_host(&profile, &host, &near, &alike)?, host)));
     let other_names = names::other_names(ingress, &mut Reader::new(ingress)).into_iter();
     let taken = other_names.filter(|other| near.iter().any(|neighbour| other.yields(neighbour)));
     let why = "it has rules of its own, so it is no alias and is not redirected";
@@ -127,7 +133,12 @@ fn find_conflicts<'a>(
     all.take(PROBLEMS_MAX).map(problem).collect()
 }
 
-fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<String> {
+fn on_host(
+    profile: &Profile<'_>,
+    host: &Host,
+    near: &[&Ingress],
+    alike: &[&Ingress],
+) -> Option<String> {
     let mains = || {
         near.iter().copied().filter(|ingress| paths::has_host(ingress, host) && !is_canary(ingress))
     };
@@ -146,7 +157,8 @@ fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<Stri
             quote(lone.text)
         ));
     }
-    let own = mains().filter(|main| main.namespace() == namespace);
+    let own =
+        mains().filter(|main| main.namespace() == namespace && is_set(main, "server-snippet"));
     let snippets: HashSet<&str> =
         own.filter_map(|main| Reader::new(main).text("server-snippet")).collect();
     if snippets.len() > PER_HOST_MAX {
@@ -172,7 +184,7 @@ fn on_host(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -> Option<Stri
         "clients are not asked for certificates, because the oldest Ingress is of another namespace \
          that has no auth-tls-secret"
     } else {
-        return certificate_conflict(profile, host, near);
+        return certificate_conflict(profile, host, alike);
     };
     Some(why.to_owned())
 }
@@ -181,7 +193,7 @@ fn certificate_conflict(profile: &Profile<'_>, host: &Host, near: &[&Ingress]) -
     let asks = |other: &&Ingress| {
         other.namespace() == profile.ingress.namespace()
             && paths::has_host(other, host)
-            && Reader::new(other).text("auth-tls-secret").is_some()
+            && is_set(other, "auth-tls-secret")
     };
     let asking: Vec<&Ingress> = near.iter().copied().filter(asks).collect();
     // Only these two are read in full, because this runs for every Ingress of the host.

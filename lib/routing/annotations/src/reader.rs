@@ -42,6 +42,14 @@ pub fn is_guard(key: &str) -> bool {
     })
 }
 
+/// Whether an Ingress sets an annotation. Unlike a [`Reader`], this is cheap enough for every pair
+/// of a host's Ingresses.
+pub(crate) fn is_set(ingress: &Ingress, name: &str) -> bool {
+    ingress.metadata.annotations.iter().flatten().any(|(key, value)| {
+        matches!(key.strip_suffix(name), Some(NGINX | OWN)) && !value.trim().is_empty()
+    })
+}
+
 pub(crate) struct Reader<'a> {
     object: &'a ObjectMeta,
     /// The annotations, keyed by name without the prefix.

@@ -113,7 +113,7 @@ fn is_free_of_conflicts(facts: &Facts, typed: &Ingress) -> bool {
         |other: &Ingress| find_class(facts, other).is_some_and(|class| ingress::is_ours(&class));
     let served: Vec<&Ingress> = all.iter().filter(|other| is_served(other)).collect();
     is_served(typed)
-        && annotations::conflicts(typed, served.iter().copied()).is_empty()
+        && annotations::conflicts(typed, served.iter().copied(), &|_| true).is_empty()
         && annotations::hidden_paths(typed, &served).is_empty()
 }
 

@@ -74,10 +74,11 @@ fn events_name_the_cause() {
     );
     let mut text = String::new();
     for ingress in &all {
-        for problem in problems(ingress, None)
-            .into_iter()
-            .chain(conflicts(ingress, all.iter().map(|served| &**served)))
-        {
+        for problem in problems(ingress, None).into_iter().chain(conflicts(
+            ingress,
+            all.iter().map(|served| &**served),
+            &|_| true,
+        )) {
             text += &format!("{} {}: {}\n", ingress.name(), problem.reason, problem.message);
         }
     }

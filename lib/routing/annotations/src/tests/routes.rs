@@ -321,7 +321,10 @@ fn own_settings_for_client_certificates_are_tightened_or_reported() {
         let wanted = access.certificate.as_ref().unwrap();
         let subject = wanted.subject.as_ref().map_or("", |subject| subject.as_str());
         assert_eq!(format!("{:?} {subject}", wanted.verify), expected, "{older}, {newer}");
-        let conflicts = crate::conflicts(&all[1], all.iter().map(|ingress| &**ingress));
+        let conflicts = crate::conflicts(&all[1], all.iter().map(|ingress| &**ingress), &|_| true);
+        let is_own = |other: &super::Ingress| *other == *all[1];
+        let apart = crate::conflicts(&all[1], all.iter().map(|ingress| &**ingress), &is_own);
+        assert_eq!(apart, [], "{older}, {newer}");
         assert_eq!(conflicts.len(), events, "{older}, {newer}");
     }
 }
@@ -421,5 +424,5 @@ fn too_many_snippets_close_their_host() {
     check(&lines(8), "h/ n0");
     check(&lines(9), "h/ n0 closed");
     let all = ingresses(&lines(9));
-    assert_eq!(crate::conflicts(&all[0], all.iter().map(|ingress| &**ingress)).len(), 1);
+    assert_eq!(crate::conflicts(&all[0], all.iter().map(|ingress| &**ingress), &|_| true).len(), 1);
 }
