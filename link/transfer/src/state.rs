@@ -66,13 +66,24 @@ pub struct Move {
     /// The generation of the store that began the switch, from cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
+    /// Whether the source keeps its copy, because the target's was once missing or incomplete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_source: bool,
 }
 
 impl Move {
     pub fn request(from: &str, to: &str, force: bool) -> Move {
         let from = from.to_owned();
         let to = to.to_owned();
-        Move { from, to, phase: Phase::Copying, force, cancel: false, generation: None }
+        Move {
+            from,
+            to,
+            phase: Phase::Copying,
+            force,
+            cancel: false,
+            generation: None,
+            keeps_source: false,
+        }
     }
 }
 

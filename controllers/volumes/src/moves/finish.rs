@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::local_volumes::{DIRECTORY_ANNOTATION, SELECTED_NODE};
 use kontiki_base::{backoff::Backoff, tasks::TaskKind};
@@ -40,21 +40,37 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
             pods::unless_gone(client.patch::<PersistentVolumeClaim>(&claim, patch).await)?;
         }
         if both_exist {
-            let name = moving.name().to_owned();
-            let new = length(cx, &to, File::Image(name.clone())).await?;
-            ensure!(new.is_some(), "node {to} has lost the image; node {from} keeps {name}.moved");
-            let removed = async {
-                // An administrator may be copying the image by hand.
-                let old = length(cx, &from, File::Moved(name.clone())).await?;
-                ensure!(new >= old, "{name}.img on node {to} is shorter; copy it there again");
-                cx.nodes.run(&from, Task::Remove(File::Moved(name.clone())), &|_| ()).await
-            };
-            removed.await.context("the volume has moved, but its old copy is not removed yet")?;
+            clear_source(cx, moving).await?;
         }
         moving.end(client).await?;
         tracing::info!(volume = moving.name(), "moved from node {from} to node {to}");
     }
     Ok(())
+}
+
+/// Removes the old copy, unless the target's image was ever missing or short. An administrator then
+/// copies it by hand, and a kubelet extends even an incomplete file to its full length.
+async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
+    const NOT_REMOVED: &str = "the volume has moved, but its old copy is not removed yet";
+    let Move { from, to, keeps_source, .. } = moving.state.clone();
+    let name = moving.name().to_owned();
+    let old = File::Moved(name.clone());
+    let new_length = length(cx, &to, File::Image(name.clone())).await?;
+    if new_length.is_none()
+        || new_length < length(cx, &from, old.clone()).await.context(NOT_REMOVED)?
+    {
+        // The field needs the same cluster version as the generation.
+        let keeps_source = (cx.generation)().is_some();
+        moving.write(&cx.client, Move { keeps_source, ..moving.state.clone() }, None).await?;
+        bail!("node {to} has lost the image, or a part of it; node {from} keeps {name}.moved");
+    }
+    if keeps_source {
+        tracing::warn!(
+            "node {from} keeps {name}.moved; remove it once you have checked the volume"
+        );
+        return Ok(());
+    }
+    cx.nodes.run(&from, Task::Remove(old), &|_| ()).await.map(drop).context(NOT_REMOVED)
 }
 
 pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {

@@ -77,7 +77,7 @@ fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
             let generation = if state.contains("restored") { 1 } else { 2 };
             let state = json!({
                 "from": "s", "to": to, "phase": phase, "force": force, "cancel": cancel,
-                "generation": generation,
+                "generation": generation, "keeps_source": state.ends_with("by hand"),
             });
             annotations[MOVE] = json!(state.to_string());
         }
@@ -151,7 +151,8 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Cleaning", "Switching cancel"], "s/b.moved t/a.img t/b.img", arrived, ""),
         ("t", ["Copying", "Copying cancel"], "s/a.img s/b.img t/a.incoming", stayed, ""),
         ("t", ["Switching", "Switching cancel"], half, returned, ""),
-        ("t", ["Cleaning"; 2], "s/a.moved t/a.img t/short", "tt s/a.moved t/a.img t/short 1 waits", "shorter"),
+        ("t", ["Cleaning"; 2], "s/a.moved t/a.img t/short", "tt s/a.moved t/a.img t/short 1 waits", "a part of it"),
+        ("t", ["Cleaning by hand"; 2], "s/a.moved t/a.img t/b.img", "tt s/a.moved t/a.img t/b.img 1", ""),
         ("t", ["Returning", "Switching"], half, returned, ""),
         ("t", ["Switching", "Switching"], "s/a.img s/b.img t/a.img", returned, "newer data"),
         ("unreachable", ["Switching", "Switching"], "s/a.moved s/b.img", returned, "no route"),
