@@ -64,7 +64,7 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     }
     let tasks = Tasks::new();
     let mut signals = Signals::listen()?;
-    let directory = DataDirectory::open(&config.common.data_dir)?;
+    let directory = DataDirectory::open_without_mount_check(&config.common.data_dir)?;
     kontiki_pki::Directory::new(&directory.path).sync()?;
     metrics_ports::serve_store(&config.common, &tasks)?;
     if config.with_agent {

@@ -16,7 +16,7 @@ pub(crate) fn prepare(config: &mut Common, process: &Process) -> Result<()> {
     let is_carried = kontiki_bundle::is_carried() && rustix::process::geteuid().is_root();
     let wants_host = config.prefer_host_programs || config.may_roll_back || !is_carried;
     if is_carried {
-        let _lock = DataDirectory::open(data_dir)?;
+        let _lock = DataDirectory::open_without_mount_check(data_dir)?;
         if let Err(error) = kontiki_bundle::unpack(data_dir) {
             // A failed unpack is tolerated if other programs exist, so that a worker starts on a
             // full disk. An upgrade on trial fails instead, so that it does not appear to succeed.

@@ -65,10 +65,14 @@ impl DataDirectory {
     /// Creates the directory if necessary, and locks it.
     pub fn open(path: &Path) -> Result<DataDirectory> {
         // This check comes first, because even the lock file would hide that the mount point is
-        // empty. A server that knows its store's disk waits for it later, with its agent running.
-        if !crate::server::rejoin::mounts::is_awaited(path, "store") {
-            kontiki_config::fstab::refuse_unmounted(&path.join("store"))?;
-        }
+        // empty.
+        kontiki_config::fstab::refuse_unmounted(&path.join("store"))?;
+        DataDirectory::open_without_mount_check(path)
+    }
+
+    /// Like [`DataDirectory::open`], for a service that has checked its mounts at its start. A
+    /// server may go on without its store's disk, and wait for that with its agent running.
+    pub fn open_without_mount_check(path: &Path) -> Result<DataDirectory> {
         kontiki_files::create_private_directory(path)?;
         let lock_path = path.join(LOCK);
         let lock = File::create(&lock_path)
