@@ -95,10 +95,8 @@ async fn try_start(
     let network = context.options.pod_network.prepare(pod, own_addresses);
     let image = images::ensure_all(pod_context, container).await?;
     // A pod in the host's network starts even without the latest Services, because it may be what
-    // the node needs to reach the servers. Its restarts do not even wait for them.
-    let awaits_services = !pod.is_host_network() || start.attempt == 0;
-    if awaits_services
-        && let Err(reason) = context.options.pod_network.await_services(pod).await
+    // the node needs to reach the servers.
+    if let Err(reason) = context.options.pod_network.await_services(pod).await
         && !pod.is_host_network()
     {
         return Err(Failure::network(reason.to_owned()));

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use kontiki_apiserver::cache::Caches;
-use kontiki_feed::wire::Subscription;
 use kontiki_raft::Store;
 use tokio::time::{sleep, timeout};
 
@@ -13,6 +12,9 @@ use crate::source::Shared;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a committed change may take to reach the hub. An election takes much less.
 const DELAY_MAX: Duration = Duration::from_secs(5);
+/// How long a node that accepts a slow server waits for it. The stream must not begin sooner, because
+/// older state would take back the policies that a restarted node still enforces.
+const LATE_STREAM_WAIT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Checks the hub until the future is dropped.
@@ -50,15 +52,13 @@ async fn check(shared: &Shared, caught_up: impl Future<Output = ()>) {
     shared.changed.send_replace(());
 }
 
-/// Waits until a new stream is to stop waiting for a hub that is behind. Returns whether the node
-/// gets the stream anyway, because late changes are better than none.
-pub(crate) async fn grants_late_stream(shared: &Shared, subscription: &Subscription) -> bool {
-    if !subscription.needs_current {
-        sleep(DELAY_MAX).await;
+/// Returns when a node that waits for a new stream is to try another server. A node that has found
+/// no current one waits longer, because late changes are better than none.
+pub(crate) async fn until_refusal(shared: &Shared, needs_current: bool) {
+    if !needs_current {
+        sleep(LATE_STREAM_WAIT).await;
     }
     let _ = shared.is_behind.subscribe().wait_for(|is_behind| *is_behind).await;
-    // A hub that is empty or behind the node would take changes back.
-    !subscription.needs_current && *shared.revision.borrow() >= subscription.since.max(1)
 }
 
 #[cfg(test)]
@@ -68,17 +68,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_is_behind_while_changes_take_too_long_to_reach_its_hub() {
         let shared = Shared::default();
-        shared.revision.send_replace(7);
         for (seconds, expected) in [(4, false), (6, true), (60, true), (0, false)] {
             check(&shared, sleep(Duration::from_secs(seconds))).await;
             assert_eq!(*shared.is_behind.borrow(), expected, "{seconds}");
-            for (needs_current, since, is_granted) in
-                [(true, 7, false), (false, 0, true), (false, 7, true), (false, 8, false)]
-            {
-                let subscription = Subscription { since, needs_current, ..Subscription::default() };
-                let wait = if needs_current { Duration::ZERO } else { DELAY_MAX * 2 };
-                let answer = timeout(wait, grants_late_stream(&shared, &subscription)).await.ok();
-                assert_eq!(answer, expected.then_some(is_granted), "{seconds} {subscription:?}");
+            timeout(DELAY_MAX * 4, until_refusal(&shared, false)).await.unwrap_err();
+            for (needs_current, wait) in [(true, Duration::ZERO), (false, LATE_STREAM_WAIT * 2)] {
+                let refusal = timeout(wait, until_refusal(&shared, needs_current)).await;
+                assert_eq!(refusal.is_ok(), expected, "{seconds} {needs_current}");
             }
         }
     }

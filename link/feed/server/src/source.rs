@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     /// Changes when there may be something to send.
     pub(crate) changed: watch::Sender<()>,
     pub(crate) is_behind: watch::Sender<bool>,
-    pub(crate) revision: watch::Sender<u64>,
+    revision: watch::Sender<u64>,
     demand: Notify,
 }
 

@@ -86,16 +86,13 @@ impl Handler for Streams {
             self.shared.passed(state.catch_up().await?.0).await;
             Ok(())
         };
-        let admission = async {
-            tokio::select! { biased;
-                is_granted = delay::grants_late_stream(&self.shared, &subscription) => {
-                    let message = "this server is behind the cluster";
-                    if is_granted { Ok(()) } else { Err(Status::not_ready(message.to_owned(), 1)) }
-                }
-                outcome = current => outcome,
+        let outcome = tokio::select! { biased;
+            () = delay::until_refusal(&self.shared, subscription.needs_current) => {
+                return Err(Status::not_ready("this server is behind the cluster".to_owned(), 1));
             }
+            outcome = end.run_until_cancelled(current) => outcome,
         };
-        end.run_until_cancelled(admission).await.unwrap_or_else(|| {
+        outcome.unwrap_or_else(|| {
             Err(Status::not_ready("this server is stopping or has no quorum".to_owned(), 1))
         })?;
         self.replace(calling_node(user)?, &end);
