@@ -145,12 +145,9 @@ async fn attempt(cx: &Context, group: &mut [Moving], volumes: &[PersistentVolume
             {
                 let path = file.path().unwrap_or_default();
                 if transfer::exists(cx, to, file).await? {
-                    let remedy = format!(
-                        "move it out of its directory of local volumes, and keep it. After a restore \
-                         it may be the newest data; then copy it to node {}, where it must get this name \
-                         only once it is complete",
-                        moving.state.from
-                    );
+                    let remedy = "move it out of its directory of local volumes, and keep it. After \
+                                  a restore it may be the newest data; see \"Recover the volumes \
+                                  of a node\" in the manual";
                     return Err(
                         MoveRejected(format!("node {to} has the file {path}: {remedy}")).into()
                     );

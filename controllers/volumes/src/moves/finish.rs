@@ -89,8 +89,16 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
         group.iter().filter(|moving| moving.state.phase == Phase::Returning).cloned().collect();
     sleep(SETTLE).await;
     pods::delete_waiting(client, &returning, &to).await?;
-    for moving in &returning {
-        cx.nodes.run(&from, Task::Unseal { volume: moving.name().to_owned() }, &|_| ()).await?;
+    for moving in group.iter_mut().filter(|moving| moving.state.phase == Phase::Returning) {
+        let volume = moving.name().to_owned();
+        if !exists(cx, &from, File::Moved(volume.clone())).await?
+            && !exists(cx, &from, File::Image(volume.clone())).await?
+        {
+            // Only a copy by hand can help now, and it may be incomplete. Without a generation, the
+            // target keeps its image.
+            moving.write(client, Move { generation: None, ..moving.state.clone() }, None).await?;
+        }
+        cx.nodes.run(&from, Task::Unseal { volume }, &|_| ()).await?;
     }
     for moving in group {
         let cleared = clear_target(cx, moving).await;

@@ -153,6 +153,7 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Switching", "Switching cancel"], half, returned, ""),
         ("t", ["Cleaning"; 2], "s/a.moved t/a.img t/short", "tt s/a.moved t/a.img t/short 1 waits", "a part of it"),
         ("t", ["Cleaning by hand"; 2], "s/a.moved t/a.img t/b.img", "tt s/a.moved t/a.img t/b.img 1", ""),
+        ("t", ["Returning", "Switching"], "s/b.moved t/a.img", "ss s/b.img t/a.img 0", ""),
         ("t", ["Returning", "Switching"], half, returned, ""),
         ("t", ["Switching", "Switching"], "s/a.img s/b.img t/a.img", returned, "newer data"),
         ("unreachable", ["Switching", "Switching"], "s/a.moved s/b.img", returned, "no route"),

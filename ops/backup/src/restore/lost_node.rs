@@ -395,6 +395,10 @@ impl Recovery {
                 later.time, later.repository
             ));
         }
+        if let Some(Move { from, phase: Phase::Cleaning, .. }) = stored(volume, MOVE) {
+            Output
+                .note(&format!("Warning: {from} may have newer data of {claim} in {name}.moved."));
+        }
         // A restored cluster does not know where a volume went after the backup.
         let ready = self.storage.nodes.iter().filter(|node| is_true(&node.to_value(), "Ready"));
         let answers = ready.map(|node| async move {
