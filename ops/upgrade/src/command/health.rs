@@ -23,10 +23,14 @@ pub(super) fn check_members(list: &MemberStatusList, direction: Direction) -> Re
     Ok(())
 }
 
-/// Whether the restart of this server has to wait, because another one is stalled and it is not.
+/// Whether the restart of this server has to wait, because the quorum would need a stalled one.
 pub(super) fn needs_stalled_vote(list: &MemberStatusList, server: &str) -> bool {
     let stalled = || list.members.iter().filter(|status| status.stalled);
-    stalled().next().is_some() && stalled().all(|status| status.member.name != server)
+    let voters = || list.members.iter().filter(|status| status.member.voter);
+    let remaining = voters().filter(|status| !status.stalled && status.member.name != server);
+    stalled().any(|status| status.member.voter)
+        && stalled().all(|status| status.member.name != server)
+        && remaining.count() <= voters().count() / 2
 }
 
 /// Fails if a pod that was ready has been restarted or is not ready any more. Pods may also complete,
@@ -117,6 +121,8 @@ mod tests {
         assert_eq!(names.map(|name| needs_stalled_vote(&list, name)), [false; 3]);
         list.members[2].stalled = true;
         assert_eq!(names.map(|name| needs_stalled_vote(&list, name)), [true, true, false]);
+        list.members.extend(members(&["s4", "s5"]).members);
+        assert_eq!(names.map(|name| needs_stalled_vote(&list, name)), [false; 3]);
     }
 
     #[test]
