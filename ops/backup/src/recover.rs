@@ -34,6 +34,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let own = directory.path.join("store");
     // A disk that is mounted later would hide the recovered store.
+    mounts::refuse_missing(&directory.path)?;
     for part in ["log", "state"] {
         kontiki_config::fstab::refuse_unmounted(&own.join(part))?;
     }
@@ -54,10 +55,6 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let (recovered, kept) = backup::recover(&chosen, &own, &state.node_name)?;
     line::record_fork(&directory.path, chosen.generation, false, &recovered)?;
     clear_servers(&mut state, &directory)?;
-    // The recovery has succeeded even if `member.json` is damaged.
-    if let Err(error) = mounts::record_current(&directory.path) {
-        Output.note(&format!("The server may wait for a former disk of its store: {error:#}"));
-    }
     if let Some(kept) = kept {
         Output.note(&format!(
             "The previous store is kept in {}; delete it once the cluster works.",

@@ -30,6 +30,11 @@ pub fn check(config: Option<&Path>, data_dir: &Path) -> Result<()> {
             fstab::refuse_unmounted(&data_dir.join(folder))?;
         }
     }
+    for part in ["store/log", "store/state"] {
+        if !mounts::is_awaited(data_dir, "store") && !mounts::is_awaited(data_dir, part) {
+            fstab::refuse_unmounted(&data_dir.join(part))?;
+        }
+    }
     let links = drop_ins.ancestors().filter(|path| path.is_symlink());
     let (empty, filled): (Vec<&Path>, Vec<&Path>) = links.partition(|link| names(link).is_empty());
     let former = std::fs::read_to_string(data_dir.join(RECORD)).unwrap_or_default();

@@ -127,6 +127,7 @@ async fn online(
 
 fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<()> {
     let directory = DataDirectory::open(directory)?;
+    kontiki_membership::server::rejoin::mounts::refuse_missing(&directory.path)?;
     let mut attachments = Vec::new();
     ensure!(!restored_keyring::exists(&directory.path), protection::RESTORE_PENDING);
     let state = directory.state()?;

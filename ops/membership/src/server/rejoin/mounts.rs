@@ -1,11 +1,11 @@
 //! Waits for the disks that held the store. A server that joined again on a bare mount point would
 //! lose its new store, and the cluster a voter, as soon as the disk is mounted.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use kontiki_raft::is_mount_point;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     LOOK_EVERY,
@@ -30,26 +30,37 @@ pub fn is_awaited(data: &Path, folder: &str) -> bool {
     missing(data).is_ok_and(|folders| folders.iter().any(|awaited| awaited == folder))
 }
 
-/// Records where a recovered store is, so that the server does not wait for a former disk.
-pub fn record_current(data: &Path) -> Result<()> {
-    Record::update(data, |record| record.mounts = list(data))
+/// Fails if a disk of the store is not mounted, because an old copy may lie under its mount point.
+/// A damaged record is ignored, so that it prevents no recovery.
+pub fn refuse_missing(data: &Path) -> Result<()> {
+    let Some(folder) = missing(data).unwrap_or_default().pop() else { return Ok(()) };
+    bail!("this needs a disk that is {}", describe(data, &data.join(folder)))
 }
 
 /// Waits until the recorded mount points are mounted. A store that is there without them does not
 /// end the wait, because it may be an old copy that the disk has been hiding.
 pub(in crate::server) async fn wait(data: &Path) -> Result<()> {
+    const WARN_EVERY: Duration = Duration::from_mins(1);
     for folder in missing(data)?.iter().map(|folder| data.join(folder)) {
-        tracing::warn!(
-            "waiting until a disk is mounted at {}, where the store was; to go on without that \
-             disk, remove `mounts` from {} and restart the server",
-            folder.display(),
-            data.join(record::FILE).display()
-        );
+        let mut next_warning = Instant::now();
         while !is_mount_point(&folder) {
+            if Instant::now() >= next_warning {
+                let disk = describe(data, &folder);
+                tracing::warn!("waiting until a disk is {disk} and restart the server");
+                next_warning = Instant::now() + WARN_EVERY;
+            }
             sleep(LOOK_EVERY).await;
         }
     }
     Ok(())
+}
+
+fn describe(data: &Path, folder: &Path) -> String {
+    format!(
+        "mounted at {}, where the store was; to go on without that disk, remove `mounts` from {}",
+        folder.display(),
+        data.join(record::FILE).display()
+    )
 }
 
 #[cfg(test)]
@@ -80,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn store_under_a_mount_point_is_used_only_after_a_recovery() {
+    async fn store_under_a_mount_point_is_used_only_once_the_disk_is_given_up() {
         let root = tempfile::tempdir().unwrap();
         let data = root.path();
         fs::create_dir_all(data.join("store/log")).unwrap();
@@ -89,8 +100,10 @@ mod tests {
         assert!(is_awaited(data, "store"));
         assert!(!is_awaited(data, "kubelet/local-volumes"));
         timeout(Duration::from_millis(10), wait(data)).await.unwrap_err();
+        refuse_missing(data).unwrap_err();
 
-        record_current(data).unwrap();
+        Record::update(data, |record| record.mounts.clear()).unwrap();
+        refuse_missing(data).unwrap();
         assert!(!is_awaited(data, "store"));
         wait(data).await.unwrap();
     }
