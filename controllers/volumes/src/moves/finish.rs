@@ -34,6 +34,14 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
     pods::evict_from(client, group, &from).await?;
     let both_exist = client.find::<Node>("", &from).await?.is_some()
         && client.find::<Node>("", &to).await?.is_some();
+    if both_exist {
+        // All volumes are examined first, because a repair by hand may bring them back together.
+        for moving in group.iter_mut() {
+            if !exists(cx, &to, File::Image(moving.name().to_owned())).await? {
+                keep_source(cx, moving).await?;
+            }
+        }
+    }
     for moving in group {
         if let Some(claim) = objects::claim_of(&moving.volume) {
             let patch = Patch::Merge(json!({"metadata": {"annotations": {SELECTED_NODE: to}}}));
@@ -59,9 +67,7 @@ async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
     if new_length.is_none()
         || new_length < length(cx, &from, old.clone()).await.context(NOT_REMOVED)?
     {
-        // The field needs the same cluster version as the generation.
-        let keeps_source = (cx.generation)().is_some();
-        moving.write(&cx.client, Move { keeps_source, ..moving.state.clone() }, None).await?;
+        keep_source(cx, moving).await?;
         bail!("node {to} has lost the image, or a part of it; node {from} keeps {name}.moved");
     }
     if keeps_source {
@@ -71,6 +77,12 @@ async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
         return Ok(());
     }
     cx.nodes.run(&from, Task::Remove(old), &|_| ()).await.map(drop).context(NOT_REMOVED)
+}
+
+async fn keep_source(cx: &Context, moving: &mut Moving) -> Result<()> {
+    // The field needs the same cluster version as the generation.
+    let keeps_source = (cx.generation)().is_some();
+    moving.write(&cx.client, Move { keeps_source, ..moving.state.clone() }, None).await
 }
 
 pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
@@ -92,13 +104,15 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
     for moving in group.iter_mut().filter(|moving| moving.state.phase == Phase::Returning) {
         let volume = moving.name().to_owned();
         if !exists(cx, &from, File::Moved(volume.clone())).await?
-            && !exists(cx, &from, File::Image(volume.clone())).await?
+            && !exists(cx, &from, File::Image(volume)).await?
         {
             // Only a copy by hand can help now, and it may be incomplete. Without a generation, the
             // target keeps its image.
             moving.write(client, Move { generation: None, ..moving.state.clone() }, None).await?;
         }
-        cx.nodes.run(&from, Task::Unseal { volume }, &|_| ()).await?;
+    }
+    for moving in &returning {
+        cx.nodes.run(&from, Task::Unseal { volume: moving.name().to_owned() }, &|_| ()).await?;
     }
     for moving in group {
         let cleared = clear_target(cx, moving).await;
