@@ -32,8 +32,8 @@ const MUTATIONS: [[&str; 3]; 7] = [
     ["ignore-heartbeats", "partial-paused-worker", "or the pool failed for"],
     ["keep-stale-address", "partial-stale-worker", "held an address of the pool"],
     ["keep-taint", "partial-stale-worker", "has the taint not-ready"],
+    ["lose-log-tail", "partial-all-off", "linearizability, at"],
     ["pass-health-check", "partial-stale-worker", "passed the health check"],
-    ["skip-fsync", "partial-all-off", "linearizability, at"],
     ["skip-taint", "partial-stale-worker", "got the new pod"],
 ];
 /// A run can miss a bug that depends on a race.
