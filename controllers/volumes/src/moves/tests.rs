@@ -67,8 +67,9 @@ fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
             }),
         );
     }
-    let node =
-        |state: &str| if state.starts_with("Switching") || state == "Cleaning" { to } else { "s" };
+    let node = |state: &str| {
+        if state.starts_with("Switching") || state.starts_with("Cleaning") { to } else { "s" }
+    };
     for (name, state) in ["a", "b"].into_iter().zip(states) {
         let mut annotations = json!({PROVISIONED_BY: PROVISIONER, READY_ANNOTATION: "true"});
         if let Some(phase) = state.split_whitespace().next() {

@@ -305,7 +305,7 @@ fn services_nodes_deletions_and_other_kinds_are_explained() {
             &[
                 r#"is: Node/a, metadata: {annotations: {kontiki.dev/certificates: '{"expires":1}'}}"#,
             ],
-            "is not ready | the certificate of node a has expired | ...never sent a heartbeat",
+            "is not ready | the certificate of node a has expired... | ...never sent a heartbeat",
         ),
         (
             &[&format!("is: Pod/web, spec: {{nodeName: a}}, {}", deleted("")), LOST_NODE, LEASE],
