@@ -329,6 +329,8 @@ impl Store {
         if let Some(runtime) = self.0.runtime.lock().take() {
             runtime.shutdown_background();
         }
+        // The tasks on the caller's runtime would keep the files open.
+        self.0.tasks.shutdown().cancel();
     }
 
     /// Hands leadership over if this member has it, then stops and flushes.
