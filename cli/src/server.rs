@@ -316,6 +316,7 @@ impl Running {
             heartbeats: Heartbeats::new(self.base.node_addresses[0], true),
             addresses: self.base.node_addresses.clone(),
             size: lists.fallback.size.clone(),
+            is_server: true,
             store_dir: Some(config.common.data_dir.join("store")),
         };
         let own = self.client(&format!("system:node:{}", identity.name), &["system:nodes"]);

@@ -57,6 +57,7 @@ pub(super) async fn join(
         serving: node.serving,
         roots: node.roots,
         cluster: node.state.cluster,
+        is_server: false,
         store_dir: None,
     };
     Ok(Member { identity, client, credentials: node.client, servers: followed })

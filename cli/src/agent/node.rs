@@ -40,7 +40,8 @@ pub(crate) struct NodeIdentity {
     pub(crate) serving: Credentials,
     pub(crate) roots: Roots,
     pub(crate) cluster: ClusterSettings,
-    /// The directory of the store, on a server.
+    pub(crate) is_server: bool,
+    /// The directory of an open store, for which the kubelet keeps space free.
     pub(crate) store_dir: Option<PathBuf>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) size: ClusterSize,
@@ -97,7 +98,7 @@ pub(crate) fn start(
     kontiki_upgrade::node::reap_inherited_children(tasks);
     // Only a plain agent follows upgrade orders here. A server receives the orders for its worker
     // under its member name.
-    if identity.store_dir.is_none() {
+    if !identity.is_server {
         let worker = kontiki_upgrade::node::Worker::new(&identity.name, client);
         kontiki_upgrade::node::follow_orders(worker, &feed.own_node, tasks);
         name::hold(&identity.name, &config.data_dir, client, feed.own_node.clone(), tasks);

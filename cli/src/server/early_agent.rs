@@ -4,7 +4,7 @@
 //! started beside an open store later changes to its own server. One that is started while the
 //! store's disk is missing cannot do that, so the process restarts when the disk is there.
 
-use std::{future::pending, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{future::pending, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result};
 use futures::future::select_all;
@@ -114,9 +114,8 @@ async fn start_alone(
         serving: identities.kubelet.clone(),
         roots,
         cluster: state.cluster,
-        // The empty path is on no disk, so no pod is killed to make room for the absent store.
-        // `None` would make this a plain agent, which follows upgrade orders.
-        store_dir: Some(PathBuf::new()),
+        is_server: true,
+        store_dir: None,
         size: list.size.clone(),
     };
     let client = connect(list.clone());
