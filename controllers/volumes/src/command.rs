@@ -51,11 +51,20 @@ impl Move {
         let name = claim.spec.and_then(|spec| spec.volume_name);
         let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
         let asked = self.ask(client, &key, &name).await?;
-        progress::follow(client, &name, |volume| stored::<state::Move>(volume, MOVE).is_none())
+        // The leader refuses to cancel by taking the flag back.
+        let is_refused = |current: state::Move| {
+            self.cancel && !current.cancel && current.phase == Phase::Switching
+        };
+        progress::follow(client, &name, |volume| stored(volume, MOVE).is_none_or(is_refused))
             .await?;
         let volume = client.get::<PersistentVolume>("", &name).await?;
         let node = node_of(&volume).unwrap_or_default();
         if self.cancel {
+            ensure!(
+                !stored(&volume, MOVE).is_some_and(is_refused),
+                "claim {key} cannot move back, because only node {node} still has its data. Start \
+                 that node; if it is lost for good, delete its Node and run `kontiki volume recover`"
+            );
             ensure!(
                 asked.is_none_or(|asked| asked.from == node),
                 "claim {key} has moved to node {node} already"

@@ -28,7 +28,7 @@ use self::{
     plan::{MoveRejected, Step},
     record::Moving,
 };
-use crate::{context::Context, objects, progress::Publisher};
+use crate::{context::Context, progress::Publisher};
 
 /// How long attempts may fail before a move is given up.
 const FAILING_MAX: Duration = Duration::from_secs(120);
@@ -112,7 +112,7 @@ async fn step(cx: &Context, source: &str, failing_since: &mut Option<Instant>) -
     }
     let limit = if plan::is_copying(&group) { FAILING_MAX } else { FAILING_STOPPED_MAX };
     let is_overdue = failing_since.get_or_insert_with(Instant::now).elapsed() > limit
-        && !awaits_target(cx, &group).await?;
+        && !finish::awaits_target(cx, &group).await?;
     if step != Step::Transfer || !(is_overdue || error.is::<MoveRejected>()) {
         return Err(error);
     }
@@ -120,17 +120,6 @@ async fn step(cx: &Context, source: &str, failing_since: &mut Option<Instant>) -
         moving.write(&cx.client, Move { cancel: true, ..moving.state.clone() }, None).await?;
     }
     Ok(true)
-}
-
-/// Whether a move has no time limit, because its target may come back with the newest data.
-async fn awaits_target(cx: &Context, group: &[Moving]) -> Result<bool> {
-    let Some(restored) = group.iter().find(|moving| moving.is_restored(cx)) else {
-        return Ok(false);
-    };
-    let Some(target) = cx.client.find::<Node>("", &restored.state.to).await? else {
-        return Ok(false);
-    };
-    Ok(!objects::is_out_of_service(&target))
 }
 
 async fn attempt(cx: &Context, group: &mut [Moving], volumes: &[PersistentVolume]) -> Result<()> {

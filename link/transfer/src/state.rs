@@ -66,9 +66,10 @@ pub struct Move {
     /// The generation of the store that began the switch, from cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Whether the source keeps its copy, because the target's was once missing or incomplete.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_source: bool,
+    /// Whether the node that the volume leaves keeps its copy. The other node's was once missing or
+    /// incomplete, so it can only have been repaired by hand.
+    #[serde(default, rename = "keeps_source", skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_original: bool,
 }
 
 impl Move {
@@ -82,7 +83,7 @@ impl Move {
             force,
             cancel: false,
             generation: None,
-            keeps_source: false,
+            keeps_original: false,
         }
     }
 }

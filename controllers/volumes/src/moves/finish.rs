@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kontiki_api::local_volumes::{DIRECTORY_ANNOTATION, SELECTED_NODE};
+use kontiki_api::{
+    Object,
+    local_volumes::{DIRECTORY_ANNOTATION, SELECTED_NODE},
+};
 use kontiki_base::{backoff::Backoff, tasks::TaskKind};
 use kontiki_client::Patch;
 use kontiki_json::json;
@@ -38,7 +41,7 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
         // All volumes are examined first, because a repair by hand may bring them back together.
         for moving in group.iter_mut() {
             if !exists(cx, &to, File::Image(moving.name().to_owned())).await? {
-                keep_source(cx, moving).await?;
+                keep_original(cx, moving).await?;
             }
         }
     }
@@ -60,17 +63,17 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
 /// copies it by hand, and a kubelet extends even an incomplete file to its full length.
 async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
     const NOT_REMOVED: &str = "the volume has moved, but its old copy is not removed yet";
-    let Move { from, to, keeps_source, .. } = moving.state.clone();
+    let Move { from, to, keeps_original, .. } = moving.state.clone();
     let name = moving.name().to_owned();
     let old = File::Moved(name.clone());
     let new_length = length(cx, &to, File::Image(name.clone())).await?;
     if new_length.is_none()
         || new_length < length(cx, &from, old.clone()).await.context(NOT_REMOVED)?
     {
-        keep_source(cx, moving).await?;
+        keep_original(cx, moving).await?;
         bail!("node {to} has lost the image, or a part of it; node {from} keeps {name}.moved");
     }
-    if keeps_source {
+    if keeps_original {
         tracing::warn!(
             "node {from} keeps {name}.moved; remove it once you have checked the volume"
         );
@@ -79,15 +82,21 @@ async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
     cx.nodes.run(&from, Task::Remove(old), &|_| ()).await.map(drop).context(NOT_REMOVED)
 }
 
-async fn keep_source(cx: &Context, moving: &mut Moving) -> Result<()> {
+async fn keep_original(cx: &Context, moving: &mut Moving) -> Result<()> {
     // The field needs the same cluster version as the generation.
-    let keeps_source = (cx.generation)().is_some();
-    moving.write(&cx.client, Move { keeps_source, ..moving.state.clone() }, None).await
+    let keeps_original = (cx.generation)().is_some();
+    moving.write(&cx.client, Move { keeps_original, ..moving.state.clone() }, None).await
 }
 
 pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
     let client = &cx.client;
     let Move { from, to, .. } = group[0].state.clone();
+    if has_no_way_back(cx, group).await? {
+        for moving in group {
+            moving.write(client, Move { cancel: false, ..moving.state.clone() }, None).await?;
+        }
+        bail!("node {from} no longer has the data, so the move waits for node {to}");
+    }
     for moving in group.iter_mut() {
         if moving.state.phase == Phase::Switching {
             let source = client.find::<Node>("", &from).await?;
@@ -106,9 +115,8 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
         if !exists(cx, &from, File::Moved(volume.clone())).await?
             && !exists(cx, &from, File::Image(volume)).await?
         {
-            // Only a copy by hand can help now, and it may be incomplete. Without a generation, the
-            // target keeps its image.
-            moving.write(client, Move { generation: None, ..moving.state.clone() }, None).await?;
+            // Only a copy by hand can help now, and it may be incomplete.
+            keep_original(cx, moving).await?;
         }
     }
     for moving in &returning {
@@ -123,6 +131,41 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether a move has no time limit, because its target may come back with the newest data.
+pub(super) async fn awaits_target(cx: &Context, group: &[Moving]) -> Result<bool> {
+    match group.iter().find(|moving| moving.is_restored(cx)) {
+        Some(restored) => may_answer(cx, &restored.state.to).await,
+        None => Ok(false),
+    }
+}
+
+async fn may_answer(cx: &Context, node: &str) -> Result<bool> {
+    let found = cx.client.find::<Node>("", node).await?;
+    Ok(found.is_some_and(|node| !objects::is_out_of_service(&node)))
+}
+
+/// Whether a restore has brought back a move whose source has given up its copy since.
+async fn has_no_way_back(cx: &Context, group: &[Moving]) -> Result<bool> {
+    let from = &group[0].state.from;
+    let can_go_on =
+        |moving: &Moving| moving.state.phase == Phase::Switching && !moving.volume.is_deleting();
+    if !(group.iter().all(can_go_on)
+        && awaits_target(cx, group).await?
+        && may_answer(cx, from).await?)
+    {
+        return Ok(false);
+    }
+    let mut lacks_copy = false;
+    for moving in group {
+        // The sealed file is looked for first, because it may be renamed to an image meanwhile.
+        lacks_copy |= !exists(cx, from, File::Moved(moving.name().to_owned())).await?;
+        if exists(cx, from, File::Image(moving.name().to_owned())).await? {
+            return Ok(false);
+        }
+    }
+    Ok(lacks_copy)
 }
 
 /// Returns a placeholder for a Node that is gone, so that `kontiki volume recover` finds the volume
@@ -170,7 +213,7 @@ async fn clear_if_redundant(cx: &Context, moving: &Moving) -> Result<()> {
 }
 
 async fn clear_target(cx: &Context, moving: &Moving) -> Result<()> {
-    let Move { from, to, phase, .. } = &moving.state;
+    let Move { from, to, phase, keeps_original, .. } = &moving.state;
     let name = moving.name().to_owned();
     if to.is_empty() || to == from {
         return Ok(());
@@ -180,7 +223,9 @@ async fn clear_target(cx: &Context, moving: &Moving) -> Result<()> {
     cx.nodes.run(to, Task::Remove(File::Incoming(name.clone())), &|_| ()).await?;
     // Before the switch, an image on the target is not from this move. Without a generation, it is
     // unknown whether a restore has brought the move back.
-    if *phase == Phase::Returning && moving.state.generation.is_some() && !moving.is_restored(cx) {
+    let is_own_copy =
+        *phase == Phase::Returning && moving.state.generation.is_some() && !moving.is_restored(cx);
+    if is_own_copy && !keeps_original {
         cx.nodes.run(to, Task::Remove(File::Image(name)), &|_| ()).await?;
     }
     Ok(())

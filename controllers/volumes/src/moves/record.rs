@@ -95,7 +95,9 @@ impl Moving {
                 Some(next) => annotations.insert(MOVE.to_owned(), serde_json::to_string(next)?),
                 None => annotations.remove(MOVE),
             };
-            if self.state.phase == Phase::Cleaning {
+            // A move that is given up keeps its reason, unless that has been repaired.
+            let is_repaired = next.is_none() && self.state.keeps_original;
+            if self.state.phase == Phase::Cleaning || is_repaired {
                 annotations.remove(PROGRESS);
             }
             match client.update(&volume).await {

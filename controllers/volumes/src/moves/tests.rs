@@ -82,6 +82,9 @@ fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
             });
             annotations[MOVE] = json!(state.to_string());
         }
+        if state.ends_with("by hand") {
+            annotations[PROGRESS] = json!("the error before the repair");
+        }
         api.put("/api/v1/persistentvolumes", json!({
             "metadata": {"name": name, "labels": {NODE_LABEL: node(state)}, "annotations": annotations},
             "spec": {"claimRef": {"namespace": "n", "name": name}},
@@ -161,6 +164,9 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("unreachable", ["Switching restored"; 2], "s/a.moved", "unreachableunreachable s/a.moved 1 waits", "no route"),
         ("unknown", ["Switching restored"; 2], "s/a.moved s/b.img", returned, "no route"),
         ("t", ["Switching restored cancel"; 2], half, "ss s/a.img s/b.img t/a.img 0", ""),
+        ("t", ["Switching restored cancel"; 2], "s/b.moved t/a.img t/b.img", arrived, ""),
+        ("unreachable", ["Switching restored cancel"; 2], "s/b.moved", "unreachableunreachable s/b.moved 1 waits", "no route"),
+        ("t", ["Returning by hand"; 2], "s/a.img s/b.img t/a.img", "ss s/a.img s/b.img t/a.img 1", ""),
         ("unreachable", ["Copying", ""], start, stayed, "no route"),
         ("t", ["Copying unforced", ""], start, stayed, "--force"),
         ("tainted", ["Copying", ""], start, stayed, "the taint gpu"),
