@@ -43,8 +43,8 @@ impl Controller for IngressController {
             Change::Ingress(delta) => {
                 keys.extend(delta.new.map(Key::from_object));
                 if delta.old.map(conflict_inputs) != delta.new.map(conflict_inputs) {
-                    neighbors(cache, delta.old.into_iter().chain(delta.new), keys);
                     for changed in delta.old.into_iter().chain(delta.new) {
+                        neighbors(cache, changed, keys);
                         keys.extend(cache.ingress_index.rivals(changed).cloned());
                     }
                 }
@@ -139,21 +139,21 @@ fn conflict_inputs(ingress: &Ingress) -> (&Option<IngressSpec>, &Option<BTreeMap
 }
 
 /// Adds the Ingresses that share a host with a changed Ingress and may conflict with it.
-fn neighbors<'a>(
-    cache: &ClusterCache,
-    changed: impl Iterator<Item = &'a Ingress>,
-    keys: &mut Keys,
-) {
-    let hosts: BTreeSet<_> = changed.flat_map(annotations::hosts).collect();
-    let all = cache
-        .ingresses
-        .iter()
-        .map(|ingress| &**ingress)
-        .filter(|ingress| annotations::may_conflict(ingress));
-    keys.extend(
-        all.filter(|ingress| !annotations::hosts(ingress).is_disjoint(&hosts))
-            .map(Key::from_object),
-    );
+fn neighbors(cache: &ClusterCache, changed: &Ingress, keys: &mut Keys) {
+    let of_namespace: Vec<&Ingress> =
+        cache.ingresses.in_namespace(changed.namespace()).map(|ingress| &**ingress).collect();
+    // Each plan reads all Ingresses of its hosts, so waking them all costs the square of their number.
+    let is_concerned = if annotations::is_outranked(changed, &of_namespace) {
+        annotations::may_conflict_by_rules
+    } else {
+        annotations::may_conflict
+    };
+    let hosts = annotations::hosts(changed);
+    let all = cache.ingresses.iter().map(|ingress| &**ingress);
+    let concerned = all.filter(|ingress| {
+        is_concerned(ingress) && !annotations::hosts(ingress).is_disjoint(&hosts)
+    });
+    keys.extend(concerned.map(Key::from_object));
 }
 
 /// Returns the Ingresses that nodes serve, from the classes that `is_wanted` accepts.

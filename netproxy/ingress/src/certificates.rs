@@ -59,3 +59,46 @@ pub(crate) fn joined_authorities(maps: impl Iterator<Item = Arc<ConfigMap>>) -> 
     let valid = all.map(|pem| Roots { pem }).filter(|roots| roots.store().is_ok());
     Roots { pem: valid.map(|roots| roots.pem + "\n").collect() }
 }
+
+/// Concatenates the bundles whose CAs a handshake names. It skips those that are invalid or add no
+/// name, and after the first one those that would make the handshake too long.
+pub(crate) fn named_authorities(bundles: impl Iterator<Item = Roots>) -> Option<Roots> {
+    /// Java refuses a handshake message of more than 32 KiB.
+    const NAMES_BYTES_MAX: usize = 30_000;
+    let mut pem = String::new();
+    let mut names: Vec<Vec<u8>> = Vec::new();
+    for bundle in bundles {
+        let subjects = bundle.store().map(|store| store.subjects()).unwrap_or_default();
+        let added: Vec<Vec<u8>> = subjects.iter().map(|name| name.as_ref().to_vec()).collect();
+        // Each name is preceded by its length.
+        let bytes: usize =
+            names.iter().chain(&added).map(|name| size_of::<u16>() + name.len()).sum();
+        let fits = names.is_empty() || bytes <= NAMES_BYTES_MAX;
+        if fits && added.iter().any(|name| !names.contains(name)) {
+            names.extend(added);
+            pem.push_str(&bundle.pem);
+            pem.push('\n');
+        }
+    }
+    (!names.is_empty()).then_some(Roots { pem })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn authority(name: &str) -> Roots {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+        Roots { pem: parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem() }
+    }
+
+    #[test]
+    fn a_handshake_names_each_usable_ca_that_fits() {
+        let broken = Roots { pem: "broken".to_owned() };
+        assert!(named_authorities([broken.clone()].into_iter()).is_none());
+        let usable = ["a", "a", &"b".repeat(31_000), "c"].map(authority);
+        let expected = format!("{}\n{}\n", usable[0].pem, usable[3].pem);
+        assert_eq!(named_authorities([broken].into_iter().chain(usable)).unwrap().pem, expected);
+    }
+}

@@ -44,7 +44,9 @@ pub use defaults::is_default;
 pub use names::hosts;
 pub use overlaps::ambiguous_paths;
 pub use places::{Place, hidden_paths, places};
-pub use problems::{all_conflicts, conflicts, may_conflict, problems};
+pub use problems::{
+    all_conflicts, conflicts, is_outranked, may_conflict, may_conflict_by_rules, problems,
+};
 pub use reader::Problem;
 pub use references::{config_maps, default_backend, secrets};
 pub use site::{Site, site};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kontiki_api::Object;
+use kontiki_api::{Object, ingress::class};
 use kontiki_routing::{Host, normal_path};
 
 use crate::{
@@ -56,17 +56,33 @@ pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem>
 
 /// Whether an Ingress can have [`conflicts`].
 pub fn may_conflict(ingress: &Ingress) -> bool {
-    let reader = Reader::new(ingress);
-    let names = [
-        "auth-tls-secret",
-        "canary",
-        "from-to-www-redirect",
-        "server-alias",
-        "server-snippet",
-        "ssl-passthrough",
-    ];
-    names.iter().any(|name| reader.text(name).is_some())
+    let for_whole_hosts = ["auth-tls-secret", "server-snippet", "ssl-passthrough"];
+    for_whole_hosts.iter().any(|name| is_set(ingress, name)) || may_conflict_by_rules(ingress)
+}
+
+/// Whether the [`conflicts`] of an Ingress can depend on any rule of its neighbors.
+pub fn may_conflict_by_rules(ingress: &Ingress) -> bool {
+    ["canary", "from-to-www-redirect", "server-alias"].iter().any(|name| is_set(ingress, name))
         || tls::foreign_hosts(ingress).next().is_some()
+}
+
+/// Whether older Ingresses already decide all that `ingress` says about whole hosts. It then matters
+/// only to the neighbors that [may conflict by rules](may_conflict_by_rules).
+pub fn is_outranked(ingress: &Ingress, neighbors: &[&Ingress]) -> bool {
+    let snippet = Reader::new(ingress).text("server-snippet");
+    let asks_clients = is_set(ingress, "auth-tls-secret");
+    let outranks = |older: &Ingress, host: &Host| {
+        names::created(older) < names::created(ingress)
+            && older.namespace() == ingress.namespace()
+            && class(older) == class(ingress)
+            && !is_canary(older)
+            && paths::rules_for_host(older, host).any(|rule| rule.kind.is_some())
+            && (snippet.is_none() || Reader::new(older).text("server-snippet") == snippet)
+            && (!asks_clients
+                || is_set(older, "auth-tls-secret")
+                    && tls::asks_clients(&Profile::read(older, None)))
+    };
+    paths::hosts(ingress).all(|host| neighbors.iter().any(|older| outranks(older, &host)))
 }
 
 /// Returns the problems that arise because other Ingresses use the same hosts. `served` has all

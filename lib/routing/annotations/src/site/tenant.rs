@@ -110,9 +110,10 @@ impl<'a> Tenant<'a> {
                 continue;
             }
             if let Some(wanted) = &main.access.certificate
-                && handshake.client_authorities.is_none()
+                && let Some(secret) = &wanted.secret
+                && !handshake.client_authorities.contains(secret)
             {
-                handshake.client_authorities.clone_from(&wanted.secret);
+                handshake.client_authorities.push(secret.clone());
             }
             main.is_closed |= main.passes_tls && asks_clients;
             // All addresses share the handshake, so a class that is limited to some addresses

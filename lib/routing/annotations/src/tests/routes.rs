@@ -297,7 +297,10 @@ fn client_certificates_guard_the_host_within_the_namespace() {
         check(&format!("{tie} \n a/solver {challenge}"), &format!("{challenge} solver"));
     }
     check(&all("b/ca"), "h/1 one closed, h/2 two closed, h/ guest");
-    assert_eq!(handshake(&all("ca"), "h").client_authorities, Some(ObjectKey::new("a", "ca")));
+    assert_eq!(handshake(&all("ca"), "h").client_authorities, [ObjectKey::new("a", "ca")]);
+    let several = "a/one h/1 auth-tls-secret=x \n a/two h/2 auth-tls-secret=y \n b/guest h/3 auth-tls-secret=z";
+    let named = ["x", "y"].map(|name| ObjectKey::new("a", name));
+    assert_eq!(handshake(several, "h").client_authorities, named);
 }
 
 #[test]
@@ -425,4 +428,35 @@ fn too_many_snippets_close_their_host() {
     check(&lines(9), "h/ n0 closed");
     let all = ingresses(&lines(9));
     assert_eq!(crate::conflicts(&all[0], all.iter().map(|ingress| &**ingress), &|_| true).len(), 1);
+}
+
+#[test]
+fn an_outranked_ingress_changes_no_conflict_about_whole_hosts() {
+    let kinds = [
+        "",
+        "auth-tls-secret=x",
+        "auth-tls-secret=y second=0",
+        "auth-tls-secret=x auth-tls-verify-client=off",
+        "auth-tls-secret=y canary=true",
+        "ssl-passthrough=true",
+    ];
+    let mut compared = 0;
+    for (older, changed) in kinds.iter().flat_map(|older| kinds.map(|changed| (older, changed))) {
+        for neighbor in [
+            "a/c h/3 auth-tls-secret=x",
+            "b/c h/3 auth-tls-secret=x",
+            "a/c h/ ssl-passthrough=true",
+        ] {
+            let text = format!("a/a h/1 {older} \n a/b h/2 {changed} \n {neighbor}");
+            let made = ingresses(&text);
+            let all = [&*made[0], &*made[1], &*made[2]];
+            if crate::is_outranked(all[1], &all) {
+                let with = crate::conflicts(all[2], all.into_iter(), &|_| true);
+                let without = crate::conflicts(all[2], [all[0], all[2]].into_iter(), &|_| true);
+                assert_eq!(with, without, "{text}");
+                compared += 1;
+            }
+        }
+    }
+    assert!(compared > 30, "{compared}");
 }
