@@ -30,9 +30,9 @@ pub struct IngressTls {
     /// The certificate Secrets. The first usable Secret is served, with a less specific host's
     /// Secrets as the fallback.
     pub certificates: Vec<ObjectKey>,
-    /// The Secrets with the CAs to name when requesting a client certificate. Routes verify the
+    /// The Secret with the CAs to name when requesting a client certificate. Routes verify the
     /// certificate.
-    pub client_authorities: Vec<ObjectKey>,
+    pub client_authorities: Option<ObjectKey>,
     /// The backend that receives the connections without TLS termination.
     pub passthrough: Option<Destination>,
 }

@@ -138,9 +138,8 @@ fn ingress(tls: &IngressTls, handshakes: &Handshakes, resolver: &mut Resolver) -
     let mut certificates: Vec<_> =
         tls.certificates.iter().filter_map(|key| resolver.referenced.certificate(key)).collect();
     certificates.truncate(1);
-    let secrets = tls.client_authorities.iter().filter_map(|key| resolver.referenced.secret(key));
-    let bundles = secrets.filter_map(|secret| certificates::secret_authorities(&secret));
-    let roots = certificates::named_authorities(bundles);
+    let secret = tls.client_authorities.as_ref().and_then(|key| resolver.referenced.secret(key));
+    let roots = secret.as_deref().and_then(certificates::secret_authorities);
     // If the CA is missing, the handshake still succeeds, and the routes reject the requests.
     let asking = roots.and_then(|roots| handshakes.asking(&roots, false));
     let policy = asking.or_else(|| Some(handshakes.fallback.policy.clone()));

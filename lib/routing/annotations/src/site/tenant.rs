@@ -109,11 +109,12 @@ impl<'a> Tenant<'a> {
                 main.is_closed |= main.passes_tls;
                 continue;
             }
+            // A connection has one certificate. If the handshake named more CAs, clients could choose
+            // one that the oldest Ingress refuses.
             if let Some(wanted) = &main.access.certificate
-                && let Some(secret) = &wanted.secret
-                && !handshake.client_authorities.contains(secret)
+                && handshake.client_authorities.is_none()
             {
-                handshake.client_authorities.push(secret.clone());
+                handshake.client_authorities.clone_from(&wanted.secret);
             }
             main.is_closed |= main.passes_tls && asks_clients;
             // All addresses share the handshake, so a class that is limited to some addresses

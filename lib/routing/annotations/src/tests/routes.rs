@@ -297,10 +297,9 @@ fn client_certificates_guard_the_host_within_the_namespace() {
         check(&format!("{tie} \n a/solver {challenge}"), &format!("{challenge} solver"));
     }
     check(&all("b/ca"), "h/1 one closed, h/2 two closed, h/ guest");
-    assert_eq!(handshake(&all("ca"), "h").client_authorities, [ObjectKey::new("a", "ca")]);
+    assert_eq!(handshake(&all("ca"), "h").client_authorities, Some(ObjectKey::new("a", "ca")));
     let several = "a/one h/1 auth-tls-secret=x \n a/two h/2 auth-tls-secret=y \n b/guest h/3 auth-tls-secret=z";
-    let named = ["x", "y"].map(|name| ObjectKey::new("a", name));
-    assert_eq!(handshake(several, "h").client_authorities, named);
+    assert_eq!(handshake(several, "h").client_authorities, Some(ObjectKey::new("a", "x")));
 }
 
 #[test]
