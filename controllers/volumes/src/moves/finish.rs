@@ -27,6 +27,7 @@ use crate::{context::Context, objects};
 
 /// How long to wait for the scheduler to see that a volume is back on its source node.
 const SETTLE: Duration = Duration::from_secs(1);
+const NOT_REMOVED: &str = "the volume has moved, but its old copy is not removed yet";
 
 pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
     let client = &cx.client;
@@ -35,21 +36,27 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
         moving.enter(client, Phase::Cleaning, None).await?;
     }
     pods::evict_from(client, group, &from).await?;
-    let both_exist = client.find::<Node>("", &from).await?.is_some()
-        && client.find::<Node>("", &to).await?.is_some();
-    if both_exist {
-        // All volumes are examined first, because a repair by hand may bring them back together.
-        for moving in group.iter_mut() {
-            if !exists(cx, &to, File::Image(moving.name().to_owned())).await? {
-                keep_original(cx, moving).await?;
-            }
-        }
-    }
-    for moving in group {
+    for moving in group.iter() {
         if let Some(claim) = objects::claim_of(&moving.volume) {
             let patch = Patch::Merge(json!({"metadata": {"annotations": {SELECTED_NODE: to}}}));
             pods::unless_gone(client.patch::<PersistentVolumeClaim>(&claim, patch).await)?;
         }
+    }
+    let both_exist = client.find::<Node>("", &from).await?.is_some()
+        && client.find::<Node>("", &to).await?.is_some();
+    if both_exist {
+        // All volumes are examined first, because a repair by hand may bring them back together.
+        let mut outcome = Ok(());
+        for moving in group.iter_mut() {
+            match lacks_data(cx, moving).await {
+                Ok(true) => keep_original(cx, moving).await?,
+                Ok(false) => {}
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome?;
+    }
+    for moving in group {
         if both_exist {
             clear_source(cx, moving).await?;
         }
@@ -62,14 +69,10 @@ pub(super) async fn complete(cx: &Context, group: &mut [Moving]) -> Result<()> {
 /// Removes the old copy, unless the target's image was ever missing or short. An administrator then
 /// copies it by hand, and a kubelet extends even an incomplete file to its full length.
 async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
-    const NOT_REMOVED: &str = "the volume has moved, but its old copy is not removed yet";
     let Move { from, to, keeps_original, .. } = moving.state.clone();
     let name = moving.name().to_owned();
     let old = File::Moved(name.clone());
-    let new_length = length(cx, &to, File::Image(name.clone())).await?;
-    if new_length.is_none()
-        || new_length < length(cx, &from, old.clone()).await.context(NOT_REMOVED)?
-    {
+    if lacks_data(cx, moving).await? {
         keep_original(cx, moving).await?;
         bail!("node {to} has lost the image, or a part of it; node {from} keeps {name}.moved");
     }
@@ -80,6 +83,15 @@ async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
         return Ok(());
     }
     cx.nodes.run(&from, Task::Remove(old), &|_| ()).await.map(drop).context(NOT_REMOVED)
+}
+
+/// Whether the target's image is missing, or shorter than the old copy.
+async fn lacks_data(cx: &Context, moving: &Moving) -> Result<bool> {
+    let Move { from, to, .. } = &moving.state;
+    let name = moving.name().to_owned();
+    let new_length = length(cx, to, File::Image(name.clone())).await?;
+    Ok(new_length.is_none()
+        || new_length < length(cx, from, File::Moved(name)).await.context(NOT_REMOVED)?)
 }
 
 async fn keep_original(cx: &Context, moving: &mut Moving) -> Result<()> {
@@ -146,16 +158,22 @@ async fn may_answer(cx: &Context, node: &str) -> Result<bool> {
     Ok(found.is_some_and(|node| !objects::is_out_of_service(&node)))
 }
 
-/// Whether a restore has brought back a move whose source has given up its copy since.
+/// Whether a restore has brought back a move whose source is gone, or has given up its copy since.
 async fn has_no_way_back(cx: &Context, group: &[Moving]) -> Result<bool> {
-    let from = &group[0].state.from;
+    let Move { from, to, .. } = &group[0].state;
     let can_go_on =
         |moving: &Moving| moving.state.phase == Phase::Switching && !moving.volume.is_deleting();
-    if !(group.iter().all(can_go_on)
-        && awaits_target(cx, group).await?
-        && may_answer(cx, from).await?)
-    {
+    if !(group.iter().all(can_go_on) && awaits_target(cx, group).await?) {
         return Ok(false);
+    }
+    if !may_answer(cx, from).await? {
+        // Only a backup could follow, so the target is given up only if it says that it has no image.
+        for moving in group {
+            if !exists(cx, to, File::Image(moving.name().to_owned())).await.unwrap_or(true) {
+                return Ok(false);
+            }
+        }
+        return Ok(true);
     }
     let mut lacks_copy = false;
     for moving in group {

@@ -56,7 +56,8 @@ async fn kubelet(node: String, files: Files, mut link: Link) -> std::io::Result<
 /// Returns an API with the volumes `a` and `b` of one pod, on their way from the node `s`.
 fn cluster(to: &str, states: [&str; 2]) -> FakeApi {
     let api = FakeApi::default();
-    for name in ["s", "t", "tainted", "unreachable"] {
+    let source = (!states[0].contains("sourceless")).then_some("s");
+    for name in source.into_iter().chain(["t", "tainted", "unreachable"]) {
         let taints = (name == "tainted").then(|| json!([{"key": "gpu", "effect": "NoSchedule"}]));
         api.put(
             "/api/v1/nodes",
@@ -166,6 +167,7 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Switching restored cancel"; 2], half, "ss s/a.img s/b.img t/a.img 0", ""),
         ("t", ["Switching restored cancel"; 2], "s/b.moved t/a.img t/b.img", arrived, ""),
         ("unreachable", ["Switching restored cancel"; 2], "s/b.moved", "unreachableunreachable s/b.moved 1 waits", "no route"),
+        ("t", ["Switching restored sourceless cancel"; 2], "t/a.img t/b.img", arrived, ""),
         ("t", ["Returning by hand"; 2], "s/a.img s/b.img t/a.img", "ss s/a.img s/b.img t/a.img 1", ""),
         ("unreachable", ["Copying", ""], start, stayed, "no route"),
         ("t", ["Copying unforced", ""], start, stayed, "--force"),
