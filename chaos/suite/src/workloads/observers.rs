@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use kontiki_api::quantity::Quantity;
 use kontiki_json::Value;
+use kontiki_replacement::{ReplacementCause, ReplacementReason};
 use tokio::time::timeout;
 
 use super::{NAMESPACE, Workload, text};
@@ -111,8 +112,10 @@ pub(super) fn pod(pod: &Value) -> Pod {
         restarts: status["containerStatuses"][0]["restartCount"].as_u64().unwrap_or(0),
         is_ready: is_ready(status) && metadata["deletionTimestamp"].is_null(),
         is_deleting: !metadata["deletionTimestamp"].is_null(),
-        is_spreading: text(&metadata["annotations"]["kontiki.dev/replace-cause"])
-            .contains("spread"),
+        is_spreading: metadata["annotations"][ReplacementCause::ANNOTATION]
+            .as_str()
+            .and_then(ReplacementCause::parse)
+            .is_some_and(|cause| cause.reason == ReplacementReason::Spread),
         is_terminal: status["phase"] == "Succeeded" || status["phase"] == "Failed",
     }
 }
