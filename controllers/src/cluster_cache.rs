@@ -56,8 +56,8 @@ pub use kinds::{
     CSIDriver, Cached, CertificateSigningRequest, Change, ClusterCache, ClusterRole,
     ControllerRevision, CustomResourceDefinition, Endpoints, IPAddress, Kind, KindVisitor,
     PersistentVolume, PersistentVolumeClaim, PodDisruptionBudget, ResourceClaim,
-    ResourceClaimTemplate, ResourceSlice, Secret, ServiceCIDR, StorageClass, VolumeAttachment,
-    VolumeAttributesClass,
+    ResourceClaimTemplate, ResourceQuota, ResourceSlice, Secret, ServiceCIDR, StorageClass,
+    VolumeAttachment, VolumeAttributesClass,
 };
 pub use kontiki_client::ObjectKey as Key;
 use kontiki_json::Value;

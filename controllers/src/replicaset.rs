@@ -30,7 +30,7 @@ use crate::{
         Action, Concurrency, Context, EventNote, Plan, Target, UNREADABLE_RECHECK,
         controller_reference,
     },
-    cluster_cache::{CachedPod, Change, ClusterCache, Key, Kind},
+    cluster_cache::{CachedPod, Change, ClusterCache, Key},
     controller::{Controller, Keys},
     pods,
 };
@@ -65,8 +65,11 @@ impl Controller for ReplicaSetController {
                     keys.extend(controllers_of::<ReplicaSet>(cache, pod));
                 }
             }
-            Change::Metadata(Kind::ResourceQuota, delta) => {
-                keys.extend(refused_by_quota::<ReplicaSet>(cache, delta.sides().next()));
+            Change::ResourceQuota(_) => {
+                keys.extend(refused_by_quota::<ReplicaSet>(
+                    cache,
+                    change.metadata().sides().next(),
+                ));
             }
             _ => {}
         }

@@ -287,6 +287,8 @@ ResourceClaim              "resource.k8s.io" "v1" "resourceclaims" true,
 resource_claims ["spec" "status"];
 ResourceClaimTemplate      "resource.k8s.io" "v1" "resourceclaimtemplates" true,
 resource_claim_templates ["spec"];
+ResourceQuota              "" "v1" "resourcequotas" true,
+resource_quotas ["spec.scopes" "spec.scopeSelector" "status"];
 ResourceSlice              "resource.k8s.io" "v1" "resourceslices" false,
 resource_slices ["spec.driver" "spec.pool" "spec.devices"], keep kept::keep_resource_slice;
 Secret                     "" "v1" "secrets" true,
@@ -315,7 +317,6 @@ NetworkPolicy              "networking.k8s.io" "v1" "networkpolicies" true;
 PodTemplate                "" "v1" "podtemplates" true;
 PriorityClass              "scheduling.k8s.io" "v1" "priorityclasses" false;
 PriorityLevelConfiguration "flowcontrol.apiserver.k8s.io" "v1" "prioritylevelconfigurations" false;
-ResourceQuota              "" "v1" "resourcequotas" true;
 Role                       "rbac.authorization.k8s.io" "v1" "roles" true;
 RoleBinding                "rbac.authorization.k8s.io" "v1" "rolebindings" true;
 RuntimeClass               "node.k8s.io" "v1" "runtimeclasses" false;

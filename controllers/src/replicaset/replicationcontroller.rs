@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::ReplicationController;
 use super::{controllers_of, plan, refused_by_quota};
 use crate::{
     action::{Context, Plan},
-    cluster_cache::{Change, ClusterCache, Key, Kind},
+    cluster_cache::{Change, ClusterCache, Key},
     controller::{Controller, Keys},
 };
 
@@ -35,8 +35,11 @@ impl Controller for ReplicationManager {
                     keys.extend(controllers_of::<ReplicationController>(cache, pod));
                 }
             }
-            Change::Metadata(Kind::ResourceQuota, delta) => {
-                keys.extend(refused_by_quota::<ReplicationController>(cache, delta.sides().next()));
+            Change::ResourceQuota(_) => {
+                keys.extend(refused_by_quota::<ReplicationController>(
+                    cache,
+                    change.metadata().sides().next(),
+                ));
             }
             _ => {}
         }

@@ -11,11 +11,12 @@ use k8s_openapi::api::{apps::v1::ReplicaSet, core::v1::ReplicationController};
 use kontiki_api::{
     Object,
     drain::{ANNOTATION, Order, Replacement},
-    quantity::Quantity,
+    quota::{Evaluator, in_scope, parse_list},
 };
 use kontiki_json::{Value, json};
+use kontiki_replacement::Obstacle;
 
-use super::{exceeds_quota, replicas, replicated::Replicated};
+use super::{exceeds_quota, new_pod, replicas, replicated::Replicated};
 use crate::{
     action::{Action, Plan},
     cluster_cache::{CachedPod, ClusterCache, Key, ReplacementCause},
@@ -53,7 +54,7 @@ impl<'a> Replicas<'a> {
         Some(Replicas {
             desired: replicas(owner),
             active: owned.filter(|pod| pods::is_active(pod)).collect(),
-            exceeds_quota: exceeds_quota(owner) && !is_quota_overdrawn(owner),
+            exceeds_quota: exceeds_quota(owner) && !is_quota_overdrawn(cache, owner),
         })
     }
 
@@ -69,17 +70,31 @@ impl<'a> Replicas<'a> {
     }
 }
 
-/// Returns whether the quota that refused a pod was lowered below its usage. The amounts come from
-/// the refusal, because only the metadata of quotas is cached.
-fn is_quota_overdrawn<T: Replicated>(owner: &T) -> bool {
-    let amount = |entry: &str| Quantity::parse(entry.split_once('=')?.1).ok();
+/// Returns whether a quota of the owner's pods is below its usage, so that it would refuse a new
+/// pod even in place of an old one.
+fn is_quota_overdrawn<T: Replicated>(cache: &ClusterCache, owner: &T) -> bool {
+    let evaluator = Evaluator { group: "", resource: "pods" };
+    let pod = new_pod(owner).to_value();
+    let usage = evaluator.usage(&pod, Timestamp::UNIX_EPOCH);
+    // Admission may add requests that the template lacks. So all built-in resources count, and so
+    // does the quota that has refused a pod, whatever its scope.
+    let is_needed =
+        |name: &str| usage.contains_key(name) || evaluator.tracks(name) && !name.contains('/');
+    let mut quotas = cache.resource_quotas.in_namespace(owner.namespace()).filter(|quota| {
+        in_scope(&quota.to_value(), evaluator, &pod) || was_refused_by(owner, quota.name())
+    });
+    quotas.any(|quota| {
+        let used = parse_list(&quota.status()["used"]);
+        let limits = parse_list(&quota.status()["hard"]);
+        limits.iter().any(|(name, limit)| is_needed(name) && used.get(name) > Some(limit))
+    })
+}
+
+fn was_refused_by<T: Replicated>(owner: &T, quota: &str) -> bool {
+    let refusal = format!("{}: {quota},", Obstacle::Quota.phrase());
     let conditions = owner.status().conditions.unwrap_or_default();
-    let messages = conditions.iter().filter_map(|condition| condition.message.as_deref());
-    messages
-        .filter_map(|message| message.split_once(", used: ")?.1.split_once(", limited: "))
-        .flat_map(|(used, limits)| used.split(',').zip(limits.split(',')))
-        .filter_map(|(used, limit)| amount(used).zip(amount(limit)))
-        .any(|(used, limit)| used > limit)
+    let mut messages = conditions.into_iter().filter_map(|condition| condition.message);
+    messages.any(|message| message.contains(&refusal))
 }
 
 /// Returns whether a pod has a request to be replaced first that holds at the given time.

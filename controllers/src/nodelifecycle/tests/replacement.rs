@@ -62,8 +62,6 @@ fn a_pod_that_uses_up_the_quota_goes_first() {
     let tied = r#"pod p node=n0 ready owner=web-a {"spec": {"nodeSelector": {"usb": "yes"}}}"#;
     for (lines, refusal, expected) in [
         ("", "exceeded quota: q", QUICK),
-        ("", "exceeded quota: q, used: cpu=900m,pods=2, limited: cpu=1,pods=2", QUICK),
-        ("", "exceeded quota: q, used: cpu=900m,pods=3, limited: cpu=1,pods=2", UPSTREAM),
         (tied, "exceeded quota: q", UPSTREAM),
         ("", "denied by a webhook", UPSTREAM),
     ] {
@@ -72,6 +70,25 @@ fn a_pod_that_uses_up_the_quota_goes_first() {
         assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{lines} {refusal}");
         let is_gone = timeline.fake.cache.pods.get(&key("p")).is_none();
         assert_eq!(is_gone, expected == QUICK, "{lines} {refusal}");
+    }
+}
+
+#[test]
+fn a_pod_stays_while_a_quota_of_its_own_is_overdrawn_whatever_the_refusal_said() {
+    for (name, scopes, resource, used, expected) in [
+        ("q", json!([]), "pods", "2", QUICK),
+        ("q", json!([]), "pods", "3", UPSTREAM),
+        ("q", json!([]), "secrets", "3", QUICK),
+        ("q", json!([]), "requests.example.com/gpu", "3", QUICK),
+        ("q", json!(["NotBestEffort"]), "cpu", "3", UPSTREAM),
+        ("other", json!([]), "count/pods", "3", UPSTREAM),
+        ("other", json!(["Terminating"]), "pods", "3", QUICK),
+    ] {
+        let status = json!({"hard": {resource: "2"}, "used": {resource: used}});
+        let quota = json!({"spec": {"scopes": scopes}, "status": status});
+        let mut timeline = Timeline::new(&format!("ResourceQuota {name} {quota}"));
+        timeline.refusal = Some("exceeded quota: q, used: pods=3, limited: pods=2");
+        assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{name} {quota}");
     }
 }
 
