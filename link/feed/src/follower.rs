@@ -73,6 +73,7 @@ impl Feed {
             subscribed: BTreeSet::new(),
             watches: None,
             is_server_behind: false,
+            is_silent: false,
             was_refused: false,
             silence_max: SILENCE_MAX,
         };
@@ -90,6 +91,8 @@ struct Follower {
     /// The informers that stand in for the feed.
     watches: Option<Tasks>,
     is_server_behind: bool,
+    /// Whether the next frame is overdue.
+    is_silent: bool,
     /// Whether no server has granted the last request for a stream.
     was_refused: bool,
     silence_max: Duration,
@@ -134,7 +137,7 @@ impl Follower {
     async fn follow(&mut self, former: Option<Body>) -> Result<Body, Ended> {
         let client =
             if former.is_some() { self.client.without_retries() } else { self.client.clone() };
-        let opened = self.open(&client, former.is_some()).await;
+        let opened = self.open(&client, former.is_some() && !self.is_silent).await;
         self.was_refused = opened.is_err();
         let error = match opened {
             Ok(body) => {
@@ -204,13 +207,19 @@ impl Follower {
                 biased;
                 () = due, if may_leave => return Ok(body),
                 next = body.frame() => next.ok_or(Ended::Closed)??,
-                () = sleep(self.silence_max) => return Err(Ended::Silent(self.silence_max)),
+                () = sleep(self.silence_max) => {
+                    // The stream is kept until another one is open, because a server that is only
+                    // overloaded may refuse that.
+                    self.is_silent = true;
+                    return may_leave.then_some(body).ok_or(Ended::Silent(self.silence_max));
+                }
             };
             let mut chunk = next.into_data().unwrap_or_default();
             RECEIVED.inc_by(chunk.len() as u64);
             while let Some((header, records)) = frames.next(&mut chunk)? {
                 self.stop_watches().await;
                 self.is_server_behind = header.is_behind;
+                self.is_silent = false;
                 if let Some(seconds) = header.silence_max {
                     self.silence_max = Duration::from_secs(seconds.into());
                 }
@@ -222,7 +231,7 @@ impl Follower {
     }
 
     fn update_lag(&self) {
-        if self.is_server_behind {
+        if self.is_server_behind || self.is_silent {
             self.feed.lag.begin();
         } else {
             self.feed.lag.end();

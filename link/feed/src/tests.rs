@@ -161,11 +161,11 @@ async fn a_node_lags_only_without_a_stream_that_delivers_frames() {
     };
     feed.start(&client, &Tasks::new());
     assert_eq!(lag_after(2).await, 2, "before the first frame");
-    let (_, stream) = answer(&mut opened, 200, &frame(5, true, "a", &[])).await;
+    let (_, silent) = answer(&mut opened, 200, &frame(5, true, "a", &[])).await;
     assert_eq!(lag_after(35).await, 0, "in an idle cluster");
     assert_eq!(lag_after(10).await, 5, "on a silent stream");
-    assert!(stream.is_closed());
     let (_, stream) = answer(&mut opened, 200, &frame(6, false, "b", &[])).await;
+    assert!(silent.is_closed());
     assert_eq!(lag_after(1).await, 0);
     drop(stream);
     assert_eq!(lag_after(3).await, 3, "without a stream");
@@ -198,5 +198,9 @@ async fn a_node_lags_with_a_server_that_is_behind_or_silent_and_looks_for_anothe
     assert_eq!(feed.lag.elapsed(), Duration::ZERO);
     sleep(Duration::from_secs(9)).await;
     assert_eq!(feed.lag.elapsed().as_secs(), 2);
-    assert!(stream.is_closed());
+    answer(&mut opened, 429, b"").await;
+    assert_eq!(feed.lag.elapsed().as_secs(), 2, "a refusal is no sign of the stream");
+    stream.unbounded_send(line(&current).into()).unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(feed.lag.elapsed(), Duration::ZERO, "the server was only overloaded");
 }

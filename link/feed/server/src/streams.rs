@@ -13,7 +13,7 @@ use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::{Body, cache::watch_cache::WatchCache, response};
 use kontiki_base::CancellationToken;
 use kontiki_client::{ClusterSize, Pacer};
-use kontiki_feed::wire::{PROGRESS_INTERVAL, SETS_MAX, Subscription, line};
+use kontiki_feed::wire::{SETS_MAX, Subscription, line};
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, server_state};
 use parking_lot::Mutex;
 use prometheus::{IntCounter, register_int_counter};
@@ -27,11 +27,11 @@ use crate::{delay, hub::Frame, source::Shared};
 /// The minimum lifetime of a stream. Like a watch, a stream lasts a random time of up to twice
 /// this. The node then has to reconnect, so its credentials are checked again.
 const LIFETIME_MIN: Duration = Duration::from_mins(30);
-/// The time between empty frames grows with the cluster, so that they cost little.
-const PROGRESS_INTERVAL_PER_NODE: Duration = Duration::from_millis(30);
+/// The time between empty frames, unless the batch interval is longer. It need not grow with the
+/// cluster, because each frame puts off a ping by which the node probes its silent connection.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(3);
-/// The least time by which a frame may be late before its node gives the stream up.
-const LATENESS_MIN: Duration = Duration::from_secs(4);
+/// The time by which a frame may be late before its node looks for another stream.
+const LATENESS_MAX: Duration = Duration::from_secs(4);
 
 static FULL_STATES: LazyLock<IntCounter> = LazyLock::new(|| {
     register_int_counter!(
@@ -136,7 +136,9 @@ impl Node {
         while Instant::now() < self.ends_at {
             if !self.has_more {
                 let _ = timeout_at(self.progress_at, self.changed.changed()).await;
-                self.pacer.wait(ClusterSize::batch_interval_for(self.nodes.len())).await;
+                let turn = self.pacer.wait(ClusterSize::batch_interval_for(self.nodes.len()));
+                // Batching must not use up the lateness that the node allows.
+                let _ = timeout_at(self.progress_at, turn).await;
             }
             self.changed.mark_unchanged();
             let Frame { mut header, shared, records, has_more } =
@@ -170,12 +172,11 @@ impl Node {
 }
 
 fn progress_interval(nodes: usize) -> Duration {
-    let interval = PROGRESS_INTERVAL_PER_NODE * u32::try_from(nodes).unwrap_or(u32::MAX);
-    interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL)
+    ClusterSize::batch_interval_for(nodes).max(PROGRESS_INTERVAL_MIN)
 }
 
 fn silence_max(progress_interval: Duration) -> Duration {
-    progress_interval + LATENESS_MIN.max(progress_interval / 3)
+    progress_interval + LATENESS_MAX
 }
 
 #[cfg(test)]
@@ -183,9 +184,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_allowed_silence_grows_with_the_cluster() {
+    fn the_allowed_silence_is_short_at_any_size() {
         let seconds =
-            [1, 100, 500, 5000].map(|nodes| silence_max(progress_interval(nodes)).as_secs());
-        assert_eq!(seconds, [7, 7, 20, 40]);
+            [1, 1000, 5000, 50_000].map(|nodes| silence_max(progress_interval(nodes)).as_secs());
+        assert_eq!(seconds, [7, 7, 8, 8]);
     }
 }
