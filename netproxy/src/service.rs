@@ -339,6 +339,7 @@ impl Service {
                     }
                     if self.options.needs_table() {
                         table.written();
+                        self.options.work.set_drops_canaries();
                     }
                     backoff.reset();
                     if kernel.listeners.matter() {

@@ -3,6 +3,7 @@
 //! Every server has an [`Observer`]. The leader collects their [`Report`]s and calls [`judge`].
 //! Reports contain durations only, so the servers' clocks need not agree.
 
+mod canary;
 mod judge;
 mod observer;
 mod peers;
@@ -55,6 +56,9 @@ pub struct Suspect {
     /// Whether the machine has stopped answering the probes of a peer that is in contact with this
     /// server.
     pub lost_by_peer: bool,
+    /// Whether the machine answers the canaries that it dropped until its last heartbeat.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_rules: bool,
 }
 
 #[cfg(test)]

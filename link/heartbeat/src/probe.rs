@@ -21,6 +21,10 @@ const PACKETS_MAX: usize = 8192;
 const BUFFER_BYTES: usize = 4 << 20;
 const HEADER_BYTES: usize = 8;
 
+/// Bytes 12 to 15 of a canary, which is an echo request that the rules of a node drop. Servers and
+/// nodes of all releases have to agree on them.
+pub const CANARY_MARK: u32 = u32::from_be_bytes(*b"tiki");
+
 /// The probe result for a machine that has replied at least once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -62,6 +66,13 @@ impl Prober {
             );
         }
         Prober { v4: v4.ok(), v6: v6.ok(), token: rand::random(), targets: HashMap::new() }
+    }
+
+    /// Opens a prober whose probes are canaries.
+    pub fn open_for_canaries() -> Prober {
+        let mut prober = Prober::open();
+        prober.token[4..].copy_from_slice(&CANARY_MARK.to_be_bytes());
+        prober
     }
 
     /// Returns the results of earlier rounds, and then probes `addresses`.

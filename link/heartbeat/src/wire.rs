@@ -38,6 +38,8 @@ pub struct WorkStatus {
     pub runtime_silent_ms: u32,
     /// How long the rules for Services and policies may have been out of date; 0 if they are current.
     pub rules_age_ms: u32,
+    /// Whether the agent has written the rule that drops [canaries](crate::probe::CANARY_MARK).
+    pub drops_canaries: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -70,12 +70,18 @@ pub struct WorkTracker {
     has_reported_pods: AtomicBool,
     rule_lags: Mutex<Vec<Lag>>,
     is_judged_stale: AtomicBool,
+    drops_canaries: AtomicBool,
 }
 
 impl WorkTracker {
     /// Records that the kubelet has reported the pods that it found at its start.
     pub fn set_pods_reported(&self) {
         self.has_reported_pods.store(true, Ordering::SeqCst);
+    }
+
+    /// Records that the kernel has the rule that drops canaries.
+    pub fn set_drops_canaries(&self) {
+        self.drops_canaries.store(true, Ordering::SeqCst);
     }
 
     /// Adds a step on the way from the servers to the kernel's rules.
@@ -104,6 +110,7 @@ impl WorkTracker {
             has_unreported_pods: !self.has_reported_pods.load(Ordering::SeqCst),
             runtime_silent_ms: milliseconds(self.runtime.elapsed()),
             rules_age_ms: milliseconds(self.rules_age()),
+            drops_canaries: self.drops_canaries.load(Ordering::SeqCst),
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, fmt::Write};
 
 use ipnet::IpNet;
+use kontiki_heartbeat::probe::CANARY_MARK;
 
 use super::{
     affinity::SET_TIMEOUT,
@@ -272,6 +273,7 @@ fn hooks(text: &mut String, networks: &Networks) {
     let jump = ["jump dispatch".to_owned()];
     let from_outside = [answer_pings().to_vec(), jump.to_vec()].concat();
     let check = ["ct state new jump sources".to_owned()];
+    let input = [drop_canaries().to_vec(), new.to_vec()].concat();
     let parts = [
         chain("dispatch-cluster", &for_cluster),
         chain("dispatch", &dispatch),
@@ -283,7 +285,7 @@ fn hooks(text: &mut String, networks: &Networks) {
         base_chain("nat-prerouting", "nat", "prerouting", "-101", &from_outside),
         base_chain("nat-output", "nat", "output", "-101", &jump),
         base_chain("nat-postrouting", "nat", "postrouting", "srcnat", &masquerades(networks)),
-        base_chain("filter-input", "filter", "input", "-110", &new),
+        base_chain("filter-input", "filter", "input", "-110", &input),
         base_chain("filter-forward", "filter", "forward", "-110", &new),
         base_chain("filter-output", "filter", "output", "-110", &check),
         // This chain runs after NAT, or the node's own connections would be rejected although they
@@ -299,6 +301,12 @@ fn answer_pings() -> [String; 2] {
         "ip daddr @balancers4 icmp type echo-request redirect".to_owned(),
         "ip6 daddr @balancers6 icmpv6 type echo-request redirect".to_owned(),
     ]
+}
+
+/// Drops the probes whose answers tell the servers that this table is gone, as after a reboot.
+fn drop_canaries() -> [String; 2] {
+    ["icmp", "icmpv6"]
+        .map(|protocol| format!("{protocol} type echo-request @th,96,32 {CANARY_MARK:#x} drop"))
 }
 
 /// Drops packets to frontends with source ranges from other clients.

@@ -20,6 +20,7 @@ mod world;
 
 use std::time::{Duration, Instant};
 
+use kontiki_heartbeat::probe::Prober;
 use kontiki_testkit::eventually_blocking;
 use socket2::{Domain, Socket, Type};
 use world::{Response, World, inside, print_measurement};
@@ -58,6 +59,25 @@ fn cluster_ip_balances_over_all_endpoints() {
         }
         world.apply("web", WEB, &["10.42.0.3"]);
         assert_eq!(pods(&world.ask_many("pod1", CLUSTER_IP, 20)), ["pod2"]);
+    });
+}
+
+#[test]
+fn only_a_node_without_rules_answers_canaries() {
+    inside(|| {
+        let mut world = World::new();
+        world.apply("web", WEB, &[]);
+        let node = ["10.99.0.11".parse().unwrap()];
+        let is_answered = |mut prober: Prober, rounds| {
+            (0..rounds).any(|_| {
+                std::thread::sleep(Duration::from_millis(10));
+                !prober.round(&node, Instant::now()).is_empty()
+            })
+        };
+        assert!(is_answered(Prober::open(), 1000));
+        assert!(!is_answered(Prober::open_for_canaries(), 5));
+        world::nft("flush ruleset");
+        assert!(is_answered(Prober::open_for_canaries(), 1000));
     });
 }
 

@@ -1,6 +1,6 @@
 //! Reboots a host, which starts before a server's store or a worker's data folder is mounted.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use anyhow::Result;
 
@@ -16,15 +16,8 @@ pub(super) const FAULT: Fault = Fault {
     inject,
 };
 
-/// A worker without its data folder cannot report its dead pods, so the servers have to notice the
-/// reboot. Hosts of the lab would be back within a second, sooner than real machines.
-const WORKER_BOOT_TIME: Duration = Duration::from_secs(5);
-
 fn inject(fault: &mut Injection<'_>) -> Result<()> {
     fault.testbed.power_off(fault.hosts)?;
-    if !fault.testbed.is_server(&fault.hosts[0]) {
-        fault.testbed.sleep(WORKER_BOOT_TIME)?;
-    }
     fault.each(|testbed, host| {
         // An earlier fault of this kind may have left files below the mount point.
         fs::remove_dir_all(testbed.lab().host(host)?.disk().join("var-lib-kontiki"))?;

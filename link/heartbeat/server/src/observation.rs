@@ -110,14 +110,18 @@ impl Observation {
     /// Probes machines until the future is dropped.
     pub(crate) async fn probe(self: Arc<Self>) {
         let mut prober = Prober::open();
+        let mut canary_prober = Prober::open_for_canaries();
         loop {
             sleep(TICK).await;
             let now = Instant::now();
             let targets = self.observer.lock().tick(now);
+            let canary_targets = self.observer.lock().canary_targets(&targets);
             // Every heartbeat needs the lock, so it is not held while probes are sent.
             let echoes = prober.round(&targets, now);
+            let canary_echoes = canary_prober.round(&canary_targets, now);
             let mut observer = self.observer.lock();
             observer.record_probes(echoes);
+            observer.record_canaries(&canary_echoes);
             observer.compare_rules(!self.store.is_isolated());
             metrics::set(&metrics::UNPROBED, observer.unprobed().count());
         }

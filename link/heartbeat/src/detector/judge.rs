@@ -97,12 +97,18 @@ fn verdict(
     let (since, _) =
         starts.into_iter().find(|(_, member)| members.insert(*member) && is_majority(&members))?;
 
-    let lost = overdue.iter().filter(|(_, suspect)| suspect.lost_by_server);
-    // A single sign of life, seen by any server or peer, means that the machine is reachable.
-    let is_unreachable = overdue.len() == reports.len()
-        && overdue.iter().all(|(_, suspect)| suspect.silent_ms >= suspect.limit_ms)
+    let majority_finds = |holds: fn(&Suspect) -> bool| {
+        let agreeing = overdue.iter().filter(|(_, suspect)| holds(suspect));
+        is_majority(&agreeing.map(|(received, _)| received.member).collect())
+    };
+    // A single sign of life, seen by any server or peer, means that the machine is not silent.
+    let is_silent = overdue.iter().all(|(_, suspect)| suspect.silent_ms >= suspect.limit_ms)
         && overdue.iter().any(|(_, suspect)| suspect.lost_by_peer)
-        && is_majority(&lost.map(|(received, _)| received.member).collect());
+        && majority_finds(|suspect| suspect.lost_by_server);
+    // A machine without rules may have had them flushed, and still run its pods. Its replies keep
+    // the verdict young, so that these leave their Services but are not deleted early.
+    let has_lost_rules = majority_finds(|suspect| suspect.has_lost_rules);
+    let is_unreachable = overdue.len() == reports.len() && (is_silent || has_lost_rules);
     if !is_unreachable {
         return Some(NodeReachability::Overdue { since });
     }

@@ -7,7 +7,9 @@ use std::{
 };
 
 use super::{
-    Report, Suspect, TARGETS_MAX, interval, peers,
+    Report, Suspect, TARGETS_MAX,
+    canary::Canaries,
+    interval, peers,
     work::{NodeWork, RuleComparison},
 };
 use crate::{
@@ -74,6 +76,7 @@ struct Node {
     targets: Vec<IpAddr>,
     findings: Vec<Probed>,
     work: NodeWork,
+    canaries: Canaries,
 }
 
 impl Node {
@@ -91,6 +94,7 @@ impl Node {
             targets: Vec::new(),
             findings: Vec::new(),
             work: NodeWork::default(),
+            canaries: Canaries::default(),
         }
     }
 
@@ -153,6 +157,7 @@ impl Observer {
         let node = self.nodes.entry(name.to_owned()).or_insert_with(|| Node::new(now));
         if node.address.replace(sign.address) != Some(sign.address) {
             node.by_server = None;
+            node.canaries = Canaries::default();
             node.next_probe = now;
         }
         if now - node.heard >= limit {
@@ -169,6 +174,8 @@ impl Observer {
     pub fn record_work(&mut self, name: &str, status: Option<WorkStatus>) {
         if let Some(node) = self.nodes.get_mut(name) {
             node.work.record(status);
+            let drops_canaries = status.is_some_and(|status| status.drops_canaries);
+            node.canaries.record_claim(drops_canaries, node.heard);
         }
     }
 
@@ -228,6 +235,25 @@ impl Observer {
         for node in self.nodes.values_mut() {
             if let Some(echo) = node.address.and_then(|address| echoes.get(&address)) {
                 node.by_server = Probed::new(echo, self.ticked);
+            }
+        }
+    }
+
+    /// Returns the machines that also get a canary, among those that the last tick has returned.
+    pub fn canary_targets(&self, due: &[IpAddr]) -> Vec<IpAddr> {
+        let nodes = self.nodes.values().filter(|node| node.canaries.are_wanted());
+        let addresses = nodes.filter_map(|node| node.address);
+        addresses.filter(|address| due.binary_search(address).is_ok()).collect()
+    }
+
+    /// Records the results of the canaries of the last tick.
+    pub fn record_canaries(&mut self, echoes: &[Echo]) {
+        let results = echoes.iter().filter_map(|echo| Probed::new(echo, self.ticked));
+        let answers: HashMap<IpAddr, Instant> =
+            results.map(|probed| (probed.address, probed.answered)).collect();
+        for node in self.nodes.values_mut() {
+            if let Some(answered) = node.address.and_then(|address| answers.get(&address)) {
+                node.canaries.record_answer(*answered, node.heard);
             }
         }
     }
@@ -343,6 +369,7 @@ impl Observer {
                 .by_server
                 .is_some_and(|probed| node.is_lost_by(&probed, MISSED_BY_SERVER)),
             lost_by_peer,
+            has_lost_rules: node.canaries.show_lost_rules(node.heard, now),
         }
     }
 }

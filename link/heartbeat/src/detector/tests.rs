@@ -26,6 +26,7 @@ struct Faults {
     /// The hosts that cannot reach [`NODE`].
     cut: &'static [u8],
     drops_probes: bool,
+    answers_canaries: bool,
 }
 
 impl Faults {
@@ -72,6 +73,9 @@ struct Cluster {
     ticks: u32,
     servers: [(Observer, FakeProber); 3],
     agents: [(Vec<IpAddr>, FakeProber); 6],
+    canary_probers: [FakeProber; 3],
+    /// The work that all agents report.
+    work: Option<WorkStatus>,
     reports: Vec<Received>,
     verdicts: MissingNodes,
 }
@@ -84,6 +88,8 @@ impl Cluster {
             ticks: 0,
             servers: SERVERS.map(|_| (Observer::new(now), FakeProber::default())),
             agents: Default::default(),
+            canary_probers: Default::default(),
+            work: None,
             reports: Vec::new(),
             verdicts: MissingNodes::default(),
         };
@@ -117,6 +123,10 @@ impl Cluster {
             let (observer, prober) = &mut self.servers[usize::from(host)];
             let targets = observer.tick(now);
             observer.record_probes(prober.round(host, &targets, faults, now));
+            let targets = observer.canary_targets(&targets);
+            let prober = &mut self.canary_probers[usize::from(host)];
+            let canary_faults = Faults { drops_probes: !faults.answers_canaries, ..faults };
+            observer.record_canaries(&prober.round(host, &targets, canary_faults, now));
             self.reports.retain(|received| received.member != u64::from(host));
             self.reports.push(Received {
                 member: host.into(),
@@ -137,13 +147,16 @@ impl Cluster {
             };
             for to in SERVERS.into_iter().filter(|to| faults.runs(*to) && faults.reaches(host, *to))
             {
-                *targets = self.servers[usize::from(to)].0.heartbeat(&host.to_string(), sign, now);
+                let (observer, _) = &mut self.servers[usize::from(to)];
+                *targets = observer.heartbeat(&host.to_string(), sign, now);
+                observer.record_work(&host.to_string(), self.work);
             }
         }
     }
 }
 
-const NONE: Faults = Faults { off: &[], paused: &[], cut: &[], drops_probes: false };
+const NONE: Faults =
+    Faults { off: &[], paused: &[], cut: &[], drops_probes: false, answers_canaries: false };
 const OFF: Faults = Faults { off: &[NODE], ..NONE };
 
 #[test]
@@ -186,6 +199,37 @@ fn unclear_evidence_makes_no_machine_unreachable() {
             assert_eq!(cluster.verdict(NODE).is_some(), is_overdue, "{case}");
             assert_eq!(cluster.run(3, NONE), None, "{case}");
             assert!(cluster.verdicts.is_empty(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_machine_that_loses_both_agent_and_rules_is_unreachable_but_never_for_long() {
+    let flushed = Faults { answers_canaries: true, ..NONE };
+    let stopped = Faults { paused: &[NODE], ..NONE };
+    let rebooted = Faults { paused: &[NODE], ..flushed };
+    for (case, drops_canaries, before, faults, expected) in [
+        ("it reboots", true, NONE, rebooted, true),
+        ("a server is off too", true, NONE, Faults { off: &[0], ..rebooted }, true),
+        ("one server sees it", true, NONE, Faults { cut: &[0, 1], ..rebooted }, false),
+        ("its agent restarts", true, NONE, stopped, false),
+        ("its rules are flushed", true, NONE, flushed, false),
+        ("a router answers for it", true, flushed, rebooted, false),
+        ("its agent has no such rule", false, NONE, rebooted, false),
+    ] {
+        // The fault begins at each second between two canaries.
+        for seconds in 8..14 {
+            let mut cluster = Cluster::healthy();
+            cluster.work = Some(WorkStatus { drops_canaries, ..WorkStatus::default() });
+            cluster.run(seconds, before);
+            assert_eq!(cluster.run(3, faults).is_some(), expected, "{case}");
+            assert_eq!(cluster.run(10, faults).is_some(), expected, "{case}");
+            if expected {
+                let age = cluster.now - cluster.verdict(NODE).unwrap().since();
+                assert!(age < Duration::from_secs(2), "{case}: pods would be deleted early");
+            }
+            cluster.run(1, NONE);
+            assert_eq!(cluster.run(3, stopped), None, "{case}");
         }
     }
 }
