@@ -29,7 +29,7 @@ use std::{
 use bytes::Bytes;
 pub use converted::ConvertedVersions;
 use custom::CustomResources;
-use kontiki_access::ObjectReader;
+use kontiki_access::{ObjectReader, authz::node::GatewayCache};
 use kontiki_api::{
     Catalogue, catalogue,
     schema::{Schema, TypeId},
@@ -132,6 +132,7 @@ pub struct Caches {
     by_prefix: Vec<Arc<Resource>>,
     /// Resources that definitions add.
     custom: CustomResources,
+    gateways: GatewayCache,
     keys: Keys,
     reservations_prefix: String,
     reservations: RwLock<BTreeSet<String>>,
@@ -170,6 +171,7 @@ impl Caches {
             by_name,
             by_prefix,
             custom: CustomResources::default(),
+            gateways: GatewayCache::default(),
             keys: keys.clone(),
             reservations_prefix: keys.reservations(),
             reservations: RwLock::default(),
@@ -383,6 +385,10 @@ impl ObjectReader for Caches {
         let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
         let pods = pods.index.walk(&prefix, "");
         pods.filter(|pod| pod.field("spec.nodeName") == Some(node)).map(|pod| pod.json()).collect()
+    }
+
+    fn gateway_cache(&self) -> &GatewayCache {
+        &self.gateways
     }
 
     fn node_of_attachment(&self, name: &str) -> Option<String> {

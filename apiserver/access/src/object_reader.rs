@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use kontiki_json::Value;
 
+use crate::authz::node::GatewayCache;
+
 /// Reads objects from the API server's watch caches. Resources are in the core group, unless a
 /// method says otherwise.
 pub trait ObjectReader {
@@ -23,6 +25,9 @@ pub trait ObjectReader {
 
     /// The node that the devices of a ResourceSlice are on, if the watch cache has it.
     fn node_of_resource_slice(&self, name: &str) -> Option<String>;
+
+    /// Where the node authorizer keeps the Gateways that it has resolved from these objects.
+    fn gateway_cache(&self) -> &GatewayCache;
 }
 
 /// An object as a JSON value; null if it does not exist.

@@ -2,8 +2,9 @@
 //! ConfigMaps that Gateways of our classes use. Nodes and this authorizer find those references
 //! with the same function, which respects ReferenceGrants.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use kontiki_api::{
     Object,
@@ -13,8 +14,11 @@ use kontiki_api::{
 use kontiki_client::ObjectKey;
 use kontiki_gateway::{
     Addresses, Cluster, GROUP, Gateways, Objects, Readable,
-    types::{Gateway, GrpcRoute, HttpRoute},
+    types::{
+        BackendTlsPolicy, Gateway, GatewayClass, GrpcRoute, HttpRoute, ListenerSet, ReferenceGrant,
+    },
 };
+use parking_lot::Mutex;
 
 use super::ingress::decode_naming;
 use crate::{ObjectReader, authz::attributes::Attributes, object_reader::read};
@@ -35,29 +39,99 @@ pub(super) fn needs(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> 
     }
     let namespace = attributes.namespace;
     let name = attributes.name;
-    // All listeners are loaded, because a conflict with any other listener can disable the listener
-    // that references the object.
-    let concerned = Objects {
-        classes: decode_naming("", "", objects),
-        gateways: decode_naming("", "", objects),
-        listener_sets: decode_naming("", "", objects),
-        grants: decode_naming("", namespace, objects),
-        policies: decode_naming("", namespace, objects),
-    };
-    let view = View { objects, has_pool: published["data"]["addresses"] == FROM_POOL };
-    let gateways = Gateways::new(&concerned, &view);
-    let has_object = |readable: Readable| {
+    let has_pool = published["data"]["addresses"] == FROM_POOL;
+    let resolved = objects.gateway_cache().resolve(objects, has_pool);
+    let gateways = &resolved.gateways;
+    let view = View::new(objects, has_pool);
+    let has_object = |readable: &Readable| {
         let is_secret = attributes.resource == "secrets";
-        let keys = if is_secret { readable.secrets } else { readable.config_maps };
+        let keys = if is_secret { &readable.secrets } else { &readable.config_maps };
         keys.contains(&ObjectKey::new(namespace, name))
     };
-    has_object(gateways.readable())
+    has_object(&resolved.readable)
         || decode_naming::<HttpRoute>(name, namespace, objects)
             .iter()
-            .any(|route| has_object(gateways.readable_for(&**route, &view)))
+            .any(|route| has_object(&gateways.readable_for(&**route, &view)))
         || decode_naming::<GrpcRoute>(name, namespace, objects)
             .iter()
-            .any(|route| has_object(gateways.readable_for(&**route, &view)))
+            .any(|route| has_object(&gateways.readable_for(&**route, &view)))
+}
+
+/// Keeps the resolved Gateways between requests. All of them are needed, because a conflict with any
+/// other listener can disable the listener that references an object.
+///
+/// Each request compares the JSON that they were resolved from, so no permission outlasts its cause.
+#[derive(Default)]
+pub struct GatewayCache(Mutex<Option<Arc<ResolvedGateways>>>);
+
+pub(super) struct ResolvedGateways {
+    sources: Sources,
+    namespaces: ReadNamespaces,
+    gateways: Gateways,
+    readable: Readable,
+}
+
+/// The JSON of the namespaces whose labels were asked for, or `None` for a missing one.
+type ReadNamespaces = BTreeMap<String, Option<Bytes>>;
+
+/// Everything but namespaces that Gateways are resolved from.
+#[derive(PartialEq)]
+struct Sources {
+    classes: Vec<Bytes>,
+    gateways: Vec<Bytes>,
+    listener_sets: Vec<Bytes>,
+    grants: Vec<Bytes>,
+    policies: Vec<Bytes>,
+    has_pool: bool,
+}
+
+impl GatewayCache {
+    pub(super) fn resolve(
+        &self,
+        objects: &dyn ObjectReader,
+        has_pool: bool,
+    ) -> Arc<ResolvedGateways> {
+        let list = |resource| objects.list(GROUP, resource, "");
+        let sources = Sources {
+            classes: list(GatewayClass::RESOURCE),
+            gateways: list(Gateway::RESOURCE),
+            listener_sets: list(ListenerSet::RESOURCE),
+            grants: list(ReferenceGrant::RESOURCE),
+            policies: list(BackendTlsPolicy::RESOURCE),
+            has_pool,
+        };
+        let cached = self.0.lock().clone();
+        if let Some(cached) = cached
+            && cached.sources == sources
+            && cached
+                .namespaces
+                .iter()
+                .all(|(name, json)| objects.get("namespaces", "", name) == *json)
+        {
+            return cached;
+        }
+        let decoded = Objects {
+            classes: decode_all(&sources.classes),
+            gateways: decode_all(&sources.gateways),
+            listener_sets: decode_all(&sources.listener_sets),
+            grants: decode_all(&sources.grants),
+            policies: decode_all(&sources.policies),
+        };
+        let view = View::new(objects, has_pool);
+        let gateways = Gateways::new(&decoded, &view);
+        let resolved = Arc::new(ResolvedGateways {
+            sources,
+            namespaces: view.namespaces.into_inner(),
+            readable: gateways.readable(),
+            gateways,
+        });
+        *self.0.lock() = Some(resolved.clone());
+        resolved
+    }
+}
+
+fn decode_all<T: Object>(objects: &[Bytes]) -> Vec<Arc<T>> {
+    objects.iter().filter_map(|json| T::decode(json).ok()).map(Arc::new).collect()
 }
 
 /// The cluster state that affects which objects a node may read: the labels of namespaces, and
@@ -65,11 +139,21 @@ pub(super) fn needs(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> 
 struct View<'a> {
     objects: &'a dyn ObjectReader,
     has_pool: bool,
+    namespaces: RefCell<ReadNamespaces>,
+}
+
+impl View<'_> {
+    fn new(objects: &dyn ObjectReader, has_pool: bool) -> View<'_> {
+        View { objects, has_pool, namespaces: RefCell::default() }
+    }
 }
 
 impl Cluster for View<'_> {
     fn namespace_labels(&self, name: &str) -> Option<BTreeMap<String, String>> {
-        Namespace::decode(&self.objects.get("namespaces", "", name)?).ok()?.metadata.labels
+        let mut namespaces = self.namespaces.borrow_mut();
+        let entry = namespaces.entry(name.to_owned());
+        let json = entry.or_insert_with(|| self.objects.get("namespaces", "", name));
+        Namespace::decode(json.as_ref()?).ok()?.metadata.labels
     }
 
     fn service(&self, _: &ObjectKey) -> Option<Arc<Service>> {

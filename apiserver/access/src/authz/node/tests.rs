@@ -1,16 +1,19 @@
 //! Tests of the objects that nodes may read for Ingresses and Gateways.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kontiki_api::user::UserInfo;
 use kontiki_json::{Value, json};
 
-use super::allows;
+use super::{GatewayCache, allows};
 use crate::{ObjectReader, authz::attributes::Attributes};
 
 struct Cluster {
     /// The objects, each with the name of its resource.
     objects: Vec<(&'static str, Value)>,
     chosen: Vec<String>,
+    gateways: GatewayCache,
 }
 
 impl ObjectReader for Cluster {
@@ -33,6 +36,10 @@ impl ObjectReader for Cluster {
 
     fn pods_on_node(&self, _: &str, _: &str) -> Vec<Bytes> {
         Vec::new()
+    }
+
+    fn gateway_cache(&self) -> &GatewayCache {
+        &self.gateways
     }
 
     fn node_of_attachment(&self, _: &str) -> Option<String> {
@@ -83,7 +90,8 @@ fn listeners(namespace: &str, secret: &str) -> Value {
 }
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster { objects: Vec::new(), chosen: Vec::new() };
+    let mut cluster =
+        Cluster { objects: Vec::new(), chosen: Vec::new(), gateways: GatewayCache::default() };
     cluster.add("configmaps", "kube-system/kontiki-gateway-api", &json!({}));
     for (class, domain) in [("ours", "kontiki.dev"), ("theirs", "other.example")] {
         let key = format!("/{class}");
@@ -206,4 +214,32 @@ fn listener_that_loses_a_conflict_makes_nothing_readable() {
     assert!(!cluster.allows("get secrets later/own"));
     cluster.objects[0].1["data"] = json!({"addresses": "pool"});
     assert!(cluster.allows("get secrets later/own"), "with a pool they share no port");
+}
+
+#[test]
+fn unchanged_gateways_are_resolved_once() {
+    let cluster = cluster();
+    let first = cluster.gateways.resolve(&cluster, false);
+    let second = cluster.gateways.resolve(&cluster, false);
+    assert!(Arc::ptr_eq(&first, &second));
+}
+
+#[test]
+fn permission_ends_and_returns_with_each_object_that_it_depends_on() {
+    for (removed, request) in [
+        ("gatewayclasses", "get secrets edge/own"),
+        ("gateways", "get secrets edge/own"),
+        ("listenersets", "get secrets team/added"),
+        ("namespaces", "get secrets team/added"),
+        ("referencegrants", "get secrets vault/granted"),
+        ("backendtlspolicies", "get configmaps team/roots"),
+    ] {
+        let mut cluster = cluster();
+        let complete = cluster.objects.clone();
+        assert!(cluster.allows(request), "with {removed}");
+        cluster.objects.retain(|(resource, _)| *resource != removed);
+        assert!(!cluster.allows(request), "without {removed}");
+        cluster.objects = complete;
+        assert!(cluster.allows(request), "with {removed} again");
+    }
 }

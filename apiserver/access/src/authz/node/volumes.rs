@@ -91,10 +91,14 @@ mod tests {
     use kontiki_api::user::UserInfo;
     use kontiki_json::json;
 
-    use crate::{ObjectReader, authz::attributes::Attributes, authz::node::allows};
+    use crate::{
+        ObjectReader,
+        authz::attributes::Attributes,
+        authz::node::{GatewayCache, allows},
+    };
 
     /// Objects by `RESOURCE NAMESPACE/NAME`.
-    struct Cluster(BTreeMap<String, Bytes>);
+    struct Cluster(BTreeMap<String, Bytes>, GatewayCache);
 
     impl ObjectReader for Cluster {
         fn get(&self, resource: &str, namespace: &str, name: &str) -> Option<Bytes> {
@@ -112,6 +116,10 @@ mod tests {
         fn pods_on_node(&self, namespace: &str, node: &str) -> Vec<Bytes> {
             let namespace = if namespace.is_empty() { "shop" } else { namespace };
             self.get("pods", namespace, node).into_iter().collect()
+        }
+
+        fn gateway_cache(&self) -> &GatewayCache {
+            &self.1
         }
 
         fn node_of_attachment(&self, _: &str) -> Option<String> {
@@ -151,7 +159,8 @@ mod tests {
             ("persistentvolumes /other", volume("other", "n2")),
             ("persistentvolumes /local", volume("local", "n1")),
         ];
-        Cluster(objects.map(|(key, value)| (key.to_owned(), value.to_string().into())).into())
+        let objects = objects.map(|(key, value)| (key.to_owned(), value.to_string().into()));
+        Cluster(objects.into(), GatewayCache::default())
     }
 
     #[test]
