@@ -54,6 +54,7 @@ pub use disk::{
     directory::is_mount_point,
     in_place::{DAMAGE_MARK, is_being_replaced, is_replacement_entry},
     own_files::{is_store_entry, is_store_file},
+    space::wait_for_space,
 };
 pub use error::{CommandError, Error};
 pub use identity::{DATA_LEVEL, FIRST_RANDOM_GENERATION, PROTOCOL_VERSION};

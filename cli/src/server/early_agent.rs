@@ -2,13 +2,16 @@
 //!
 //! Without an agent, nobody reports or restarts the pods that died in a reboot. An agent that is
 //! started beside an open store later changes to its own server. One that is started while the
-//! store's disk is missing cannot do that, so the process restarts when the disk is there.
+//! store's disk is missing, full or hung cannot do that, so the process restarts when the disk works.
+
+mod store_disk;
 
 use std::{future::pending, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result};
 use futures::future::select_all;
 use kontiki_base::{
+    CancellationToken,
     backoff::Backoff,
     tasks::{TaskKind, Tasks},
     tls,
@@ -38,7 +41,7 @@ use crate::agent::{node, tunnels};
 
 /// How long a server may take to start before its agent turns to the other servers.
 pub(super) const START_WAIT: Duration = Duration::from_secs(3);
-/// A preparation that takes longer than this is waiting for the store's disk.
+/// A disk that begins to work within this time costs no restart.
 const DISK_WAIT: Duration = Duration::from_millis(500);
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -50,32 +53,59 @@ pub(super) async fn prepare(
     tasks: &Tasks,
     signals: &mut Signals,
 ) -> Result<Option<Prepared>> {
-    let mut preparing =
-        Box::pin(signals.unless_stopped(tasks, bootstrap::prepare(config, directory)));
-    // With all disks mounted, a preparation that is merely slow would restart the process for ever.
-    let lacks_disk = !mounts::missing(&directory.path)?.is_empty();
-    let may_wait = config.with_agent && lacks_disk && directory.state()?.is_some();
-    let Some(process) = Process::current().filter(|process| may_wait && !process.is_on_trial())
+    let may_have_pods = config.with_agent && directory.state()?.is_some();
+    let Some(process) =
+        Process::current().filter(|process| may_have_pods && !process.is_on_trial())
     else {
-        return preparing.await;
+        return Box::pin(signals.unless_stopped(tasks, bootstrap::prepare(config, directory)))
+            .await;
     };
+    let disk_fault = CancellationToken::new();
+    let mut preparing =
+        Box::pin(signals.unless_stopped(tasks, prepare_with_disk(config, directory, &disk_fault)));
     let agent_tasks = tasks.child();
     let departure = Departure::default();
+    let starting = Box::pin(async {
+        // A preparation that is slow for another reason would restart the process for ever.
+        disk_fault.cancelled().await;
+        start_alone(config, directory, &departure, &agent_tasks).await
+    });
     tokio::select! { biased;
         prepared = &mut preparing => {
             foundation::drain(&agent_tasks).await;
             return prepared;
         }
-        started = Box::pin(start_alone(config, directory, &departure, &agent_tasks)) => started?,
+        started = starting => started?,
     }
     let outcome = preparing.await;
     departure.hand_over().await;
     foundation::drain(&agent_tasks).await;
     if outcome?.is_some() {
-        tracing::info!("the store's disk is mounted: starting again with it");
+        tracing::info!("the store's disk is usable: starting again with it");
+        store_disk::skip_next_probe(&directory.path);
         process.start_again();
     }
     Ok(None)
+}
+
+/// Prepares the server, and waits until its store can be opened. Cancels `disk_fault` if the store's
+/// disk hangs, is missing or is full.
+async fn prepare_with_disk(
+    config: &Server,
+    directory: &DataDirectory,
+    disk_fault: &CancellationToken,
+) -> Result<Prepared> {
+    // This comes first, because the other steps would block this thread on a hung disk.
+    let data_dir = directory.path.clone();
+    store_disk::wait(move || store_disk::probe(&data_dir), START_WAIT, disk_fault).await?;
+    if !mounts::missing(&directory.path)?.is_empty() {
+        disk_fault.cancel();
+    }
+    let prepared = bootstrap::prepare(config, directory).await?;
+    let store_dir = directory.path.join("store");
+    store_disk::wait(move || kontiki_raft::wait_for_space(&store_dir), START_WAIT, disk_fault)
+        .await?;
+    Ok(prepared)
 }
 
 /// Starts an agent that knows only the other servers, once one of them answers.

@@ -123,7 +123,7 @@ pub(crate) fn level(before: SpaceLevel, available: u64, reserve: u64) -> SpaceLe
 
 /// Waits for the space that is needed to start: otherwise a member with a full disk would be
 /// restarted again and again.
-pub(crate) fn wait_to_start(directory: &Path) {
+pub fn wait_for_space(directory: &Path) {
     let mut looks = 0u32;
     while let Ok(space) = DiskSpace::measure(directory)
         && space.available < START_BYTES_MIN

@@ -110,7 +110,7 @@ fn prepare(
 ) -> Result<Opened, Error> {
     let unusable = |error: io::Error| unusable(directory, &error);
     crate::disk::directory::create(directory).map_err(unusable)?;
-    space::wait_to_start(directory);
+    space::wait_for_space(directory);
     crate::disk::in_place::finish(directory).map_err(unusable)?;
     let log = disks.open_log(directory).map_err(unusable)?;
     let stored = identity::stored_identity(&log).map_err(unusable)?;

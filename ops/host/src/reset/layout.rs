@@ -127,6 +127,7 @@ pub(super) fn is_ours(name: &str) -> bool {
         "backup.reading",
         "cis-audit",
         "cluster.json",
+        "disk-probed",
         "etcdctl.env",
         "history-erased",
         "images",
