@@ -21,6 +21,7 @@ mod auth;
 mod cluster;
 mod election;
 mod errors;
+mod expiring;
 mod gateway;
 mod http_endpoints;
 mod kv;

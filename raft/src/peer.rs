@@ -14,6 +14,7 @@ mod campaign;
 mod client;
 mod dial;
 mod examine;
+pub(crate) mod expiry;
 mod forward;
 mod greeting;
 mod grpc;

@@ -6,13 +6,15 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{Request, Response, header};
+use http::{Request, Response};
+use http_body_util::Either;
 use kontiki_base::{
     https::{self, Http2, Limits, Peer, RequestBody},
     open_files,
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates},
 };
+use rustls::pki_types::UnixTime;
 use tokio::net::TcpListener;
 use tonic::{body::Body, service::Routes};
 use tonic_health::{
@@ -27,6 +29,7 @@ use super::{
     auth::AuthService,
     cluster::ClusterService,
     election::ElectionService,
+    expiring::{self, ExpiringBody, is_grpc},
     gateway, http_endpoints,
     kv::KvService,
     lease::LeaseService,
@@ -47,7 +50,7 @@ use super::{
     requests::REQUEST_BYTES_MAX,
     watch::WatchService,
 };
-use crate::{error::Error, store::Store};
+use crate::{error::Error, peer::expiry::Expiry, store::Store};
 
 const LISTENER: TaskKind = TaskKind::vital("etcd API listener");
 const CONNECTION: TaskKind = TaskKind::logged("etcd API connection");
@@ -201,16 +204,9 @@ impl Services {
             _ => self.others.clone().call(request).await,
         }
     }
-}
 
-impl https::Serve for Services {
-    type Connection = ();
-    type Body = Body;
-
-    fn connected(&self, _: Peer) {}
-
-    async fn handle(self: Arc<Self>, (): (), request: Request<RequestBody>) -> Response<Body> {
-        if is_grpc(&request) {
+    async fn respond(self: Arc<Self>, request: Request<RequestBody>) -> Response<Body> {
+        if is_grpc(request.headers()) {
             let (call, request) = Call::begin(request);
             let Ok(response) = self.call(request).await;
             return call.answer(response).map(Body::new);
@@ -223,7 +219,25 @@ impl https::Serve for Services {
     }
 }
 
-fn is_grpc(request: &Request<RequestBody>) -> bool {
-    let content = request.headers().get(header::CONTENT_TYPE);
-    content.is_some_and(|content| content.as_bytes().starts_with(b"application/grpc"))
+impl https::Serve for Services {
+    type Connection = Expiry;
+    type Body = Either<ExpiringBody, Body>;
+
+    fn connected(&self, peer: Peer) -> Expiry {
+        Expiry::new(peer.certificates.as_ref().map(|chain| &*chain.0))
+    }
+
+    async fn handle(
+        self: Arc<Self>,
+        expiry: Expiry,
+        request: Request<RequestBody>,
+    ) -> Response<Self::Body> {
+        if expiry.admits_call(UnixTime::now()) {
+            ExpiringBody::wrap(self.respond(request).await, expiry).map(Either::Left)
+        } else if is_grpc(request.headers()) {
+            expiring::grpc_refusal().map(Either::Right)
+        } else {
+            expiring::http_refusal().map(Either::Right)
+        }
+    }
 }

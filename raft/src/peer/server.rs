@@ -26,6 +26,7 @@ use tonic::{
 
 use super::{
     MESSAGE_BYTES_MAX, READ_BYTES, campaign,
+    expiry::Expiry,
     handshake::CallHeader,
     proto::{
         Frame,
@@ -120,16 +121,18 @@ impl Handler for PeerConnections {
     }
 }
 
-/// A connection that reports its loss.
+/// A connection that reports its loss, and ends with its client certificate.
 struct TrackedConnection {
     stream: Stream,
+    expiry: Expiry,
     session: PeerSession,
     lost: campaign::LostConnections,
 }
 
 impl TrackedConnection {
     fn new(stream: Stream, lost: campaign::LostConnections) -> TrackedConnection {
-        TrackedConnection { stream, session: PeerSession::default(), lost }
+        let expiry = Expiry::new(stream.tls().peer_certificates()).staggered();
+        TrackedConnection { stream, expiry, session: PeerSession::default(), lost }
     }
 }
 
@@ -155,6 +158,10 @@ impl AsyncRead for TrackedConnection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
+        // No timer is needed, because pings cause reads on an idle connection too.
+        if self.expiry.has_passed() {
+            return Poll::Ready(Err(std::io::Error::other("the peer's certificate expires")));
+        }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
