@@ -5,6 +5,7 @@ use std::{
     fs,
     net::{IpAddr, Ipv6Addr},
     path::Path,
+    time::Duration,
 };
 
 use ipnet::IpNet;
@@ -13,6 +14,15 @@ use crate::plan::Family;
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV6: &str = "/proc/sys/net/ipv6/conf";
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Enables forwarding again whenever another program has disabled it. Runs until cancelled.
+pub(crate) async fn keep_enabled(cluster_cidrs: Vec<IpNet>, node_ips: Vec<IpAddr>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        enable(&cluster_cidrs, &node_ips);
+    }
+}
 
 /// Enables forwarding for the address families that both the cluster and the node have.
 pub(crate) fn enable(cluster_cidrs: &[IpNet], node_ips: &[IpAddr]) {

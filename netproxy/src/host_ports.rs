@@ -17,7 +17,7 @@ use self::rules::{Mappings, TABLE};
 use crate::{
     command::{self, Error},
     conntrack,
-    nftables::{CHECK_INTERVAL, Netlink},
+    nftables::{CHECK_INTERVAL, TableCheck},
     plan::Protocol,
 };
 
@@ -29,21 +29,23 @@ pub struct HostPorts {
     state: Mutex<State>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     wanted: Option<Mappings>,
     /// The mappings that this process last wrote to the kernel in full.
     written: Option<Mappings>,
-    /// Whether a write has failed or was cancelled.
+    /// Whether a write has failed or was cancelled, or another program has changed the table.
     is_dirty: bool,
-    netlink: Netlink,
+    table: TableCheck,
 }
 
 impl HostPorts {
     /// Creates the state without writing any rules. `dns_addresses` are the cluster DNS addresses,
     /// which belong to the node but get no host ports.
     pub fn new(node_ips: Vec<IpAddr>, dns_addresses: Vec<IpAddr>) -> HostPorts {
-        HostPorts { node_ips, dns_addresses, state: Mutex::default() }
+        let table = TableCheck::new(TABLE, "prerouting");
+        let state = State { wanted: None, written: None, is_dirty: false, table };
+        HostPorts { node_ips, dns_addresses, state: Mutex::new(state) }
     }
 
     /// Forwards exactly these ports, each to an address of its pod. If a port is listed twice, the
@@ -54,7 +56,7 @@ impl HostPorts {
         self.sync(&mut state).await
     }
 
-    /// Writes the table again when another program has removed it. Runs until cancelled.
+    /// Writes the table again when another program has changed it. Runs until cancelled.
     pub async fn restore_periodically(&self) {
         let mut backoff = Backoff::new(CHECK_INTERVAL, Duration::from_secs(30));
         loop {
@@ -69,12 +71,16 @@ impl HostPorts {
     }
 
     async fn sync(&self, state: &mut State) -> Result<(), Error> {
-        let State { wanted: Some(wanted), written, is_dirty, netlink } = state else {
+        let State { wanted: Some(wanted), written, is_dirty, table } = state else {
             return Ok(());
         };
-        let exists = netlink.has_table(TABLE).unwrap_or(true);
-        if !exists && written.replace(Mappings::new()).is_some_and(|lost| !lost.is_empty()) {
-            tracing::warn!("another program has removed the nftables table {TABLE}");
+        if !*is_dirty && table.take_change() {
+            *is_dirty = true;
+            *written = None;
+        }
+        if written.is_none() && table.is_missing() {
+            *written = Some(Mappings::new());
+            table.removed();
         }
         if !*is_dirty && written.as_ref() == Some(wanted) {
             return Ok(());
@@ -85,6 +91,11 @@ impl HostPorts {
         let former = written.as_ref().map(rules::reached_by_loopback).unwrap_or_default();
         localnet::set(&(&former - &pods), false);
         command::run("nft", &["-f", "-"], &rules::text(wanted, &self.dns_addresses)).await?;
+        if wanted.is_empty() {
+            table.removed();
+        } else {
+            table.written();
+        }
         localnet::set(&pods, true);
         self.delete_stale_flows(written.as_ref(), wanted).await;
         *written = Some(wanted.clone());

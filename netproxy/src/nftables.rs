@@ -1,27 +1,24 @@
-//! nftables over netlink, for what is frequent: changes of elements, and the check that a table exists.
+//! nftables over netlink, for what is frequent: changes of elements, and the check of a table.
 //!
 //! Rules are written as text by `nft`. It takes 10 to 30 ms even for one element: it reads all sets and
 //! chains first, and the kernel lets it exit only when deleted elements have been freed.
 
+mod check;
 mod message;
 
 use std::{
     io::{self, Read},
     sync::Arc,
-    time::Duration,
 };
 
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::{
-    task::spawn_blocking,
-    time::{Interval, MissedTickBehavior, interval},
+use tokio::task::spawn_blocking;
+
+pub(crate) use self::check::CHECK_INTERVAL;
+pub use self::{
+    check::TableCheck,
+    message::{Batch, Data},
 };
-
-pub use self::message::{Batch, Data};
-
-/// The interval for checking that a table still exists. Polling is cheaper than notifications,
-/// because the kernel would send an event for every changed element.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A socket that is opened when it is first needed, and then stays open.
 #[derive(Debug, Default)]
@@ -39,15 +36,18 @@ impl Netlink {
         Ok(())
     }
 
-    /// Whether a table of the family `inet` exists.
-    pub(crate) fn has_table(&mut self, table: &str) -> io::Result<bool> {
+    /// Asks for an object, and returns a number among its attributes, or `None` if it is missing.
+    fn number(&mut self, query: &message::Query) -> io::Result<Option<u64>> {
         let socket = self.take()?;
-        let exists = match request(&socket, &message::get_table(table)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            outcome => outcome.map(|()| true)?,
+        socket.send(&query.message)?;
+        let mut reply = [0; 1024];
+        let length = (&*socket).read(&mut reply)?;
+        let number = match query.number(&reply[..length]) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            outcome => Some(outcome?),
         };
         self.0 = Some(socket);
-        Ok(exists)
+        Ok(number)
     }
 
     /// Takes the socket, or opens one. Callers put it back only after a success, so that it never
@@ -74,40 +74,5 @@ fn request(mut socket: &Socket, messages: &[u8]) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error),
         }
-    }
-}
-
-/// Notices when another program removes a table. Reloading a firewall often flushes all of them.
-#[derive(Debug)]
-pub struct TableCheck {
-    table: &'static str,
-    netlink: Netlink,
-    ticks: Interval,
-    is_expected: bool,
-}
-
-impl TableCheck {
-    /// For a table that is named as in `nft`, with the family `inet`.
-    pub fn new(table: &'static str) -> TableCheck {
-        let mut ticks = interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        TableCheck { table, netlink: Netlink::default(), ticks, is_expected: false }
-    }
-
-    /// Says that the table was written.
-    pub fn written(&mut self) {
-        self.is_expected = true;
-    }
-
-    /// Returns when a table that was written is missing. Cancel safe.
-    pub async fn removed(&mut self) {
-        if !self.is_expected {
-            return std::future::pending().await;
-        }
-        while self.netlink.has_table(self.table).unwrap_or(true) {
-            self.ticks.tick().await;
-        }
-        self.is_expected = false;
-        tracing::warn!("another program has removed the nftables table {}", self.table);
     }
 }

@@ -139,6 +139,10 @@ impl Service {
         }
         let dns = self.dns_server()?;
         let shutdown = tasks.shutdown();
+        let networks = (self.options.cluster_cidrs.clone(), self.options.node_ips.clone());
+        tasks.spawn_permanent("IP forwarding", networks, |(pods, own), _| {
+            forwarding::keep_enabled(pods, own)
+        });
         tasks.spawn_permanent("connection limit", self.options.cluster_cidrs.clone(), |pods, _| {
             connection_limit::run(pods)
         });
@@ -294,17 +298,17 @@ impl Service {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut table = TableCheck::new(ruleset::TABLE);
+        let mut table = TableCheck::new(ruleset::TABLE, "nat-prerouting");
         let mut changed_at = None;
         self.observed.mark_all_changed();
         loop {
             tokio::select! { biased;
-                () = self.observed.changed() => {}
-                () = table.removed() => {
+                () = table.changed() => {
                     kernel.reset();
                     self.observed.mark_all_changed();
                     continue;
                 }
+                () = self.observed.changed() => {}
                 () = kernel.unanswered.due() => {
                     kernel.delete_unanswered().await;
                     continue;
@@ -330,6 +334,7 @@ impl Service {
             service_health.sync().await;
             self.health.queued(Timestamp::now(), Instant::now());
             self.lag.begin_after(WRITE_ALLOWANCE);
+            let is_full = kernel.needs_full_sync;
             match kernel.sync(&self.observed, &pending, revision).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
@@ -337,7 +342,7 @@ impl Service {
                     if let Some(since) = changed_at.take() {
                         METRICS.programming_duration.observe(since.elapsed().as_secs_f64());
                     }
-                    if self.options.needs_table() {
+                    if is_full && self.options.needs_table() {
                         table.written();
                         self.options.work.set_drops_canaries();
                     }

@@ -82,7 +82,7 @@ async fn follow(address: &Address, fence: &watch::Sender<Option<Fence>>, confirm
     // The kernel's rules are unknown at first, because an earlier attempt may have written either
     // set of rules.
     let mut written = None;
-    let mut table = TableCheck::new(TABLE);
+    let mut table = TableCheck::new(TABLE, "prerouting");
     table.written();
     let mut leadership = store.leadership();
     loop {
@@ -104,7 +104,7 @@ async fn follow(address: &Address, fence: &watch::Sender<Option<Fence>>, confirm
         }
         tokio::select! { biased;
             changed = leadership.changed() => if changed.is_err() { return },
-            () = table.removed() => written = None,
+            () = table.changed() => written = None,
             () = confirmed.notified() => {}
         }
     }

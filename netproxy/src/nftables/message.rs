@@ -11,9 +11,14 @@ const NFNL_SUBSYS_NFTABLES: u8 = 10;
 const NFNL_MSG_BATCH_BEGIN: u16 = 16;
 const NFNL_MSG_BATCH_END: u16 = 17;
 const NFT_MSG_GETTABLE: u8 = 1;
+const NFT_MSG_GETCHAIN: u8 = 4;
 const NFT_MSG_NEWSETELEM: u8 = 12;
 const NFT_MSG_DELSETELEM: u8 = 14;
 const NFTA_TABLE_NAME: u16 = 1;
+const NFTA_TABLE_HANDLE: u16 = 4;
+const NFTA_CHAIN_TABLE: u16 = 1;
+const NFTA_CHAIN_NAME: u16 = 3;
+const NFTA_CHAIN_USE: u16 = 6;
 const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
 const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
@@ -90,11 +95,46 @@ impl Batch {
     }
 }
 
-pub(super) fn get_table(table: &str) -> Vec<u8> {
-    let mut out = Vec::new();
-    let name = |out: &mut Vec<u8>| string(out, NFTA_TABLE_NAME, without_family(table));
-    nftables(&mut out, NFT_MSG_GETTABLE, 0, name);
-    out
+/// A request for an object, and the attribute of the reply that is wanted.
+pub(super) struct Query {
+    pub(super) message: Vec<u8>,
+    wanted: u16,
+}
+
+impl Query {
+    pub(super) fn table_handle(table: &str) -> Query {
+        let mut message = Vec::new();
+        let name = |out: &mut Vec<u8>| string(out, NFTA_TABLE_NAME, without_family(table));
+        nftables(&mut message, NFT_MSG_GETTABLE, 0, name);
+        Query { message, wanted: NFTA_TABLE_HANDLE }
+    }
+
+    /// Nothing can jump to a base chain, so only its rules use it.
+    pub(super) fn rule_count(table: &str, base_chain: &str) -> Query {
+        let mut message = Vec::new();
+        nftables(&mut message, NFT_MSG_GETCHAIN, 0, |out| {
+            string(out, NFTA_CHAIN_TABLE, without_family(table));
+            string(out, NFTA_CHAIN_NAME, base_chain);
+        });
+        Query { message, wanted: NFTA_CHAIN_USE }
+    }
+
+    /// Finds the wanted number in a reply.
+    pub(super) fn number(&self, reply: &[u8]) -> io::Result<u64> {
+        const HEADERS_LENGTH: usize = 20;
+        outcome(reply)?;
+        let mut rest = reply.get(HEADERS_LENGTH..).unwrap_or_default();
+        while let Some(length) =
+            rest.first_chunk().map(|bytes| usize::from(u16::from_ne_bytes(*bytes)))
+            && let Some(payload) = rest.get(4..length)
+        {
+            if rest[2..4] == self.wanted.to_ne_bytes() {
+                return Ok(payload.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)));
+            }
+            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+        }
+        Err(io::ErrorKind::InvalidData.into())
+    }
 }
 
 /// The error in a reply, if it is one.

@@ -163,10 +163,11 @@ impl Service {
         if let Err(error) = &links {
             tracing::warn!("changes of interfaces are noticed late: {error}");
         }
-        let mut table = TableCheck::new(rules::TABLE);
+        let mut table = TableCheck::new(rules::TABLE, "forward");
         loop {
+            let former_rules = self.written.rules.clone();
             self.sync(outputs).await;
-            if !self.written.rules.is_empty() {
+            if self.written.rules != former_rules {
                 table.written();
             }
             let check_at = Instant::now() + CHECK_INTERVAL;
@@ -174,10 +175,10 @@ impl Service {
             let mut rule_change = std::pin::pin!(next(rules.as_ref().ok()));
             loop {
                 tokio::select! { biased;
+                    () = table.changed() => break self.written.rules.clear(),
                     () = changed.notified() => break,
                     () = &mut rule_change => break,
                     () = sleep_until(check_at) => break,
-                    () = table.removed() => break self.written.rules.clear(),
                     () = next(links.as_ref().ok()) => if self.has_new_uplink().await { break },
                 }
             }

@@ -93,8 +93,13 @@ impl Service {
             METRICS.restricted_pods.set(0);
             // An earlier process may have left the table.
             self.remove_table().await;
+            let mut check = table_check();
+            check.removed();
             while !self.has_policies() {
-                self.observed.changed().await;
+                tokio::select! { biased;
+                    () = check.changed() => break,
+                    () = self.observed.changed() => {}
+                }
             }
         }
     }
@@ -188,7 +193,7 @@ impl Service {
         let mut overdue = BTreeSet::new();
         let mut table = Table::new();
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
-        let mut check = TableCheck::new(TABLE);
+        let mut check = table_check();
         let mut clean_at = None;
         while self.has_policies() {
             let next = async {
@@ -216,7 +221,9 @@ impl Service {
                 }
                 METRICS.policy_sync_duration.observe(started.elapsed().as_secs_f64());
                 METRICS.restricted_pods.set(i64::try_from(table.restricted_pods()).unwrap_or(0));
-                check.written();
+                if text.contains(&format!("delete table {TABLE}")) {
+                    check.written();
+                }
                 backoff.reset();
             }
             self.lag.end();
@@ -225,6 +232,7 @@ impl Service {
                 clean_at.get_or_insert_with(|| Instant::now() + CHAIN_RELEASE);
             }
             tokio::select! { biased;
+                () = check.changed() => table = Table::new(),
                 () = wait_until(clean_at) => {
                     clean_at = None;
                     let text = table.delete_empty_chains();
@@ -234,7 +242,6 @@ impl Service {
                 }
                 () = self.observed.changed() => {}
                 _ = source.changed() => {}
-                () = check.removed() => table = Table::new(),
             }
         }
     }
@@ -273,4 +280,8 @@ async fn apply(text: &str) -> bool {
         tracing::error!("cannot write the rules of network policies: {}", error_chain(error));
     }
     result.is_ok()
+}
+
+fn table_check() -> TableCheck {
+    TableCheck::new(TABLE, "forward")
 }

@@ -13,7 +13,6 @@ use crate::{
     conntrack,
     dns::fallback::{self, Fallback},
     firewall::Firewall,
-    forwarding,
     listeners::Listeners,
     metrics::METRICS,
     nftables::Netlink,
@@ -71,7 +70,7 @@ pub(super) struct KernelState<'a> {
     pub(super) unanswered: conntrack::Schedule,
     table: Table,
     netlink: Netlink,
-    needs_full_sync: bool,
+    pub(super) needs_full_sync: bool,
     nodes: Vec<IpAddr>,
     hairpins: Vec<IpAddr>,
 }
@@ -257,7 +256,6 @@ impl KernelState<'_> {
     /// Restores settings that other programs may have changed, and retries failed changes.
     pub(super) async fn resync(&mut self, observed: &Observed) {
         self.read_listeners(observed);
-        forwarding::enable(&self.options.cluster_cidrs, &self.options.node_ips);
         self.firewall.check().await;
         self.delete_stale_flows().await;
         self.sync_fallback(observed).await;
