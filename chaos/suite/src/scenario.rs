@@ -55,6 +55,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "partial-api-port-worker",
     "partial-clock-ahead",
     "partial-clock-behind",
+    "partial-cut-from-servers",
     "partial-disk-frozen",
     "partial-disk-full",
     "partial-disk-late",

@@ -56,7 +56,8 @@ pub(super) fn event(node: &Node, is_lost: bool, is_tainted: bool) -> Option<Even
     let name = node.name();
     match (taints::is_unreachable(node), is_tainted) {
         (false, true) if is_lost => {
-            let message = format!("Node {name} answers neither the servers nor other nodes");
+            let message =
+                format!("Node {name} answers neither the servers nor other nodes, or has rebooted");
             Some(EventNote::warning(node, "NodeUnreachable", message))
         }
         (true, false) => {

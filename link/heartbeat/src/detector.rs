@@ -56,6 +56,9 @@ pub struct Suspect {
     /// Whether the machine has stopped answering the probes of a peer that is in contact with this
     /// server.
     pub lost_by_peer: bool,
+    /// Whether it has stopped answering most of the peers that probe it, although one may reach it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost_by_most_peers: bool,
     /// Whether the machine answers the canaries that it dropped until its last heartbeat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_rules: bool,

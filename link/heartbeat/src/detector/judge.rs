@@ -14,6 +14,8 @@ const REPORT_AGE_MAX: Duration = Duration::from_millis(1500);
 /// The tolerance for varying report delays. If a new verdict only moves a node's `since` forward by
 /// less than this, the previous verdict is kept.
 const JITTER: Duration = Duration::from_millis(750);
+/// How long a machine stays in service that only a few nodes still reach.
+const MOSTLY_CUT_OFF_MS_MAX: u32 = 6000;
 
 /// The latest report of a member.
 #[derive(Clone, Debug)]
@@ -105,14 +107,21 @@ fn verdict(
     let is_silent = overdue.iter().all(|(_, suspect)| suspect.silent_ms >= suspect.limit_ms)
         && overdue.iter().any(|(_, suspect)| suspect.lost_by_peer)
         && majority_finds(|suspect| suspect.lost_by_server);
-    // A machine without rules may have had them flushed, and still run its pods. Its replies keep
-    // the verdict young, so that these leave their Services but are not deleted early.
-    let has_lost_rules = majority_finds(|suspect| suspect.has_lost_rules);
-    let is_unreachable = overdue.len() == reports.len() && (is_silent || has_lost_rules);
+    let cannot_serve = majority_finds(|suspect| {
+        let is_mostly_cut_off = suspect.lost_by_server
+            && suspect.lost_by_most_peers
+            && suspect.overdue_ms >= MOSTLY_CUT_OFF_MS_MAX;
+        suspect.has_lost_rules || is_mostly_cut_off
+    });
+    let is_unreachable = overdue.len() == reports.len() && (is_silent || cannot_serve);
     if !is_unreachable {
         return Some(NodeReachability::Overdue { since });
     }
-    let signs = overdue.iter().map(|(received, suspect)| before(received.asked, suspect.silent_ms));
+    // A machine that is not silent may still run its pods. Its verdict stays young, so that these
+    // leave their Services but are not deleted early.
+    let signs = overdue.iter().map(|(received, suspect)| {
+        before(received.asked, if is_silent { suspect.silent_ms } else { 0 })
+    });
     signs.max().map(|since| NodeReachability::Unreachable { since })
 }
 

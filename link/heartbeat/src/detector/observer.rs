@@ -355,6 +355,10 @@ impl Observer {
                 && reached - probed.answered < limit
                 && node.is_lost_by(probed, MISSED_BY_PEER)
         });
+        let cut_off_peers = self.findings(node).filter(|(peer, probed)| {
+            now - peer.heard < limit && node.is_lost_by(probed, MISSED_BY_PEER)
+        });
+        let lost_by_most_peers = cut_off_peers.count() * 2 > node.probers.len();
         // The silence counts only from when the probers were last back in contact, because a
         // disconnected prober cannot have observed the machine.
         let contacts = self.findings(node).map(|(peer, _)| peer.in_contact_since);
@@ -369,6 +373,7 @@ impl Observer {
                 .by_server
                 .is_some_and(|probed| node.is_lost_by(&probed, MISSED_BY_SERVER)),
             lost_by_peer,
+            lost_by_most_peers,
             has_lost_rules: node.canaries.show_lost_rules(node.heard, now),
         }
     }

@@ -185,7 +185,6 @@ fn unclear_evidence_makes_no_machine_unreachable() {
     let cases = [
         ("its agent hangs", Faults { paused: &[NODE], ..NONE }, true),
         ("only workers reach it", Faults { cut: &SERVERS, ..NONE }, true),
-        ("only one worker reaches it", Faults { cut: &[0, 1, 2, 4], ..NONE }, true),
         ("only one server reaches it", Faults { cut: &[0, 1, 4, 5], ..NONE }, true),
         ("one server misses it", Faults { cut: &[0, 4, 5], ..NONE }, false),
         ("most servers are paused", Faults { paused: &[0, 1], ..OFF }, true),
@@ -244,11 +243,15 @@ fn probes_that_a_firewall_drops_do_not_count() {
 }
 
 #[test]
-fn the_only_peer_that_reaches_a_node_may_restart() {
+fn a_node_that_only_one_peer_reaches_leaves_service_but_keeps_its_pods() {
     let mut cluster = Cluster::healthy();
     let cut = Faults { cut: &[0, 1, 2, 4], ..NONE };
-    cluster.run(5, cut);
-    assert_eq!(cluster.run(45, Faults { paused: &[5], ..cut }), None);
+    assert_eq!(cluster.run(5, cut), None);
+    for faults in [cut, Faults { paused: &[5], ..cut }] {
+        cluster.run(45, faults);
+        let verdict = cluster.verdict(NODE).unwrap();
+        assert!(verdict.is_unreachable() && cluster.now - verdict.since() < Duration::from_secs(2));
+    }
 }
 
 #[test]
