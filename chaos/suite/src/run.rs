@@ -72,6 +72,9 @@ pub(crate) fn run(
 fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     testbed.history().workloads = plan.scenario.workloads;
     // Until the workloads are healthy, no request has to succeed.
+    if plan.scenario.check_leaks {
+        warm_up(testbed)?;
+    }
     testbed.history().began = f64::MAX;
     let mut planned = plan.scenario.steps.iter().flatten();
     if planned
@@ -86,9 +89,6 @@ fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     testbed.history().began = testbed.now();
     testbed.progress.log("the workloads are running");
     let mut random = StdRng::seed_from_u64(plan.seed);
-    if plan.scenario.check_leaks {
-        warm_up(testbed)?;
-    }
     for step in &plan.scenario.steps {
         if plan.scenario.check_leaks {
             workloads::usage::record(testbed)?;

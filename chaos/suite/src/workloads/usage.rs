@@ -60,8 +60,20 @@ fn amount(testbed: &Testbed, host: &str, resource: Resource) -> Result<usize> {
                 .parse::<usize>()?
                 / 1000
         }
-        Resource::OpenFiles => fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
-        Resource::Mounts => fs::read_to_string(format!("/proc/{pid}/mounts"))?.lines().count(),
+        Resource::OpenFiles => {
+            // Each start adds tables to the store, which stay open until a compaction. The link of
+            // a deleted table has another ending, so it counts.
+            let descriptors = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
+            let files = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
+            files.filter(|file| file.extension().is_none_or(|ending| ending != "sst")).count()
+        }
+        Resource::Mounts => {
+            // A host also inherits whatever other programs have mounted when it boots.
+            let is_of_pods = |line: &&str| {
+                ["/kubelet/", "/containerd/", "/cni-"].iter().any(|part| line.contains(part))
+            };
+            fs::read_to_string(format!("/proc/{pid}/mounts"))?.lines().filter(is_of_pods).count()
+        }
         Resource::Rules => count_rules(&serde_json::from_str(
             &testbed.run(host, &["nft", "--json", "list ruleset"])?,
         )?),
