@@ -134,7 +134,11 @@ pub(crate) fn plan(
         return Plan { awaits, ..Plan::nothing("the cache may not show its node yet") };
     }
     let missing = cache.missing_for(name, context.instant);
-    match options.orphaned_pod_quarantine.checked_sub(missing) {
+    // A new pod gets a quarantine of its own, or a template that names the node would have its pods
+    // created and deleted without a pause. The age is absolute, because the clock may be set back.
+    let created = pod.metadata.creation_timestamp.as_ref();
+    let age = created.map_or(missing, |time| context.now.duration_since(time.0).unsigned_abs());
+    match options.orphaned_pod_quarantine.checked_sub(missing.min(age)) {
         Some(remaining) if !remaining.is_zero() => wait(remaining),
         _ => force(pod, ORPHANED, context),
     }

@@ -172,7 +172,7 @@ fn scale<T: Replicated>(
     } else if active.len() > desired {
         let surplus = (active.len() - desired).min(BURST_REPLICAS);
         let dispensable = surge::dispensable(active, now);
-        let pods = rank::to_delete(&dispensable, &related_per_node(cache, rs), surplus, now);
+        let pods = rank::to_delete(cache, &dispensable, &related_per_node(cache, rs), surplus, now);
         let actions = pods.into_iter().map(|pod| {
             Action::delete(Target::from_object(pod).any_version())
                 .note(EventNote::normal(rs, "SuccessfulDelete", "Deleted pod: {name}"))

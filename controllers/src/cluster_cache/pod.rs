@@ -78,7 +78,7 @@ pub struct CachedPod {
     pub ephemeral_volumes: Vec<EphemeralVolume>,
     /// `spec.resourceClaims`.
     pub resource_claims: Vec<PodResourceClaim>,
-    /// The CPU and memory that it requests.
+    /// The resources that it requests.
     pub requests: PodRequests,
     /// `status`.
     pub status: PodStatus,

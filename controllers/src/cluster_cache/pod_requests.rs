@@ -1,12 +1,19 @@
-//! What pods request of CPU and memory. HorizontalPodAutoscalers compare the usage with it.
+//! What pods request. HorizontalPodAutoscalers compare it with the usage, and early eviction with
+//! the room on other nodes.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kontiki_api::{
     quantity::Quantity,
     slim::{Container, PodSpec},
 };
+use kontiki_client::Interner;
+
+/// Amounts in thousandths, by the name of the resource.
+type AmountsByName = BTreeMap<String, i64>;
+
+static TOTALS: Interner<AmountsByName> = Interner::new();
 
 /// Requested amounts in thousandths; `None` for what is not requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +35,8 @@ pub struct PodRequests {
     pub pod: Option<Box<Amounts>>,
     /// The requests of each container, followed by each sidecar.
     pub containers: Box<[ContainerRequests]>,
+    /// The room that the pod takes on a node, which is the same for the pods of a workload.
+    pub total: Arc<AmountsByName>,
 }
 
 impl Amounts {
@@ -61,8 +70,46 @@ impl PodRequests {
                 })
             }),
             containers: spec.containers.iter().chain(sidecars).map(container_requests).collect(),
+            total: TOTALS.intern(Some(&total_requests(spec))),
         }
     }
+}
+
+/// Adds up a pod's requests as the scheduler does.
+fn total_requests(spec: &PodSpec) -> AmountsByName {
+    fn requests(container: &Container) -> Option<&BTreeMap<String, resource::Quantity>> {
+        container.resources.as_ref()?.requests.as_ref()
+    }
+    let mut total = AmountsByName::new();
+    let mut init_peaks = Vec::new();
+    for container in spec.init_containers.iter().flatten() {
+        if container.restart_policy.as_deref() == Some("Always") {
+            total = sum(total, requests(container));
+        } else {
+            // An init container runs only beside the sidecars that precede it.
+            init_peaks.extend(sum(total.clone(), requests(container)));
+        }
+    }
+    total = spec.containers.iter().map(requests).fold(total, sum);
+    for (name, peak) in init_peaks {
+        let amount = total.entry(name).or_default();
+        *amount = peak.max(*amount);
+    }
+    let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    total.extend(sum(AmountsByName::new(), pod_level));
+    sum(total, spec.overhead.as_ref())
+}
+
+fn sum(
+    mut amounts: AmountsByName,
+    requests: Option<&BTreeMap<String, resource::Quantity>>,
+) -> AmountsByName {
+    for (name, quantity) in requests.into_iter().flatten() {
+        let Ok(quantity) = Quantity::parse(&quantity.0) else { continue };
+        let amount = amounts.entry(name.clone()).or_default();
+        *amount = amount.saturating_add(quantity.millis());
+    }
+    amounts
 }
 
 fn container_requests(container: &Container) -> ContainerRequests {
@@ -99,5 +146,7 @@ mod tests {
         let containers = kept.containers.iter().map(|one| (&*one.name, one.amounts.cpu));
         assert!(containers.eq([("c", Some(250)), ("d", None), ("s", Some(1_000))]));
         assert_eq!(kept.containers[0].amounts.get("memory"), Some(1_024_000));
+        assert_eq!(kept.total["cpu"], 2_010);
+        assert_eq!(kept.total["x/y"], 2_000);
     }
 }

@@ -52,6 +52,19 @@ fn pods_of_a_deleted_node_are_deleted_after_the_quarantine() {
 }
 
 #[test]
+fn a_new_pod_of_a_node_that_is_long_gone_gets_its_own_quarantine() {
+    let mut fake = Fake::new("node n1 ready\npod web node=n1 phase=Pending age=5");
+    fake.now = testing::now() - Duration::from_secs(100);
+    fake.remove(Kind::Node, &Key::new("", "n1"));
+    testing::check(
+        &plan(&Options::default(), &fake.cache, &key("web"), context()),
+        &expect![[r#"
+        because its node may be created again
+        recheck after 35 s"#]],
+    );
+}
+
+#[test]
 fn plan_waits_for_nodes_that_the_cache_may_not_show() {
     let mut cache = testing::cache("pod web node=n9 ready");
     cache.set_revision_seen(Kind::Node, Box::new(|| 7));

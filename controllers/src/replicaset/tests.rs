@@ -102,6 +102,21 @@ fn surplus_pods_are_deleted_by_assignment_phase_readiness_and_node() {
 }
 
 #[test]
+fn a_pod_on_an_unreachable_node_is_deleted_before_a_living_one() {
+    let cache = testing::cache(
+        "
+        node n1 ready taints=node.kubernetes.io/unreachable:NoSchedule
+        node n2 ready
+        pod lost ready=5000 node=n1
+        pod living ready=5 node=n2
+        ",
+    );
+    let active: Vec<_> = cache.pods.iter().map(|pod| &**pod).collect();
+    let deleted = rank::to_delete(&cache, &active, &[].into(), 1, testing::now());
+    assert_eq!(deleted[0].bound_node(), Some("n1"));
+}
+
+#[test]
 fn surplus_pods_are_deleted_by_cost_age_and_restarts() {
     check(
         "

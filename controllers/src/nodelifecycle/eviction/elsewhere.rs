@@ -1,11 +1,12 @@
 //! Decides whether a pod of an unreachable machine can run on another node.
 //!
 //! The proof is a replacement that the scheduler has bound. Where none can be had while the old pod
-//! exists, another node must at least pass the pod's selector, node affinity and tolerations.
+//! exists, another node must at least pass the pod's selector, node affinity and tolerations, and
+//! have room for its requests.
 
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::LabelSelector};
-use kontiki_api::{Object, selector::labels, taints};
+use kontiki_api::{Object, quantity::Quantity, selector::labels, taints};
 use kontiki_replacement::Obstacle;
 
 use super::node_of;
@@ -17,12 +18,13 @@ use crate::{
     replicaset::surge::{self, Replicas},
 };
 
-/// Returns whether another node accepts the pod, without regard to its free resources.
+/// Returns whether another node accepts the pod and has room for it.
 pub(super) fn has_other_node(cache: &ClusterCache, pod: &CachedPod) -> bool {
-    cache.nodes.iter().any(|node| accepts(node, pod)) && movable::obstacle(cache, pod).is_none()
+    cache.nodes.iter().any(|node| accepts(cache, node, pod))
+        && movable::obstacle(cache, pod).is_none()
 }
 
-fn accepts(node: &Node, pod: &CachedPod) -> bool {
+fn accepts(cache: &ClusterCache, node: &Node, pod: &CachedPod) -> bool {
     let mut node_taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     nodes::is_ready(node)
         && !taints::is_unreachable(node)
@@ -30,6 +32,26 @@ fn accepts(node: &Node, pod: &CachedPod) -> bool {
         && node_taints.all(|taint| {
             taint.effect == "PreferNoSchedule"
                 || pod.tolerations.iter().any(|toleration| taints::tolerates(toleration, taint))
+        })
+        && has_room(cache, node, pod)
+}
+
+/// Returns whether the pod's requests fit on a node, beside the pods that it cannot preempt.
+fn has_room(cache: &ClusterCache, node: &Node, pod: &CachedPod) -> bool {
+    let allocatable = |resource: &str| {
+        Quantity::parse(&node.status.as_ref()?.allocatable.as_ref()?.get(resource)?.0).ok()
+    };
+    let stays = |other: &&CachedPod| {
+        !other.is_terminal() && (pod.never_preempts || other.priority >= pod.priority)
+    };
+    let staying: Vec<&CachedPod> = cache.pod_index.on_node(node.name()).filter(stays).collect();
+    let pods_max = allocatable("pods").and_then(|limit| usize::try_from(limit.units()).ok());
+    let mut requests = pod.requests.total.iter().filter(|(_, amount)| **amount > 0);
+    pods_max.is_none_or(|limit| staying.len() < limit)
+        && requests.all(|(resource, amount)| {
+            let taken = staying.iter().filter_map(|other| other.requests.total.get(resource));
+            let needed = taken.copied().fold(*amount, i64::saturating_add);
+            allocatable(resource).is_some_and(|limit| needed <= limit.millis())
         })
 }
 
@@ -65,7 +87,8 @@ pub(super) fn blocks_replacement(
         let mut others = replicas.active.iter().filter(|other| other.uid() != pod.uid());
         others.any(|other| shares_domain(cache, other, node, &exclusive_keys))
     };
-    let mut candidates = cache.nodes.iter().filter(|node| accepts(node, pod) && !is_taken(node));
+    let mut candidates =
+        cache.nodes.iter().filter(|node| accepts(cache, node, pod) && !is_taken(node));
     if replicas.waits_for_quota(now) {
         return candidates.next().is_some();
     }

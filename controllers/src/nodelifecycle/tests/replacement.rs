@@ -116,3 +116,25 @@ fn a_pod_goes_first_if_that_frees_its_domain_for_another_node() {
         assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{zone} {message}");
     }
 }
+
+#[test]
+fn a_pod_goes_first_only_if_another_node_has_room_for_it() {
+    let containers = json!([{"name": "c", "resources": {"requests": {"x.io/gpu": "1"}}}]);
+    let pod = json!({"spec": {"containers": containers}});
+    for (allocatable, priority, expected) in [
+        (json!({}), 0, UPSTREAM),
+        (json!({"x.io/gpu": "1"}), 0, UPSTREAM),
+        (json!({"x.io/gpu": "1"}), -1, QUICK),
+        (json!({"x.io/gpu": "2"}), 0, QUICK),
+        (json!({"x.io/gpu": "2", "pods": "1"}), 0, UPSTREAM),
+    ] {
+        let node = json!({"status": {"allocatable": allocatable}});
+        let neighbour = json!({"spec": {"containers": containers, "priority": priority}});
+        let mut timeline = Timeline::new(&format!(
+            "node n1 ready {node}\npod p node=n0 ready owner=web-a {pod}
+            pod neighbour node=n1 ready labels=app:other {neighbour}"
+        ));
+        timeline.refusal = Some("exceeded quota: q");
+        assert_eq!(timeline.power_off(&[0]).outcome(), expected, "{node} {priority}");
+    }
+}
